@@ -7,7 +7,7 @@
 pub struct Scratch {
     pub(crate) marks: Marks,
     /// The event as the production engine's slots see it.
-    pub(crate) reading: crate::engine::Reading,
+    pub(crate) state: crate::engine::EventState,
     pub(crate) counts: Counts,
     /// For formulas that are reckoned together.
     pub(crate) room: enroute_filter::Room,
@@ -17,7 +17,7 @@ impl Scratch {
     /// Returns how many subscriptions [`Enindex`](crate::Enindex) matched or examined per event, averaged over recent
     /// events. This measures its work apart from a fixed overhead.
     pub fn tested(&self) -> usize {
-        self.counts.lately.div_ceil(Counts::LAST)
+        self.counts.recent.div_ceil(Counts::WINDOW_EVENTS)
     }
 }
 
@@ -29,17 +29,17 @@ pub(crate) struct Counts {
     /// How many subscriptions (or parts of them) the last event was tested against.
     pub(crate) tested: usize,
     /// The same of the last events together, with what they were found to match at a glance. Older ones fade.
-    lately: usize,
+    recent: usize,
 }
 
 impl Counts {
     /// About so many events are in the sum.
-    const LAST: usize = 32;
+    const WINDOW_EVENTS: usize = 32;
 
     pub(crate) fn add_event(&mut self, tested: usize, found: usize) {
         self.events = self.events.wrapping_add(1);
         self.tested = tested;
-        self.lately = self.lately - self.lately / Counts::LAST + tested + found;
+        self.recent = self.recent - self.recent / Counts::WINDOW_EVENTS + tested + found;
     }
 }
 

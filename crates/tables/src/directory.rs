@@ -25,10 +25,10 @@ impl Directory {
         self.items.prefetch(spread(hash));
     }
 
-    /// The number under this hash that `is_it` holds of.
+    /// The number under this hash that `is_match` holds of.
     #[inline]
-    pub fn find(&self, hash: u32, mut is_it: impl FnMut(u32) -> bool) -> Option<u32> {
-        self.items.find(spread(hash), |&(other, number)| other == hash && is_it(number)).map(|&(_, number)| number)
+    pub fn find(&self, hash: u32, mut is_match: impl FnMut(u32) -> bool) -> Option<u32> {
+        self.items.find(spread(hash), |&(other, number)| other == hash && is_match(number)).map(|&(_, number)| number)
     }
 
     /// Adds a number that is not there yet.

@@ -7,9 +7,9 @@ use std::mem::size_of;
 
 /// A bucket with more items is split; its array has room for twice as many. Most of what is looked up is not there, which a vacant slot
 /// tells.
-const MOST_ITEMS: usize = 512;
+const MAX_BUCKET_ITEMS: usize = 512;
 /// No bucket is split beyond this depth, so that equal hashes cannot make the directory explode.
-const MOST_DEPTH: u32 = 20;
+const MAX_DEPTH: u32 = 20;
 
 /// Items of a [`Flat`].
 pub trait Item: Copy + PartialEq {
@@ -62,14 +62,14 @@ impl<T: Item> Bucket<T> {
     }
 
     #[inline]
-    fn place(&self, hash: u64, mut equal: impl FnMut(&T) -> bool) -> Option<usize> {
-        for place in self.slots_from(hash) {
-            let item = &self.slots[place];
+    fn find_slot(&self, hash: u64, mut equal: impl FnMut(&T) -> bool) -> Option<usize> {
+        for index in self.slots_from(hash) {
+            let item = &self.slots[index];
             if *item == T::VACANT {
                 return None;
             }
             if equal(item) {
-                return Some(place);
+                return Some(index);
             }
         }
         None
@@ -80,8 +80,8 @@ impl<T: Item> Bucket<T> {
     fn should_split(&self, hash_of: &impl Fn(&T) -> u64) -> bool {
         let items = self.slots.iter().filter(|item| **item != T::VACANT);
         let mut halves = items.map(|item| directory_bits(hash_of(item)) >> self.depth & 1);
-        self.count as usize >= MOST_ITEMS
-            && self.depth < MOST_DEPTH
+        self.count as usize >= MAX_BUCKET_ITEMS
+            && self.depth < MAX_DEPTH
             && halves.next().is_some_and(|first| halves.any(|half| half != first))
     }
 
@@ -98,24 +98,24 @@ impl<T: Item> Bucket<T> {
     }
 
     fn put(&mut self, hash: u64, item: T) {
-        let place = self.slots_from(hash).find(|&place| self.slots[place] == T::VACANT);
-        self.slots[place.expect("there is always a vacant slot")] = item;
+        let index = self.slots_from(hash).find(|&index| self.slots[index] == T::VACANT);
+        self.slots[index.expect("there is always a vacant slot")] = item;
     }
 
     fn remove(&mut self, mut gap: usize, hash_of: &impl Fn(&T) -> u64) {
         let mask = self.slots.len() - 1;
-        let mut place = gap;
+        let mut index = gap;
         loop {
-            place = (place + 1) & mask;
-            let item = self.slots[place];
+            index = (index + 1) & mask;
+            let item = self.slots[index];
             if item == T::VACANT {
                 break;
             }
             // It may move back unless it would then stand before its own slot.
-            let distance = place.wrapping_sub(hash_of(&item) as usize) & mask;
-            if distance >= (place.wrapping_sub(gap) & mask) {
+            let distance = index.wrapping_sub(hash_of(&item) as usize) & mask;
+            if distance >= (index.wrapping_sub(gap) & mask) {
                 self.slots[gap] = item;
-                gap = place;
+                gap = index;
             }
         }
         self.slots[gap] = T::VACANT;
@@ -150,13 +150,13 @@ impl<T: Item> Flat<T> {
     #[inline]
     pub fn find(&self, hash: u64, equal: impl FnMut(&T) -> bool) -> Option<&T> {
         let bucket = self.bucket(hash)?;
-        bucket.place(hash, equal).map(|place| &bucket.slots[place])
+        bucket.find_slot(hash, equal).map(|index| &bucket.slots[index])
     }
 
     /// As [`Flat::find`]. The item must keep its hash.
     pub fn find_mut(&mut self, hash: u64, equal: impl FnMut(&T) -> bool) -> Option<&mut T> {
         let bucket = self.bucket_mut(hash)?;
-        bucket.place(hash, equal).map(|place| &mut bucket.slots[place])
+        bucket.find_slot(hash, equal).map(|index| &mut bucket.slots[index])
     }
 
     /// All items, if there never were more than so many, in no order that means anything. A table that was larger keeps its room, and to go
@@ -189,7 +189,7 @@ impl<T: Item> Flat<T> {
             self.directory.extend_from_within(..);
             self.depth += 1;
         }
-        let empty = || Bucket { depth: depth + 1, count: 0, slots: vec![T::VACANT; 2 * MOST_ITEMS].into() };
+        let empty = || Bucket { depth: depth + 1, count: 0, slots: vec![T::VACANT; 2 * MAX_BUCKET_ITEMS].into() };
         let (mut low, mut high) = (empty(), empty());
         for item in self.buckets[number as usize].slots.iter().filter(|item| **item != T::VACANT) {
             let hash = hash_of(item);
@@ -209,7 +209,7 @@ impl<T: Item> Flat<T> {
     /// Removes the item that `equal` holds of. Says whether there was one.
     pub fn remove(&mut self, hash: u64, equal: impl FnMut(&T) -> bool, hash_of: impl Fn(&T) -> u64) -> bool {
         let Some(bucket) = self.bucket_mut(hash) else { return false };
-        bucket.place(hash, equal).map(|place| bucket.remove(place, &hash_of)).is_some()
+        bucket.find_slot(hash, equal).map(|index| bucket.remove(index, &hash_of)).is_some()
     }
 
     /// Bytes in use.
@@ -227,7 +227,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn few_items_are_gone_through_unless_there_were_many() {
+    fn only_a_table_that_stayed_small_lists_its_items() {
         let hash = |item: &(u32, u32)| hash_number(item.0.into(), 7);
         let mut table = Flat::<(u32, u32)>::default();
         assert_eq!(table.all_if_few(16).map(Iterator::count), Some(0));

@@ -3,7 +3,7 @@
 use std::mem::size_of;
 use std::ops::{Index, IndexMut};
 
-const PAGE: usize = 1024;
+const PAGE_LEN: usize = 1024;
 
 /// Values under small numbers; the number of a removed value goes to a later one. No operation moves more than a page.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ impl<T> Pages<T> {
         }
         push(&mut self.pages, value);
         let page = self.pages.len() - 1;
-        u32::try_from(page * PAGE + self.pages[page].len() - 1).expect("fewer than 2^32 values fit into memory")
+        u32::try_from(page * PAGE_LEN + self.pages[page].len() - 1).expect("fewer than 2^32 values fit into memory")
     }
 
     /// Gives a number back; what stands there is of no use any more.
@@ -69,14 +69,14 @@ impl<T> Pages<T> {
 }
 
 fn len<T>(pages: &[Vec<T>]) -> usize {
-    pages.last().map_or(0, |last| (pages.len() - 1) * PAGE + last.len())
+    pages.last().map_or(0, |last| (pages.len() - 1) * PAGE_LEN + last.len())
 }
 
 /// Appends a value to the last page, or to a new one if that is full.
 fn push<T>(pages: &mut Vec<Vec<T>>, value: T) {
-    if pages.last().is_none_or(|page| page.len() == PAGE) {
+    if pages.last().is_none_or(|page| page.len() == PAGE_LEN) {
         // The first page grows as it is filled, so that a small table is small.
-        pages.push(if pages.is_empty() { Vec::new() } else { Vec::with_capacity(PAGE) });
+        pages.push(if pages.is_empty() { Vec::new() } else { Vec::with_capacity(PAGE_LEN) });
     }
     pages.last_mut().expect("there is one now").push(value);
 }
@@ -91,14 +91,14 @@ impl<T> Index<u32> for Pages<T> {
 
     #[inline]
     fn index(&self, number: u32) -> &T {
-        &self.pages[number as usize / PAGE][number as usize % PAGE]
+        &self.pages[number as usize / PAGE_LEN][number as usize % PAGE_LEN]
     }
 }
 
 impl<T> IndexMut<u32> for Pages<T> {
     #[inline]
     fn index_mut(&mut self, number: u32) -> &mut T {
-        &mut self.pages[number as usize / PAGE][number as usize % PAGE]
+        &mut self.pages[number as usize / PAGE_LEN][number as usize % PAGE_LEN]
     }
 }
 
@@ -107,16 +107,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_get_the_numbers_that_were_foretold_and_keep_them() {
+    fn values_get_the_predicted_numbers_and_keep_them() {
         let mut pages = Pages::default();
-        assert!((0..3 * PAGE as u32).all(|number| pages.insert(number) == number));
-        for number in (0..3 * PAGE as u32).step_by(2) {
+        assert!((0..3 * PAGE_LEN as u32).all(|number| pages.insert(number) == number));
+        for number in (0..3 * PAGE_LEN as u32).step_by(2) {
             pages.vacate(number);
         }
-        assert_eq!(pages.len(), 3 * PAGE / 2);
-        let foretold: Vec<u32> = pages.next_numbers().take(2 * PAGE).collect();
-        assert!(foretold.into_iter().all(|number| pages.insert(number) == number));
-        assert_eq!([pages.len(), pages.bound()], [7 * PAGE / 2; 2]);
-        assert!(pages.iter().copied().eq(0..7 * PAGE as u32 / 2));
+        assert_eq!(pages.len(), 3 * PAGE_LEN / 2);
+        let predicted: Vec<u32> = pages.next_numbers().take(2 * PAGE_LEN).collect();
+        assert!(predicted.into_iter().all(|number| pages.insert(number) == number));
+        assert_eq!([pages.len(), pages.bound()], [7 * PAGE_LEN / 2; 2]);
+        assert!(pages.iter().copied().eq(0..7 * PAGE_LEN as u32 / 2));
     }
 }

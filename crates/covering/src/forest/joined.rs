@@ -3,7 +3,7 @@
 //! One forest over all would hold most conjunctions a second time. Here the forests stay as they are, and what is kept beside them is
 //! only which root hides which root of the other one.
 
-use crate::budget::Effort;
+use crate::budget::WorkBudget;
 use crate::forest::summary::PredicateSummary;
 use crate::forest::{Forest, RootChange, RootDifference};
 use crate::index::predicates;
@@ -42,7 +42,7 @@ pub struct Joined {
     /// Roots that their forest has no more, to be forgotten in this order.
     leaving: VecDeque<(Part, Arc<Conjunction>)>,
     /// Roots that may cover more in the other forest.
-    above: VecDeque<(Part, Arc<Conjunction>)>,
+    pending: VecDeque<(Part, Arc<Conjunction>)>,
 }
 
 /// A forest, and what there is between its roots and those of the other one.
@@ -54,45 +54,45 @@ struct Side {
     /// Roots that hide some in the other forest, each with these, by number.
     hides: Map<BTreeMap<u64, Arc<Conjunction>>>,
     /// Roots that the forest has no more, and that are still there for others, numbered.
-    late: Map<u64>,
+    retired: Map<u64>,
 }
 
 /// Among more roots of the other forest none is looked for a second time, which takes long. So there may be more roots than need be.
-const MOST_SEARCHED: usize = 1 << 17;
+const MAX_SEARCHED_ROOTS: usize = 1 << 17;
 
 /// Something for each of some roots. Found by their hashes, as long ones take long to compare.
 type Map<T> = HashMap<Arc<Conjunction>, T, foldhash::fast::RandomState>;
 
 impl Side {
     /// A root does not hide the one with that number any more.
-    fn show(&mut self, above: &Arc<Conjunction>, number: u64) {
-        if let Some(hidden) = self.hides.get_mut(above) {
+    fn show(&mut self, coverer: &Arc<Conjunction>, number: u64) {
+        if let Some(hidden) = self.hides.get_mut(coverer) {
             hidden.remove(&number);
             if hidden.is_empty() {
-                self.hides.remove(above);
+                self.hides.remove(coverer);
             }
         }
     }
 
     fn shown(&self) -> impl Iterator<Item = &Conjunction> {
-        let mut late: Vec<_> = self.late.iter().collect();
-        late.order_by_key(|(_, number)| **number);
-        let late = late.into_iter().map(|(root, _)| &**root);
-        self.forest.unsorted_roots().chain(late).filter(|root| !self.hidden.contains_key(*root))
+        let mut retired: Vec<_> = self.retired.iter().collect();
+        retired.order_by_key(|(_, number)| **number);
+        let retired = retired.into_iter().map(|(root, _)| &**root);
+        self.forest.unsorted_roots().chain(retired).filter(|root| !self.hidden.contains_key(*root))
     }
 
-    fn shown_above(&self, conjunction: &Arc<Conjunction>, effort: &Effort) -> Option<Arc<Conjunction>> {
+    fn find_coverer(&self, conjunction: &Arc<Conjunction>, budget: &WorkBudget) -> Option<Arc<Conjunction>> {
         let is_shown = |root: &Conjunction| !self.hidden.contains_key(root);
-        if self.late.contains_key(conjunction) && is_shown(conjunction) {
+        if self.retired.contains_key(conjunction) && is_shown(conjunction) {
             // Others know it from there, and get to keep it.
             return Some(conjunction.clone());
         }
-        self.forest.find_root_above(conjunction, effort, is_shown).map(|root| Arc::new(root.clone()))
+        self.forest.find_root_above(conjunction, budget, is_shown).map(|root| Arc::new(root.clone()))
     }
 
-    fn shown_below(&self, conjunction: &Conjunction, effort: &Effort) -> Vec<Arc<Conjunction>> {
-        let below = self.forest.find_roots_below(conjunction, |root| !self.hidden.contains_key(root), effort);
-        below.into_iter().map(|root| Arc::new(root.clone())).collect()
+    fn find_covered(&self, conjunction: &Conjunction, budget: &WorkBudget) -> Vec<Arc<Conjunction>> {
+        let covered = self.forest.find_roots_below(conjunction, |root| !self.hidden.contains_key(root), budget);
+        covered.into_iter().map(|root| Arc::new(root.clone())).collect()
     }
 }
 
@@ -109,7 +109,7 @@ impl Joined {
 
     /// Returns the number of combined roots.
     pub fn root_count(&self) -> usize {
-        self.sides.iter().map(|side| side.forest.root_count() + side.late.len() - side.hidden.len()).sum()
+        self.sides.iter().map(|side| side.forest.root_count() + side.retired.len() - side.hidden.len()).sum()
     }
 
     /// Returns the combined roots in an arbitrary but deterministic order. This visits every conjunction.
@@ -129,37 +129,37 @@ impl Joined {
         if is_alone && change.removed.is_empty() {
             return change.clone();
         }
-        let (effort, mut roots) = (Effort::default(), RootDifference::default());
+        let (budget, mut roots) = (WorkBudget::default(), RootDifference::default());
         for root in &change.added {
-            if self.sides[part as usize].late.remove(root).is_some() {
+            if self.sides[part as usize].retired.remove(root).is_some() {
                 if self.sides[part as usize].hidden.contains_key(root) {
                     continue;
                 }
                 // It has never been away, but perhaps there is something above it by now.
                 roots.remove(root.clone());
             }
-            self.add(part, root, &effort, &mut roots);
+            self.add(part, root, &budget, &mut roots);
         }
         for root in &change.removed {
             self.last += 1;
-            self.sides[part as usize].late.insert(root.clone(), self.last);
+            self.sides[part as usize].retired.insert(root.clone(), self.last);
             self.leaving.push_back((part, root.clone()));
         }
-        self.forget(&effort, &mut roots);
+        self.drain_retired(&budget, &mut roots);
         roots.in_order_of_change()
     }
 
     /// Continues deferred work. Each forest also needs its own [`Forest::settle`].
     pub fn settle(&mut self) -> RootChange {
         let mut roots = RootDifference::default();
-        let effort = Effort::default();
-        self.forget(&effort, &mut roots);
-        while effort.may_move_more()
-            && let Some((part, root)) = self.above.pop_front()
+        let budget = WorkBudget::default();
+        self.drain_retired(&budget, &mut roots);
+        while budget.may_move_more()
+            && let Some((part, root)) = self.pending.pop_front()
         {
             let side = &self.sides[part as usize];
-            if side.forest.tells(&root) && !side.hidden.contains_key(&root) {
-                self.hide_below(part, &root, &effort, &mut roots);
+            if side.forest.announces(&root) && !side.hidden.contains_key(&root) {
+                self.hide_covered(part, &root, &budget, &mut roots);
             }
         }
         roots.in_order_of_change()
@@ -167,79 +167,80 @@ impl Joined {
 
     /// Returns whether no deferred work remains, here or in either forest.
     pub fn is_settled(&self) -> bool {
-        self.leaving.is_empty() && self.above.is_empty() && self.sides.iter().all(|side| side.forest.is_settled())
+        self.leaving.is_empty() && self.pending.is_empty() && self.sides.iter().all(|side| side.forest.is_settled())
     }
 
     /// Shows a root or hides it, whichever it takes.
-    fn add(&mut self, part: Part, root: &Arc<Conjunction>, effort: &Effort, roots: &mut RootDifference) {
+    fn add(&mut self, part: Part, root: &Arc<Conjunction>, budget: &WorkBudget, roots: &mut RootDifference) {
         let other = &self.sides[part.other() as usize];
-        if other.forest.is_empty() && other.late.is_empty() {
+        if other.forest.is_empty() && other.retired.is_empty() {
             return roots.add(root.clone());
         }
-        if let Some(above) = other.shown_above(root, effort) {
-            return self.hide(part, root.clone(), above);
+        if let Some(coverer) = other.find_coverer(root, budget) {
+            return self.hide(part, root.clone(), coverer);
         }
         roots.add(root.clone());
-        self.hide_below(part, root, effort, roots);
+        self.hide_covered(part, root, budget, roots);
     }
 
     /// Hides what a root covers in the other forest, as much as there is time for.
-    fn hide_below(&mut self, part: Part, root: &Arc<Conjunction>, effort: &Effort, roots: &mut RootDifference) {
+    fn hide_covered(&mut self, part: Part, root: &Arc<Conjunction>, budget: &WorkBudget, roots: &mut RootDifference) {
         let other = &self.sides[part.other() as usize];
-        let (below, is_searchable) = (other.shown_below(root, effort), other.forest.root_count() <= MOST_SEARCHED);
-        for below in below {
-            roots.remove(below.clone());
-            self.hide(part.other(), below, root.clone());
+        let (covered, is_searchable) =
+            (other.find_covered(root, budget), other.forest.root_count() <= MAX_SEARCHED_ROOTS);
+        for covered in covered {
+            roots.remove(covered.clone());
+            self.hide(part.other(), covered, root.clone());
         }
-        if !effort.may_move_more() && is_searchable {
-            self.above.push_back((part, root.clone()));
+        if !budget.may_move_more() && is_searchable {
+            self.pending.push_back((part, root.clone()));
         }
     }
 
-    fn hide(&mut self, part: Part, root: Arc<Conjunction>, above: Arc<Conjunction>) {
+    fn hide(&mut self, part: Part, root: Arc<Conjunction>, coverer: Arc<Conjunction>) {
         self.last += 1;
-        self.sides[part.other() as usize].hides.entry(above.clone()).or_default().insert(self.last, root.clone());
-        self.sides[part as usize].hidden.insert(root, (above, self.last));
+        self.sides[part.other() as usize].hides.entry(coverer.clone()).or_default().insert(self.last, root.clone());
+        self.sides[part as usize].hidden.insert(root, (coverer, self.last));
     }
 
     /// Forgets roots that are gone, as far as there is time.
-    fn forget(&mut self, effort: &Effort, roots: &mut RootDifference) {
+    fn drain_retired(&mut self, budget: &WorkBudget, roots: &mut RootDifference) {
         while let Some((part, root)) = self.leaving.pop_front() {
             // Perhaps it has come back.
-            if self.sides[part as usize].late.contains_key(&root) && !self.remove(part, &root, effort, roots) {
+            if self.sides[part as usize].retired.contains_key(&root) && !self.remove(part, &root, budget, roots) {
                 return self.leaving.push_front((part, root));
             }
         }
     }
 
     /// Finds anew what hides those that a root hid, and forgets it. No if those are too many for now.
-    fn remove(&mut self, part: Part, root: &Arc<Conjunction>, effort: &Effort, roots: &mut RootDifference) -> bool {
+    fn remove(&mut self, part: Part, root: &Arc<Conjunction>, budget: &WorkBudget, roots: &mut RootDifference) -> bool {
         let [this, other] = [part, part.other()].map(|part| part as usize);
         // If the other forest has the same, that takes its place at the end, and others notice nothing.
         let mut same = None;
         while let Some(hidden) = self.sides[this].hides.get(root)
-            && let Some((&number, below)) = hidden.iter().find(|(number, _)| Some(**number) != same)
+            && let Some((&number, covered)) = hidden.iter().find(|(number, _)| Some(**number) != same)
         {
-            if below == root {
+            if covered == root {
                 same = Some(number);
                 continue;
             }
-            if !effort.may_move(below) {
+            if !budget.may_move(covered) {
                 return false;
             }
-            let below = below.clone();
+            let covered = covered.clone();
             self.sides[this].show(root, number);
-            self.sides[other].hidden.remove(&below);
-            self.add(part.other(), &below, effort, roots);
+            self.sides[other].hidden.remove(&covered);
+            self.add(part.other(), &covered, budget, roots);
         }
-        self.sides[this].late.remove(root);
+        self.sides[this].retired.remove(root);
         match self.sides[this].hidden.remove(root) {
-            Some((above, number)) => self.sides[other].show(&above, number),
+            Some((coverer, number)) => self.sides[other].show(&coverer, number),
             None => roots.remove(root.clone()),
         }
         if self.sides[this].hides.remove(root).is_some() {
             self.sides[other].hidden.remove(root);
-            self.add(part.other(), root, effort, roots);
+            self.add(part.other(), root, budget, roots);
         }
         true
     }
@@ -268,19 +269,19 @@ mod tests {
 
     /// Both, one forest over everything, and the roots that others were told of.
     #[derive(Default)]
-    struct Told {
+    struct Harness {
         joined: Joined,
         all: Forest,
-        told: BTreeSet<Arc<Conjunction>>,
+        announced: BTreeSet<Arc<Conjunction>>,
     }
 
-    impl Told {
-        fn tell(&mut self, change: &RootChange) {
-            assert!(change.added.iter().all(|root| self.told.insert(root.clone())));
-            assert!(change.removed.iter().all(|root| self.told.remove(root)));
-            assert_eq!(self.told, set(self.joined.roots().map(|root| Arc::new(root.clone()))));
-            assert_eq!(self.told.len(), self.joined.root_count());
-            assert!(self.all.roots().all(|root| self.told.iter().any(|told| covers(told, root))));
+    impl Harness {
+        fn announce(&mut self, change: &RootChange) {
+            assert!(change.added.iter().all(|root| self.announced.insert(root.clone())));
+            assert!(change.removed.iter().all(|root| self.announced.remove(root)));
+            assert_eq!(self.announced, set(self.joined.roots().map(|root| Arc::new(root.clone()))));
+            assert_eq!(self.announced.len(), self.joined.root_count());
+            assert!(self.all.roots().all(|root| self.announced.iter().any(|announced| covers(announced, root))));
         }
 
         fn settle(&mut self) {
@@ -288,17 +289,17 @@ mod tests {
                 for part in [Part::First, Part::Second] {
                     let change = self.joined.forest_mut(part).settle();
                     let change = self.joined.apply(part, &change);
-                    self.tell(&change);
+                    self.announce(&change);
                 }
                 let change = self.joined.settle();
-                self.tell(&change);
+                self.announce(&change);
             }
         }
     }
 
     /// Takes the steps, then removes all. Now and then `check` sees both beside one forest over everything.
     fn run(pool: &[Conjunction], steps: &[Step], check: impl Fn(&Joined, &Forest)) {
-        let mut it = Told::default();
+        let mut it = Harness::default();
         let steps = steps.iter().map(|(is_first, index, is_insert)| (*is_first, index.index(pool.len()), *is_insert));
         let removals = (0..pool.len()).flat_map(|index| [(true, index, false), (false, index, false)]);
         for (number, (is_first, index, is_insert)) in steps.chain(removals).enumerate() {
@@ -311,15 +312,15 @@ mod tests {
                 true => it.all.insert(part as u64, &pool[index]),
                 false => it.all.remove(part as u64, &pool[index]),
             };
-            it.tell(&change);
+            it.announce(&change);
             if number % 3 == 0 {
                 it.settle();
                 check(&it.joined, &it.all);
             }
         }
         it.settle();
-        assert!(it.told.is_empty());
-        let is_new = |side: &Side| side.hidden.is_empty() && side.hides.is_empty() && side.late.is_empty();
+        assert!(it.announced.is_empty());
+        let is_new = |side: &Side| side.hidden.is_empty() && side.hides.is_empty() && side.retired.is_empty();
         assert!(it.joined.sides.iter().all(is_new));
     }
 

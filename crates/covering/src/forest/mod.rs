@@ -36,14 +36,14 @@ pub(crate) mod joined;
 pub(crate) mod nodes;
 pub(crate) mod summary;
 
-use crate::budget::Effort;
+use crate::budget::WorkBudget;
 use crate::forest::nodes::{NodeId, Nodes};
 use crate::forest::summary::{PredicateSummary, RootSummary};
 use crate::index::{RootIndex, Width, predicates};
 use crate::relation::covers_with;
 use enroute_filter::Conjunction;
 use enroute_tables::Order;
-use incremental::Late;
+use incremental::Deferred;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -60,14 +60,14 @@ pub struct Forest {
     everything: Option<Everything>,
     /// How many roots others are told of.
     root_count: usize,
-    late: Late,
+    deferred: Deferred,
 }
 
 /// More conjunctions are not looked through for a summary.
-const LOOKED_THROUGH: usize = 1 << 14;
+const MAX_SUMMARIZED_NODES: usize = 1 << 14;
 
 /// Fewer conjunctions stand in the processor's cache. Few in tests, which otherwise would never see more.
-const CACHED: usize = if cfg!(test) { 1 } else { 8_192 };
+const PREFETCH_THRESHOLD: usize = if cfg!(test) { 1 } else { 8_192 };
 
 /// TRUE, and who wants it: nobody any more if it is about to go.
 #[derive(Clone, Debug)]
@@ -107,14 +107,14 @@ pub struct RootDifference {
 
 /// The nodes that a change has made roots, and those that it has hung under others.
 struct Moves<'a> {
-    raised: Vec<NodeId>,
-    lowered: Vec<NodeId>,
-    effort: &'a Effort,
+    promoted: Vec<NodeId>,
+    demoted: Vec<NodeId>,
+    budget: &'a WorkBudget,
 }
 
 impl Moves<'_> {
-    fn with(effort: &Effort) -> Moves<'_> {
-        Moves { raised: Vec::new(), lowered: Vec::new(), effort }
+    fn with(budget: &WorkBudget) -> Moves<'_> {
+        Moves { promoted: Vec::new(), demoted: Vec::new(), budget }
     }
 }
 
@@ -128,7 +128,7 @@ impl Forest {
     ///
     /// The cost is one look-up for a covering root and, if there is none, one for the roots that it covers.
     pub fn insert(&mut self, owner: u64, conjunction: &Conjunction) -> RootChange {
-        let change = self.insert_with(owner, conjunction, &Effort::default());
+        let change = self.insert_with(owner, conjunction, &WorkBudget::default());
         self.settled_after(change)
     }
 
@@ -136,7 +136,7 @@ impl Forest {
     ///
     /// Removing a root costs at most one [insertion](Forest::insert) for each of its children.
     pub fn remove(&mut self, owner: u64, conjunction: &Conjunction) -> RootChange {
-        let change = self.remove_with(owner, conjunction, &Effort::default());
+        let change = self.remove_with(owner, conjunction, &WorkBudget::default());
         self.settled_after(change)
     }
 
@@ -150,27 +150,27 @@ impl Forest {
         wanted: impl IntoIterator<Item = (u64, &'a Conjunction)>,
         unwanted: impl IntoIterator<Item = (u64, &'a Conjunction)>,
     ) -> RootChange {
-        let (effort, mut roots) = (Effort::default(), RootDifference::default());
+        let (budget, mut roots) = (WorkBudget::default(), RootDifference::default());
         for (owner, it) in wanted {
-            roots.apply(self.insert_with(owner, it, &effort));
+            roots.apply(self.insert_with(owner, it, &budget));
         }
         for (owner, it) in unwanted {
-            roots.apply(self.remove_with(owner, it, &effort));
+            roots.apply(self.remove_with(owner, it, &budget));
         }
-        self.settle_with(&effort, &mut roots);
+        self.settle_with(&budget, &mut roots);
         roots.in_order_of_change()
     }
 
     /// Prefetches the memory that inserting these conjunctions will touch. This is worthwhile for the next few dozen
     /// insertions, and never changes a result.
     pub fn prefetch(&mut self, conjunctions: &[&Conjunction]) {
-        if self.len() >= CACHED {
+        if self.len() >= PREFETCH_THRESHOLD {
             for conjunction in conjunctions {
-                self.nodes.expect(conjunction);
+                self.nodes.prefetch_lookup(conjunction);
             }
         }
-        if self.root_count >= CACHED && !cfg!(enroute_small) {
-            self.index.expect(conjunctions);
+        if self.root_count >= PREFETCH_THRESHOLD && !cfg!(enroute_small) {
+            self.index.prefetch(conjunctions);
         }
     }
 
@@ -179,34 +179,34 @@ impl Forest {
         self.prefetch(conjunctions);
     }
 
-    fn insert_with(&mut self, owner: u64, conjunction: &Conjunction, effort: &Effort) -> RootChange {
+    fn insert_with(&mut self, owner: u64, conjunction: &Conjunction, budget: &WorkBudget) -> RootChange {
         if conjunction.constraints().is_empty() {
             return self.insert_everything(owner, conjunction);
         }
         let hash = self.nodes.hash(conjunction);
         if let Some(id) = self.nodes.find(conjunction, hash) {
-            match self.late.gone.remove(&id) {
-                true => self.take_back(id, owner),
+            match self.deferred.unowned.remove(&id) {
+                true => self.revive(id, owner),
                 false => self.nodes.add_owner(id, owner),
             }
             return RootChange::default();
         }
         let id = self.nodes.add(conjunction.clone(), hash, owner);
-        let mut moves = Moves::with(effort);
+        let mut moves = Moves::with(budget);
         self.place(id, true, &mut moves);
-        self.tell(moves, None)
+        self.announce(moves, None)
     }
 
-    fn remove_with(&mut self, owner: u64, conjunction: &Conjunction, effort: &Effort) -> RootChange {
+    fn remove_with(&mut self, owner: u64, conjunction: &Conjunction, budget: &WorkBudget) -> RootChange {
         if conjunction.constraints().is_empty() {
             return self.remove_everything(owner);
         }
         let hash = self.nodes.hash(conjunction);
         let Some(id) = self.nodes.find(conjunction, hash) else { return RootChange::default() };
-        if self.late.gone.contains(&id) || !self.nodes.remove_owner(id, owner) {
+        if self.deferred.unowned.contains(&id) || !self.nodes.remove_owner(id, owner) {
             return RootChange::default();
         }
-        self.release(id, effort)
+        self.release(id, budget)
     }
 
     /// Returns the roots in sorted order. This visits every conjunction.
@@ -219,8 +219,8 @@ impl Forest {
     /// Returns the roots in an arbitrary but deterministic order, which avoids the cost of sorting.
     pub fn unsorted_roots(&self) -> impl Iterator<Item = &Conjunction> {
         let everything = self.everything.iter().map(|everything| &everything.conjunction);
-        let told = self.nodes.roots().filter(|id| self.is_told(*id));
-        everything.chain(told.map(|id| self.nodes.conjunction(id)))
+        let announced = self.nodes.roots().filter(|id| self.is_announced(*id));
+        everything.chain(announced.map(|id| self.nodes.conjunction(id)))
     }
 
     /// Returns the number of distinct conjunctions.
@@ -254,25 +254,25 @@ impl Forest {
     pub(crate) fn find_root_above(
         &self,
         conjunction: &Conjunction,
-        effort: &Effort,
+        budget: &WorkBudget,
         is_wanted: impl Fn(&Conjunction) -> bool,
     ) -> Option<&Conjunction> {
         let everything = self.everything.iter().map(|everything| &everything.conjunction).find(|it| is_wanted(it));
         if everything.is_some() || conjunction.constraints().is_empty() {
             return everything;
         }
-        let is_wanted = |root| self.is_told(root) && is_wanted(self.nodes.conjunction(root));
-        let is_above = |root| is_wanted(root) && stands_above(self.nodes.conjunction(root), conjunction, effort);
+        let is_wanted = |root| self.is_announced(root) && is_wanted(self.nodes.conjunction(root));
+        let is_above = |root| is_wanted(root) && dominates(self.nodes.conjunction(root), conjunction, budget);
         let equal = self.find_root(conjunction).filter(|root| is_wanted(*root));
-        let found = equal.or_else(|| self.index.find_coverer(&self.index.read(conjunction), effort, is_above));
+        let found = equal.or_else(|| self.index.find_coverer(&self.index.analyze(conjunction), budget, is_above));
         found.map(|root| self.nodes.conjunction(root))
     }
 
     /// Whether others are told of this root.
-    pub(crate) fn tells(&self, conjunction: &Conjunction) -> bool {
+    pub(crate) fn announces(&self, conjunction: &Conjunction) -> bool {
         match conjunction.constraints().is_empty() {
             true => self.everything.is_some(),
-            false => self.find_root(conjunction).is_some_and(|root| self.is_told(root)),
+            false => self.find_root(conjunction).is_some_and(|root| self.is_announced(root)),
         }
     }
 
@@ -287,30 +287,30 @@ impl Forest {
         &self,
         conjunction: &Conjunction,
         is_wanted: impl Fn(&Conjunction) -> bool,
-        effort: &Effort,
+        budget: &WorkBudget,
     ) -> Vec<&Conjunction> {
         if self.hides_all() {
             return Vec::new();
         }
-        let may_move = |root: &&Conjunction| effort.may_move(root);
-        let reading = self.index.read(conjunction);
-        let Some(narrowest) = self.index.narrowest(&reading) else {
+        let may_move = |root: &&Conjunction| budget.may_move(root);
+        let query = self.index.analyze(conjunction);
+        let Some(narrowest) = self.index.narrowest(&query) else {
             let wanted = self.unsorted_roots().filter(|root| !root.constraints().is_empty() && is_wanted(root));
             return wanted.take_while(may_move).collect();
         };
         let equal = self.find_root(conjunction);
         let is_below = |id| {
             let root = self.nodes.conjunction(id);
-            self.is_told(id) && is_wanted(root) && (equal == Some(id) || stands_above(conjunction, root, effort))
+            self.is_announced(id) && is_wanted(root) && (equal == Some(id) || dominates(conjunction, root, budget))
         };
-        let found = self.index.find_covered(&reading, &narrowest, effort, is_below);
+        let found = self.index.find_covered(&query, &narrowest, budget, is_below);
         found.map(|root| self.nodes.conjunction(root)).take_while(may_move).collect()
     }
 
     /// Returns up to `most` roots, ordered by the number of owners that they represent. Returns `None` if the forest
     /// has more than 16,384 conjunctions, because the search would take too long.
     pub fn largest_roots(&self, most: usize) -> Option<Vec<RootSummary>> {
-        if self.len() > LOOKED_THROUGH {
+        if self.len() > MAX_SUMMARIZED_NODES {
             return None;
         }
         // Of those that stand for equally many, any will do: some take long to compare.
@@ -343,49 +343,49 @@ impl Forest {
     ///
     /// `may_cover_roots` is whether it is worth looking.
     fn place(&mut self, id: NodeId, may_cover_roots: bool, moves: &mut Moves) -> Option<NodeId> {
-        let (nodes, gone, effort) = (&self.nodes, &self.late.gone, moves.effort);
-        let mut reading = self.index.read_next(nodes.conjunction(id));
-        let may_cover = |root| !gone.contains(&root) && is_above(nodes, root, id, effort);
-        if let Some(root) = self.index.find_coverer(&reading, effort, may_cover) {
-            self.nodes.hang(id, root);
+        let (nodes, unowned, budget) = (&self.nodes, &self.deferred.unowned, moves.budget);
+        let mut query = self.index.analyze_next(nodes.conjunction(id));
+        let may_cover = |root| !unowned.contains(&root) && is_above(nodes, root, id, budget);
+        if let Some(root) = self.index.find_coverer(&query, budget, may_cover) {
+            self.nodes.attach(id, root);
             return Some(root);
         }
-        let narrowest = self.index.narrowest(&reading).expect("TRUE is no node");
+        let narrowest = self.index.narrowest(&query).expect("TRUE is no node");
         let covered = match may_cover_roots {
-            true if !self.late.gone.contains(&id) => self.some_covered(id, &reading, &narrowest, effort),
+            true if !self.deferred.unowned.contains(&id) => self.covered_within_budget(id, &query, &narrowest, budget),
             true | false => Vec::new(),
         };
-        let number = self.index.insert(id, &mut reading, &narrowest, &self.nodes);
+        let number = self.index.insert(id, &mut query, &narrowest, &self.nodes);
         self.nodes.set_root_id(id, number);
-        moves.raised.push(id);
-        self.lower(covered, id, moves);
+        moves.promoted.push(id);
+        self.demote(covered, id, moves);
         None
     }
 
     /// Hangs roots under another one.
-    fn lower(&mut self, roots: Vec<NodeId>, parent: NodeId, moves: &mut Moves) {
+    fn demote(&mut self, roots: Vec<NodeId>, parent: NodeId, moves: &mut Moves) {
         for root in roots {
             self.index.remove(root, &self.nodes);
-            self.nodes.hang(root, parent);
+            self.nodes.attach(root, parent);
             // Its parent covers whatever it covers.
-            self.late.above.remove(&root);
-            moves.lowered.push(root);
+            self.deferred.covering.remove(&root);
+            moves.demoted.push(root);
         }
     }
 
     /// Finds the places of what hung under a root that is gone. `may_cover_roots` is whether any of it may, patterns apart.
     fn place_orphans(&mut self, orphans: Vec<NodeId>, may_cover_roots: bool, moves: &mut Moves) {
-        let width = |id: NodeId| (self.index.read(self.nodes.conjunction(id)).width(), id);
+        let width = |id: NodeId| (self.index.analyze(self.nodes.conjunction(id)).width(), id);
         let mut orphans: Vec<(Width, NodeId)> = orphans.into_iter().map(width).collect();
         orphans.order();
         let mut trail: Vec<NodeId> = Vec::new();
         let mut last_width = None;
         for (width, id) in orphans {
-            while trail.last().is_some_and(|&last| !is_above(&self.nodes, last, id, moves.effort)) {
+            while trail.last().is_some_and(|&last| !is_above(&self.nodes, last, id, moves.budget)) {
                 trail.pop();
             }
             match trail.last() {
-                Some(&parent) => self.nodes.hang(id, parent),
+                Some(&parent) => self.nodes.attach(id, parent),
                 None => {
                     // Of two that are as wide the later one may cover the earlier one. And with patterns covering may be
                     // known of an orphan and a root, though not of that root and the one that was above the orphan.
@@ -395,7 +395,7 @@ impl Forest {
                     trail.extend(self.place(id, may_cover_roots, moves));
                 }
             }
-            if !self.late.gone.contains(&id) {
+            if !self.deferred.unowned.contains(&id) {
                 trail.push(id);
             }
             last_width = Some(width);
@@ -403,23 +403,23 @@ impl Forest {
     }
 
     /// What others are to know of the moves, and of a root that is about to go.
-    fn tell(&mut self, mut moves: Moves, leaving: Option<NodeId>) -> RootChange {
+    fn announce(&mut self, mut moves: Moves, leaving: Option<NodeId>) -> RootChange {
         // What was raised and then lowered was no root before.
-        moves.raised.order();
-        moves.lowered.order();
-        moves.lowered.retain(|id| moves.raised.binary_search(id).is_err());
-        moves.raised.retain(|&id| self.nodes.is_root(id));
-        moves.lowered.extend(leaving);
+        moves.promoted.order();
+        moves.demoted.order();
+        moves.demoted.retain(|id| moves.promoted.binary_search(id).is_err());
+        moves.promoted.retain(|&id| self.nodes.is_root(id));
+        moves.demoted.extend(leaving);
         let all = |ids: Vec<NodeId>| {
-            let told = ids.into_iter().filter(|id| self.is_told(*id));
-            told.map(|id| Arc::new(self.nodes.conjunction(id).clone())).collect()
+            let announced = ids.into_iter().filter(|id| self.is_announced(*id));
+            announced.map(|id| Arc::new(self.nodes.conjunction(id).clone())).collect()
         };
-        let change = RootChange { added: all(moves.raised), removed: all(moves.lowered) };
-        self.count_told(&change);
+        let change = RootChange { added: all(moves.promoted), removed: all(moves.demoted) };
+        self.count_announced(&change);
         change
     }
 
-    fn count_told(&mut self, change: &RootChange) {
+    fn count_announced(&mut self, change: &RootChange) {
         self.root_count = self.root_count + change.added.len() - change.removed.len();
     }
 }
@@ -431,14 +431,14 @@ fn sorted(mut change: RootChange) -> RootChange {
 }
 
 /// Whether `a` covers `b` and, if each covers the other, comes first.
-fn stands_above(a: &Conjunction, b: &Conjunction, effort: &Effort) -> bool {
+fn dominates(a: &Conjunction, b: &Conjunction, budget: &WorkBudget) -> bool {
     #[cfg(test)]
     tests::COMPARISONS.set(tests::COMPARISONS.get() + 1);
-    covers_with(a, b, effort) && (!a.has_patterns() && !b.has_patterns() || a < b || !covers_with(b, a, effort))
+    covers_with(a, b, budget) && (!a.has_patterns() && !b.has_patterns() || a < b || !covers_with(b, a, budget))
 }
 
-fn is_above(nodes: &Nodes, a: NodeId, b: NodeId, effort: &Effort) -> bool {
-    stands_above(nodes.conjunction(a), nodes.conjunction(b), effort)
+fn is_above(nodes: &Nodes, a: NodeId, b: NodeId, budget: &WorkBudget) -> bool {
+    dominates(nodes.conjunction(a), nodes.conjunction(b), budget)
 }
 
 impl RootDifference {

@@ -57,7 +57,7 @@ impl Nodes {
     }
 
     /// Asks the processor for what finding a conjunction will need.
-    pub(crate) fn expect(&self, conjunction: &Conjunction) {
+    pub(crate) fn prefetch_lookup(&self, conjunction: &Conjunction) {
         self.directory.prefetch(self.hash(conjunction));
     }
 
@@ -156,7 +156,7 @@ impl Nodes {
     }
 
     /// Hangs a node without a parent, and with it what hangs below.
-    pub(crate) fn hang(&mut self, child: NodeId, parent: NodeId) {
+    pub(crate) fn attach(&mut self, child: NodeId, parent: NodeId) {
         let next = std::mem::replace(&mut self.node_mut(parent).first_child, child);
         if next != NONE {
             self.node_mut(next).previous = child;

@@ -41,12 +41,12 @@ pub struct PredicateShape {
 }
 
 /// So much of a test counts as one test more when tests are sorted.
-const LONG: usize = 256;
+const BYTES_PER_WEIGHT: usize = 256;
 
 /// What it takes to compare a test with others; 1 for nearly all.
 fn weight(test: &Test) -> usize {
     let Test::In(set) = test else { return 1 };
-    1 + (size(set.strings()) + 16 * interval_count(set)) / LONG
+    1 + (size(set.strings()) + 16 * interval_count(set)) / BYTES_PER_WEIGHT
 }
 
 impl PredicateShape {
@@ -77,8 +77,8 @@ fn depth(tests: &[&Test]) -> usize {
     // In this order a span contains exactly those behind it, on its line, that end no later. So the chains are the sequences
     // of ends that never grow. By its length less one: the end, as late as can be, of a chain.
     let above = usize::from(spans.first().is_some_and(Span::is_mixed));
-    let lines = spans[above..].chunk_by(|a, b| a.is_on_line_of(b));
-    let deepest = lines.map(|line| {
+    let axes = spans[above..].chunk_by(|a, b| a.is_on_axis_of(b));
+    let deepest = axes.map(|line| {
         let mut ends: Vec<Code> = Vec::new();
         for (_, high) in line.iter().map(Span::ends) {
             let length = ends.partition_point(|end| *end >= high);

@@ -26,7 +26,7 @@ impl Model {
     /// Those above which none stands; of equivalent ones the smallest.
     fn roots(&self) -> BTreeSet<Conjunction> {
         let is_root = |one: &&Conjunction| {
-            !self.0.keys().any(|other| other != *one && stands_above(other, one, &Effort::default()))
+            !self.0.keys().any(|other| other != *one && dominates(other, one, &WorkBudget::default()))
         };
         self.0.keys().filter(is_root).cloned().collect()
     }
@@ -63,19 +63,19 @@ fn change(before: &BTreeSet<Conjunction>, after: &BTreeSet<Conjunction>) -> Root
 
 fn assert_invariants(forest: &Forest) {
     let nodes = &forest.nodes;
-    let mut hanging = 0;
+    let mut attached = 0;
     let mut trees: Vec<NodeId> = nodes.roots().collect();
     while let Some(parent) = trees.pop() {
         let conjunction = nodes.conjunction(parent);
         assert_eq!(nodes.find(conjunction, nodes.hash(conjunction)), Some(parent));
-        hanging += 1;
+        attached += 1;
         for child in nodes.children(parent) {
             assert_eq!(nodes.parent(child), Some(parent));
             assert!(crate::covers(nodes.conjunction(parent), nodes.conjunction(child)));
             trees.push(child);
         }
     }
-    assert_eq!(hanging, nodes.len());
+    assert_eq!(attached, nodes.len());
 }
 
 fn assert_is_as_new(forest: &Forest) {
@@ -96,7 +96,7 @@ fn run(pool: &[Conjunction], steps: &[Step]) {
         if number % 8 == 0 {
             forest.prefetch(&steps.iter().skip(number).take(6).map(|step| &pool[step.1]).collect::<Vec<_>>());
         }
-        let change_told = if is_insert {
+        let reported = if is_insert {
             model.insert(owner, conjunction);
             forest.insert(owner, conjunction)
         } else {
@@ -105,7 +105,7 @@ fn run(pool: &[Conjunction], steps: &[Step]) {
         };
         let after = model.roots();
         assert_eq!(roots(&forest), after);
-        assert_eq!(change_told, change(&before, &after));
+        assert_eq!(reported, change(&before, &after));
         assert_eq!((forest.len(), forest.root_count()), (model.0.len(), after.len()));
         assert_eq!(forest.is_empty(), model.0.is_empty());
         assert_invariants(&forest);
@@ -115,12 +115,12 @@ fn run(pool: &[Conjunction], steps: &[Step]) {
 
 /// What changes before earlier changes are complete ends in the same roots. Meanwhile there are more of them, but none is missing.
 fn run_without_settling(pool: &[Conjunction], steps: &[Step]) {
-    let (mut forest, mut model, mut told) = (Forest::new(), Model::default(), BTreeSet::new());
-    let mut tell = |forest: &Forest, model: &Model, change: RootChange| {
-        assert!(change.added.iter().all(|root| told.insert(Conjunction::clone(root))));
-        assert!(change.removed.iter().all(|root| told.remove(&**root)));
-        assert_eq!((roots(forest), forest.root_count()), (told.clone(), told.len()));
-        assert!(model.0.keys().all(|one| told.iter().any(|root| crate::covers(root, one))));
+    let (mut forest, mut model, mut announced) = (Forest::new(), Model::default(), BTreeSet::new());
+    let mut announce = |forest: &Forest, model: &Model, change: RootChange| {
+        assert!(change.added.iter().all(|root| announced.insert(Conjunction::clone(root))));
+        assert!(change.removed.iter().all(|root| announced.remove(&**root)));
+        assert_eq!((roots(forest), forest.root_count()), (announced.clone(), announced.len()));
+        assert!(model.0.keys().all(|one| announced.iter().any(|root| crate::covers(root, one))));
     };
     for (number, &(owner, index, is_insert)) in steps.iter().chain(&model_removals(pool)).enumerate() {
         let one = [(owner, &pool[index])];
@@ -130,11 +130,11 @@ fn run_without_settling(pool: &[Conjunction], steps: &[Step]) {
         }
         let (wanted, unwanted) = one.split_at(usize::from(is_insert));
         let change = forest.change(wanted.iter().copied(), unwanted.iter().copied());
-        tell(&forest, &model, change);
+        announce(&forest, &model, change);
         if number % 7 == 0 {
             while !forest.is_settled() {
                 let change = forest.settle();
-                tell(&forest, &model, change);
+                announce(&forest, &model, change);
             }
             assert_eq!(roots(&forest), model.roots());
             assert_invariants(&forest);
@@ -208,7 +208,7 @@ fn equal_conjunctions_live_until_both_owners_are_gone() {
 }
 
 #[test]
-fn a_cover_that_leaves_reveals_what_it_hid() {
+fn removing_a_root_promotes_its_child() {
     let [wide, narrow, narrower] = [1, 2, 3].map(|least| single("a", Test::compare(Comparison::Ge, least)));
     let mut forest = Forest::new();
     for conjunction in [&narrower, &wide, &narrow] {
@@ -221,7 +221,7 @@ fn a_cover_that_leaves_reveals_what_it_hid() {
 
 /// Neither for long ones nor, when all words are taken, for any.
 #[test]
-fn roots_that_the_index_has_no_room_for_are_looked_at_one_by_one() {
+fn unindexed_roots_are_scanned() {
     let bounded = |names: &[&str], least: i64| {
         let constraints = names.iter().map(|name| Constraint::compare(*name, Comparison::Ge, least));
         Conjunction::new(constraints).expect("satisfiable")
@@ -261,7 +261,7 @@ fn true_covers_all() {
 
 /// Long strings of one beginning have one code; numbers beyond 2^53 share a float.
 #[test]
-fn values_that_the_index_cannot_tell_apart_are_told_apart() {
+fn values_with_equal_codes_stay_distinct() {
     let strings =
         ["", "1", "2"].map(|end| Test::compare(Comparison::Eq, format!("a long common beginning {end}").as_str()));
     let numbers = [0, 1, 2].map(|offset| Test::compare(Comparison::Eq, (1_i64 << 60) + offset));
@@ -276,7 +276,7 @@ fn values_that_the_index_cannot_tell_apart_are_told_apart() {
 }
 
 #[test]
-fn predicates_of_the_roots_are_summed_up() {
+fn predicates_of_the_roots_are_summarised() {
     let mut forest = Forest::new();
     for (index, least) in [(1, 1), (2, 2), (3, 2), (1, 3)] {
         forest.insert(1, &parsed(&format!("topic = {index} AND amount >= {least}")));
@@ -392,7 +392,7 @@ fn boxes_are_compared_with_few_others() {
 
 /// None of them covers another one, and each covers all single values but one.
 #[test]
-fn what_differs_from_one_value_each_is_compared_with_few_others() {
+fn inequalities_are_compared_with_few_others() {
     let mut forest = Forest::new();
     let compared = comparisons(|| {
         insert_all(&mut forest, 1, (0..1_000).map(|value| single("a", Test::compare(Comparison::Ne, value))));
@@ -432,7 +432,7 @@ fn patterns_that_begin_alike_are_compared_with_few_others() {
 
 /// A look-up ends among very many lists. A filter that covers them all still finds each.
 #[test]
-fn a_look_up_gives_up_on_lists_that_it_rules_out_and_on_no_others() {
+fn a_lookup_limits_only_the_lists_that_it_rejects() {
     let list = |values: &[u32]| {
         let values: Vec<String> = values.iter().map(|value| format!("'v{value:05}'")).collect();
         parsed(&format!("name IN ('a', {}, 'z')", values.join(", ")))
@@ -469,7 +469,7 @@ fn children_with_two_bounds_are_compared_with_few() {
 }
 
 #[test]
-fn the_largest_roots_stand_for_all_below_them() {
+fn the_largest_roots_count_their_descendants() {
     let least = |attribute, least: i64| single(attribute, Test::compare(Comparison::Ge, least));
     let mut forest = Forest::new();
     for (owner, conjunction) in [(1, least("a", 1)), (2, least("a", 2)), (3, least("a", 3)), (3, least("b", 1))] {
@@ -491,7 +491,7 @@ fn the_largest_roots_stand_for_all_below_them() {
     insert_all(
         &mut forest,
         1,
-        (0..=LOOKED_THROUGH as i64).map(|value| single("c", Test::compare(Comparison::Eq, value))),
+        (0..=MAX_SUMMARIZED_NODES as i64).map(|value| single("c", Test::compare(Comparison::Eq, value))),
     );
     assert_eq!(forest.largest_roots(9), None);
 }

@@ -15,7 +15,7 @@
 //!
 //! Of the users so found, most are ruled out by two looks, before `covers` decides: at the signature, which is kept beside the
 //! user's number and tells of the attributes and single values it asks for; and at the outlines of its predicates, which are
-//! kept together. Patterns are ruled out by their [`Pieces`], too. Nothing orders lists, or patterns that begin alike. So a look-up
+//! kept together. Patterns are ruled out by their [`PatternBits`], too. Nothing orders lists, or patterns that begin alike. So a look-up
 //! ends when it has ruled out very many of these.
 
 mod pattern_bits;
@@ -23,12 +23,14 @@ mod predicate_forest;
 mod records;
 pub(crate) mod span;
 
-use crate::budget::Effort;
+use crate::budget::WorkBudget;
 use crate::forest::nodes::{NodeId, Nodes, RootId};
 use crate::forest::summary::{PredicateShape, PredicateSummary};
-use crate::index::pattern_bits::Pieces;
-use crate::index::predicate_forest::{Credit, Found, Key, NOWHERE, Place, PredicateForest, User, Users};
-use crate::index::span::{Outline, Span};
+use crate::index::pattern_bits::PatternBits;
+use crate::index::predicate_forest::{
+    BlockPosition, Found, Key, NO_HINT, Posting, Postings, PredicateForest, SplitCredit,
+};
+use crate::index::span::{CompactSpan, Span};
 use enroute_filter::{Conjunction, Constraint, Test};
 use enroute_tables::{Order, prefetch, prefetch_all};
 use records::{Record, Records};
@@ -44,12 +46,12 @@ pub(crate) struct RootIndex {
     names: HashMap<Arc<str>, u32, foldhash::fast::RandomState>,
     attributes: Vec<Attribute>,
     unused: Vec<u32>,
-    credit: Credit,
+    credit: SplitCredit,
     records: Records,
     /// Roots that there is no room for; looked at one by one.
     unnumbered: BTreeSet<NodeId>,
-    /// What is [expected](RootIndex::expect) next, as it was read. Forgotten when an attribute gets or loses a number.
-    expected: VecDeque<(Conjunction, Reading)>,
+    /// What is [expected](RootIndex::prefetch) next, as it was read. Forgotten when an attribute gets or loses a number.
+    prefetched: VecDeque<(Conjunction, Query)>,
 }
 
 /// What the roots say of one attribute.
@@ -66,14 +68,14 @@ impl Attribute {
     }
 
     /// Where the predicates are that a span may cover.
-    fn find_covered(&self, span: &Span, [posted, others]: Near) -> [Found; 2] {
+    fn find_covered(&self, span: &Span, [posted, others]: Hints) -> [Found; 2] {
         let keys = |group| span.keys_of_covered(group);
         [self.posted.find(keys, posted), self.others.find(keys, others)]
     }
 
     /// The users of these.
-    fn users<'a>(&'a self, [posted, others]: &[Found; 2]) -> impl Iterator<Item = &'a Users> {
-        self.posted.users(posted).chain(self.others.users(others))
+    fn postings<'a>(&'a self, [posted, others]: &[Found; 2]) -> impl Iterator<Item = &'a Postings> {
+        self.posted.postings(posted).chain(self.others.postings(others))
     }
 }
 
@@ -83,43 +85,43 @@ const OTHERS_BLOCK: usize = if cfg!(test) { 4 } else { 256 };
 /// Smaller, as most look-ups are of one block for each attribute.
 const POSTED_BLOCK: usize = if cfg!(test) { 3 } else { 64 };
 
-/// So many constraints are read without an allocation, and looked at [ahead](RootIndex::expect).
-const FEW: usize = 4;
+/// So many constraints are read without an allocation, and looked at [ahead](RootIndex::prefetch).
+const INLINE_CONSTRAINTS: usize = 4;
 
 /// One look-up rules out so many roots by their pieces at most.
-const MOST_RULED_OUT: usize = 8_192;
+const MAX_REJECTED: usize = 8_192;
 
 /// Likewise by their lists. Small in tests, which otherwise would never see it reached.
-const MOST_LISTS: usize = if cfg!(test) { 200 } else { MOST_RULED_OUT };
+const MAX_REJECTED_LISTS: usize = if cfg!(test) { 200 } else { MAX_REJECTED };
 
 /// So many conjunctions are expected at most.
-const MOST_EXPECTED: usize = 64;
+const MAX_PREFETCHED: usize = 64;
 
 /// So many blocks of one look-up are asked for ahead.
-const BLOCKS_AHEAD: usize = 4;
+const PREFETCH_BLOCKS: usize = 4;
 
 /// A conjunction in the terms of the index.
 #[derive(Clone, Debug)]
-pub(crate) struct Reading {
+pub(crate) struct Query {
     /// Of each of its constraints.
-    spans: SmallVec<[Span; FEW]>,
+    spans: SmallVec<[Span; INLINE_CONSTRAINTS]>,
     /// Likewise.
-    glances: SmallVec<[Glance; FEW]>,
+    digests: SmallVec<[Digest; INLINE_CONSTRAINTS]>,
     /// Of the first ones.
-    near: [Near; FEW],
+    hint: [Hints; INLINE_CONSTRAINTS],
     signature: u32,
-    pieces: Option<Pieces>,
+    pattern_bits: Option<PatternBits>,
 }
 
 /// Where a predicate stood among the posted ones and among the others a short while ago. It decides about time only.
-type Near = [Place; 2];
+type Hints = [BlockPosition; 2];
 
 /// A predicate in few bytes.
 #[derive(Clone, Copy, Debug)]
-struct Glance {
+struct Digest {
     /// The number of the attribute, or [`UNKNOWN`].
     attribute: u32,
-    outline: Outline,
+    compact: CompactSpan,
 }
 
 /// Orders conjunctions such that none covers one with a lesser width.
@@ -131,21 +133,21 @@ pub(crate) struct Width {
 }
 
 /// In place of the number of an attribute that no root speaks of.
-const UNKNOWN: u32 = MOST_ATTRIBUTES as u32;
+const UNKNOWN: u32 = MAX_ATTRIBUTES as u32;
 
 /// Their numbers share a word with a byte. Small in tests, which otherwise would never see it reached.
-const MOST_ATTRIBUTES: usize = if cfg!(test) { 4 } else { (1 << 24) - 1 };
+const MAX_ATTRIBUTES: usize = if cfg!(test) { 4 } else { (1 << 24) - 1 };
 
 /// What a root says of its attributes is gone through again and again, so one that speaks of more is not taken in. Small in
 /// tests, as above.
-const MOST_CONSTRAINTS: usize = if cfg!(test) { 3 } else { 256 };
+const MAX_CONSTRAINTS: usize = if cfg!(test) { 3 } else { 256 };
 
 /// Attributes that are told of.
-const MOST_SUMMARIES: usize = 32;
+const MAX_SUMMARIES: usize = 32;
 
 /// Predicates that are sorted for that, of which long ones count as several. Small in tests, which otherwise would never see it
 /// reached.
-const MOST_SORTED: usize = if cfg!(test) { 12 } else { 4_096 };
+const MAX_SORTED: usize = if cfg!(test) { 12 } else { 4_096 };
 
 /// Of the roots that have no record.
 const UNNUMBERED: RootId = RootId(u32::MAX);
@@ -159,64 +161,74 @@ pub(crate) struct Narrowest {
 
 impl RootIndex {
     /// Looks at a conjunction.
-    pub(crate) fn read(&self, conjunction: &Conjunction) -> Reading {
+    pub(crate) fn analyze(&self, conjunction: &Conjunction) -> Query {
         let constraints = conjunction.constraints();
-        let spans: SmallVec<[Span; FEW]> = constraints.iter().map(|constraint| Span::of(constraint.test())).collect();
-        let glance = |(constraint, span): (&Constraint, &Span)| Glance {
+        let spans: SmallVec<[Span; INLINE_CONSTRAINTS]> =
+            constraints.iter().map(|constraint| Span::of(constraint.test())).collect();
+        let digest = |(constraint, span): (&Constraint, &Span)| Digest {
             attribute: self.names.get(&**constraint.attribute()).copied().unwrap_or(UNKNOWN),
-            outline: span.outline(constraint.test()),
+            compact: span.compact(constraint.test()),
         };
-        let glances: SmallVec<[Glance; FEW]> = constraints.iter().zip(&spans).map(glance).collect();
-        let signature = signature(&glances);
-        Reading { spans, glances, near: [[NOWHERE; 2]; FEW], signature, pieces: Pieces::of(conjunction) }
+        let digests: SmallVec<[Digest; INLINE_CONSTRAINTS]> = constraints.iter().zip(&spans).map(digest).collect();
+        let signature = signature(&digests);
+        Query {
+            spans,
+            digests,
+            hint: [[NO_HINT; 2]; INLINE_CONSTRAINTS],
+            signature,
+            pattern_bits: PatternBits::of(conjunction),
+        }
     }
 
-    /// As [`RootIndex::read`], and sooner if it was expected.
-    pub(crate) fn read_next(&mut self, conjunction: &Conjunction) -> Reading {
-        let Some(place) = self.expected.iter().position(|(expected, _)| expected == conjunction) else {
-            return self.read(conjunction);
+    /// As [`RootIndex::analyze`], and sooner if it was expected.
+    pub(crate) fn analyze_next(&mut self, conjunction: &Conjunction) -> Query {
+        let Some(place) = self.prefetched.iter().position(|(prefetched, _)| prefetched == conjunction) else {
+            return self.analyze(conjunction);
         };
-        self.expected.drain(..place);
-        self.expected.pop_front().expect("it was just found").1
+        self.prefetched.drain(..place);
+        self.prefetched.pop_front().expect("it was just found").1
     }
 
     /// The first root found that `covers` confirms, asked about those that may cover what was read.
     pub(crate) fn find_coverer(
         &self,
-        reading: &Reading,
-        effort: &Effort,
+        query: &Query,
+        budget: &WorkBudget,
         covers: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
-        let posted = reading.spans.iter().zip(&reading.glances).enumerate().find_map(|(constraint, (span, glance))| {
-            let posted = &self.attributes.get(glance.attribute as usize)?.posted;
-            let found = posted.find(|group| span.keys_of_covering(group), reading.near(constraint)[0]);
-            let sift = |users: &Users| self.records.sift(users, |signature| signature & !reading.signature == 0);
-            let records = posted.users(&found).flat_map(sift).map(|id| self.records.get(id));
-            let records = by_outlines(records, |record| may_cover(record.glances(), reading.glances.iter().copied()));
-            let fits = |theirs: Pieces| reading.pieces.is_none_or(|mine| theirs.may_cover(mine));
-            by_pieces(records, effort, fits).find(|root| covers(*root))
+        let posted = query.spans.iter().zip(&query.digests).enumerate().find_map(|(constraint, (span, digest))| {
+            let posted = &self.attributes.get(digest.attribute as usize)?.posted;
+            let found = posted.find(|group| span.keys_of_covering(group), query.hint(constraint)[0]);
+            let filter_by_signature = |postings: &Postings| {
+                self.records.filter_by_signature(postings, |signature| signature & !query.signature == 0)
+            };
+            let records = posted.postings(&found).flat_map(filter_by_signature).map(|id| self.records.get(id));
+            let records = filter_by_spans(records, |record| may_cover(record.digests(), query.digests.iter().copied()));
+            let fits = |theirs: PatternBits| query.pattern_bits.is_none_or(|mine| theirs.may_cover(mine));
+            filter_by_patterns(records, budget, fits).find(|root| covers(*root))
         });
         posted.or_else(|| self.unnumbered.iter().copied().find(|&root| covers(root)))
     }
 
     /// The constraint that covers the fewest predicates of the roots; none if what was read has no constraint.
-    pub(crate) fn narrowest(&self, reading: &Reading) -> Option<Narrowest> {
+    pub(crate) fn narrowest(&self, query: &Query) -> Option<Narrowest> {
         let mut narrowest: Option<Narrowest> = None;
         let mut fewest = usize::MAX;
-        let constraints = || reading.spans.iter().zip(&reading.glances).enumerate();
+        let constraints = || query.spans.iter().zip(&query.digests).enumerate();
         // Single values are looked up fastest, and when they are rare nothing else need be.
-        let points = constraints().filter(|(_, (_, glance))| glance.outline.is_point());
-        let others = constraints().filter(|(_, (_, glance))| !glance.outline.is_point());
-        for (constraint, (span, glance)) in points.chain(others) {
-            let Some(attribute) = self.attributes.get(glance.attribute as usize) else {
+        let points = constraints().filter(|(_, (_, digest))| digest.compact.is_point());
+        let others = constraints().filter(|(_, (_, digest))| !digest.compact.is_point());
+        for (constraint, (span, digest)) in points.chain(others) {
+            let Some(attribute) = self.attributes.get(digest.attribute as usize) else {
                 return Some(Narrowest { constraint, found: Default::default() });
             };
-            let found = attribute.find_covered(span, reading.near(constraint));
+            let found = attribute.find_covered(span, query.hint(constraint));
             // Single values mostly share their blocks with many others.
-            let strangers = if glance.outline.is_point() { OTHERS_BLOCK + 2 * POSTED_BLOCK } else { 0 };
-            let users = count(attribute.users(&found), fewest.saturating_add(strangers)).saturating_sub(strangers);
-            if users < fewest {
-                fewest = users;
+            let unrelated = if digest.compact.is_point() { OTHERS_BLOCK + 2 * POSTED_BLOCK } else { 0 };
+            let postings =
+                count(attribute.postings(&found), fewest.saturating_add(unrelated)).saturating_sub(unrelated);
+            if postings < fewest {
+                fewest = postings;
                 narrowest = Some(Narrowest { constraint, found });
             }
             if fewest == 0 {
@@ -229,96 +241,102 @@ impl RootIndex {
     /// All roots that `is_covered` confirms, asked about those that what was read may cover.
     pub(crate) fn find_covered<'a>(
         &'a self,
-        reading: &'a Reading,
+        query: &'a Query,
         narrowest: &'a Narrowest,
-        effort: &'a Effort,
+        budget: &'a WorkBudget,
         is_covered: impl Fn(NodeId) -> bool + Copy + 'a,
     ) -> impl Iterator<Item = NodeId> + 'a {
-        let attribute = self.attributes.get(reading.glances[narrowest.constraint].attribute as usize);
-        let sift = |users: &Users| self.records.sift(users, |signature| reading.signature & !signature == 0);
-        let users = attribute.into_iter().flat_map(|attribute| attribute.users(&narrowest.found));
-        let records = users.flat_map(sift).map(|id| self.records.get(id));
-        let records = by_outlines(records, |record| may_cover(reading.glances.iter().copied(), record.glances()));
-        let fits = |theirs| reading.pieces.is_none_or(|mine| mine.may_cover(theirs));
-        by_pieces(records, effort, fits).chain(self.unnumbered.iter().copied()).filter(move |&root| is_covered(root))
+        let attribute = self.attributes.get(query.digests[narrowest.constraint].attribute as usize);
+        let filter_by_signature = |postings: &Postings| {
+            self.records.filter_by_signature(postings, |signature| query.signature & !signature == 0)
+        };
+        let postings = attribute.into_iter().flat_map(|attribute| attribute.postings(&narrowest.found));
+        let records = postings.flat_map(filter_by_signature).map(|id| self.records.get(id));
+        let records = filter_by_spans(records, |record| may_cover(query.digests.iter().copied(), record.digests()));
+        let fits = |theirs| query.pattern_bits.is_none_or(|mine| mine.may_cover(theirs));
+        filter_by_patterns(records, budget, fits)
+            .chain(self.unnumbered.iter().copied())
+            .filter(move |&root| is_covered(root))
     }
 
     /// Asks the processor for what placing some conjunctions as roots will need, and keeps what it finds out. Each step is taken for
     /// all before the next one.
-    pub(crate) fn expect(&mut self, conjunctions: &[&Conjunction]) {
+    pub(crate) fn prefetch(&mut self, conjunctions: &[&Conjunction]) {
         if self.names.is_empty() {
             return;
         }
-        self.expected.clear();
-        let room = FEW * conjunctions.len();
+        self.prefetched.clear();
+        let room = INLINE_CONSTRAINTS * conjunctions.len();
         let (mut searched, mut joined) = (Vec::with_capacity(room), Vec::with_capacity(room));
-        for &conjunction in conjunctions.iter().filter(|it| it.constraints().len() <= 2 * FEW).take(MOST_EXPECTED) {
-            let mut reading = self.read(conjunction);
-            for (constraint, (span, glance)) in reading.spans.iter().zip(&reading.glances).enumerate() {
-                let Some(Attribute { posted, others }) = self.attributes.get(glance.attribute as usize) else {
+        for &conjunction in
+            conjunctions.iter().filter(|it| it.constraints().len() <= 2 * INLINE_CONSTRAINTS).take(MAX_PREFETCHED)
+        {
+            let mut query = self.analyze(conjunction);
+            for (constraint, (span, digest)) in query.spans.iter().zip(&query.digests).enumerate() {
+                let Some(Attribute { posted, others }) = self.attributes.get(digest.attribute as usize) else {
                     continue;
                 };
-                let found = posted.find(|group| span.keys_of_covering(group), NOWHERE);
-                let blocks = posted.users(&found).take(BLOCKS_AHEAD).inspect(|users| prefetch(*users));
-                searched.extend(blocks.map(|users| (users, reading.signature)));
-                let (place, users) = others.neighbours(key(span)).unzip();
-                joined.extend(users.inspect(|users| prefetch(*users)));
-                if let Some(near) = reading.near.get_mut(constraint) {
-                    *near = [found.first(), place.unwrap_or(NOWHERE)];
+                let found = posted.find(|group| span.keys_of_covering(group), NO_HINT);
+                let blocks = posted.postings(&found).take(PREFETCH_BLOCKS).inspect(|postings| prefetch(*postings));
+                searched.extend(blocks.map(|postings| (postings, query.signature)));
+                let (place, postings) = others.neighbours(key(span)).unzip();
+                joined.extend(postings.inspect(|postings| prefetch(*postings)));
+                if let Some(hint) = query.hint.get_mut(constraint) {
+                    *hint = [found.first(), place.unwrap_or(NO_HINT)];
                 }
             }
-            self.expected.push_back((conjunction.clone(), reading));
+            self.prefetched.push_back((conjunction.clone(), query));
         }
-        for (users, _) in &searched {
-            prefetch_all(users);
+        for (postings, _) in &searched {
+            prefetch_all(postings);
         }
-        for user in joined.iter().filter_map(|users| users.last()) {
-            prefetch(user);
+        for posting in joined.iter().filter_map(|postings| postings.last()) {
+            prefetch(posting);
         }
-        for (users, mine) in searched {
-            self.records.sift(users, |theirs| (theirs & !mine == 0) | (mine & !theirs == 0));
+        for (postings, mine) in searched {
+            self.records.filter_by_signature(postings, |theirs| (theirs & !mine == 0) | (mine & !theirs == 0));
         }
     }
 
     /// Takes in a root, posted under its narrowest constraint.
-    pub(crate) fn insert(&mut self, node: NodeId, reading: &mut Reading, posted: &Narrowest, nodes: &Nodes) -> RootId {
-        if !self.has_room(reading) {
+    pub(crate) fn insert(&mut self, node: NodeId, query: &mut Query, posted: &Narrowest, nodes: &Nodes) -> RootId {
+        if !self.has_room(query) {
             self.unnumbered.insert(node);
             return UNNUMBERED;
         }
         let (constraints, mut is_renumbered) = (nodes.conjunction(node).constraints(), false);
-        for (glance, constraint) in reading.glances.iter_mut().zip(constraints) {
-            if glance.attribute == UNKNOWN {
-                glance.attribute = self.number(constraint.attribute());
+        for (digest, constraint) in query.digests.iter_mut().zip(constraints) {
+            if digest.attribute == UNKNOWN {
+                digest.attribute = self.number(constraint.attribute());
                 is_renumbered = true;
             }
         }
         if is_renumbered {
-            self.expected.clear();
-            reading.signature = signature(&reading.glances);
+            self.prefetched.clear();
+            query.signature = signature(&query.digests);
         }
-        let id = self.records.add(node, posted.constraint, reading);
-        let user = User { id, signature: reading.signature };
-        for (constraint, (span, glance)) in reading.spans.iter().zip(&reading.glances).enumerate() {
+        let id = self.records.add(node, posted.constraint, query);
+        let posting = Posting { id, signature: query.signature };
+        for (constraint, (span, digest)) in query.spans.iter().zip(&query.digests).enumerate() {
             let records = &self.records;
-            let ranks_of = |users: &[User]| records.ranks(users, glance.attribute);
-            let keys_of = |users: &[User]| records.keys(users, glance.attribute, nodes);
-            let attribute = &mut self.attributes[glance.attribute as usize];
-            let (key, near) = (key(span), reading.near(constraint));
+            let ranks_of = |postings: &[Posting]| records.ranks(postings, digest.attribute);
+            let keys_of = |postings: &[Posting]| records.keys(postings, digest.attribute, nodes);
+            let attribute = &mut self.attributes[digest.attribute as usize];
+            let (key, hint) = (key(span), query.hint(constraint));
             match constraint == posted.constraint {
-                true => attribute.posted.insert(user, key, near[0], &mut self.credit, ranks_of, keys_of),
-                false => attribute.others.insert(user, key, near[1], &mut self.credit, ranks_of, keys_of),
+                true => attribute.posted.insert(posting, key, hint[0], &mut self.credit, ranks_of, keys_of),
+                false => attribute.others.insert(posting, key, hint[1], &mut self.credit, ranks_of, keys_of),
             }
         }
         RootId(id)
     }
 
     /// Whether there are numbers for all its attributes, and a place for its record.
-    fn has_room(&self, reading: &Reading) -> bool {
-        let new = reading.glances.iter().filter(|glance| glance.attribute == UNKNOWN).count();
-        reading.glances.len() <= MOST_CONSTRAINTS
-            && new <= self.unused.len() + (MOST_ATTRIBUTES - self.attributes.len())
-            && self.records.has_room(reading)
+    fn has_room(&self, query: &Query) -> bool {
+        let new = query.digests.iter().filter(|digest| digest.attribute == UNKNOWN).count();
+        query.digests.len() <= MAX_CONSTRAINTS
+            && new <= self.unused.len() + (MAX_ATTRIBUTES - self.attributes.len())
+            && self.records.has_room(query)
     }
 
     /// Forgets a root.
@@ -346,15 +364,15 @@ impl RootIndex {
         let number = self.names.get(attribute).copied();
         number.into_iter().flat_map(move |number| {
             let Attribute { posted, others } = &self.attributes[number as usize];
-            let users = posted.all_users().chain(others.all_users());
-            users.map(move |user| self.records.get(user.id).test(number, nodes))
+            let postings = posted.all_postings().chain(others.all_postings());
+            postings.map(move |posting| self.records.get(posting.id).test(number, nodes))
         })
     }
 
     fn remove_record(&mut self, id: u32, conjunction: &Conjunction) {
         let record = self.records.get(id);
         let posted = record.posted();
-        let numbers: Vec<u32> = record.glances().map(|glance| glance.attribute).collect();
+        let numbers: Vec<u32> = record.digests().map(|digest| digest.attribute).collect();
         for (index, (&number, constraint)) in numbers.iter().zip(conjunction.constraints()).enumerate() {
             let key = key(&Span::of(constraint.test()));
             let attribute = &mut self.attributes[number as usize];
@@ -365,7 +383,7 @@ impl RootIndex {
             if attribute.posted.is_empty() && attribute.others.is_empty() {
                 self.names.remove(&**constraint.attribute());
                 self.unused.push(number);
-                self.expected.clear();
+                self.prefetched.clear();
             }
         }
         self.records.remove(id);
@@ -384,7 +402,7 @@ impl RootIndex {
 }
 
 /// The records whose outlines fit. It ends when too many with lists did not fit.
-fn by_outlines<'a>(
+fn filter_by_spans<'a>(
     records: impl Iterator<Item = Record<'a>>,
     fits: impl Fn(&Record<'a>) -> bool,
 ) -> impl Iterator<Item = Record<'a>> {
@@ -393,95 +411,95 @@ fn by_outlines<'a>(
         if fits(&record) {
             return Some(Some(record));
         }
-        ruled_out += usize::from(record.glances().any(|glance| glance.outline.is_list()));
-        (ruled_out < MOST_LISTS).then_some(None)
+        ruled_out += usize::from(record.digests().any(|digest| digest.compact.is_list()));
+        (ruled_out < MAX_REJECTED_LISTS).then_some(None)
     };
     records.map_while(judge).flatten()
 }
 
 /// The roots of those records whose pieces fit, or that have none. It ends when too many did not fit.
-fn by_pieces<'a>(
+fn filter_by_patterns<'a>(
     records: impl Iterator<Item = Record<'a>>,
-    effort: &Effort,
-    fits: impl Fn(Pieces) -> bool,
+    budget: &WorkBudget,
+    fits: impl Fn(PatternBits) -> bool,
 ) -> impl Iterator<Item = NodeId> {
     let mut ruled_out = 0;
     let judge = move |record: Record<'a>| {
-        if record.pieces().is_none_or(&fits) {
+        if record.char_bits().is_none_or(&fits) {
             return Some(Some(record.node()));
         }
         ruled_out += 1;
-        (ruled_out < MOST_RULED_OUT && effort.take_steps(1)).then_some(None)
+        (ruled_out < MAX_REJECTED && budget.take_steps(1)).then_some(None)
     };
     records.map_while(judge).flatten()
 }
 
 /// How many users some blocks hold. No more than `most` are counted.
-fn count<'a>(mut blocks: impl Iterator<Item = &'a Users>, most: usize) -> usize {
-    blocks.try_fold(0, |count, users| Some(count + users.len()).filter(|count| *count < most)).unwrap_or(most)
+fn count<'a>(mut blocks: impl Iterator<Item = &'a Postings>, most: usize) -> usize {
+    blocks.try_fold(0, |count, postings| Some(count + postings.len()).filter(|count| *count < most)).unwrap_or(most)
 }
 
 /// See [`Forest::predicates`](crate::Forest::predicates), of the roots of several forests.
 pub(crate) fn predicates(forests: &[(&RootIndex, &Nodes)]) -> Vec<PredicateSummary> {
-    let mut users: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
+    let mut postings: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
     for (index, _) in forests {
         for (name, &number) in &index.names {
-            *users.entry(name).or_default() += index.attributes[number as usize].len();
+            *postings.entry(name).or_default() += index.attributes[number as usize].len();
         }
     }
     let mut attributes: Vec<(Reverse<usize>, &Arc<str>)> =
-        users.into_iter().map(|(name, users)| (Reverse(users), name)).collect();
-    if attributes.len() > MOST_SUMMARIES {
-        attributes.select_nth_unstable(MOST_SUMMARIES);
-        attributes.truncate(MOST_SUMMARIES);
+        postings.into_iter().map(|(name, postings)| (Reverse(postings), name)).collect();
+    if attributes.len() > MAX_SUMMARIES {
+        attributes.select_nth_unstable(MAX_SUMMARIES);
+        attributes.truncate(MAX_SUMMARIES);
     }
     attributes.order();
-    let mut left = MOST_SORTED;
-    let summary = |(Reverse(users), name): (Reverse<usize>, &Arc<str>)| {
+    let mut left = MAX_SORTED;
+    let summary = |(Reverse(postings), name): (Reverse<usize>, &Arc<str>)| {
         let tests = forests.iter().flat_map(|(index, nodes)| index.tests(name, nodes));
-        let shape = if users <= left { PredicateShape::within(&mut left, tests) } else { None };
-        PredicateSummary { attribute: Arc::clone(name), users, shape }
+        let shape = if postings <= left { PredicateShape::within(&mut left, tests) } else { None };
+        PredicateSummary { attribute: Arc::clone(name), users: postings, shape }
     };
     attributes.into_iter().map(summary).collect()
 }
 
-impl Reading {
-    fn near(&self, constraint: usize) -> Near {
-        self.near.get(constraint).copied().unwrap_or([NOWHERE; 2])
+impl Query {
+    fn hint(&self, constraint: usize) -> Hints {
+        self.hint.get(constraint).copied().unwrap_or([NO_HINT; 2])
     }
 
     /// See [`Width`]; to be compared with that of others read from the index as it is now.
     pub(crate) fn width(&self) -> Width {
-        let ends = self.glances.iter().zip(&self.spans).map(|(glance, span)| {
-            let (low, high) = span.places(glance.outline);
-            (glance.attribute, low, Reverse(high))
+        let ends = self.digests.iter().zip(&self.spans).map(|(digest, span)| {
+            let (low, high) = span.places(digest.compact);
+            (digest.attribute, low, Reverse(high))
         });
-        Width { constraints: self.glances.len(), ends: ends.collect() }
+        Width { constraints: self.digests.len(), ends: ends.collect() }
     }
 }
 
 /// Whether a conjunction may cover another one, by the glances of both, which are in the order of the attributes' names.
-fn may_cover(mut outer: impl Iterator<Item = Glance>, mut inner: impl Iterator<Item = Glance>) -> bool {
+fn may_cover(mut outer: impl Iterator<Item = Digest>, mut inner: impl Iterator<Item = Digest>) -> bool {
     outer.all(|outer| {
         let inner = inner.find(|inner| inner.attribute == outer.attribute);
-        inner.is_some_and(|inner| outer.outline.may_contain(inner.outline))
+        inner.is_some_and(|inner| outer.compact.may_contain(inner.compact))
     })
 }
 
 /// What all that is covered has in common with what covers it, as bits: the attributes, the values that are asked for, and the
 /// cells of their lines that they do not leave. The attributes numbered first, mostly the common ones, have a bit of their own; the
 /// other bits stand for several things.
-fn signature(glances: &[Glance]) -> u32 {
+fn signature(digests: &[Digest]) -> u32 {
     const OWN: u32 = 6;
     let shared = |number: u32| 1 << (OWN + number % (u32::BITS - OWN));
-    let bits = |glance: &Glance| {
-        let Glance { attribute, outline } = *glance;
-        let value = if outline.is_point() { shared(outline.high.wrapping_add(attribute)) } else { 0 };
+    let bits = |digest: &Digest| {
+        let Digest { attribute, compact } = *digest;
+        let value = if compact.is_point() { shared(compact.high.wrapping_add(attribute)) } else { 0 };
         let cell = |cell: u32| shared(cell.wrapping_add(attribute).wrapping_mul(0x9E37_79B1) >> 8);
-        let cells = outline.cells().fold(0, |all, one| all | cell(one));
+        let cells = compact.cells().fold(0, |all, one| all | cell(one));
         value | cells | if attribute < OWN { 1 << attribute } else { shared(attribute) }
     };
-    glances.iter().fold(0, |all, glance| all | bits(glance))
+    digests.iter().fold(0, |all, digest| all | bits(digest))
 }
 
 fn key(span: &Span) -> Key {

@@ -7,46 +7,46 @@ use enroute_filter::{Conjunction, Pattern, StringSet, Symbol, Test};
 
 /// Of a conjunction that has a pattern.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pieces {
+pub(crate) struct PatternBits {
     /// What a conjunction names if this one covers it.
     needs: u128,
     /// What a conjunction may need that covers this one.
     offers: u128,
 }
 
-impl Pieces {
+impl PatternBits {
     /// So many words hold them.
     pub(crate) const WORDS: usize = 8;
 
     /// None if the conjunction has no pattern.
-    pub(crate) fn of(conjunction: &Conjunction) -> Option<Pieces> {
-        let mut all = conjunction.has_patterns().then_some(Pieces { needs: 0, offers: 0 })?;
+    pub(crate) fn of(conjunction: &Conjunction) -> Option<PatternBits> {
+        let mut all = conjunction.has_patterns().then_some(PatternBits { needs: 0, offers: 0 })?;
         for constraint in conjunction.constraints() {
             let Test::In(set) = constraint.test() else { continue };
             let strings = set.strings();
             if let Some(pattern) = plain_pattern(strings) {
-                let named = pieces(pattern.symbols());
+                let named = char_bits(pattern.symbols());
                 all.needs |= if set.classes().count() == 1 { named } else { 0 };
                 all.offers |= named;
             } else if !strings.is_empty() {
-                all.offers |= only_string(strings).map_or(u128::MAX, |only| pieces(only.chars().map(Symbol::Char)));
+                all.offers |= only_string(strings).map_or(u128::MAX, |only| char_bits(only.chars().map(Symbol::Char)));
             }
         }
         Some(all)
     }
 
-    pub(crate) fn may_cover(self, other: Pieces) -> bool {
+    pub(crate) fn may_cover(self, other: PatternBits) -> bool {
         self.needs & !other.offers == 0
     }
 
-    pub(crate) fn to_words(self) -> [u32; Pieces::WORDS] {
+    pub(crate) fn to_words(self) -> [u32; PatternBits::WORDS] {
         std::array::from_fn(|at| ([self.needs, self.offers][at / 4] >> (at % 4 * 32)) as u32)
     }
 
     #[inline]
-    pub(crate) fn from_words(words: &[u32; Pieces::WORDS]) -> Pieces {
+    pub(crate) fn from_words(words: &[u32; PatternBits::WORDS]) -> PatternBits {
         let join = |words: &[u32]| words.iter().rev().fold(0, |bits, word| bits << 32 | u128::from(*word));
-        Pieces { needs: join(&words[..4]), offers: join(&words[4..]) }
+        PatternBits { needs: join(&words[..4]), offers: join(&words[4..]) }
     }
 }
 
@@ -56,19 +56,19 @@ fn plain_pattern(set: &StringSet) -> Option<&Pattern> {
     let [pattern] = term.all_of() else { return None };
     let literal = |symbol| if let Symbol::Char(character) = symbol { Some(character) } else { None };
     let prefix: String = pattern.symbols().into_iter().map_while(literal).collect();
-    let holds_prefix = |(first, behind): (&str, Option<&str>)| {
-        first <= &*prefix && behind.is_none_or(|behind| behind > &*prefix && !behind.starts_with(&prefix))
+    let holds_prefix = |(first, end): (&str, Option<&str>)| {
+        first <= &*prefix && end.is_none_or(|end| end > &*prefix && !end.starts_with(&prefix))
     };
     (set.intervals().len() == 0 && term.none_of().is_empty() && term.within().any(holds_prefix)).then_some(pattern)
 }
 
 fn only_string(set: &StringSet) -> Option<&str> {
-    let (first, behind) = set.intervals().next().filter(|_| set.intervals().len() == 1 && set.terms().is_empty())?;
-    (behind?.strip_prefix(first)? == "\0").then_some(first)
+    let (first, end) = set.intervals().next().filter(|_| set.intervals().len() == 1 && set.terms().is_empty())?;
+    (end?.strip_prefix(first)? == "\0").then_some(first)
 }
 
 /// The characters among some symbols, and those that follow one another, as bits.
-pub(crate) fn pieces(symbols: impl IntoIterator<Item = Symbol>) -> u128 {
+pub(crate) fn char_bits(symbols: impl IntoIterator<Item = Symbol>) -> u128 {
     const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
     let bit = |first: char, second: char| {
         1 << ((u64::from(first) << 21 | u64::from(second)).wrapping_mul(SPREAD) >> (u64::BITS - 7))
@@ -92,7 +92,7 @@ mod tests {
     use enroute_filter::Filter;
 
     #[test]
-    fn pieces_rule_out_nothing_that_is_covered() {
+    fn pattern_bits_never_reject_a_covered_conjunction() {
         let likes = ["a%b", "a%c", "ab%c", "a%bc", "a%b%", "a_b", "%b%", "%ab", "%a%", "a%b%c", "abc"];
         let more =
             ["", "AND s >= 'ab' AND s < 'ac'", "OR s = 1", "AND t = 'ab'", "AND t LIKE 'a%b'", "AND s NOT LIKE '%cc'"];
@@ -101,8 +101,8 @@ mod tests {
             texts.flat_map(|text| Filter::parse(&text).unwrap().conjunctions().to_vec()).collect();
         let mut ruled_out = 0;
         for (f, g) in all.iter().flat_map(|f| all.iter().map(move |g| (f, g))) {
-            let (Some(outer), Some(inner)) = (Pieces::of(f), Pieces::of(g)) else { continue };
-            if !Pieces::from_words(&outer.to_words()).may_cover(Pieces::from_words(&inner.to_words())) {
+            let (Some(outer), Some(inner)) = (PatternBits::of(f), PatternBits::of(g)) else { continue };
+            if !PatternBits::from_words(&outer.to_words()).may_cover(PatternBits::from_words(&inner.to_words())) {
                 assert!(!covers(f, g), "{f:?} {g:?}");
                 ruled_out += 1;
             }

@@ -20,7 +20,7 @@
 //! So what is announced depends on the order of what happened. It always covers all that is wanted.
 
 use super::Budget;
-use super::neighbours::{KeptOff, merge_neighbours};
+use super::neighbours::{Excluded, merge_neighbours};
 use super::sample::{MAX_EVENTS, Sample};
 use crate::{Forest, RootChange, RootDifference};
 use enroute_filter::{Conjunction, Event};
@@ -43,15 +43,15 @@ pub(crate) struct Hulls {
     /// Parts and hulls; the roots are announced.
     forest: Forest,
     /// What hulls are chosen by.
-    lessons: Sample,
+    training: Sample,
     /// What tells whether they were chosen well.
-    checks: Sample,
+    validation: Sample,
     /// How many checks must have been drawn before anything is merged.
     renewed_at: u64,
     /// Where in what is announced the next attempt to merge begins.
-    turn: usize,
+    cursor: usize,
     /// How much may be announced before another attempt to merge is worth while; not less than the budget.
-    patience: usize,
+    merge_threshold: usize,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -64,15 +64,15 @@ struct Hull {
 impl Hulls {
     pub(crate) fn new(budget: Budget) -> Hulls {
         Hulls {
-            patience: budget.filters,
+            merge_threshold: budget.filters,
             budget,
             parts: BTreeMap::new(),
             hulls: BTreeMap::new(),
             forest: Forest::new(),
-            lessons: Sample::default(),
-            checks: Sample::default(),
+            training: Sample::default(),
+            validation: Sample::default(),
             renewed_at: 0,
-            turn: 0,
+            cursor: 0,
         }
     }
 
@@ -83,14 +83,14 @@ impl Hulls {
 
     /// The share of the checks that something announced matches though nobody wants them; `None` without any.
     pub(crate) fn false_interest(&self) -> Option<f64> {
-        self.checks.false_interest()
+        self.validation.false_interest()
     }
 
     /// Sees an event, which may change the estimate. Says whether to act upon it before the next change.
     pub(crate) fn observe(&mut self, event: &Event) -> bool {
-        let (parts, forest, known) = (&self.parts, &self.forest, self.lessons.len() + self.checks.len());
-        let is_lesson = self.lessons.seen() == self.checks.seen();
-        let sample = if is_lesson { &mut self.lessons } else { &mut self.checks };
+        let (parts, forest, known) = (&self.parts, &self.forest, self.training.len() + self.validation.len());
+        let is_training = self.training.seen() == self.validation.seen();
+        let sample = if is_training { &mut self.training } else { &mut self.validation };
         let drawn = sample.observe(event, |event| {
             let wanted = parts.keys().filter(|part| part.matches(event)).count();
             (wanted, forest.unsorted_roots().filter(|root| root.matches(event)).count())
@@ -98,14 +98,14 @@ impl Hulls {
         if !drawn {
             return false;
         }
-        let evidence = self.lessons.len() + self.checks.len();
+        let evidence = self.training.len() + self.validation.len();
         if evidence > known {
             // The more evidence, the more may be merged.
-            self.patience = self.budget.filters;
+            self.merge_threshold = self.budget.filters;
         }
         let may_merge =
             evidence > known && evidence.is_power_of_two() && self.forest.root_count() > self.budget.filters;
-        may_merge || self.worst_hull(&self.lessons).is_some() || self.worst_hull(&self.checks).is_some()
+        may_merge || self.worst_hull(&self.training).is_some() || self.worst_hull(&self.validation).is_some()
     }
 
     /// Takes in a change of what is wanted and returns that of what is announced.
@@ -127,11 +127,11 @@ impl Hulls {
             self.note(change, &mut difference);
             self.leave_hull(part, &mut difference);
         }
-        self.lessen_false_interest(&mut difference);
-        self.patience = self.patience.min(self.patience_from_now());
-        if self.forest.root_count() > self.patience {
+        self.reduce_false_positives(&mut difference);
+        self.merge_threshold = self.merge_threshold.min(self.next_merge_threshold());
+        if self.forest.root_count() > self.merge_threshold {
             self.make_hulls(&mut difference);
-            self.patience = self.patience_from_now();
+            self.merge_threshold = self.next_merge_threshold();
         }
         difference.into_change()
     }
@@ -149,10 +149,10 @@ impl Hulls {
     }
 
     fn samples(&mut self) -> impl Iterator<Item = &mut Sample> {
-        [&mut self.lessons, &mut self.checks].into_iter()
+        [&mut self.training, &mut self.validation].into_iter()
     }
 
-    fn patience_from_now(&self) -> usize {
+    fn next_merge_threshold(&self) -> usize {
         let announced = self.forest.root_count();
         (announced + announced.min(MAX_NEIGHBOURS) / 8).max(self.budget.filters)
     }
@@ -163,11 +163,11 @@ impl Hulls {
         let Some(hull) = self.hulls.get_mut(&conjunction) else { return };
         hull.parts.remove(part);
         if 2 * hull.parts.len() < hull.made_of {
-            self.give_up(&conjunction, difference);
+            self.dissolve(&conjunction, difference);
         }
     }
 
-    fn give_up(&mut self, conjunction: &Conjunction, difference: &mut RootDifference) {
+    fn dissolve(&mut self, conjunction: &Conjunction, difference: &mut RootDifference) {
         let Some(hull) = self.hulls.remove(conjunction) else { return };
         for part in hull.parts {
             self.parts.insert(part, None);
@@ -177,9 +177,9 @@ impl Hulls {
     }
 
     /// Gives up hulls until the estimate is within the budget, the worst ones first.
-    fn lessen_false_interest(&mut self, difference: &mut RootDifference) {
-        while let Some(worst) = self.worst_hull(&self.lessons).or_else(|| self.worst_hull(&self.checks)).cloned() {
-            self.give_up(&worst, difference);
+    fn reduce_false_positives(&mut self, difference: &mut RootDifference) {
+        while let Some(worst) = self.worst_hull(&self.training).or_else(|| self.worst_hull(&self.validation)).cloned() {
+            self.dissolve(&worst, difference);
         }
     }
 
@@ -198,25 +198,27 @@ impl Hulls {
     }
 
     /// What a sample asks of further hulls; `None` if there must be none.
-    fn kept_off<'a>(&self, sample: &'a Sample) -> Option<KeptOff<'a>> {
+    fn excluded<'a>(&self, sample: &'a Sample) -> Option<Excluded<'a>> {
         let allowed = self.allowed(sample)?.checked_sub(sample.unwanted_announced().count())?;
-        Some(KeptOff { events: sample.unwanted_kept_off().collect(), allowed })
+        Some(Excluded { events: sample.unwanted_excluded().collect(), allowed })
     }
 
     /// Merges until what is announced is within the budget, or false interest would not be.
     fn make_hulls(&mut self, difference: &mut RootDifference) {
-        let samples = self.kept_off(&self.lessons).zip(self.kept_off(&self.checks));
-        let Some((lessons, checks)) = samples.filter(|_| self.checks.drawn() >= self.renewed_at) else { return };
+        let samples = self.excluded(&self.training).zip(self.excluded(&self.validation));
+        let Some((training, validation)) = samples.filter(|_| self.validation.drawn() >= self.renewed_at) else {
+            return;
+        };
         let aim = self.budget.filters - self.budget.filters.min(MAX_NEIGHBOURS) / 8;
         let surplus = self.forest.root_count().saturating_sub(aim.max(1));
-        let roots: Vec<Conjunction> = self.forest.roots().skip(self.turn).take(MAX_NEIGHBOURS).cloned().collect();
-        let merged = merge_neighbours(roots, surplus, lessons, checks);
-        self.turn += MAX_NEIGHBOURS;
-        if self.turn >= self.forest.root_count() {
-            self.turn = 0;
+        let roots: Vec<Conjunction> = self.forest.roots().skip(self.cursor).take(MAX_NEIGHBOURS).cloned().collect();
+        let merged = merge_neighbours(roots, surplus, training, validation);
+        self.cursor += MAX_NEIGHBOURS;
+        if self.cursor >= self.forest.root_count() {
+            self.cursor = 0;
         }
-        if merged.is_checked {
-            self.renewed_at = self.checks.drawn() + MAX_EVENTS as u64;
+        if merged.hit_validation_limit {
+            self.renewed_at = self.validation.drawn() + MAX_EVENTS as u64;
         }
         for (hull, made_of) in merged.hulls {
             self.make_hull(hull, &made_of, difference);

@@ -9,7 +9,7 @@ use std::collections::BinaryHeap;
 const MAX_HULL: usize = 2 * MAX_GROUP;
 
 /// Events that hulls should not match.
-pub(crate) struct KeptOff<'a> {
+pub(crate) struct Excluded<'a> {
     pub(crate) events: Vec<&'a Event>,
     /// How many of them may be matched.
     pub(crate) allowed: usize,
@@ -20,7 +20,7 @@ pub(crate) struct Merged {
     /// The hulls, each with what it was made of.
     pub(crate) hulls: Vec<(Conjunction, Vec<Conjunction>)>,
     /// Whether it ended because of the checks.
-    pub(crate) is_checked: bool,
+    pub(crate) hit_validation_limit: bool,
 }
 
 /// Merges neighbours `surplus` times: first those whose hull matches the fewest of the lessons. Ends where more of the checks
@@ -30,11 +30,11 @@ pub(crate) struct Merged {
 pub(crate) fn merge_neighbours(
     sorted: Vec<Conjunction>,
     surplus: usize,
-    lessons: KeptOff<'_>,
-    checks: KeptOff<'_>,
+    training: Excluded<'_>,
+    validation: Excluded<'_>,
 ) -> Merged {
     let count = sorted.len();
-    let place = |(index, conjunction): (usize, Conjunction)| Place {
+    let place = |(index, conjunction): (usize, Conjunction)| Item {
         made_of: vec![conjunction.clone()],
         conjunction,
         previous: index.checked_sub(1),
@@ -42,24 +42,24 @@ pub(crate) fn merge_neighbours(
         changes: 0,
     };
     let places = sorted.into_iter().enumerate().map(place).collect();
-    let mut neighbours = Neighbours { places, lessons, checks, candidates: BinaryHeap::new() };
+    let mut neighbours = Neighbours { places, training, validation, candidates: BinaryHeap::new() };
     for left in 0..count {
         neighbours.propose(left);
     }
-    let is_checked = neighbours.merge(surplus);
+    let hit_validation_limit = neighbours.merge(surplus);
     let hulls = neighbours.places.into_iter().filter(|place| place.made_of.len() > 1);
-    Merged { hulls: hulls.map(|place| (place.conjunction, place.made_of)).collect(), is_checked }
+    Merged { hulls: hulls.map(|place| (place.conjunction, place.made_of)).collect(), hit_validation_limit }
 }
 
 struct Neighbours<'a> {
-    places: Vec<Place>,
-    lessons: KeptOff<'a>,
-    checks: KeptOff<'a>,
+    places: Vec<Item>,
+    training: Excluded<'a>,
+    validation: Excluded<'a>,
     candidates: BinaryHeap<Reverse<Candidate>>,
 }
 
 /// A conjunction between its neighbours, by their indexes.
-struct Place {
+struct Item {
     conjunction: Conjunction,
     /// What was merged into it; nothing, once it is merged into its neighbour.
     made_of: Vec<Conjunction>,
@@ -82,7 +82,7 @@ struct Candidate {
     as_of: (usize, usize),
 }
 
-impl KeptOff<'_> {
+impl Excluded<'_> {
     fn matched(&self, hull: &Conjunction) -> usize {
         self.events.iter().filter(|event| hull.matches(event)).count()
     }
@@ -106,16 +106,16 @@ impl Neighbours<'_> {
                 continue;
             }
             let hull = hull(&self.places[left].conjunction, &self.places[right].conjunction);
-            if self.lessons.matched(&hull) > self.lessons.allowed {
+            if self.training.matched(&hull) > self.training.allowed {
                 continue;
             }
             // Passing over it and going on would be to learn from the checks, too.
-            if self.checks.matched(&hull) > self.checks.allowed {
+            if self.validation.matched(&hull) > self.validation.allowed {
                 return true;
             }
             surplus -= 1;
-            self.lessons.announce(&hull);
-            self.checks.announce(&hull);
+            self.training.announce(&hull);
+            self.validation.announce(&hull);
             self.join(left, right, hull);
             self.propose(left);
             if let Some(previous) = self.places[left].previous {
@@ -132,7 +132,7 @@ impl Neighbours<'_> {
         let hull = hull(&a.conjunction, &b.conjunction);
         let both = || a.conjunction.constraints().iter().chain(b.conjunction.constraints());
         let candidate = Candidate {
-            matched: self.lessons.matched(&hull),
+            matched: self.training.matched(&hull),
             lost: both().filter(|one| hull.test(one.attribute()).is_none()).count(),
             widened: both().filter(|one| hull.test(one.attribute()).is_some_and(|test| test != one.test())).count(),
             left,

@@ -36,12 +36,12 @@ pub(crate) type Changes = BTreeMap<Conjunction, i64>;
 /// See the page of the module.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Groups {
-    members: BTreeMap<Place, Member>,
+    members: BTreeMap<MemberKey, Member>,
 }
 
 /// Members are in the order of their groups, within a group in that of their parts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct MemberKey {
     /// The hash of the attribute and of what is said of all others. Two groups may share it: nothing is merged on its word.
     group: u64,
     /// The hash of what is said of the attribute; its first bits are the part.
@@ -82,35 +82,35 @@ impl Groups {
 
     /// Counts a member of a group up or down, and notes how what its group becomes changes.
     fn change(&mut self, attribute: &str, conjunction: Conjunction, count: i64, out: &mut Changes) {
-        let place = Place::of(attribute, conjunction);
+        let place = MemberKey::of(attribute, conjunction);
         if let Some(member) = self.members.get_mut(&place) {
             member.count += count;
             if member.count != 0 {
                 return;
             }
             let weight = self.members.remove(&place).map_or(0, |member| member.weight);
-            self.tell(&place, weight, -1, out);
+            self.record_change(&place, weight, -1, out);
         } else {
             let weight = weight(&place.conjunction);
-            self.tell(&place, weight, 1, out);
+            self.record_change(&place, weight, 1, out);
             self.members.insert(place, Member { count, weight });
         }
     }
 
     /// Notes how what its group becomes changes with a member that is not in it, or, if `sign` is -1, without that member.
-    fn tell(&self, new: &Place, weight: usize, sign: i64, out: &mut Changes) {
+    fn record_change(&self, new: &MemberKey, weight: usize, sign: i64, out: &mut Changes) {
         // The smallest part that needs no division without the new member.
         let depth = (0..u64::BITS).find(|&depth| is_small(self.part(new, depth))).unwrap_or(u64::BITS);
-        let mut part: Vec<(&Place, usize)> = self.part(new, depth).collect();
+        let mut part: Vec<(&MemberKey, usize)> = self.part(new, depth).collect();
         unions(&part, depth, -sign, out);
         part.insert(part.partition_point(|(place, _)| *place < new), (new, weight));
         unions(&part, depth, sign, out);
     }
 
     /// Those of a member's group whose part begins with the same bits, and their weights.
-    fn part(&self, of: &Place, depth: u32) -> impl Iterator<Item = (&Place, usize)> {
+    fn part(&self, of: &MemberKey, depth: u32) -> impl Iterator<Item = (&MemberKey, usize)> {
         let rest = u64::MAX.checked_shr(depth).unwrap_or(0);
-        let first = Place { group: of.group, part: of.part & !rest, conjunction: Conjunction::always() };
+        let first = MemberKey { group: of.group, part: of.part & !rest, conjunction: Conjunction::always() };
         let (group, last) = (of.group, of.part | rest);
         let from_first = self.members.range(first..).map(|(place, member)| (place, member.weight));
         from_first.take_while(move |(place, _)| place.group == group && place.part <= last)
@@ -131,8 +131,8 @@ impl Stages {
     }
 }
 
-impl Place {
-    fn of(attribute: &str, conjunction: Conjunction) -> Place {
+impl MemberKey {
+    fn of(attribute: &str, conjunction: Conjunction) -> MemberKey {
         let (mut group, mut part) = (DefaultHasher::new(), DefaultHasher::new());
         attribute.hash(&mut group);
         for constraint in conjunction.constraints() {
@@ -142,7 +142,7 @@ impl Place {
                 constraint.hash(&mut group);
             }
         }
-        Place { group: group.finish(), part: part.finish(), conjunction }
+        MemberKey { group: group.finish(), part: part.finish(), conjunction }
     }
 }
 
@@ -153,7 +153,7 @@ pub(crate) fn weight(conjunction: &Conjunction) -> usize {
 }
 
 /// Whether these may become one; a single one may be as large as it likes.
-fn is_small<'a>(part: impl Iterator<Item = (&'a Place, usize)>) -> bool {
+fn is_small<'a>(part: impl Iterator<Item = (&'a MemberKey, usize)>) -> bool {
     let weights = part.map(|(_, weight)| weight).enumerate();
     weights
         .scan(0, |sum, (index, weight)| {
@@ -164,7 +164,7 @@ fn is_small<'a>(part: impl Iterator<Item = (&'a Place, usize)>) -> bool {
 }
 
 /// Notes what a part of a group becomes, times `sign`, dividing it until it is small enough.
-fn unions(part: &[(&Place, usize)], depth: u32, sign: i64, out: &mut Changes) {
+fn unions(part: &[(&MemberKey, usize)], depth: u32, sign: i64, out: &mut Changes) {
     if depth < u64::BITS && !is_small(part.iter().copied()) {
         let next_bit = 1 << (u64::BITS - 1 - depth);
         let (zeros, ones) = part.split_at(part.partition_point(|(place, _)| place.part & next_bit == 0));

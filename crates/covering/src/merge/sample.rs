@@ -7,7 +7,7 @@ pub(crate) const MAX_EVENTS: usize = 512;
 
 /// A new event takes an old one's place with a probability that falls with the number seen, but no further than to
 /// [`MAX_EVENTS`] in so many: what has not come for long is forgotten.
-const MEMORY: u64 = 1 << 18;
+const MEMORY_EVENTS: u64 = 1 << 18;
 
 /// Events drawn from all that were seen, but for those long ago, each as likely as any other.
 #[derive(Clone, Debug, Default)]
@@ -31,7 +31,7 @@ impl Sample {
     pub(crate) fn observe(&mut self, event: &Event, count: impl FnOnce(&Event) -> (usize, usize)) -> bool {
         self.seen += 1;
         let place = match self.events.len() {
-            MAX_EVENTS => scrambled(self.seen) % self.seen.min(MEMORY),
+            MAX_EVENTS => scrambled(self.seen) % self.seen.min(MEMORY_EVENTS),
             not_full => not_full as u64,
         };
         if place >= MAX_EVENTS as u64 {
@@ -107,7 +107,7 @@ impl Sample {
     }
 
     /// The events that nobody wants and that nothing announced matches.
-    pub(crate) fn unwanted_kept_off(&self) -> impl Iterator<Item = &Event> {
+    pub(crate) fn unwanted_excluded(&self) -> impl Iterator<Item = &Event> {
         self.events.iter().filter(|sampled| sampled.wanted == 0 && sampled.announced == 0).map(|sampled| &sampled.event)
     }
 }

@@ -20,36 +20,36 @@ type Step = (usize, bool);
 struct Announcing {
     forest: Forest,
     merging: Merging,
-    told: BTreeSet<Conjunction>,
+    announced: BTreeSet<Conjunction>,
 }
 
 impl Announcing {
     fn new(config: MergingConfig) -> Announcing {
-        Announcing { forest: Forest::new(), merging: Merging::new(config), told: BTreeSet::new() }
+        Announcing { forest: Forest::new(), merging: Merging::new(config), announced: BTreeSet::new() }
     }
 
     /// Returns how many conjunctions had to be told.
     fn change(&mut self, conjunction: &Conjunction, is_insert: bool) -> usize {
         let roots = if is_insert { self.forest.insert(1, conjunction) } else { self.forest.remove(1, conjunction) };
-        self.tell(&roots)
+        self.apply(&roots)
     }
 
-    fn tell(&mut self, roots: &RootChange) -> usize {
+    fn apply(&mut self, roots: &RootChange) -> usize {
         let change = self.merging.apply(roots);
         for added in &change.added {
-            assert!(self.told.insert(Conjunction::clone(added)), "{added:?} is announced already");
+            assert!(self.announced.insert(Conjunction::clone(added)), "{added:?} is announced already");
         }
         for removed in &change.removed {
-            assert!(self.told.remove(&**removed), "{removed:?} was never told");
+            assert!(self.announced.remove(&**removed), "{removed:?} was never told");
         }
-        assert!(self.merging.announced().eq(&self.told));
+        assert!(self.merging.announced().eq(&self.announced));
         change.added.len() + change.removed.len()
     }
 
     /// Sees an event, and tells at once what that changes, if anything.
     fn observe(&mut self, event: &Event) {
         if self.merging.observe(event) {
-            self.tell(&RootChange::default());
+            self.apply(&RootChange::default());
         }
     }
 
@@ -74,7 +74,7 @@ impl Announcing {
     }
 
     fn announces(&self, event: &Event) -> bool {
-        self.told.iter().any(|one| one.matches(event))
+        self.announced.iter().any(|one| one.matches(event))
     }
 
     fn wants(&self, event: &Event) -> bool {
@@ -83,7 +83,7 @@ impl Announcing {
 
     fn assert_announces(&self, expected: &[&str]) {
         let expected: BTreeSet<Conjunction> = expected.iter().map(|text| parsed(text)).collect();
-        assert_eq!(self.told, expected);
+        assert_eq!(self.announced, expected);
     }
 
     /// What is announced if all roots come at once.
@@ -124,10 +124,10 @@ fn run_perfectly(pool: &[Conjunction], steps: Vec<Step>, events: &[Event]) {
         for event in events {
             assert_eq!(announcing.announces(event), announcing.wants(event), "{event:?}");
         }
-        assert!(announcing.told.len() <= announcing.forest.root_count());
-        assert_eq!(announcing.told, announcing.afresh(PERFECT));
+        assert!(announcing.announced.len() <= announcing.forest.root_count());
+        assert_eq!(announcing.announced, announcing.afresh(PERFECT));
     }
-    assert!(announcing.told.is_empty());
+    assert!(announcing.announced.is_empty());
     assert_eq!(format!("{:?}", announcing.merging.groups), format!("{:?}", Some(Groups::default())));
     assert!(announcing.merging.counts.is_empty() && announcing.merging.merged.is_empty());
 }
@@ -153,11 +153,11 @@ fn run_imperfectly(pool: &[Conjunction], steps: Vec<Step>, events: &[Event], con
             let unwanted = half.iter().filter(|event| announcing.announces(event) && !announcing.wants(event)).count();
             (!half.is_empty()).then(|| unwanted as f64 / half.len() as f64)
         };
-        let (of_lessons, of_checks) = (share(0), share(1));
-        assert_eq!(announcing.merging.false_interest(), of_checks);
-        assert!([of_lessons, of_checks].iter().flatten().all(|&share| share <= budget.false_interest));
+        let (of_training, of_validation) = (share(0), share(1));
+        assert_eq!(announcing.merging.false_interest(), of_validation);
+        assert!([of_training, of_validation].iter().flatten().all(|&share| share <= budget.false_interest));
     }
-    assert!(announcing.told.is_empty());
+    assert!(announcing.announced.is_empty());
 }
 
 proptest! {
@@ -186,7 +186,7 @@ proptest! {
 }
 
 #[test]
-fn what_differs_in_one_attribute_is_announced_as_one() {
+fn conjunctions_that_differ_in_one_attribute_are_merged() {
     let mut announcing = Announcing::new(PERFECT);
     announcing.insert("dest = 'A' AND origin = 'X'");
     announcing.insert("dest = 'B' AND origin = 'X'");
@@ -200,7 +200,7 @@ fn what_differs_in_one_attribute_is_announced_as_one() {
 }
 
 #[test]
-fn unions_are_of_all_that_a_constraint_can_say() {
+fn all_kinds_of_constraints_are_merged() {
     for (a, b, union) in [
         ("a BETWEEN 1 AND 3 AND b = 1", "a BETWEEN 2 AND 5 AND b = 1", "a BETWEEN 1 AND 5 AND b = 1"),
         ("a < 5 AND b = 1", "a >= 5 AND b = 1", "(a < 5 OR a >= 5) AND b = 1"),
@@ -219,7 +219,7 @@ fn unions_are_of_all_that_a_constraint_can_say() {
 }
 
 #[test]
-fn no_union_says_absent_or_some_value() {
+fn absence_is_not_merged_with_values() {
     let mut announcing = Announcing::new(PERFECT);
     let (absent, one, two) = ("a IS NULL AND b = 1", "a = 1 AND b = 1", "a = 2 AND b = 1");
     announcing.insert_all(&[absent, one, two]);
@@ -227,7 +227,7 @@ fn no_union_says_absent_or_some_value() {
 }
 
 #[test]
-fn what_a_union_covers_is_not_announced() {
+fn a_conjunction_covered_by_a_union_is_not_announced() {
     let mut announcing = Announcing::new(PERFECT);
     let hidden = "a BETWEEN 1 AND 4 AND b = 7";
     announcing.insert_all(&["a BETWEEN 1 AND 2 AND b >= 5", "a BETWEEN 2 AND 4 AND b >= 5", hidden]);
@@ -241,21 +241,21 @@ fn what_a_union_covers_is_not_announced() {
 fn large_groups_are_divided() {
     let one = |index: i64| parsed(&format!("flight = {index} AND carrier = 7"));
     let mut announcing = Announcing::new(PERFECT);
-    let mut told = 0;
+    let mut announced = 0;
     for index in 0..2_000 {
-        told += announcing.change(&one(index), true);
-        let largest = announcing.told.iter().map(|one| one.to_bytes().len()).max().expect("something");
+        announced += announcing.change(&one(index), true);
+        let largest = announcing.announced.iter().map(|one| one.to_bytes().len()).max().expect("something");
         assert!(largest <= perfect::MAX_GROUP, "{largest}");
     }
-    assert!(announcing.told.len() < 100, "{}", announcing.told.len());
-    assert!(told < 5 * 2_000, "{told}");
-    let all = Filter::any_of(announcing.told.iter().cloned(), &Limits::default()).expect("is small");
+    assert!(announcing.announced.len() < 100, "{}", announcing.announced.len());
+    assert!(announced < 5 * 2_000, "{announced}");
+    let all = Filter::any_of(announcing.announced.iter().cloned(), &Limits::default()).expect("is small");
     assert!((0..2_000).all(|index| filter_covers(&all, &one(index).into())));
     for index in 0..2_000 {
         announcing.change(&one(index), false);
-        assert!(!announcing.told.iter().any(|told| told.covers(&one(index))));
+        assert!(!announcing.announced.iter().any(|announced| announced.covers(&one(index))));
     }
-    assert!(announcing.told.is_empty());
+    assert!(announcing.announced.is_empty());
 }
 
 /// What alone is larger than a group may be passes as it is.
@@ -266,7 +266,7 @@ fn large_conjunctions_are_left_alone() {
     let (x, y) = (long("x"), long("y"));
     announcing.change(&x, true);
     announcing.change(&y, true);
-    assert_eq!(announcing.told, BTreeSet::from([x, y]));
+    assert_eq!(announcing.announced, BTreeSet::from([x, y]));
 }
 
 fn within(filters: usize, false_interest: f64) -> Announcing {
@@ -288,7 +288,7 @@ fn nothing_is_merged_on_no_evidence() {
 }
 
 #[test]
-fn evidence_is_acted_upon_though_nobody_subscribes_any_more() {
+fn new_events_trigger_merging_without_a_new_subscription() {
     let mut announcing = within(3, 0.1);
     announcing.insert_all(&FOUR);
     announcing.observe_times(15, &[("e", 1)]);
@@ -299,20 +299,20 @@ fn evidence_is_acted_upon_though_nobody_subscribes_any_more() {
 }
 
 #[test]
-fn hulls_that_match_what_nobody_wants_are_not_made() {
+fn hulls_that_match_unwanted_events_are_not_made() {
     let mut announcing = within(3, 0.1);
     announcing.observe_times(90, &[("a", 1), ("b", 2)]);
     announcing.insert_all(&FOUR);
     // Not `a` with `b`; what else is merged has nothing in common.
     assert!(!announcing.announces(&event(&[("a", 1), ("b", 2)])));
     assert_eq!(announcing.merging.false_interest(), Some(0.0));
-    assert_eq!(announcing.told.len(), 4);
+    assert_eq!(announcing.announced.len(), 4);
 }
 
 /// Each hull of two matches one of the events that nobody wants, but none twice: those that were seen say which hulls are
 /// bad, and only others, of how many.
 #[test]
-fn what_was_learnt_is_checked_with_other_events() {
+fn hulls_are_validated_with_other_events() {
     let mut announcing = within(10, 0.1);
     let unwanted = |index: i64| event(&[("a", index), ("b", index + 1)]);
     let (seen, others) = (0..4_000).partition::<Vec<i64>, _>(|index| index * 2_147_483_647 % 4 == 0);
@@ -325,7 +325,7 @@ fn what_was_learnt_is_checked_with_other_events() {
     let matched = others.iter().filter(|&&index| announcing.announces(&unwanted(index))).count();
     let share = matched as f64 / others.len() as f64;
     assert!((0.05..0.2).contains(&share), "{share}");
-    assert!(announcing.told.len() < 3_900, "{}", announcing.told.len());
+    assert!(announcing.announced.len() < 3_900, "{}", announcing.announced.len());
 }
 
 #[test]
@@ -342,7 +342,7 @@ fn a_hull_ends_when_half_of_its_parts_are_gone() {
 }
 
 #[test]
-fn a_hull_ends_when_it_matches_too_much_of_what_comes() {
+fn a_hull_ends_when_it_exceeds_the_false_positive_limit() {
     let mut announcing = within(1, 0.25);
     announcing.observe_times(100, &[("a", 1), ("b", 1)]);
     let parts = ["a = 1 AND b = 1", "a = 2 AND b = 2"];
@@ -356,7 +356,7 @@ fn a_hull_ends_when_it_matches_too_much_of_what_comes() {
 
 /// A set that grows without end in a hull ends as "present", and a hull of very many sets as TRUE.
 #[test]
-fn hulls_are_small_enough_to_be_told() {
+fn hulls_are_small_enough_to_announce() {
     for (long_attributes, expected) in [(1, Some(&Test::Present)), (3, None)] {
         let mut announcing = within(1, 1.0);
         for index in 0..200 {
@@ -364,17 +364,17 @@ fn hulls_are_small_enough_to_be_told() {
             let text =
                 (0..long_attributes).map(|attribute| format!("a{attribute} = '{long}' AND ")).collect::<String>();
             announcing.insert(&format!("{text}c = {index}"));
-            let largest = announcing.told.iter().map(|one| one.to_bytes().len()).max().expect("something");
+            let largest = announcing.announced.iter().map(|one| one.to_bytes().len()).max().expect("something");
             assert!(largest <= 2 * perfect::MAX_GROUP, "{largest}");
         }
-        let [hull] = &announcing.told.iter().collect::<Vec<_>>()[..] else { panic!("{:?}", announcing.told) };
+        let [hull] = &announcing.announced.iter().collect::<Vec<_>>()[..] else { panic!("{:?}", announcing.announced) };
         assert_eq!(hull.test("a0"), expected);
         assert_eq!(hull.test("c").is_some(), expected.is_some());
     }
 }
 
 #[test]
-fn the_sample_forgets_what_has_not_come_for_long() {
+fn the_sample_forgets_old_events() {
     let (old, new) = (event(&[("a", 1)]), event(&[("b", 1)]));
     let mut sample = sample::Sample::default();
     for _ in 0..1_000 {

@@ -3,8 +3,8 @@
 pub(crate) mod pattern;
 mod remainder;
 
-use crate::budget::Effort;
-use crate::relation::remainder::{Piece, Remainder, Subtraction};
+use crate::budget::WorkBudget;
+use crate::relation::remainder::{Region, Remainder, Subtraction};
 use enroute_filter::{Conjunction, Filter, Test};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -49,11 +49,11 @@ enum Answer {
 ///
 /// Without patterns the cost is linear in the size of both. With patterns it is bounded.
 pub fn covers(f: &Conjunction, g: &Conjunction) -> bool {
-    covers_with(f, g, &Effort::of_two())
+    covers_with(f, g, &WorkBudget::for_pair())
 }
 
 /// As [`covers`], with a no once so much has been spent on patterns and long sets.
-pub(crate) fn covers_with(f: &Conjunction, g: &Conjunction, effort: &Effort) -> bool {
+pub(crate) fn covers_with(f: &Conjunction, g: &Conjunction, budget: &WorkBudget) -> bool {
     let mut is_obvious = true;
     let might_cover = all_cover(f, g, |f, g| {
         let mut compare = || {
@@ -62,9 +62,9 @@ pub(crate) fn covers_with(f: &Conjunction, g: &Conjunction, effort: &Effort) -> 
                 pattern::might_cover(f, g)
             }
         };
-        effort.allows(f, g) && (f == g || (effort.is_enough_for(f, g) && compare()))
+        budget.charge_values(f, g) && (f == g || (budget.charge_patterns(f, g) && compare()))
     });
-    let does_cover = |f: &Test, g: &Test| f == g || f.covers(g) || pattern::does_cover(f, g, effort);
+    let does_cover = |f: &Test, g: &Test| f == g || f.covers(g) || pattern::does_cover(f, g, budget);
     f.formulas_cover(g) && might_cover && (is_obvious || all_cover(f, g, does_cover))
 }
 
@@ -95,7 +95,7 @@ pub fn overlaps(f: &Conjunction, g: &Conjunction) -> bool {
 ///
 /// The cost is bounded, and is usually the product of the numbers of conjunctions.
 pub fn filter_covers(f: &Filter, g: &Filter) -> bool {
-    whether_covers(f, g) == Answer::Yes
+    decide_covers(f, g) == Answer::Yes
 }
 
 /// Returns whether some event matches both. `false` is always correct; the [crate documentation](crate) lists when
@@ -103,7 +103,7 @@ pub fn filter_covers(f: &Filter, g: &Filter) -> bool {
 ///
 /// The cost is the product of the numbers of conjunctions.
 pub fn filter_overlaps(f: &Filter, g: &Filter) -> bool {
-    whether_overlaps(f, g) != Answer::No
+    decide_overlaps(f, g) != Answer::No
 }
 
 /// Classifies the relation of `f` to `g`. `Covers` means that `f` covers `g`, and `Covered` that `g` covers `f`.
@@ -119,13 +119,13 @@ pub fn filter_overlaps(f: &Filter, g: &Filter) -> bool {
 /// assert_eq!(relation(&at_least(30), &at_least(60)).kind, Kind::Covers);
 /// ```
 pub fn relation(f: &Filter, g: &Filter) -> Relation {
-    let (covers, covered) = (whether_covers(f, g), whether_covers(g, f));
+    let (covers, covered) = (decide_covers(f, g), decide_covers(g, f));
     let exactly = |kind| Relation { kind, exact: true };
     match (covers, covered) {
         (Answer::Yes, Answer::Yes) => exactly(Kind::Equal),
         (Answer::Yes, _) => Relation { kind: Kind::Covers, exact: covered == Answer::No },
         (_, Answer::Yes) => Relation { kind: Kind::Covered, exact: covers == Answer::No },
-        (Answer::No | Answer::Undecided, Answer::No | Answer::Undecided) => match whether_overlaps(f, g) {
+        (Answer::No | Answer::Undecided, Answer::No | Answer::Undecided) => match decide_overlaps(f, g) {
             Answer::No => exactly(Kind::Disjoint),
             Answer::Yes => Relation { kind: Kind::Overlaps, exact: covers == Answer::No && covered == Answer::No },
             Answer::Undecided => Relation { kind: Kind::Overlaps, exact: false },
@@ -133,7 +133,7 @@ pub fn relation(f: &Filter, g: &Filter) -> Relation {
     }
 }
 
-fn whether_covers(f: &Filter, g: &Filter) -> Answer {
+fn decide_covers(f: &Filter, g: &Filter) -> Answer {
     let mut subtraction = Subtraction::new();
     let mut answer = Answer::Yes;
     for conjunction in g.conjunctions() {
@@ -149,9 +149,9 @@ fn whether_covers(f: &Filter, g: &Filter) -> Answer {
         match subtraction.remainder(conjunction, &others) {
             Remainder::Nothing => {}
             Remainder::Unknown => answer = Answer::Undecided,
-            Remainder::Something(piece) => {
+            Remainder::Something(region) => {
                 let certain = f.conjunctions().iter().chain([conjunction]).all(is_plain);
-                let shown = || piece.example().is_some_and(|event| conjunction.matches(&event) && !f.matches(&event));
+                let shown = || region.example().is_some_and(|event| conjunction.matches(&event) && !f.matches(&event));
                 if certain || shown() {
                     return Answer::No;
                 }
@@ -162,13 +162,13 @@ fn whether_covers(f: &Filter, g: &Filter) -> Answer {
     answer
 }
 
-fn whether_overlaps(f: &Filter, g: &Filter) -> Answer {
+fn decide_overlaps(f: &Filter, g: &Filter) -> Answer {
     let mut answer = Answer::No;
     for (f, g) in pairs(f, g).filter(|(f, g)| overlaps(f, g)) {
         if is_plain(f) && is_plain(g) {
             return Answer::Yes;
         }
-        let Some(both) = f.and(g).map(|both| Piece::of(&both)).filter(|both| !both.is_empty()) else { continue };
+        let Some(both) = f.and(g).map(|both| Region::of(&both)).filter(|both| !both.is_empty()) else { continue };
         if both.example().is_some_and(|event| f.matches(&event) && g.matches(&event)) {
             return Answer::Yes;
         }

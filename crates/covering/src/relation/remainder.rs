@@ -23,14 +23,14 @@ pub(crate) struct Subtraction {
 pub(crate) enum Remainder {
     Nothing,
     /// A box that is part of it.
-    Something(Piece),
+    Something(Region),
     /// It would take too long to say.
     Unknown,
 }
 
 /// A box: the values that attributes may take, where not all.
 #[derive(Clone)]
-pub(crate) struct Piece(BTreeMap<Box<str>, Slot>);
+pub(crate) struct Region(BTreeMap<Box<str>, Slot>);
 
 /// What one attribute may be, absent included.
 #[derive(Clone)]
@@ -48,47 +48,47 @@ impl Subtraction {
 
     /// What `others` leave of `conjunction`; more than that where patterns become too many.
     pub(crate) fn remainder(&mut self, conjunction: &Conjunction, others: &[Conjunction]) -> Remainder {
-        let piece = Piece::of(conjunction);
-        if piece.is_empty() { Remainder::Nothing } else { self.take_away(piece, others) }
+        let region = Region::of(conjunction);
+        if region.is_empty() { Remainder::Nothing } else { self.subtract(region, others) }
     }
 
-    fn take_away(&mut self, mut piece: Piece, others: &[Conjunction]) -> Remainder {
-        let Some((first, others)) = others.split_first() else { return Remainder::Something(piece) };
+    fn subtract(&mut self, mut region: Region, others: &[Conjunction]) -> Remainder {
+        let Some((first, others)) = others.split_first() else { return Remainder::Something(region) };
         let tests: Vec<(&str, Slot)> =
             first.constraints().iter().map(|each| (&**each.attribute(), Slot::of(each.test()))).collect();
         let has_patterns = tests.iter().any(|(attribute, test)| {
-            test.set.has_patterns() || piece.0.get(*attribute).is_some_and(|slot| slot.set.has_patterns())
+            test.set.has_patterns() || region.0.get(*attribute).is_some_and(|slot| slot.set.has_patterns())
         });
         let Some(left) = self.steps_left.checked_sub(if has_patterns { PATTERN_STEP } else { 1 }) else {
             return Remainder::Unknown;
         };
         self.steps_left = left;
         let passes_by = |(attribute, test): &(&str, Slot)| {
-            let slot = piece.slot(attribute);
+            let slot = region.slot(attribute);
             slot.terms_without(test) > MAX_TERMS || slot.intersection(test).is_empty()
         };
         if tests.iter().any(passes_by) {
-            return self.take_away(piece, others);
+            return self.subtract(region, others);
         }
         for (attribute, test) in tests {
-            let slot = piece.slot(attribute);
+            let slot = region.slot(attribute);
             let outside = slot.difference(&test);
             if !outside.is_empty() {
-                match self.take_away(piece.with(attribute, outside), others) {
+                match self.subtract(region.with(attribute, outside), others) {
                     Remainder::Nothing => {}
                     left @ (Remainder::Something(_) | Remainder::Unknown) => return left,
                 }
             }
-            piece = piece.with(attribute, slot.intersection(&test));
+            region = region.with(attribute, slot.intersection(&test));
         }
         Remainder::Nothing
     }
 }
 
-impl Piece {
-    pub(crate) fn of(conjunction: &Conjunction) -> Piece {
+impl Region {
+    pub(crate) fn of(conjunction: &Conjunction) -> Region {
         let slots = conjunction.constraints().iter();
-        Piece(slots.map(|constraint| (Box::from(&**constraint.attribute()), Slot::of(constraint.test()))).collect())
+        Region(slots.map(|constraint| (Box::from(&**constraint.attribute()), Slot::of(constraint.test()))).collect())
     }
 
     /// Whether it holds no event. A yes is always right, a no where patterns are not too complicated.
@@ -100,10 +100,10 @@ impl Piece {
         self.0.get(attribute).cloned().unwrap_or_else(Slot::anything)
     }
 
-    fn with(&self, attribute: &str, slot: Slot) -> Piece {
-        let mut piece = self.clone();
-        piece.0.insert(attribute.into(), slot);
-        piece
+    fn with(&self, attribute: &str, slot: Slot) -> Region {
+        let mut region = self.clone();
+        region.0.insert(attribute.into(), slot);
+        region
     }
 
     /// An event of the box, if one is found; patterns may make that too hard.

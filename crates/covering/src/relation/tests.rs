@@ -129,7 +129,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_said_of_patterns_is_true(
+    fn relations_of_patterns_are_correct(
         f in domain::filter(all_tests(), 2), g in domain::filter(all_tests(), 2),
     ) {
         let (both, f_only, g_only) = filter_shown(&MIXED_EVENTS, &f, &g);
@@ -154,7 +154,7 @@ proptest! {
     }
 
     #[test]
-    fn what_was_one_filter_is_covered_by_its_parts(
+    fn a_union_covers_its_operands_and_they_cover_their_intersection(
         f in domain::filter(number_tests(), 3), g in domain::filter(number_tests(), 3),
     ) {
         let limits = Limits::default();

@@ -26,7 +26,7 @@ fn text(relation: Relation) -> String {
 }
 
 #[test]
-fn filters_stand_to_each_other_as_the_table_says() {
+fn relations_match_the_table() {
     let mut wrong = String::new();
     for (filters, f, g, expected) in cases() {
         let found = text(relation(&f, &g));
@@ -48,7 +48,7 @@ fn no_case_is_there_twice() {
 }
 
 #[test]
-fn the_other_way_round_the_relation_is_mirrored() {
+fn swapping_the_filters_mirrors_the_relation() {
     for (filters, f, g, _) in cases() {
         let (there, back) = (relation(&f, &g), relation(&g, &f));
         let mirrored = match there.kind {

@@ -51,34 +51,34 @@ use crate::{Owner, Scratch, SubscriptionId};
 use dense::Dense;
 use enroute_filter::{Conjunction, Event, Filter};
 use enroute_tables::{Directory, Order, hash_number, prefetch};
+pub(crate) use event::EventState;
 use event::Generations;
-pub(crate) use event::Reading;
 use postings::keys::{self, keys_of, view};
-use postings::{Lists, SURE};
+use postings::{CERTAIN, Lists};
 use predicates::codes;
 use predicates::sets::Sets;
 use predicates::slots::Slots;
 use predicates::translate::Translator;
 use rows::{ALONE, Predicate, Rows, SHARED, VARIANTS, predicates};
 use sparse::Guards;
-use statistics::{Observations, Popularity};
+use statistics::{FrequencySketch, Observations};
 use std::hash::BuildHasher;
 use std::sync::{Mutex, PoisonError};
-use subscribers::owner_tag::Whose;
+use subscribers::owner_tag::OwnerTag;
 use subscribers::variants::{Member, Variants};
-use subscribers::{Found, GROUPS_AHEAD, Group, Subscribers};
+use subscribers::{Group, Location, PREFETCH_GROUPS, Subscribers};
 
 /// Something for each predicate of an entry. Nearly all entries need no allocation for it.
-type Each<T> = smallvec::SmallVec<[T; 10]>;
+type PerPredicate<T> = smallvec::SmallVec<[T; 10]>;
 
 /// So few rows are all tested sooner than the right ones are looked up. Fewer in unit tests, which are about looking up.
-const FEW_ROWS: usize = if cfg!(test) { 1 } else { 16 };
+const MAX_SCANNED_ROWS: usize = if cfg!(test) { 1 } else { 16 };
 
 /// The groups of so many rows are mostly not in the processor's cache. Few in unit tests.
-const FAR_ROWS: usize = if cfg!(test) { 1_024 } else { 262_144 };
+const MEMORY_BOUND_ROWS: usize = if cfg!(test) { 1_024 } else { 262_144 };
 
 /// How many rows ahead the processor is told what will be needed.
-const AHEAD: usize = 12;
+const PREFETCH_ROWS: usize = 12;
 
 /// The matching index that brokers use. It files each subscription under a predicate that few events satisfy, in a
 /// cache-friendly layout. Statistics about events affect its speed but never its results.
@@ -101,7 +101,7 @@ pub struct Enindex {
     /// By parity of the lenses.
     dense: [Dense; 2],
     /// Of keys with shapes.
-    popularity: Popularity,
+    frequencies: FrequencySketch,
     subscribers: Subscribers,
     generations: Generations,
     /// The subscriptions whose entries are still to be placed anew.
@@ -110,7 +110,7 @@ pub struct Enindex {
     /// Inserts since the generation began.
     updates: usize,
     /// How many rows there were when the generation began.
-    rows_then: usize,
+    generation_rows: usize,
     observations: Mutex<Observations>,
     secret: u64,
 }
@@ -129,13 +129,13 @@ impl Default for Enindex {
             unkeyed: 0,
             guards: Guards::default(),
             dense: Default::default(),
-            popularity: Popularity::default(),
+            frequencies: FrequencySketch::default(),
             subscribers: Subscribers::default(),
             generations: Generations { current: 1, is_mixed: false },
             sweep: 0..0,
             drift: placement::Drift::default(),
             updates: 0,
-            rows_then: 0,
+            generation_rows: 0,
             observations: Mutex::default(),
             secret,
         }
@@ -158,8 +158,8 @@ impl Enindex {
         match filter.conjunctions() {
             [conjunction] => {
                 let row = self.insert_entry(number, owner, conjunction, ALONE);
-                let is_only_ones = self.rows.row(row)[0] & SHARED == 0;
-                self.subscribers.set_rows(number, &[row], is_only_ones);
+                let is_exclusive = self.rows.row(row)[0] & SHARED == 0;
+                self.subscribers.set_rows(number, &[row], is_exclusive);
             }
             conjunctions => {
                 let rows: Vec<u32> =
@@ -174,27 +174,27 @@ impl Enindex {
     fn insert_entry(&mut self, subscription: u32, owner: u32, conjunction: &Conjunction, flags: u32) -> u32 {
         let mut translator = Translator { slots: &mut self.slots, sets: &mut self.sets };
         let (predicates, constants) = translator.acquire_all(conjunction);
-        let piece = self.piece(predicates.iter().copied());
+        let hash = self.hash_predicates(predicates.iter().copied());
         // Mostly there is no equal entry. So the predicates are weighed in any case, while its place comes from memory.
-        self.by_predicates.prefetch(piece);
-        let weighed = self.weigh_new(&predicates);
-        if let Some(row) = self.by_predicates.find(piece, |row| is_same(self.rows.row(row), &predicates)) {
+        self.by_predicates.prefetch(hash);
+        let rated = self.rate_new(&predicates);
+        if let Some(row) = self.by_predicates.find(hash, |row| is_same(self.rows.row(row), &predicates)) {
             self.release(&predicates);
             if constants.is_empty() {
                 self.share(row, subscription, owner, flags);
             } else {
-                self.vary(row, subscription, flags, &constants);
+                self.share_as_variant(row, subscription, flags, &constants);
             }
             return row;
         }
-        let row = self.store(subscription, flags, &weighed, predicates.last(), &constants);
-        self.by_predicates.insert(piece, row);
+        let row = self.store(subscription, flags, &rated, predicates.last(), &constants);
+        self.by_predicates.insert(hash, row);
         row
     }
 
     /// Adds a subscription to an entry that is there, but for other constants.
-    fn vary(&mut self, row: u32, subscription: u32, flags: u32, constants: &[f64]) {
-        self.place_anew(row);
+    fn share_as_variant(&mut self, row: u32, subscription: u32, flags: u32, constants: &[f64]) {
+        self.repost_if_stale(row);
         let [first, .., first_flags, _, _] = *self.rows.header_mut(row);
         if first & SHARED == 0 {
             self.subscribers.share_row(first);
@@ -217,7 +217,7 @@ impl Enindex {
     }
 
     /// A piece of a hash that does not depend on the order of the predicates.
-    fn piece(&self, predicates: impl Iterator<Item = Predicate>) -> u32 {
+    fn hash_predicates(&self, predicates: impl Iterator<Item = Predicate>) -> u32 {
         let hash = |predicate: Predicate| {
             let [a, b, c, d] = predicate.words.map(u64::from);
             let head = hash_number(u64::from(predicate.slot) << 4 | predicate.kind as u64, self.secret);
@@ -238,7 +238,7 @@ impl Enindex {
 
     /// Adds a subscription to an entry that is there.
     fn share(&mut self, row: u32, subscription: u32, owner: u32, flags: u32) {
-        self.place_anew(row);
+        self.repost_if_stale(row);
         let header = self.rows.header_mut(row);
         if header[0] & SHARED == 0 {
             self.subscribers.share_row(header[0]);
@@ -247,9 +247,9 @@ impl Enindex {
             header[0] = self.subscribers.groups.insert(group) | SHARED;
             let key = self.lists.key(header);
             if key >> 32 == keys::DENSE >> 32 {
-                self.dense[(key & 1) as usize].set_whose(header[4] as usize, Whose::of(row, header));
+                self.dense[(key & 1) as usize].set_tag(header[4] as usize, OwnerTag::of(row, header));
             } else {
-                self.lists.set_whose(header, Whose::of(row, header));
+                self.lists.set_tag(header, OwnerTag::of(row, header));
             }
         }
         let number = header[0] & !SHARED;
@@ -261,16 +261,16 @@ impl Enindex {
     pub fn remove(&mut self, id: SubscriptionId) -> bool {
         let number = match self.subscribers.find(id, &self.rows) {
             None => return false,
-            Some(Found::Row(row)) => {
+            Some(Location::Row(row)) => {
                 let [number, owner, ..] = *self.rows.header_mut(row);
                 self.subscribers.prefetch_subscription(number);
                 self.remove_entry(row, number, owner);
                 number
             }
-            Some(Found::Subscription(number)) => {
+            Some(Location::Subscription(number)) => {
                 let owner = self.subscribers.owner_of(number);
-                for place in 0..self.subscribers.rows(number).len() {
-                    let row = self.subscribers.rows(number)[place];
+                for index in 0..self.subscribers.rows(number).len() {
+                    let row = self.subscribers.rows(number)[index];
                     self.remove_entry(row, number, owner);
                 }
                 number
@@ -306,12 +306,12 @@ impl Enindex {
         let words = self.rows.row(row);
         // Each of these is far away in memory: all are asked for before any is needed.
         self.lists.prefetch(words);
-        let piece = self.piece(predicates(words));
-        self.by_predicates.prefetch(piece);
-        self.lists.prefetch_place(words);
+        let hash = self.hash_predicates(predicates(words));
+        self.by_predicates.prefetch(hash);
+        self.lists.prefetch_entry(words);
         self.guards.remove(row, predicates(words));
-        self.by_predicates.remove(piece, row);
-        self.displace(row);
+        self.by_predicates.remove(hash, row);
+        self.unpost(row);
         let mut translator = Translator { slots: &mut self.slots, sets: &mut self.sets };
         for predicate in predicates(self.rows.row(row)) {
             if let Some(slot) = translator.release(&predicate) {
@@ -325,49 +325,49 @@ impl Enindex {
     /// Replaces the contents of `out` with the subscriptions that match the event, each once and in arbitrary order.
     pub fn matches(&self, event: &Event, scratch: &mut Scratch, out: &mut Vec<SubscriptionId>) {
         out.clear();
-        let Scratch { marks, reading, counts, room } = scratch;
+        let Scratch { marks, state, counts, room } = scratch;
         marks.begin(self.subscribers.bound());
-        reading.wants_ids = true;
-        self.gather(event, reading, counts);
-        if !reading.whose.is_empty() {
-            reading.sort_out(out);
-            reading.whose.iter().take(GROUPS_AHEAD).for_each(|&group| self.subscribers.prefetch_group(group));
+        state.wants_ids = true;
+        self.collect_candidates(event, state, counts);
+        if !state.tags.is_empty() {
+            state.resolve_tags(out);
+            state.tags.iter().take(PREFETCH_GROUPS).for_each(|&group| self.subscribers.prefetch_group(group));
         }
         let has_variants = self.sets.formulas.variants.bound() > 0;
-        let first = &reading.candidates[..reading.candidates.len().min(AHEAD)];
+        let first = &state.candidates[..state.candidates.len().min(PREFETCH_ROWS)];
         for candidate in first {
-            self.rows.prefetch(candidate & !SURE);
+            self.rows.prefetch(candidate & !CERTAIN);
         }
         if has_variants {
             self.prefetch_first(first);
         }
-        for (place, &candidate) in reading.candidates.iter().enumerate() {
-            if let Some(later) = reading.candidates.get(place + AHEAD) {
-                self.rows.prefetch(later & !SURE);
+        for (index, &candidate) in state.candidates.iter().enumerate() {
+            if let Some(later) = state.candidates.get(index + PREFETCH_ROWS) {
+                self.rows.prefetch(later & !CERTAIN);
             }
             if has_variants
-                && let Some(later) = reading.candidates.get(place + AHEAD / 2)
-                && let Some(variants) = self.variants(later & !SURE)
+                && let Some(later) = state.candidates.get(index + PREFETCH_ROWS / 2)
+                && let Some(variants) = self.variants(later & !CERTAIN)
             {
                 variants.prefetch();
             }
-            let row = self.rows.row(candidate & !SURE);
-            if candidate & SURE == 0 && !reading.satisfies(row, event, &self.slots, &self.sets) {
+            let row = self.rows.row(candidate & !CERTAIN);
+            if candidate & CERTAIN == 0 && !state.satisfies(row, event, &self.slots, &self.sets) {
                 continue;
             }
             if row[5] & VARIANTS != 0 && row[0] & SHARED != 0 {
                 let variants = &self.sets.formulas.variants[row[0] & !SHARED];
-                variants.matches(&self.sets.formulas, &reading.numbers, room, marks, out);
+                variants.matches(&self.sets.formulas, &state.numbers, room, marks, out);
             } else if row[0] & SHARED != 0 {
-                reading.whose.push(row[0] & !SHARED);
+                state.tags.push(row[0] & !SHARED);
             } else if row[5] & ALONE != 0 || marks.report(row[0]) {
                 out.push(rows::id(row));
             }
         }
-        if !reading.whose.is_empty() {
+        if !state.tags.is_empty() {
             simd::vectorised(
                 #[inline(always)]
-                || self.subscribers.report(reading, marks, out),
+                || self.subscribers.report(state, marks, out),
             );
         }
     }
@@ -382,7 +382,7 @@ impl Enindex {
 
     /// Asks the processor for the variants of the first candidates, of which each piece says where the next one is.
     fn prefetch_first(&self, candidates: &[u32]) {
-        let rows = || candidates.iter().map(|candidate| candidate & !SURE);
+        let rows = || candidates.iter().map(|candidate| candidate & !CERTAIN);
         rows().filter_map(|row| self.variants(row)).for_each(prefetch);
         rows().filter_map(|row| self.variants(row)).for_each(Variants::prefetch);
     }
@@ -392,16 +392,16 @@ impl Enindex {
     /// After an owner's first match, its other subscriptions are not tested.
     pub fn interested(&self, event: &Event, scratch: &mut Scratch, out: &mut Vec<Owner>) {
         out.clear();
-        let Scratch { marks, reading, counts, room } = scratch;
+        let Scratch { marks, state, counts, room } = scratch;
         marks.begin(self.subscribers.owner_bound());
-        reading.wants_ids = false;
-        self.gather(event, reading, counts);
-        for &candidate in &reading.candidates {
+        state.wants_ids = false;
+        self.collect_candidates(event, state, counts);
+        for &candidate in &state.candidates {
             if out.len() == self.subscribers.owner_count() {
                 break;
             }
-            let row = self.rows.row(candidate & !SURE);
-            let satisfies = || candidate & SURE != 0 || reading.satisfies(row, event, &self.slots, &self.sets);
+            let row = self.rows.row(candidate & !CERTAIN);
+            let satisfies = || candidate & CERTAIN != 0 || state.satisfies(row, event, &self.slots, &self.sets);
             if row[0] & SHARED == 0 {
                 if !marks.is_reported(row[1]) && satisfies() {
                     marks.report(row[1]);
@@ -412,7 +412,7 @@ impl Enindex {
             if row[5] & VARIANTS != 0 && row[0] & SHARED != 0 {
                 if satisfies() {
                     let variants = &self.sets.formulas.variants[row[0] & !SHARED];
-                    variants.interested(&self.sets.formulas, &reading.numbers, room, |owner| {
+                    variants.interested(&self.sets.formulas, &state.numbers, room, |owner| {
                         if marks.report(owner) {
                             out.push(self.subscribers.owner(owner));
                         }
@@ -429,85 +429,85 @@ impl Enindex {
     }
 
     /// Reads the event, and collects the rows that it may match.
-    fn gather(&self, event: &Event, reading: &mut Reading, counts: &mut Counts) {
+    fn collect_candidates(&self, event: &Event, state: &mut EventState, counts: &mut Counts) {
         simd::vectorised(
             #[inline(always)]
-            || self.gather_all(event, reading, counts),
+            || self.collect_inlined(event, state, counts),
         );
     }
 
     #[inline(always)]
-    fn gather_all(&self, event: &Event, reading: &mut Reading, counts: &mut Counts) {
-        let few = self.by_predicates.all_if_few(FEW_ROWS);
-        reading.read(event, &self.slots, &self.sets, few.is_some());
+    fn collect_inlined(&self, event: &Event, state: &mut EventState, counts: &mut Counts) {
+        let few = self.by_predicates.all_if_few(MAX_SCANNED_ROWS);
+        state.read(event, &self.slots, &self.sets, few.is_some());
         match few {
             Some(rows) => {
-                reading.read_words(&self.slots);
-                reading.candidates.extend(rows);
+                state.read_words(&self.slots);
+                state.candidates.extend(rows);
                 // Hashes differ from run to run, and what is found should not.
-                reading.candidates.order();
+                state.candidates.order();
             }
-            None if self.find_by_guards(reading) => {}
-            None => self.look_up(reading),
+            None if self.find_by_guards(state) => {}
+            None => self.look_up(state),
         }
-        counts.add_event(reading.candidates.len(), reading.whose.len());
+        counts.add_event(state.candidates.len(), state.tags.len());
         if Observations::wants(counts.events) {
-            self.observe(reading);
+            self.observe(state);
         }
     }
 
     /// Collects the rows that the event may match by the attributes that it has, if these are few. Says whether they are.
     #[inline(always)]
-    fn find_by_guards(&self, reading: &mut Reading) -> bool {
+    fn find_by_guards(&self, state: &mut EventState) -> bool {
         if self.guards.len() < self.row_count {
             return false;
         }
-        reading.read_words(&self.slots);
-        self.guards.find_few(FEW_ROWS, reading)
+        state.read_words(&self.slots);
+        self.guards.find_few(MAX_SCANNED_ROWS, state)
     }
 
     /// Collects the rows that the event may match, by its keys.
     #[inline(always)]
-    fn look_up(&self, reading: &mut Reading) {
+    fn look_up(&self, state: &mut EventState) {
         if self.unkeyed > 0 {
-            self.lists.ask(keys::UNKEYED, true, reading);
+            self.lists.queue_key(keys::UNKEYED, true, state);
         }
         // Words, and what is listed under them, come from memory while other slots are seen to.
-        let words = reading.present.len();
-        reading.has_positions = self.lists.has_groups;
-        reading.are_groups_far = self.row_count >= FAR_ROWS;
-        reading.view(0..words, &self.slots, self.generations);
-        reading.read_words(&self.slots);
-        let all = reading.present.len();
-        reading.view(words..all, &self.slots, self.generations);
-        for place in (words..all).chain(0..words) {
-            self.ask(place, reading);
+        let words = state.present.len();
+        state.has_positions = self.lists.has_groups;
+        state.is_memory_bound = self.row_count >= MEMORY_BOUND_ROWS;
+        state.view(0..words, &self.slots, self.generations);
+        state.read_words(&self.slots);
+        let all = state.present.len();
+        state.view(words..all, &self.slots, self.generations);
+        for index in (words..all).chain(0..words) {
+            self.queue_keys(index, state);
         }
         for dense in self.dense.iter().filter(|dense| !dense.is_empty()) {
-            dense.candidates(reading, &self.slots);
+            dense.candidates(state, &self.slots);
         }
-        self.lists.scan(reading);
+        self.lists.scan(state);
         if self.lists.has_groups {
             // Rows come from memory while groups are visited.
-            reading.candidates.iter().take(AHEAD).for_each(|candidate| self.rows.prefetch(candidate & !SURE));
-            self.lists.visit_groups(reading);
+            state.candidates.iter().take(PREFETCH_ROWS).for_each(|candidate| self.rows.prefetch(candidate & !CERTAIN));
+            self.lists.scan_groups(state);
         }
     }
 
     /// Notes the keys that an event has by one of its slots.
     #[inline(always)]
-    fn ask(&self, place: usize, reading: &mut Reading) {
-        let number = reading.present[place];
+    fn queue_keys(&self, index: usize, state: &mut EventState) {
+        let number = state.present[index];
         let slot = &self.slots[number];
         if slot.equalities > 0 {
-            let key = reading.keys[number as usize];
+            let key = state.keys[number as usize];
             let code = codes::code_of(key);
-            self.lists.ask(keys::equality(number, code), reading.is_short(slot.aspect, key), reading);
+            self.lists.queue_key(keys::equality(number, code), state.is_short(slot.aspect, key), state);
         }
         for parity in self.generations.live() {
             let view = view(number, parity);
-            for key in keys_of(&slot.lenses[parity as usize], view, reading.cells[view as usize]) {
-                self.lists.ask(key, true, reading);
+            for key in keys_of(&slot.histograms[parity as usize], view, state.buckets[view as usize]) {
+                self.lists.queue_key(key, true, state);
             }
         }
     }
@@ -538,7 +538,7 @@ impl Enindex {
             + self.lists.memory_usage()
             + self.subscribers.memory_usage()
             + self.dense.iter().map(Dense::memory_usage).sum::<usize>()
-            + self.popularity.memory_usage()
+            + self.frequencies.memory_usage()
             + observations
     }
 }
@@ -550,14 +550,14 @@ fn random_secrets() -> [u64; 2] {
 }
 
 /// Whether a row has these predicates, in whatever order; none occurs twice, as each is on another attribute or formula.
-fn is_same(row: &[u32], theirs: &[Predicate]) -> bool {
-    const FEW: usize = 32;
-    let mut mine: Each<Predicate> = predicates(row).collect();
-    if mine.len() != theirs.len() || theirs.len() <= FEW {
-        return mine.len() == theirs.len() && mine.iter().all(|predicate| theirs.contains(predicate));
+fn is_same(row: &[u32], others: &[Predicate]) -> bool {
+    const MAX_UNSORTED: usize = 32;
+    let mut mine: PerPredicate<Predicate> = predicates(row).collect();
+    if mine.len() != others.len() || others.len() <= MAX_UNSORTED {
+        return mine.len() == others.len() && mine.iter().all(|predicate| others.contains(predicate));
     }
-    let mut theirs = theirs.to_vec();
+    let mut others = others.to_vec();
     mine.order_by_key(|predicate| (predicate.slot, predicate.words));
-    theirs.order_by_key(|predicate| (predicate.slot, predicate.words));
-    *mine == *theirs
+    others.order_by_key(|predicate| (predicate.slot, predicate.words));
+    *mine == *others
 }

@@ -13,40 +13,40 @@ use enroute_filter::{Constraint, Event, Filter, RawText, RawValue, Test};
 use smallvec::SmallVec;
 
 /// An engine with fewer entries stands in the processor's cache.
-const FEWEST: usize = if cfg!(test) { 1 } else { 8_192 };
+const MIN_ROWS_FOR_INSERTS: usize = if cfg!(test) { 1 } else { 8_192 };
 /// Matching waits for less memory than inserting does, and hints pay later.
-const FEWEST_FOR_EVENTS: usize = if cfg!(test) { 1 } else { 262_144 };
+const MIN_ROWS_FOR_EVENTS: usize = if cfg!(test) { 1 } else { 262_144 };
 /// An event that has more attributes, or concerns more entries, has enough of its own to wait for together.
-const MOST_ATTRIBUTES: usize = 24;
-const MOST_TESTED: usize = 32;
+const MAX_EVENT_ATTRIBUTES: usize = 24;
+const MAX_TESTED_ROWS: usize = 32;
 /// So many constraints of a filter are looked at.
-const LOOKED_AT: usize = 8;
+const MAX_CONSTRAINTS: usize = 8;
 
 impl Enindex {
     /// Prefetches the memory that inserting these subscriptions will touch. This is worthwhile for the next few dozen
     /// insertions.
-    pub fn prefetch_subscriptions<'a>(&self, coming: impl IntoIterator<Item = (SubscriptionId, &'a Filter)>) {
-        if cfg!(enroute_small) || self.row_count < FEWEST {
+    pub fn prefetch_subscriptions<'a>(&self, subscriptions: impl IntoIterator<Item = (SubscriptionId, &'a Filter)>) {
+        if cfg!(enroute_small) || self.row_count < MIN_ROWS_FOR_INSERTS {
             return;
         }
         let mut words = Vec::new();
-        for (id, filter) in coming {
+        for (id, filter) in subscriptions {
             self.subscribers.prefetch_id(id);
             let constraints = filter.conjunctions().iter().flat_map(|conjunction| conjunction.constraints());
-            words.extend(constraints.take(LOOKED_AT).filter_map(|constraint| self.word_of(constraint)));
+            words.extend(constraints.take(MAX_CONSTRAINTS).filter_map(|constraint| self.word_of(constraint)));
         }
         for &(slot, text) in &words {
             self.slots.prefetch_word(slot, text);
         }
-        let key = |(slot, text)| Some(keys::equality(slot, self.slots.expect_word(slot, text)?));
-        self.lists.expect(&words.into_iter().filter_map(key).collect::<Vec<_>>());
+        let key = |(slot, text)| Some(keys::equality(slot, self.slots.prefetch_word_count(slot, text)?));
+        self.lists.prefetch_inserts(&words.into_iter().filter_map(key).collect::<Vec<_>>());
     }
 
     /// Returns whether [`Enindex::prefetch_events`] is worthwhile: the index is very large and recent events touched few
     /// entries.
     #[inline]
     pub fn should_prefetch_events(&self, scratch: &Scratch) -> bool {
-        !cfg!(enroute_small) && self.row_count >= FEWEST_FOR_EVENTS && scratch.tested() <= MOST_TESTED
+        !cfg!(enroute_small) && self.row_count >= MIN_ROWS_FOR_EVENTS && scratch.tested() <= MAX_TESTED_ROWS
     }
 
     /// Prefetches the memory that matching these events will touch. This is worthwhile for the next one or two dozen
@@ -57,11 +57,11 @@ impl Enindex {
         }
         let (mut words, mut keys) = (SmallVec::<[_; 64]>::new(), SmallVec::<[_; 64]>::new());
         let is_key = |slot: u32| slot != NO_SLOT && self.slots[slot].equalities > 0;
-        let names = &mut scratch.reading.names;
+        let names = &mut scratch.state.names;
         names.begin(&self.slots);
-        for event in events.iter().filter(|event| event.attribute_count() <= MOST_ATTRIBUTES) {
-            for (place, attribute) in event.raw_attributes().lazily().enumerate() {
-                let Some(number) = names.attribute_number(place, attribute.name(), &self.slots) else { continue };
+        for event in events.iter().filter(|event| event.attribute_count() <= MAX_EVENT_ATTRIBUTES) {
+            for (index, attribute) in event.raw_attributes().lazily().enumerate() {
+                let Some(number) = names.attribute_number(index, attribute.name(), &self.slots) else { continue };
                 let [word, numeric] = [Aspect::Word, Aspect::Number].map(|it| self.slots.attribute_at(number).slot(it));
                 match attribute.value() {
                     RawValue::String(string) if is_key(word) => {
@@ -77,12 +77,12 @@ impl Enindex {
             }
         }
         keys.extend(words.into_iter().map(|(slot, text)| keys::equality(slot, self.slots.word(slot, text))));
-        self.lists.expect_scans(&keys);
+        self.lists.prefetch_scans(&keys);
     }
 
     /// Old name of [`Enindex::prefetch_subscriptions`].
-    pub fn expect<'a>(&self, coming: impl IntoIterator<Item = (SubscriptionId, &'a Filter)>) {
-        self.prefetch_subscriptions(coming);
+    pub fn expect<'a>(&self, subscriptions: impl IntoIterator<Item = (SubscriptionId, &'a Filter)>) {
+        self.prefetch_subscriptions(subscriptions);
     }
 
     /// Old name of [`Enindex::should_prefetch_events`].

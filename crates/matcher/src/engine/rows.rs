@@ -34,7 +34,7 @@ const PAGE: usize = 1 << 14;
 const LENGTH: u32 = (1 << 24) - 1;
 const NONE: u32 = u32::MAX;
 /// The most words of a row that the processor is asked for ahead.
-const MOST_ASKED: usize = 4 * LINE;
+const MAX_PREFETCH_WORDS: usize = 4 * LINE;
 
 /// What a predicate's words say. Each but `Absent` asks for a value in the slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -221,7 +221,7 @@ pub(super) struct Rows {
     open: Option<usize>,
     /// Pages that once held a row longer than a page, by itself.
     empty_pages: Vec<usize>,
-    /// The words of the rows that came lately, on average, and at most [`MOST_ASKED`].
+    /// The words of the rows that came lately, on average, and at most [`MAX_PREFETCH_WORDS`].
     usual_length: f32,
 }
 
@@ -253,7 +253,7 @@ impl Rows {
         assert!(length <= LENGTH as usize, "limits keep filters far smaller");
         row[5] = row[5] & !LENGTH | length as u32;
         self.usual_length =
-            (self.usual_length + (length.min(MOST_ASKED) as f32 - self.usual_length) / 64.0).max(HEADER as f32);
+            (self.usual_length + (length.min(MAX_PREFETCH_WORDS) as f32 - self.usual_length) / 64.0).max(HEADER as f32);
         if length > PAGE {
             let page = self.empty_pages.pop().unwrap_or_else(|| {
                 self.pages.push(Vec::new());
@@ -265,12 +265,12 @@ impl Rows {
         if self.vacant.len() <= length {
             self.vacant.resize(length + 1, NONE);
         }
-        let place = self.vacant[length];
-        if place != NONE {
-            let words = &mut self.pages[place as usize / PAGE][place as usize % PAGE..][..length];
+        let index = self.vacant[length];
+        if index != NONE {
+            let words = &mut self.pages[index as usize / PAGE][index as usize % PAGE..][..length];
             self.vacant[length] = words[0];
             words.copy_from_slice(row);
-            return place;
+            return index;
         }
         let page = match self.open {
             Some(page) if self.pages[page].len() + length <= PAGE => page,

@@ -4,15 +4,15 @@
 //! stands with the slot that events have least often. Its *guards* are the next two. Its row is tested if an event has all three.
 //! Where that leaves more than a few rows, the event goes by its keys after all.
 
-use super::Each;
-use super::event::Reading;
-use super::postings::keys::Weighed;
+use super::PerPredicate;
+use super::event::EventState;
+use super::postings::keys::RatedPredicate;
 use super::rows::Predicate;
 
 /// With more entries in an engine, keys pay.
-const MOST_ENTRIES: usize = 4_096;
+const MAX_ENTRIES: usize = 4_096;
 /// The most entries of a slot.
-const MOST_OF_SLOT: usize = 32;
+const MAX_SLOT_ENTRIES: usize = 32;
 
 /// An entry, and two more slots in which each of its matches has a value.
 #[derive(Clone, Copy, Debug)]
@@ -34,22 +34,22 @@ impl Guards {
     }
 
     /// Takes in one of so many `entries`, if there is room for it and it asks for any value.
-    pub(super) fn insert(&mut self, row: u32, weighed: &[Weighed], entries: usize) {
-        if entries > MOST_ENTRIES {
+    pub(super) fn insert(&mut self, row: u32, rated: &[RatedPredicate], entries: usize) {
+        if entries > MAX_ENTRIES {
             *self = Guards::default();
             return;
         }
         // The three rarest.
-        let mut needed = Each::<&Weighed>::new();
-        for it in weighed.iter().filter(|it| !it.is_absence() && it.predicate.slot != 0) {
+        let mut needed = PerPredicate::<&RatedPredicate>::new();
+        for it in rated.iter().filter(|it| !it.is_absence() && it.predicate.slot != 0) {
             needed.insert(needed.partition_point(|other| other.present <= it.present), it);
             needed.truncate(3);
         }
         // Slot 0 always has a value.
-        let [slot, first, second] = [0, 1, 2].map(|place| needed.get(place).map_or(0, |it| it.predicate.slot));
+        let [slot, first, second] = [0, 1, 2].map(|index| needed.get(index).map_or(0, |it| it.predicate.slot));
         self.by_slot.resize_with(self.by_slot.len().max(slot as usize + 1), Vec::new);
         let others = &mut self.by_slot[slot as usize];
-        if slot != 0 && others.len() < MOST_OF_SLOT {
+        if slot != 0 && others.len() < MAX_SLOT_ENTRIES {
             others.push(Guarded { row, guards: [first, second] });
             self.count += 1;
         }
@@ -69,15 +69,15 @@ impl Guards {
 
     /// Makes candidates of the rows of which the event has all three slots. No, and there are none, if those are more than `most`.
     #[inline(always)]
-    pub(super) fn find_few(&self, most: usize, reading: &mut Reading) -> bool {
-        for entries in reading.present.iter().filter_map(|&slot| self.by_slot.get(slot as usize)) {
+    pub(super) fn find_few(&self, most: usize, state: &mut EventState) -> bool {
+        for entries in state.present.iter().filter_map(|&slot| self.by_slot.get(slot as usize)) {
             for &Guarded { row, guards: [first, second] } in entries {
-                if (reading.keys[first as usize] != 0) & (reading.keys[second as usize] != 0) {
-                    reading.candidates.push(row);
+                if (state.keys[first as usize] != 0) & (state.keys[second as usize] != 0) {
+                    state.candidates.push(row);
                 }
             }
-            if reading.candidates.len() > most {
-                reading.candidates.clear();
+            if state.candidates.len() > most {
+                state.candidates.clear();
                 return false;
             }
         }

@@ -50,7 +50,7 @@ fn keys_follow_the_events() {
 }
 
 #[test]
-fn a_large_engine_is_placed_anew_only_if_its_filters_change() {
+fn a_large_index_starts_a_generation_only_if_its_filters_change() {
     let generations = |later_values: i64| {
         let mut engine = Enindex::new();
         for number in 0..40_000 {
@@ -64,7 +64,7 @@ fn a_large_engine_is_placed_anew_only_if_its_filters_change() {
 }
 
 #[test]
-fn a_filter_that_very_many_have_leaves_the_cells_to_the_others() {
+fn a_popular_filter_does_not_dominate_the_histogram() {
     let mut engine = Enindex::new();
     for number in 0..40_000 {
         let value = if number % 30 == 0 { (hash_number(number, 1) % 100_000) as i64 } else { 7 };
@@ -77,7 +77,7 @@ fn a_filter_that_very_many_have_leaves_the_cells_to_the_others() {
 }
 
 #[test]
-fn names_that_were_seen_lead_to_their_attributes_whatever_changes() {
+fn the_name_cache_follows_reused_attribute_numbers() {
     let long = "a name that is longer than what is remembered";
     let event = event([("a", 1), ("b", 2), (long, 3), ("c", 4)]);
     let filters = [equal("a", 1), equal("b", 2), equal(long, 3), equal("c", 4)].map(|constraint| filter([constraint]));
@@ -203,7 +203,7 @@ fn churn_keeps_memory_level() {
 }
 
 #[test]
-fn groups_of_many_blocks_find_what_a_scan_finds() {
+fn groups_of_many_blocks_agree_with_a_scan() {
     let mut checked = CheckedIndex::default();
     let nth = |number: i64| {
         // A third each from below, from above, and narrow; some bounds are alike, and events lie at some.
@@ -242,7 +242,7 @@ fn groups_of_many_blocks_find_what_a_scan_finds() {
 
 /// Rare keys have singles, others a loose group, and the most frequent ones tight groups too. Values lie at the ends of ranges, or are missing.
 #[test]
-fn ranges_with_any_ends_are_found_as_by_a_scan_in_lists_of_any_length() {
+fn ranges_agree_with_a_scan_in_lists_of_any_length() {
     let draw = |number: u64, what: u64, below: u64| (hash_number(hash_number(number, what), 1) % below) as i64;
     let bounded = |name: &str, number: u64, what: u64| {
         let (low, width) = (draw(number, what, 600), draw(number, what + 1, 500));
@@ -301,11 +301,11 @@ fn rare_ends_of_ranges_get_no_groups_of_their_own() {
 #[test]
 fn a_list_with_all_the_groups_it_can_have_takes_further_shapes() {
     let (mut lists, mut rows) = (Lists::new(1), Rows::default());
-    let lens = statistics::Lens::new(1, 1.0, vec![1, 2, 3]);
+    let histogram = statistics::Histogram::new(1, 1.0, vec![1, 2, 3]);
     let predicate = Predicate { slot: 1, kind: rows::Kind::Codes, words: [1, 2, 0, 0] };
     for number in 0..2_100 * 14 {
-        let weighed = keys::Weighed::new(predicate, slots::Aspect::Order, 2 + number / 14, &lens, 1.0);
-        let shape = shapes::Shape::new([(weighed, 0.5)].into_iter());
+        let rated = keys::RatedPredicate::new(predicate, slots::Aspect::Order, 2 + number / 14, &histogram, 1.0);
+        let shape = shapes::Shape::new([(rated, 0.5)].into_iter());
         let row = rows.insert(&mut [0; rows::HEADER]);
         for row in lists.insert(7, row, &shape, &mut rows, 0) {
             lists.remove(row, &mut rows);
@@ -316,7 +316,7 @@ fn a_list_with_all_the_groups_it_can_have_takes_further_shapes() {
 }
 
 #[test]
-fn a_late_and_rare_attribute_is_divided_into_cells_too() {
+fn a_late_and_rare_attribute_gets_a_histogram() {
     let (mut engine, mut scratch, mut found) = (Enindex::new(), Scratch::default(), Vec::new());
     let names: Vec<String> = (0..20).map(|number| format!("a{number}")).collect();
     let event = |number: i64| {
@@ -345,22 +345,22 @@ fn a_late_and_rare_attribute_is_divided_into_cells_too() {
 }
 
 #[test]
-fn of_events_that_come_in_turns_all_are_looked_at() {
+fn sampling_sees_every_phase_of_periodic_events() {
     let (mut engine, mut scratch, mut found) = (Enindex::new(), Scratch::default(), Vec::new());
     engine.insert(SubscriptionId(0), Owner(0), &filter([equal("a", 1)]));
-    let turn = 4 * i64::from(Observations::EVERY);
+    let turn = 4 * i64::from(Observations::SAMPLING_INTERVAL);
     for number in 0..64 * turn {
         engine.matches(&event([("a", number % turn)]), &mut scratch, &mut found);
     }
     let observations = engine.observations.get_mut().unwrap();
     let seen: std::collections::BTreeSet<u32> = observations.slots[1].sample.codes().iter().copied().collect();
     assert_eq!(seen.len(), turn as usize);
-    let expected = 64 * turn / i64::from(Observations::EVERY);
+    let expected = 64 * turn / i64::from(Observations::SAMPLING_INTERVAL);
     assert!((observations.events as i64 - expected).abs() < expected / 4, "{}", observations.events);
 }
 
 #[test]
-fn of_many_that_ask_for_the_same_any_can_go() {
+fn subscribers_of_a_shared_row_can_be_removed_in_any_order() {
     const COUNT: u64 = 2_000;
     let mut checked = CheckedIndex::default();
     for number in 0..COUNT {
@@ -386,7 +386,7 @@ fn of_many_that_ask_for_the_same_any_can_go() {
 }
 
 #[test]
-fn expecting_filters_changes_no_result() {
+fn prefetching_subscriptions_changes_no_result() {
     let mut checked = CheckedIndex::default();
     // Short words and long ones, under which there is one entry, a list, a block, or several blocks.
     let word = |number: u64| format!("{}{}", "w".repeat(number.trailing_zeros() as usize), number.trailing_zeros());
@@ -407,7 +407,7 @@ fn expecting_filters_changes_no_result() {
 
 /// The ranges are wide and start anywhere. Some filters occur twice, and a third are removed again.
 #[test]
-fn entries_on_shelves_are_found_as_by_a_scan() {
+fn partitioned_bitmaps_agree_with_a_scan() {
     let mut checked = CheckedIndex::default();
     let names: Vec<String> = (0..12).map(|number| format!("d{number}")).collect();
     let drawn = |number: u64, name: u64| (hash_number(number, name << 32) % 1_000) as i64;
@@ -439,7 +439,7 @@ fn entries_on_shelves_are_found_as_by_a_scan() {
 /// Events lie at the ends of ranges and right beside them. Some ranges have one end, some numbers share their keys, and some entries have
 /// more ranges than a record has positions for.
 #[test]
-fn records_tell_the_ends_of_ranges_as_a_scan_does() {
+fn dense_records_agree_with_a_scan_at_range_bounds() {
     let mut checked = CheckedIndex::default();
     let drawn = |number: u64, name: u64| hash_number(hash_number(number, name), 7) % 1_000;
     let value = |name: u64, number: u64| match name % 4 {
@@ -477,7 +477,7 @@ fn records_tell_the_ends_of_ranges_as_a_scan_does() {
 
 /// Lists are short and long, under words and numbers. Events have known names, others, and more than 64.
 #[test]
-fn events_that_were_expected_match_as_by_a_scan() {
+fn prefetching_events_changes_no_result() {
     let mut checked = CheckedIndex::default();
     for number in 0..3_000_u64 {
         let (key, low) = (number.isqrt(), number % 89);
@@ -502,7 +502,7 @@ fn events_that_were_expected_match_as_by_a_scan() {
 
 /// Numbers of attributes are used again, and no event is like the one before.
 #[test]
-fn names_that_come_and_go_are_sifted_rightly() {
+fn the_name_filter_follows_added_and_removed_attributes() {
     let names: Vec<String> = (0..40).map(|number| format!("name {number}")).collect();
     let (mut engine, mut scratch, mut found) = (Enindex::new(), Scratch::default(), Vec::new());
     for newest in 0..names.len() {
@@ -515,12 +515,12 @@ fn names_that_come_and_go_are_sifted_rightly() {
             assert_eq!(found, Vec::from_iter(expected), "{name} after {newest}");
         }
     }
-    assert!(engine.slots.has_sieve());
+    assert!(engine.slots.has_name_filter());
 }
 
 /// Each filter names few attributes of a wide table, of which events have all.
 #[test]
-fn an_event_with_all_attributes_goes_by_its_keys() {
+fn an_event_with_all_attributes_skips_the_sparse_path() {
     let (mut engine, mut scratch, mut found) = (Enindex::new(), Scratch::default(), Vec::new());
     let names: Vec<String> = (0..100).map(|number| format!("c{number}")).collect();
     for number in 0..500 {

@@ -131,22 +131,22 @@ fn every_test_meets_every_value(values: &[Value]) {
 }
 
 #[test]
-fn numbers_at_their_ends() {
+fn boundary_numbers() {
     every_test_meets_every_value(&numbers());
 }
 
 #[test]
-fn times_at_their_ends() {
+fn boundary_times() {
     every_test_meets_every_value(&times());
 }
 
 #[test]
-fn strings_at_their_ends() {
+fn boundary_strings() {
     every_test_meets_every_value(&strings());
 }
 
 #[test]
-fn names_at_their_ends() {
+fn boundary_names() {
     // Of up to 16 bytes the first say all. Names alike but for zeros behind them, or but for what comes behind 8 or 16 bytes.
     let (eight, sixteen) = ("abcdefgh", "0123456789abcdef");
     let names = ["a".to_owned(), "a\0".into(), "a\0\0".into(), "\0".into(), "\0\0".into(), "é".into(), "éé".into()];

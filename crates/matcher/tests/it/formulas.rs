@@ -5,7 +5,7 @@ use enroute_filter::{Event, Filter, Value};
 use enroute_testkit::{Random, seed};
 
 /// More than are tested one by one.
-const MANY: u64 = 300;
+const SUBSCRIPTIONS: u64 = 300;
 
 /// Whatever the constant does: to be less or more, to be turned round, to divide, to be outside of any order.
 const FORMULAS: [&str; 11] = [
@@ -35,7 +35,7 @@ fn number(random: &mut Random) -> Value {
 }
 
 #[test]
-fn order_may_be_lost_but_no_subscription() {
+fn variants_still_match_after_they_lose_their_order() {
     // Some more than the engine keeps in order.
     const TOO_MANY: u64 = 4_200;
     let (mut checked, mut random) = (CheckedIndex::default(), Random(seed(8)));
@@ -56,14 +56,14 @@ fn order_may_be_lost_but_no_subscription() {
 }
 
 #[test]
-fn formulas_that_differ_in_one_constant_are_told_apart() {
+fn formulas_that_differ_in_one_constant_match_separately() {
     let mut random = Random(seed(7));
     for formula in FORMULAS {
         let (mut checked, mut matches) = (CheckedIndex::default(), 0);
         for round in 0..12 {
             let formula = formula.replace("OTHER", if round < 6 { "2" } else { "3" });
             let filter = |k: Value| Filter::parse_bound(&format!("kind = 'x' AND {formula}"), [("k", k)]).unwrap();
-            for id in 0..MANY {
+            for id in 0..SUBSCRIPTIONS {
                 if random.below(3) > 0 {
                     checked.insert(id, random.below(9), &filter(number(&mut random)));
                 } else if round % 3 > 0 {

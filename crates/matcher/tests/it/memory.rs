@@ -9,10 +9,10 @@ use enroute_testkit::{Random, seed};
 static ALLOCATOR: CountingAllocator = CountingAllocator::PER_THREAD;
 
 /// What an empty engine may take, itself included.
-const EMPTY: usize = 4096;
+const MAX_EMPTY_BYTES: usize = 4096;
 const SUBSCRIPTIONS: usize = 8_000;
 /// The most that one update may ask for. What memory costs when it is touched first is most of what makes an update slow.
-const AT_ONCE: usize = 256 << 10;
+const MAX_UPDATE_BYTES: usize = 256 << 10;
 /// In a turn as many subscriptions are replaced as there are. The first turns may still bring the peak.
 const FIRST_TURNS: usize = 4;
 const TURNS: usize = 16;
@@ -50,7 +50,7 @@ impl Churn {
     }
 
     /// What the engine takes by itself and beside what it says that it takes.
-    fn taken_and_said(&mut self) -> [usize; 2] {
+    fn measured_and_reported(&mut self) -> [usize; 2] {
         // What matching needs is not the engine's.
         self.scratch = Scratch::default();
         let taken = usize::try_from(live_bytes() - self.held_before).expect("no more is given back than was taken");
@@ -68,7 +68,7 @@ impl Churn {
                 self.engine.matches(&event, &mut self.scratch, &mut Vec::new());
             }
             if step % 500 == 0 {
-                let now = self.taken_and_said();
+                let now = self.measured_and_reported();
                 most = [most[0].max(now[0]), most[1].max(now[1])];
             }
         }
@@ -96,32 +96,40 @@ fn stays_level(workload: Workload) {
     while !churn.live.is_empty() {
         churn.remove();
     }
-    let [left, said] = churn.taken_and_said();
-    assert!(size_of::<Enindex>() + left <= EMPTY, "{left} bytes are left when all is removed");
-    assert_eq!(left, said);
+    let [left, reported] = churn.measured_and_reported();
+    assert!(size_of::<Enindex>() + left <= MAX_EMPTY_BYTES, "{left} bytes are left when all is removed");
+    assert_eq!(left, reported);
 }
 
 /// Builds an engine large enough for all that grows to grow, and takes it down again.
-fn asks_for_little_at_once(workload: Workload) {
+fn check_allocation_per_update(workload: Workload) {
     let seed = seed(4);
     let mut churn = Churn::new(workload, seed);
     for number in 0..5 * SUBSCRIPTIONS {
         let (id, filter) = (SubscriptionId(number as u64), (churn.workload.filter)(&mut churn.random));
         let before = total_bytes();
         assert!(churn.engine.insert(id, Owner(0), &filter));
-        assert!(total_bytes() - before <= AT_ONCE, "seed {seed}: insert {number} asks for {}", total_bytes() - before);
+        assert!(
+            total_bytes() - before <= MAX_UPDATE_BYTES,
+            "seed {seed}: insert {number} asks for {}",
+            total_bytes() - before
+        );
     }
     for number in 0..5 * SUBSCRIPTIONS {
         let before = total_bytes();
         assert!(churn.engine.remove(SubscriptionId(number as u64)));
-        assert!(total_bytes() - before <= AT_ONCE, "seed {seed}: removal {number} asks for {}", total_bytes() - before);
+        assert!(
+            total_bytes() - before <= MAX_UPDATE_BYTES,
+            "seed {seed}: removal {number} asks for {}",
+            total_bytes() - before
+        );
     }
 }
 
 #[test]
-fn no_update_asks_for_much_at_once() {
+fn no_update_allocates_much() {
     for workload in [ZIPF, QUOTES, BOXES] {
-        asks_for_little_at_once(workload);
+        check_allocation_per_update(workload);
     }
 }
 
@@ -130,7 +138,7 @@ fn an_empty_engine_is_small() {
     let before = live_bytes();
     let engine = Box::new(Enindex::new());
     let taken = (live_bytes() - before) as usize;
-    assert!(taken <= EMPTY, "{taken}");
+    assert!(taken <= MAX_EMPTY_BYTES, "{taken}");
     assert_eq!(taken, size_of::<Enindex>() + engine.memory_usage());
 }
 

@@ -70,7 +70,7 @@ fn a_formula_is_exact_where_floats_begin_to_round() {
 }
 
 #[test]
-fn an_id_that_was_removed_may_come_again_with_another_filter() {
+fn a_removed_id_can_be_reused_with_another_filter() {
     let event = Event::builder().attribute("a", 1).build().unwrap();
     let (mut checked, id, mut owners) = (CheckedIndex::default(), u64::MAX, Vec::new());
     for filter in [Filter::always(), Filter::never(), Filter::always()] {

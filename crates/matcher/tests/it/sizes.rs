@@ -83,7 +83,7 @@ fn thousands_of_one_shape_under_one_key() {
 
 /// Entries that come when their list has a group of their shape, each a little beyond all that were there before.
 #[test]
-fn a_list_is_looked_into_wherever_its_group_has_grown_to() {
+fn a_gate_widens_with_its_group() {
     let mut checked = CheckedIndex::default();
     let quote = |checked: &mut CheckedIndex, id: u64, symbol: &str, price: Test| {
         let constraints = [Constraint::compare("symbol", Comparison::Eq, symbol), Constraint::new("price", price)];

@@ -1,14 +1,14 @@
 //! Blocks in the order of their first keys, as a B-tree of two levels: a new block moves only those of its shelf.
 
-use super::{Key, Users};
+use super::{Key, Postings};
 use enroute_tables::prefetch_all;
 use std::ops::RangeInclusive;
 
 /// A shelf with more blocks is cut in half. Small in tests, which otherwise would never see a second one.
-const SHELF: usize = if cfg!(test) { 3 } else { 64 };
+const MAX_PAGE_BLOCKS: usize = if cfg!(test) { 3 } else { 64 };
 
 /// So many blocks are looked at one by one before all are searched.
-const FEW: usize = 4;
+const MAX_HINT_DISTANCE: usize = 4;
 
 /// Users whose keys lie together.
 #[derive(Clone, Debug)]
@@ -16,16 +16,16 @@ struct Block {
     /// Not greater than the key of any user here or in a later block, and greater than those before.
     /// In a box, as it is seldom needed.
     first: Box<(Key, u32)>,
-    users: Users,
+    postings: Postings,
     /// No user has a greater [`rank`].
-    most: u128,
+    max_rank: u128,
 }
 
 /// Where a block stands, until one comes or goes: its shelf, and its place there.
-pub(crate) type Place = (u32, u32);
+pub(crate) type BlockPosition = (u32, u32);
 
 /// Nothing is near it.
-pub(crate) const NOWHERE: Place = (u32::MAX, 0);
+pub(crate) const NO_HINT: BlockPosition = (u32::MAX, 0);
 
 /// Things in order, each with the [`rank`] of its first key: most look-ups end at these, in little memory.
 #[derive(Clone, Debug)]
@@ -75,61 +75,61 @@ impl Blocks {
         self.0.items.is_empty()
     }
 
-    /// The last block that begins with a key or before it. It is found soonest if it is `near` or a few behind. Any place will do for that.
+    /// The last block that begins with a key or before it. It is found soonest if it is `hint` or a few behind. Any place will do for that.
     #[inline]
-    pub(super) fn last_up_to(&self, key: &(Key, u32), near: Place) -> Option<Place> {
-        self.few_behind(near, rank(key)).or_else(|| self.search(key))
+    pub(super) fn last_up_to(&self, key: &(Key, u32), hint: BlockPosition) -> Option<BlockPosition> {
+        self.search_near(hint, rank(key)).or_else(|| self.search(key))
     }
 
     /// The block for a rank, if it is plain to see that it is this one or one of the next few on its shelf.
     #[inline]
-    fn few_behind(&self, (shelf, at): Place, rank: u128) -> Option<Place> {
-        let ranks = self.0.items.get(shelf as usize)?.ranks.get(at as usize..)?;
-        let before = ranks.iter().take(FEW).take_while(|other| **other < rank).count();
-        let next = ranks.get(before).or_else(|| self.0.ranks.get(shelf as usize + 1));
-        (before > 0 && next.is_none_or(|next| *next > rank)).then(|| (shelf, at + before as u32 - 1))
+    fn search_near(&self, (page, at): BlockPosition, rank: u128) -> Option<BlockPosition> {
+        let ranks = self.0.items.get(page as usize)?.ranks.get(at as usize..)?;
+        let before = ranks.iter().take(MAX_HINT_DISTANCE).take_while(|other| **other < rank).count();
+        let next = ranks.get(before).or_else(|| self.0.ranks.get(page as usize + 1));
+        (before > 0 && next.is_none_or(|next| *next > rank)).then(|| (page, at + before as u32 - 1))
     }
 
-    fn search(&self, key: &(Key, u32)) -> Option<Place> {
-        let shelf = self.0.last_up_to(key, |shelf| &shelf.items[0].first)?;
-        prefetch_all(&self.0.items[shelf].ranks);
-        Some((shelf as u32, self.0.items[shelf].last_up_to(key, |block| &block.first)? as u32))
+    fn search(&self, key: &(Key, u32)) -> Option<BlockPosition> {
+        let page = self.0.last_up_to(key, |page| &page.items[0].first)?;
+        prefetch_all(&self.0.items[page].ranks);
+        Some((page as u32, self.0.items[page].last_up_to(key, |block| &block.first)? as u32))
     }
 
-    pub(super) fn behind(&self, (shelf, at): Place) -> Option<Place> {
-        match at as usize + 1 < self.0.items[shelf as usize].items.len() {
-            true => Some((shelf, at + 1)),
-            false => (shelf as usize + 1 < self.0.items.len()).then_some((shelf + 1, 0)),
+    pub(super) fn after(&self, (page, at): BlockPosition) -> Option<BlockPosition> {
+        match at as usize + 1 < self.0.items[page as usize].items.len() {
+            true => Some((page, at + 1)),
+            false => (page as usize + 1 < self.0.items.len()).then_some((page + 1, 0)),
         }
     }
 
-    pub(super) fn before(&self, (shelf, at): Place) -> Option<Place> {
-        let last_of = |shelf: u32| (shelf, self.0.items[shelf as usize].items.len() as u32 - 1);
-        at.checked_sub(1).map(|at| (shelf, at)).or_else(|| shelf.checked_sub(1).map(last_of))
+    pub(super) fn before(&self, (page, at): BlockPosition) -> Option<BlockPosition> {
+        let last_of = |page: u32| (page, self.0.items[page as usize].items.len() as u32 - 1);
+        at.checked_sub(1).map(|at| (page, at)).or_else(|| page.checked_sub(1).map(last_of))
     }
 
-    pub(super) fn users(&self, (shelf, at): Place) -> &Users {
-        &self.0.items[shelf as usize].items[at as usize].users
+    pub(super) fn postings(&self, (page, at): BlockPosition) -> &Postings {
+        &self.0.items[page as usize].items[at as usize].postings
     }
 
-    pub(super) fn users_mut(&mut self, (shelf, at): Place) -> &mut Users {
-        &mut self.0.items[shelf as usize].items[at as usize].users
+    pub(super) fn postings_mut(&mut self, (page, at): BlockPosition) -> &mut Postings {
+        &mut self.0.items[page as usize].items[at as usize].postings
     }
 
     /// No user of a block has a greater [`rank`].
-    pub(super) fn most_mut(&mut self, (shelf, at): Place) -> &mut u128 {
-        &mut self.0.items[shelf as usize].items[at as usize].most
+    pub(super) fn max_rank_mut(&mut self, (page, at): BlockPosition) -> &mut u128 {
+        &mut self.0.items[page as usize].items[at as usize].max_rank
     }
 
     /// The users of some blocks. Nothing of a block is read for this.
-    pub(super) fn run(&self, run: &RangeInclusive<Place>) -> impl Iterator<Item = &Users> + use<'_> {
+    pub(super) fn run(&self, run: &RangeInclusive<BlockPosition>) -> impl Iterator<Item = &Postings> + use<'_> {
         let last = *run.end();
-        let behind = move |place: &Place| if *place < last { self.behind(*place) } else { None };
-        std::iter::successors(Some(*run.start()), behind).map(|place| self.users(place))
+        let after = move |position: &BlockPosition| if *position < last { self.after(*position) } else { None };
+        std::iter::successors(Some(*run.start()), after).map(|position| self.postings(position))
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &Users> {
-        self.0.items.iter().flat_map(|shelf| &shelf.items).map(|block| &block.users)
+    pub(super) fn all(&self) -> impl Iterator<Item = &Postings> {
+        self.0.items.iter().flat_map(|page| &page.items).map(|block| &block.postings)
     }
 
     /// Lets the first block begin with a key that is before all others. There is a block then.
@@ -137,39 +137,49 @@ impl Blocks {
         let rank = rank(&first);
         if self.is_empty() {
             self.0.insert(0, rank, Ranked::default());
-            return self.0.items[0].insert(0, rank, Block { first: Box::new(first), users: Users::new(), most: 0 });
+            return self.0.items[0].insert(
+                0,
+                rank,
+                Block { first: Box::new(first), postings: Postings::new(), max_rank: 0 },
+            );
         }
         (self.0.ranks[0], self.0.items[0].ranks[0]) = (rank, rank);
         *self.0.items[0].items[0].first = first;
     }
 
-    pub(super) fn insert_behind(&mut self, (shelf, at): Place, first: (Key, u32), users: Users, most: u128) {
-        let blocks = &mut self.0.items[shelf as usize];
-        blocks.insert(at as usize + 1, rank(&first), Block { first: Box::new(first), users, most });
-        if blocks.items.len() > SHELF {
+    pub(super) fn insert_after(
+        &mut self,
+        (page, at): BlockPosition,
+        first: (Key, u32),
+        postings: Postings,
+        max_rank: u128,
+    ) {
+        let blocks = &mut self.0.items[page as usize];
+        blocks.insert(at as usize + 1, rank(&first), Block { first: Box::new(first), postings, max_rank });
+        if blocks.items.len() > MAX_PAGE_BLOCKS {
             let half = blocks.items.len() / 2;
             let later = Ranked { ranks: blocks.ranks.split_off(half), items: blocks.items.split_off(half) };
-            blocks.ranks.shrink_to(SHELF);
-            blocks.items.shrink_to(SHELF);
-            self.0.insert(shelf as usize + 1, later.ranks[0], later);
+            blocks.ranks.shrink_to(MAX_PAGE_BLOCKS);
+            blocks.items.shrink_to(MAX_PAGE_BLOCKS);
+            self.0.insert(page as usize + 1, later.ranks[0], later);
         }
     }
 
-    pub(super) fn remove(&mut self, (shelf, at): Place) -> Users {
-        let (shelf, at) = (shelf as usize, at as usize);
-        let block = self.0.items[shelf].remove(at);
-        match self.0.items[shelf].ranks.first() {
-            Some(first) => self.0.ranks[shelf] = *first,
-            None => _ = self.0.remove(shelf),
+    pub(super) fn remove(&mut self, (page, at): BlockPosition) -> Postings {
+        let (page, at) = (page as usize, at as usize);
+        let block = self.0.items[page].remove(at);
+        match self.0.items[page].ranks.first() {
+            Some(first) => self.0.ranks[page] = *first,
+            None => _ = self.0.remove(page),
         }
-        block.users
+        block.postings
     }
 }
 
 /// Orders keys with their users. Only long strings that begin alike are tied.
 #[inline]
-pub(super) fn rank(((group, code), user): &(Key, u32)) -> u128 {
-    let last = if code.is_long() { 1 << 32 } else { u128::from(*user) };
+pub(super) fn rank(((group, code), posting): &(Key, u32)) -> u128 {
+    let last = if code.is_long() { 1 << 32 } else { u128::from(*posting) };
     u128::from(group.number()) << 97 | u128::from(code.head()) << 33 | last
 }
 

@@ -18,15 +18,15 @@
 mod blocks;
 
 use crate::index::span::{Code, Group, Keys};
+pub(crate) use blocks::{BlockPosition, NO_HINT};
 use blocks::{Blocks, is_next_of_its_key, rank};
-pub(crate) use blocks::{NOWHERE, Place};
 use enroute_tables::Order;
 use smallvec::SmallVec;
 use std::ops::RangeInclusive;
 
 /// Somebody who has a predicate on the attribute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct User {
+pub(crate) struct Posting {
     /// The number the owner of the forest knows it by.
     pub(crate) id: u32,
     /// Tells at a glance that it has nothing to do with another conjunction.
@@ -34,12 +34,12 @@ pub(crate) struct User {
 }
 
 /// The users of one block.
-pub(crate) type Users = Vec<User>;
+pub(crate) type Postings = Vec<Posting>;
 
 /// The place of a predicate in the order.
 pub(crate) type Key = (Group, Code);
 
-/// See the [module page](self). A block with more than `MAX_BLOCK` users is cut in half when [`Credit`] allows.
+/// See the [module page](self). A block with more than `MAX_BLOCK` users is cut in half when [`SplitCredit`] allows.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PredicateForest<const MAX_BLOCK: usize> {
     blocks: Blocks,
@@ -50,24 +50,24 @@ pub(crate) struct PredicateForest<const MAX_BLOCK: usize> {
 /// How many users may still be moved to cut blocks. Each that is added earns twice what cutting takes in the long run, so that no
 /// addition has to cut many blocks, though many may become full at once.
 #[derive(Clone, Debug)]
-pub(crate) struct Credit(usize);
+pub(crate) struct SplitCredit(usize);
 
 /// The most that is saved up.
-const MOST_CREDIT: usize = 512;
+const MAX_CREDIT: usize = 512;
 
-impl Default for Credit {
-    fn default() -> Credit {
-        Credit(MOST_CREDIT)
+impl Default for SplitCredit {
+    fn default() -> SplitCredit {
+        SplitCredit(MAX_CREDIT)
     }
 }
 
-impl Credit {
+impl SplitCredit {
     fn earn(&mut self) {
-        self.0 = MOST_CREDIT.min(self.0 + 2);
+        self.0 = MAX_CREDIT.min(self.0 + 2);
     }
 
-    fn spend(&mut self, users: usize) -> bool {
-        let left = self.0.checked_sub(users);
+    fn spend(&mut self, postings: usize) -> bool {
+        let left = self.0.checked_sub(postings);
         self.0 = left.unwrap_or(self.0);
         left.is_some()
     }
@@ -83,47 +83,47 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
 
     /// How many users there are.
     pub(crate) fn len(&self) -> usize {
-        self.groups.iter().map(|(_, users)| users).sum()
+        self.groups.iter().map(|(_, postings)| postings).sum()
     }
 
     /// All users, in the order of their blocks.
-    pub(crate) fn all_users(&self) -> impl Iterator<Item = &User> {
+    pub(crate) fn all_postings(&self) -> impl Iterator<Item = &Posting> {
         self.blocks.all().flatten()
     }
 
-    /// Adds a user of a predicate, soonest if its block is `near`. `keys_of` says the keys of any users, and `ranks_of`, which is faster, numbers that order users
+    /// Adds a user of a predicate, soonest if its block is `hint`. `keys_of` says the keys of any users, and `ranks_of`, which is faster, numbers that order users
     /// as their keys do but for ties.
     pub(crate) fn insert(
         &mut self,
-        user: User,
+        posting: Posting,
         key: Key,
-        near: Place,
-        credit: &mut Credit,
-        ranks_of: impl Fn(&[User]) -> Vec<u64>,
-        keys_of: impl Fn(&[User]) -> Vec<Key>,
+        hint: BlockPosition,
+        credit: &mut SplitCredit,
+        ranks_of: impl Fn(&[Posting]) -> Vec<u64>,
+        keys_of: impl Fn(&[Posting]) -> Vec<Key>,
     ) {
         credit.earn();
         match self.groups.binary_search_by_key(&key.0, |(group, _)| *group) {
             Ok(index) => self.groups[index].1 += 1,
             Err(index) => self.groups.insert(index, (key.0, 1)),
         }
-        let full_key = (key, user.id);
-        let place = self.blocks.last_up_to(&full_key, near).unwrap_or_else(|| {
+        let full_key = (key, posting.id);
+        let position = self.blocks.last_up_to(&full_key, hint).unwrap_or_else(|| {
             self.blocks.begin_with(full_key.clone());
-            Place::default()
+            BlockPosition::default()
         });
-        let (rank, is_full) = (rank(&full_key), self.blocks.users(place).len() >= MAX_BLOCK);
-        let most = self.blocks.most_mut(place);
+        let (rank, is_full) = (rank(&full_key), self.blocks.postings(position).len() >= MAX_BLOCK);
+        let max_rank = self.blocks.max_rank_mut(position);
         // Users of one predicate mostly come in their order. Behind a full block such a one begins the next, and no keys are needed.
-        let before = std::mem::replace(most, rank.max(*most));
+        let before = std::mem::replace(max_rank, rank.max(*max_rank));
         if is_full && is_next_of_its_key(rank, before) {
-            return self.blocks.insert_behind(place, full_key, vec![user], rank);
+            return self.blocks.insert_after(position, full_key, vec![posting], rank);
         }
-        let users = self.blocks.users_mut(place);
-        reserve_little(users);
-        users.push(user);
-        if users.len() > MAX_BLOCK && credit.spend(MAX_BLOCK / 2) {
-            self.cut(place, ranks_of, keys_of);
+        let postings = self.blocks.postings_mut(position);
+        reserve_little(postings);
+        postings.push(posting);
+        if postings.len() > MAX_BLOCK && credit.spend(MAX_BLOCK / 2) {
+            self.split(position, ranks_of, keys_of);
         }
     }
 
@@ -135,65 +135,74 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
                 self.groups.remove(index);
             }
         }
-        let place = self.blocks.last_up_to(&(key, id), NOWHERE).expect("users are in the block of their key");
-        let users = self.blocks.users_mut(place);
-        let at = users.iter().position(|user| user.id == id).expect("users are in the block of their key");
-        users.swap_remove(at);
-        if users.is_empty() {
-            self.blocks.remove(place);
-        } else if users.len() <= Self::MIN_BLOCK {
-            self.join(place);
+        let position = self.blocks.last_up_to(&(key, id), NO_HINT).expect("users are in the block of their key");
+        let postings = self.blocks.postings_mut(position);
+        let at = postings.iter().position(|posting| posting.id == id).expect("users are in the block of their key");
+        postings.swap_remove(at);
+        if postings.is_empty() {
+            self.blocks.remove(position);
+        } else if postings.len() <= Self::MIN_BLOCK {
+            self.join(position);
         }
     }
 
     /// Cuts a block in half.
-    fn cut(&mut self, place: Place, ranks_of: impl Fn(&[User]) -> Vec<u64>, keys_of: impl Fn(&[User]) -> Vec<Key>) {
-        let users = self.blocks.users(place);
-        let mut users: Vec<(u64, User)> = ranks_of(users).into_iter().zip(users.iter().copied()).collect();
-        users.order_by_key(|(rank, _)| *rank);
-        let middle = users.len() / 2;
-        let median = users[middle].0;
+    fn split(
+        &mut self,
+        position: BlockPosition,
+        ranks_of: impl Fn(&[Posting]) -> Vec<u64>,
+        keys_of: impl Fn(&[Posting]) -> Vec<Key>,
+    ) {
+        let postings = self.blocks.postings(position);
+        let mut postings: Vec<(u64, Posting)> = ranks_of(postings).into_iter().zip(postings.iter().copied()).collect();
+        postings.order_by_key(|(rank, _)| *rank);
+        let middle = postings.len() / 2;
+        let median = postings[middle].0;
         // Where to cut between those of one rank, their keys decide.
-        let begin = users.partition_point(|(lesser, _)| *lesser < median);
-        let tied = &mut users[begin..];
+        let begin = postings.partition_point(|(lesser, _)| *lesser < median);
+        let tied = &mut postings[begin..];
         let end = tied.partition_point(|(same, _)| *same == median);
-        let alike: Vec<User> = tied[..end].iter().map(|(_, user)| *user).collect();
-        let mut exact: Vec<((Key, u32), User)> =
-            keys_of(&alike).into_iter().zip(alike).map(|(key, user)| ((key, user.id), user)).collect();
+        let alike: Vec<Posting> = tied[..end].iter().map(|(_, posting)| *posting).collect();
+        let mut exact: Vec<((Key, u32), Posting)> =
+            keys_of(&alike).into_iter().zip(alike).map(|(key, posting)| ((key, posting.id), posting)).collect();
         exact.select_nth_unstable(middle - begin);
-        for ((_, user), (_, exact)) in tied.iter_mut().zip(&exact) {
-            *user = *exact;
+        for ((_, posting), (_, exact)) in tied.iter_mut().zip(&exact) {
+            *posting = *exact;
         }
         let first = exact.swap_remove(middle - begin).0;
-        let half = |users: &[(u64, User)]| users.iter().map(|(_, user)| *user).collect();
-        *self.blocks.users_mut(place) = half(&users[..middle]);
-        let most = std::mem::replace(self.blocks.most_mut(place), rank(&first));
-        self.blocks.insert_behind(place, first, half(&users[middle..]), most);
+        let half = |postings: &[(u64, Posting)]| postings.iter().map(|(_, posting)| *posting).collect();
+        *self.blocks.postings_mut(position) = half(&postings[..middle]);
+        let max_rank = std::mem::replace(self.blocks.max_rank_mut(position), rank(&first));
+        self.blocks.insert_after(position, first, half(&postings[middle..]), max_rank);
     }
 
     /// Joins a block with a neighbour if both are small, and lets go of memory it does not need.
-    fn join(&mut self, mut place: Place) {
+    fn join(&mut self, mut position: BlockPosition) {
         let blocks = &self.blocks;
-        let pairs = [blocks.behind(place).map(|right| (place, right)), blocks.before(place).map(|left| (left, place))];
-        let are_small = |&(left, right): &_| blocks.users(left).len() + blocks.users(right).len() <= Self::MIN_BLOCK;
+        let pairs = [
+            blocks.after(position).map(|right| (position, right)),
+            blocks.before(position).map(|left| (left, position)),
+        ];
+        let are_small =
+            |&(left, right): &_| blocks.postings(left).len() + blocks.postings(right).len() <= Self::MIN_BLOCK;
         if let Some((left, right)) = pairs.into_iter().flatten().find(are_small) {
-            *self.blocks.most_mut(left) = *self.blocks.most_mut(right);
-            let users = self.blocks.remove(right);
-            self.blocks.users_mut(left).extend(users);
-            place = left;
+            *self.blocks.max_rank_mut(left) = *self.blocks.max_rank_mut(right);
+            let postings = self.blocks.remove(right);
+            self.blocks.postings_mut(left).extend(postings);
+            position = left;
         }
-        let users = self.blocks.users_mut(place);
-        if users.len() < users.capacity() / 2 {
-            users.shrink_to(users.len() + users.len() / 8);
+        let postings = self.blocks.postings_mut(position);
+        if postings.len() < postings.capacity() / 2 {
+            postings.shrink_to(postings.len() + postings.len() / 8);
         }
     }
 
-    /// The blocks with what `keys` names, group by group, ascending and apart. The first one is found soonest if it is `near`.
-    pub(crate) fn find(&self, keys: impl Fn(Group) -> Option<Keys>, near: Place) -> Found {
+    /// The blocks with what `keys` names, group by group, ascending and apart. The first one is found soonest if it is `hint`.
+    pub(crate) fn find(&self, keys: impl Fn(Group) -> Option<Keys>, hint: BlockPosition) -> Found {
         let mut found = Found::default();
         for &(group, _) in &self.groups {
             let Some((first, last)) = keys(group) else { continue };
-            let begin = self.blocks.last_up_to(&((group, first), 0), near).unwrap_or_default();
+            let begin = self.blocks.last_up_to(&((group, first), 0), hint).unwrap_or_default();
             let end = self.blocks.last_up_to(&((group, last), u32::MAX), begin);
             let Some(end) = end.filter(|end| begin <= *end) else { continue };
             match found.runs.last_mut() {
@@ -205,33 +214,33 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
     }
 
     /// The users in some of its blocks, block by block. Nothing of a block is read for this.
-    pub(crate) fn users<'a>(&'a self, found: &Found) -> impl Iterator<Item = &'a Users> {
+    pub(crate) fn postings<'a>(&'a self, found: &Found) -> impl Iterator<Item = &'a Postings> {
         found.runs.iter().flat_map(|run| self.blocks.run(run))
     }
 
     /// The block to which a user with this key would probably be added. Nothing of it is read for this.
-    pub(crate) fn neighbours(&self, key: Key) -> Option<(Place, &Users)> {
-        self.blocks.last_up_to(&(key, u32::MAX), NOWHERE).map(|place| (place, self.blocks.users(place)))
+    pub(crate) fn neighbours(&self, key: Key) -> Option<(BlockPosition, &Postings)> {
+        self.blocks.last_up_to(&(key, u32::MAX), NO_HINT).map(|position| (position, self.blocks.postings(position)))
     }
 }
 
 /// Makes room for one more, and not for twice as many: there are millions.
-fn reserve_little(users: &mut Vec<User>) {
-    if users.len() == users.capacity() {
-        users.reserve_exact(users.len() / 4 + 1);
+fn reserve_little(postings: &mut Vec<Posting>) {
+    if postings.len() == postings.capacity() {
+        postings.reserve_exact(postings.len() / 4 + 1);
     }
 }
 
 /// Blocks that hold what was looked for.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Found {
-    runs: SmallVec<[RangeInclusive<Place>; 2]>,
+    runs: SmallVec<[RangeInclusive<BlockPosition>; 2]>,
 }
 
 impl Found {
     /// The first of them.
-    pub(crate) fn first(&self) -> Place {
-        self.runs.first().map_or(NOWHERE, |run| *run.start())
+    pub(crate) fn first(&self) -> BlockPosition {
+        self.runs.first().map_or(NO_HINT, |run| *run.start())
     }
 }
 
@@ -244,19 +253,19 @@ mod tests {
 
     /// Users come and go; whoever is left is where the others look for it, and nowhere is anybody else.
     #[test]
-    fn users_are_found_among_those_that_cover_and_those_that_are_covered() {
+    fn covering_and_covered_postings_are_found() {
         let tests: Vec<Test> = [number_tests(), mixed_tests()].concat();
         let span = |id: u32| Span::of(&tests[id as usize % tests.len()]);
         let key_of = |id| (span(id).group, span(id).key());
-        let rank_of = |id| span(id).outline(&tests[id as usize % tests.len()]).rank();
+        let rank_of = |id| span(id).compact(&tests[id as usize % tests.len()]).rank();
         let mut forest = PredicateForest::<4>::default();
         let ids = 0..3 * tests.len() as u32;
         let order = |id: &u32| (id.wrapping_mul(0x9E37_79B1), *id);
         let mut shuffled: Vec<u32> = ids.clone().collect();
         shuffled.sort_by_key(order);
         for &id in &shuffled {
-            let (user, near) = (User { id, signature: 0 }, (id % 5, id % 3));
-            forest.insert(user, key_of(id), near, &mut Credit::default(), of_all(rank_of), of_all(key_of));
+            let (posting, hint) = (Posting { id, signature: 0 }, (id % 5, id % 3));
+            forest.insert(posting, key_of(id), hint, &mut SplitCredit::default(), of_all(rank_of), of_all(key_of));
         }
         for (removed, &id) in shuffled.iter().enumerate() {
             if removed % 16 == 0 {
@@ -275,37 +284,40 @@ mod tests {
 
     /// Many blocks become full together; each is cut in its turn.
     #[test]
-    fn an_addition_cuts_few_blocks() {
-        const FORESTS: usize = 2 * MOST_CREDIT;
+    fn an_insertion_splits_few_blocks() {
+        const FORESTS: usize = 2 * MAX_CREDIT;
         let test = Test::compare(enroute_filter::Comparison::Eq, 1);
         let key_of = |_| (Span::of(&test).group, Span::of(&test).key());
         let mut forests = vec![PredicateForest::<8>::default(); FORESTS];
-        let mut credit = Credit::default();
+        let mut credit = SplitCredit::default();
         let mut add = |id| {
             let blocks = |forests: &[PredicateForest<8>]| {
                 forests.iter().map(|forest| forest.blocks.all().count()).sum::<usize>()
             };
             let before = blocks(&forests);
             for forest in &mut forests {
-                let user = User { id, signature: 0 };
-                forest.insert(user, key_of(id), NOWHERE, &mut credit, of_all(|_| 0), of_all(key_of));
+                let posting = Posting { id, signature: 0 };
+                forest.insert(posting, key_of(id), NO_HINT, &mut credit, of_all(|_| 0), of_all(key_of));
             }
             blocks(&forests) - before
         };
-        let cut: Vec<usize> = (0..24).rev().map(&mut add).collect();
-        assert!(cut[7] == 0 && cut[8] > 0 && cut[8] < FORESTS, "{cut:?}");
-        assert!(forests.iter().flat_map(|forest| forest.blocks.all()).all(|users| users.len() <= 11), "{cut:?}");
+        let split: Vec<usize> = (0..24).rev().map(&mut add).collect();
+        assert!(split[7] == 0 && split[8] > 0 && split[8] < FORESTS, "{split:?}");
+        assert!(
+            forests.iter().flat_map(|forest| forest.blocks.all()).all(|postings| postings.len() <= 11),
+            "{split:?}"
+        );
     }
 
     #[test]
-    fn users_of_one_predicate_fill_their_blocks_and_others_get_no_block_each() {
+    fn blocks_are_well_filled_in_any_insertion_order() {
         let lengths = |ids: &[u32], value_of: fn(u32) -> i64| {
             let test = |id| Test::compare(enroute_filter::Comparison::Eq, value_of(id));
             let key_of = |id| (Span::of(&test(id)).group, Span::of(&test(id)).key());
-            let (mut forest, mut credit) = (PredicateForest::<8>::default(), Credit::default());
+            let (mut forest, mut credit) = (PredicateForest::<8>::default(), SplitCredit::default());
             for &id in ids {
-                let user = User { id, signature: 0 };
-                forest.insert(user, key_of(id), NOWHERE, &mut credit, of_all(|_| 0), of_all(key_of));
+                let posting = Posting { id, signature: 0 };
+                forest.insert(posting, key_of(id), NO_HINT, &mut credit, of_all(|_| 0), of_all(key_of));
             }
             forest.blocks.all().map(Vec::len).collect::<Vec<_>>()
         };
@@ -317,8 +329,8 @@ mod tests {
         }
     }
 
-    fn of_all<T>(of_one: impl Fn(u32) -> T) -> impl Fn(&[User]) -> Vec<T> {
-        move |users| users.iter().map(|user| of_one(user.id)).collect()
+    fn of_all<T>(of_one: impl Fn(u32) -> T) -> impl Fn(&[Posting]) -> Vec<T> {
+        move |postings| postings.iter().map(|posting| of_one(posting.id)).collect()
     }
 
     fn assert_finds(
@@ -327,23 +339,23 @@ mod tests {
         keys: &dyn Fn(Group) -> Option<Keys>,
         key_of: &dyn Fn(u32) -> Key,
     ) {
-        let found = forest.find(keys, NOWHERE);
-        for near in [found.first(), (0, 0), (1, 1), (2, 9)] {
-            assert_eq!(forest.find(keys, near).runs, found.runs);
+        let found = forest.find(keys, NO_HINT);
+        for hint in [found.first(), (0, 0), (1, 1), (2, 9)] {
+            assert_eq!(forest.find(keys, hint).runs, found.runs);
         }
-        let mut users: Vec<u32> = forest.users(&found).flatten().map(|user| user.id).collect();
-        users.sort_unstable();
-        assert!(users.is_sorted_by(|a, b| a < b), "no user is found twice");
+        let mut postings: Vec<u32> = forest.postings(&found).flatten().map(|posting| posting.id).collect();
+        postings.sort_unstable();
+        assert!(postings.is_sorted_by(|a, b| a < b), "no user is found twice");
         let is_wanted = |id: u32| {
             let (group, key) = key_of(id);
             keys(group).is_some_and(|(first, last)| first <= key && key <= last)
         };
         let wanted: Vec<u32> = left.iter().copied().filter(|&id| is_wanted(id)).collect();
-        assert!(wanted.iter().all(|id| users.binary_search(id).is_ok()));
-        assert!(users.iter().all(|id| left.contains(id)));
+        assert!(wanted.iter().all(|id| postings.binary_search(id).is_ok()));
+        assert!(postings.iter().all(|id| left.contains(id)));
         // A few more than asked for: at most those that share the first and the last block of a group.
         assert!(
-            users.len() - wanted.len()
+            postings.len() - wanted.len()
                 <= 2 * 4 * forest.groups.iter().filter(|(group, _)| keys(*group).is_some()).count()
         );
     }

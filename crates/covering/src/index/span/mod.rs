@@ -6,12 +6,12 @@
 //! What the index relies on: a test that covers another one has a span that contains the other's, and each is among what
 //! the other's [`Span::keys_of_covering`] and [`Span::keys_of_covered`] name.
 
-mod outline;
+mod compact;
 
 use enroute_filter::{Class, Number, NumberSet, Pattern, StringSet, Test, TimeSet, Timestamp, ValueSet};
 use std::cmp::{Ordering, Reverse};
 
-pub(crate) use outline::Outline;
+pub(crate) use compact::CompactSpan;
 
 /// How many bytes of a string count: enough for what topics and paths have in common, few enough to bound the work.
 const MAX_STRING: usize = 64;
@@ -25,7 +25,7 @@ const HOLE: u8 = PATTERN + 1 + 16 + 2 * (MAX_STRING as u8 - 8) + 1;
 
 /// What the values of a test are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Line {
+pub(crate) enum Axis {
     Bool,
     Number,
     String,
@@ -62,7 +62,7 @@ const MAX_HOLE_DIGITS: u8 = u8::MAX - HOLE;
 /// The spans of one kind on one line; their order is that of their [keys](Span::key).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Group {
-    line: Line,
+    axis: Axis,
     kind: Kind,
 }
 
@@ -171,7 +171,7 @@ impl Code {
 impl Group {
     /// Keeps the order.
     pub(crate) fn number(self) -> u16 {
-        (self.line as u16) << 8 | u16::from(self.kind.number())
+        (self.axis as u16) << 8 | u16::from(self.kind.number())
     }
 }
 
@@ -190,14 +190,14 @@ impl Kind {
     }
 }
 
-impl Line {
+impl Axis {
     /// The codes of its least and its greatest value.
     fn ends(self) -> (Code, Code) {
         match self {
-            Line::Bool => (Code::new(0), Code::new(1)),
-            Line::Number => (Code::of_number(f64::NEG_INFINITY), Code::of_number(f64::INFINITY)),
-            Line::String | Line::Time | Line::Mixed => (Code::default(), Code::greatest()),
-            Line::Absent => (Code::default(), Code::default()),
+            Axis::Bool => (Code::new(0), Code::new(1)),
+            Axis::Number => (Code::of_number(f64::NEG_INFINITY), Code::of_number(f64::INFINITY)),
+            Axis::String | Axis::Time | Axis::Mixed => (Code::default(), Code::greatest()),
+            Axis::Absent => (Code::default(), Code::default()),
         }
     }
 }
@@ -206,13 +206,13 @@ impl Span {
     /// The span of a test. Of patterns it knows the intervals they are kept with.
     pub(crate) fn of(test: &Test) -> Span {
         match test {
-            Test::Absent => Span::point(Line::Absent, Code::default()),
-            Test::Present => Span::all(Line::Mixed),
+            Test::Absent => Span::point(Axis::Absent, Code::default()),
+            Test::Present => Span::all(Axis::Mixed),
             Test::In(set) => {
                 let mut classes = set.classes();
                 match (classes.next(), classes.next()) {
                     (Some(class), None) => Span::of_class(class, set),
-                    (None, _) | (Some(_), Some(_)) => Span::all(Line::Mixed),
+                    (None, _) | (Some(_), Some(_)) => Span::all(Axis::Mixed),
                 }
             }
         }
@@ -222,8 +222,8 @@ impl Span {
     fn of_class(class: Class, set: &ValueSet) -> Span {
         match class {
             Class::Bool => match (set.bools().contains(false), set.bools().contains(true)) {
-                (true, true) => Span::all(Line::Bool),
-                (_, has_true) => Span::point(Line::Bool, Code::new(has_true.into())),
+                (true, true) => Span::all(Axis::Bool),
+                (_, has_true) => Span::point(Axis::Bool, Code::new(has_true.into())),
             },
             Class::Number => Span::of_numbers(set.numbers()),
             Class::Time => Span::of_times(set.times()),
@@ -233,87 +233,87 @@ impl Span {
 
     fn of_numbers(set: &NumberSet) -> Span {
         let code = |number: Number| Code::of_number(number.to_f64_rounded());
-        let hole = |before: Number, behind: Number| Some((before.successor()?, behind.predecessor()?));
-        Span::of_intervals(Line::Number, set.intervals(), code, hole)
+        let hole = |before: Number, end: Number| Some((before.successor()?, end.predecessor()?));
+        Span::of_intervals(Axis::Number, set.intervals(), code, hole)
     }
 
     fn of_times(set: &TimeSet) -> Span {
-        let hole = |before: Timestamp, behind: Timestamp| {
-            Some((Timestamp(before.0.checked_add(1)?), Timestamp(behind.0.checked_sub(1)?)))
+        let hole = |before: Timestamp, end: Timestamp| {
+            Some((Timestamp(before.0.checked_add(1)?), Timestamp(end.0.checked_sub(1)?)))
         };
-        Span::of_intervals(Line::Time, set.intervals(), Code::of_time, hole)
+        Span::of_intervals(Axis::Time, set.intervals(), Code::of_time, hole)
     }
 
     /// `hole` says the first and the last value between two values.
     fn of_intervals<V: Copy + PartialEq>(
-        line: Line,
+        axis: Axis,
         mut intervals: impl DoubleEndedIterator<Item = (V, V)> + ExactSizeIterator,
         code: impl Fn(V) -> Code,
         hole: impl Fn(V, V) -> Option<(V, V)>,
     ) -> Span {
         let count = intervals.len();
-        let Some((low, end)) = intervals.next() else { return Span::all(line) };
+        let Some((low, end)) = intervals.next() else { return Span::all(axis) };
         if count == 1 && low == end {
-            return Span::point(line, code(low));
+            return Span::point(axis, code(low));
         }
         let (start, high) = intervals.next_back().unwrap_or((low, end));
-        let span = Span::between(line, code(low), code(high));
+        let span = Span::between(axis, code(low), code(high));
         let hole = if count == 2 && span.group.kind == Kind::All { hole(end, start) } else { None };
-        hole.map_or(span, |(first, last)| Span::around(line, code(first), code(last)))
+        hole.map_or(span, |(first, last)| Span::around(axis, code(first), code(last)))
     }
 
     fn of_strings(set: &StringSet) -> Span {
         let mut intervals = set.intervals();
         match (intervals.len(), set.terms()) {
             _ if only_pattern(set).is_some() => {
-                let group = Group { line: Line::String, kind: Kind::Pattern };
-                return Span { group, ..Span::all(Line::String) };
+                let group = Group { axis: Axis::String, kind: Kind::Pattern };
+                return Span { group, ..Span::all(Axis::String) };
             }
             (1, []) => {
-                let (low, behind) = intervals.next().unwrap_or_default();
-                if behind.and_then(|behind| behind.strip_prefix(low)) == Some("\0") {
-                    return Span::point(Line::String, Code::of_string(low));
+                let (low, end) = intervals.next().unwrap_or_default();
+                if end.and_then(|end| end.strip_prefix(low)) == Some("\0") {
+                    return Span::point(Axis::String, Code::of_string(low));
                 }
             }
             (2, []) => {
-                if let (Some(("", Some(first))), Some((behind, None))) = (intervals.next(), intervals.next()) {
-                    return Span::around(Line::String, Code::of_string(first), Code::of_string(behind));
+                if let (Some(("", Some(first))), Some((end, None))) = (intervals.next(), intervals.next()) {
+                    return Span::around(Axis::String, Code::of_string(first), Code::of_string(end));
                 }
             }
             _ => {}
         }
         let of_terms = set.terms().iter().filter_map(|term| outer_ends(term.within()));
         let all = outer_ends(set.intervals()).into_iter().chain(of_terms);
-        let widest = all.reduce(|(low, behind), (other_low, other_behind)| {
-            (low.min(other_low), behind.zip(other_behind).map(|(behind, other)| behind.max(other)))
+        let widest = all.reduce(|(low, end), (other_low, other_end)| {
+            (low.min(other_low), end.zip(other_end).map(|(end, other)| end.max(other)))
         });
-        let Some((low, behind)) = widest else { return Span::all(Line::String) };
-        Span::between(Line::String, Code::of_string(low), behind.map_or_else(Code::greatest, Code::of_string))
+        let Some((low, end)) = widest else { return Span::all(Axis::String) };
+        Span::between(Axis::String, Code::of_string(low), end.map_or_else(Code::greatest, Code::of_string))
     }
 
-    fn around(line: Line, low: Code, high: Code) -> Span {
+    fn around(axis: Axis, low: Code, high: Code) -> Span {
         let kind = Kind::Hole(low.common_digits(&high).min(MAX_HOLE_DIGITS));
-        Span { group: Group { line, kind }, low, high }
+        Span { group: Group { axis, kind }, low, high }
     }
 
-    fn point(line: Line, code: Code) -> Span {
-        Span { group: Group { line, kind: Kind::Point }, low: code.clone(), high: code }
+    fn point(axis: Axis, code: Code) -> Span {
+        Span { group: Group { axis, kind: Kind::Point }, low: code.clone(), high: code }
     }
 
-    fn all(line: Line) -> Span {
-        let (low, high) = line.ends();
-        Span { group: Group { line, kind: Kind::All }, low, high }
+    fn all(axis: Axis) -> Span {
+        let (low, high) = axis.ends();
+        Span { group: Group { axis, kind: Kind::All }, low, high }
     }
 
-    fn between(line: Line, low: Code, high: Code) -> Span {
-        let (first, last) = line.ends();
+    fn between(axis: Axis, low: Code, high: Code) -> Span {
+        let (first, last) = axis.ends();
         let kind = match (low == first, high == last) {
             (true, true) => Kind::All,
             (true, false) => Kind::Left,
             (false, true) => Kind::Right,
             (false, false) => Kind::Inner(low.common_digits(&high)),
         };
-        Span { group: Group { line, kind }, low, high }
+        Span { group: Group { axis, kind }, low, high }
     }
 
     /// What orders it within its group: the end that is not the line's own, of two the low one.
@@ -326,11 +326,11 @@ impl Span {
 
     /// Which spans of a group may contain this one.
     pub(crate) fn keys_of_covering(&self, group: Group) -> Option<Keys> {
-        let Group { line, kind } = self.group;
-        if group.line == Line::Mixed {
-            return (line != Line::Absent).then(everywhere);
+        let Group { axis, kind } = self.group;
+        if group.axis == Axis::Mixed {
+            return (axis != Axis::Absent).then(everywhere);
         }
-        if group.line != line {
+        if group.axis != axis {
             return None;
         }
         match (group.kind, kind) {
@@ -353,11 +353,11 @@ impl Span {
 
     /// Which spans of a group this one may contain.
     pub(crate) fn keys_of_covered(&self, group: Group) -> Option<Keys> {
-        let Group { line, kind } = self.group;
-        if line == Line::Mixed {
+        let Group { axis, kind } = self.group;
+        if axis == Axis::Mixed {
             return Some(everywhere());
         }
-        if group.line != line {
+        if group.axis != axis {
             return None;
         }
         let low_within = || Some((self.low.clone(), self.high.clone()));
@@ -380,17 +380,17 @@ impl Span {
 
     /// Whether it may hold values of several classes.
     pub(crate) fn is_mixed(&self) -> bool {
-        self.group.line == Line::Mixed
+        self.group.axis == Axis::Mixed
     }
 
-    pub(crate) fn is_on_line_of(&self, other: &Span) -> bool {
-        self.group.line == other.group.line
+    pub(crate) fn is_on_axis_of(&self, other: &Span) -> bool {
+        self.group.axis == other.group.axis
     }
 
     /// The codes of its least and its greatest value.
     pub(crate) fn ends(&self) -> (Code, Code) {
         match self.group.kind {
-            Kind::Hole(_) => self.group.line.ends(),
+            Kind::Hole(_) => self.group.axis.ends(),
             Kind::Point | Kind::Left | Kind::Right | Kind::All | Kind::Pattern | Kind::Inner(_) => {
                 (self.low.clone(), self.high.clone())
             }
@@ -399,9 +399,9 @@ impl Span {
 
     /// Orders spans such that each comes behind those that contain it: the line, the low end, and the high end reversed.
     pub(crate) fn wider_first(&self, other: &Span) -> Ordering {
-        let line = |span: &Span| (Reverse(span.is_mixed()), span.group.line);
+        let axis = |span: &Span| (Reverse(span.is_mixed()), span.group.axis);
         let ((low, high), (other_low, other_high)) = (self.ends(), other.ends());
-        line(self).cmp(&line(other)).then_with(|| low.cmp(&other_low)).then_with(|| other_high.cmp(&high))
+        axis(self).cmp(&axis(other)).then_with(|| low.cmp(&other_low)).then_with(|| other_high.cmp(&high))
     }
 }
 
@@ -409,8 +409,8 @@ impl Span {
 fn outer_ends<'a>(
     mut intervals: impl DoubleEndedIterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Option<(&'a str, Option<&'a str>)> {
-    let (low, behind) = intervals.next()?;
-    Some((low, intervals.next_back().map_or(behind, |(_, behind)| behind)))
+    let (low, end) = intervals.next()?;
+    Some((low, intervals.next_back().map_or(end, |(_, end)| end)))
 }
 
 /// The pattern that a set of strings consists of, if it may begin with anything.

@@ -3,7 +3,7 @@ use crate::domain::{mixed_tests, number_tests, pattern_tests, single};
 use enroute_filter::{Comparison, ValueRef};
 
 #[test]
-fn a_test_that_covers_another_is_where_the_other_looks_for_it() {
+fn a_covering_test_is_within_the_searched_keys() {
     let long = "x".repeat(2 * MAX_STRING);
     let mut tests = [number_tests(), mixed_tests(), pattern_tests()].concat();
     for beginning in ["", "a common", "a common beginning", &long] {
@@ -40,11 +40,11 @@ fn a_test_that_covers_another_is_where_the_other_looks_for_it() {
         {
             let (outer, inner) = (Span::of(upper), Span::of(lower));
             let (outer_group, inner_group) = (outer.group, inner.group);
-            assert!(outer.outline(upper).may_contain(inner.outline(lower)), "{upper:?} and {lower:?}");
-            let ((low, high), (first, last)) = (outer.places(outer.outline(upper)), inner.places(inner.outline(lower)));
+            assert!(outer.compact(upper).may_contain(inner.compact(lower)), "{upper:?} and {lower:?}");
+            let ((low, high), (first, last)) = (outer.places(outer.compact(upper)), inner.places(inner.compact(lower)));
             assert!(low < first || low == first && high >= last, "the wider is first: {upper:?} and {lower:?}");
-            let cells: Vec<u32> = outer.outline(upper).cells().collect();
-            let same = |cell: &u32| inner.outline(lower).cells().any(|other| other == *cell);
+            let cells: Vec<u32> = outer.compact(upper).cells().collect();
+            let same = |cell: &u32| inner.compact(lower).cells().any(|other| other == *cell);
             assert!(cells.iter().all(same), "{upper:?} and {lower:?}");
             in_a_cell += usize::from(!cells.is_empty() && outer_group.kind != Kind::Point);
             assert!(contains(inner.keys_of_covering(outer_group), outer.key()), "{upper:?} and {lower:?}");
@@ -56,7 +56,7 @@ fn a_test_that_covers_another_is_where_the_other_looks_for_it() {
     let mut ordered: Vec<_> = tests
         .iter()
         .map(|test| (Span::of(test), test))
-        .map(|(span, test)| (span.group, span.key(), span.outline(test).rank()))
+        .map(|(span, test)| (span.group, span.key(), span.compact(test).rank()))
         .collect();
     ordered.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
     assert!(ordered.is_sorted_by_key(|(_, _, rank)| *rank));

@@ -8,7 +8,7 @@
 //!
 //! The states may be very many (`%a____________` alone has thousands), so the search is bounded.
 
-use crate::budget::Effort;
+use crate::budget::WorkBudget;
 use crate::index::span::Code;
 use enroute_filter::{Pattern, PatternKind, StringSet, StringTerm, Symbol, Test, ValueSet};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -43,16 +43,16 @@ pub(crate) fn might_cover(f: &Test, g: &Test) -> bool {
 }
 
 /// Of tests that [`might_cover`], whether the first does cover the second. Bounded: a no where that is not enough.
-pub(crate) fn does_cover(f: &Test, g: &Test, effort: &Effort) -> bool {
+pub(crate) fn does_cover(f: &Test, g: &Test, budget: &WorkBudget) -> bool {
     let Some((f, g)) = sets_with_patterns(f, g) else { return false };
     let (f, g) = (f.strings(), g.strings());
     if is_refuted(f, g) {
         return false;
     }
-    let mut steps_left = effort.steps_left().min(MAX_STEPS);
+    let mut steps_left = budget.steps_left().min(MAX_STEPS);
     let allowed = steps_left;
     let found = search(&[g], &[f], &mut steps_left);
-    effort.take_steps(allowed - steps_left) && matches!(found, Found::Nothing)
+    budget.take_steps(allowed - steps_left) && matches!(found, Found::Nothing)
 }
 
 /// Whether a string that is easily made up is in `g` and not in `f`. So it is of most sets that do not cover each other, and
@@ -68,24 +68,24 @@ fn is_refuted(f: &StringSet, g: &StringSet) -> bool {
 
 /// Appends the symbols of a pattern, with a character that hardly anybody names in place of each `_`, and so many in place of each `%`.
 fn fill_in(mut text: String, pattern: &Pattern, run: usize) -> String {
-    let strange = |count: usize| std::iter::repeat_n('\u{E000}', count);
+    let filler = |count: usize| std::iter::repeat_n('\u{E000}', count);
     match pattern.kind() {
         PatternKind::Suffix(end) => {
-            text.extend(strange(run));
+            text.extend(filler(run));
             text.push_str(end);
         }
         PatternKind::Contains(part) => {
-            text.extend(strange(run));
+            text.extend(filler(run));
             text.push_str(part);
-            text.extend(strange(run));
+            text.extend(filler(run));
         }
         PatternKind::Like(symbols) => {
             text.reserve(symbols.len());
             for symbol in symbols {
                 match symbol {
                     Symbol::Char(char) => text.push(*char),
-                    Symbol::One => text.extend(strange(1)),
-                    Symbol::Many => text.extend(strange(run)),
+                    Symbol::One => text.extend(filler(1)),
+                    Symbol::Many => text.extend(filler(run)),
                 }
             }
         }
@@ -111,8 +111,8 @@ fn meet(f: &StringSet, g: &StringSet) -> bool {
         let patterns = set.terms().first().into_iter().flat_map(|term| term.all_of());
         patterns.fold(String::new(), |guess, pattern| fill_in(guess, pattern, 0))
     };
-    let one_behind_the_other = |first, second| [start(first), &fitting(first), &fitting(second)].concat();
-    [one_behind_the_other(f, g), one_behind_the_other(g, f)].iter().any(|guess| f.contains(guess) && g.contains(guess))
+    let concatenated = |first, second| [start(first), &fitting(first), &fitting(second)].concat();
+    [concatenated(f, g), concatenated(g, f)].iter().any(|guess| f.contains(guess) && g.contains(guess))
 }
 
 pub(crate) fn sets_with_patterns<'a>(f: &'a Test, g: &'a Test) -> Option<(&'a ValueSet, &'a ValueSet)> {
@@ -126,8 +126,8 @@ pub(crate) fn sets_with_patterns<'a>(f: &'a Test, g: &'a Test) -> Option<(&'a Va
 /// begin it is what the index knows that counts: `s > ''` begins behind `s CONTAINS 'a'`, but not for the index, and covers it.
 fn reaches_as_far(f: &StringSet, g: &StringSet) -> bool {
     let first = |set| intervals(set).map(|(start, _)| start).min().map(Code::of_string);
-    let behind = |set| intervals(set).map(|(_, end)| (end.is_none(), end)).max();
-    first(g).is_none_or(|g| first(f).is_some_and(|f| f <= g)) && behind(f) >= behind(g)
+    let end = |set| intervals(set).map(|(_, end)| (end.is_none(), end)).max();
+    first(g).is_none_or(|g| first(f).is_some_and(|f| f <= g)) && end(f) >= end(g)
 }
 
 /// All intervals that a set names: first string, and the first one behind; without that, all that follow.
@@ -152,23 +152,24 @@ pub(crate) fn find_string(inside: &[&StringSet], outside: &[&StringSet]) -> Foun
 
 /// As [`find_string`], in so many steps at most; takes off those that it needs.
 fn search(inside: &[&StringSet], outside: &[&StringSet], steps_left: &mut usize) -> Found {
-    let Some(reader) = Reader::new(inside.iter().chain(outside)) else { return Found::Undecided };
+    let Some(automaton) = Automaton::new(inside.iter().chain(outside)) else { return Found::Undecided };
     let is_found = |state: &State| {
-        inside.iter().all(|set| reader.contains(set, state)) && !outside.iter().any(|set| reader.contains(set, state))
+        inside.iter().all(|set| automaton.contains(set, state))
+            && !outside.iter().any(|set| automaton.contains(set, state))
     };
-    let mut visited = vec![Visited { state: reader.start(), last: None }];
-    let mut known = HashSet::from([reader.start()]);
+    let mut visited = vec![Visited { state: automaton.start(), last: None }];
+    let mut known = HashSet::from([automaton.start()]);
     let mut next = 0;
     while let Some(visit) = visited.get(next) {
         if is_found(&visit.state) {
             return Found::String(spelled(&visited, next));
         }
-        let Some(left) = steps_left.checked_sub(reader.alphabet.len() * visit.state.len()) else {
+        let Some(left) = steps_left.checked_sub(automaton.alphabet.len() * visit.state.len()) else {
             return Found::Undecided;
         };
         *steps_left = left;
-        for &char in &reader.alphabet {
-            let state = reader.step(&visited[next].state, char);
+        for &char in &automaton.alphabet {
+            let state = automaton.step(&visited[next].state, char);
             if known.insert(state.clone()) {
                 visited.push(Visited { state, last: Some((next, char)) });
             }
@@ -194,14 +195,14 @@ fn spelled(visited: &[Visited], end: usize) -> String {
 }
 
 /// Follows bounds and patterns along a string.
-struct Reader<'a> {
+struct Automaton<'a> {
     /// The index of each bound's word; not of the empty string, which every string reaches.
     bounds: BTreeMap<&'a str, usize>,
     /// The index of each pattern's word.
     patterns: BTreeMap<&'a Pattern, usize>,
     /// The bounds' characters, then nothing for the patterns.
     characters: Vec<Vec<char>>,
-    places: Vec<Places>,
+    masks: Vec<PatternMasks>,
     alphabet: Vec<char>,
 }
 
@@ -211,7 +212,7 @@ const LESS: u128 = u128::MAX;
 const GREATER: u128 = u128::MAX - 1;
 
 /// The places of a pattern, as bits: place n has the first n symbols behind it.
-struct Places {
+struct PatternMasks {
     end: u128,
     /// Before any one character, and before any run.
     ones: u128,
@@ -220,9 +221,9 @@ struct Places {
     before: BTreeMap<char, u128>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> Automaton<'a> {
     /// `None` if a pattern is too long.
-    fn new<'b>(sets: impl Iterator<Item = &'b &'a StringSet>) -> Option<Reader<'a>>
+    fn new<'b>(sets: impl Iterator<Item = &'b &'a StringSet>) -> Option<Automaton<'a>>
     where
         'a: 'b,
     {
@@ -233,21 +234,21 @@ impl<'a> Reader<'a> {
             patterns.extend(set.terms().iter().flat_map(|term| term.all_of().iter().chain(term.none_of())));
         }
         let characters: Vec<Vec<char>> = bounds.iter().map(|bound| bound.chars().collect()).collect();
-        let places = patterns.iter().map(|pattern| Places::of(pattern)).collect::<Option<Vec<_>>>()?;
-        let in_patterns = places.iter().flat_map(|places| places.before.keys()).copied().collect();
+        let masks = patterns.iter().map(|pattern| PatternMasks::of(pattern)).collect::<Option<Vec<_>>>()?;
+        let in_patterns = masks.iter().flat_map(|masks| masks.before.keys()).copied().collect();
         let in_bounds = characters.iter().flatten().copied().collect();
         let first_pattern = bounds.len();
-        Some(Reader {
+        Some(Automaton {
             bounds: bounds.into_iter().zip(0..).collect(),
             patterns: patterns.into_iter().zip(first_pattern..).collect(),
             characters,
-            places,
+            masks,
             alphabet: alphabet(&in_bounds, &in_patterns),
         })
     }
 
     fn start(&self) -> State {
-        let patterns = self.places.iter().map(|places| places.closed(1));
+        let patterns = self.masks.iter().map(|masks| masks.closed(1));
         self.characters.iter().map(|_| 0).chain(patterns).collect()
     }
 
@@ -262,7 +263,7 @@ impl<'a> Reader<'a> {
                 Some(_) | None => GREATER,
             },
         });
-        let patterns = patterns.iter().zip(&self.places).map(|(&at, places)| places.step(at, char));
+        let patterns = patterns.iter().zip(&self.masks).map(|(&at, masks)| masks.step(at, char));
         bounds.chain(patterns).collect()
     }
 
@@ -290,25 +291,25 @@ impl<'a> Reader<'a> {
 
     fn fits(&self, pattern: &Pattern, state: &State) -> bool {
         let index = self.patterns[pattern];
-        state[index] & self.places[index - self.characters.len()].end != 0
+        state[index] & self.masks[index - self.characters.len()].end != 0
     }
 }
 
-impl Places {
-    fn of(pattern: &Pattern) -> Option<Places> {
+impl PatternMasks {
+    fn of(pattern: &Pattern) -> Option<PatternMasks> {
         let symbols = pattern.symbols();
         if symbols.len() > MAX_SYMBOLS {
             return None;
         }
-        let mut places = Places { end: 1 << symbols.len(), ones: 0, runs: 0, before: BTreeMap::new() };
+        let mut masks = PatternMasks { end: 1 << symbols.len(), ones: 0, runs: 0, before: BTreeMap::new() };
         for (index, symbol) in symbols.iter().enumerate() {
             match symbol {
-                Symbol::Char(char) => *places.before.entry(*char).or_default() |= 1 << index,
-                Symbol::One => places.ones |= 1 << index,
-                Symbol::Many => places.runs |= 1 << index,
+                Symbol::Char(char) => *masks.before.entry(*char).or_default() |= 1 << index,
+                Symbol::One => masks.ones |= 1 << index,
+                Symbol::Many => masks.runs |= 1 << index,
             }
         }
-        Some(places)
+        Some(masks)
     }
 
     fn step(&self, at: u128, char: char) -> u128 {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::budget::COMPARISON;
+use crate::budget::COMPARISON_COST;
 use crate::domain::{mixed_tests, parsed, pattern_tests};
 use crate::relation::covers_with;
 use enroute_filter::Comparison;
@@ -99,14 +99,14 @@ fn hopeless_searches_end() {
 fn covering_needs_intervals_that_reach_as_far() {
     let listed = Test::In(strings_of("s in ('a', 'b', 'c')").into());
     let one_of_three = Test::In(strings_of("s like '_' and s between 'a' and 'cz'").into());
-    assert!(does_cover(&listed, &one_of_three, &Effort::default()) && !might_cover(&listed, &one_of_three));
+    assert!(does_cover(&listed, &one_of_three, &WorkBudget::default()) && !might_cover(&listed, &one_of_three));
     let wider = Test::compare(Comparison::Ge, "a");
     assert!(wider.covers(&one_of_three));
 }
 
 /// Patterns that name the same characters take no search each to be told apart.
 #[test]
-fn what_a_guess_tells_apart_takes_no_search() {
+fn a_guess_refutes_covering_without_a_search() {
     let named = |index: usize| ["%a%b%c%", "%a%c%b%", "%b%a%c%", "_%c_b%a", "%c%a%b", "a%c%b_"][index];
     let sets = [0, 1, 2, 3, 4, 5].map(|index| strings_of(&format!("s LIKE '{}'", named(index))));
     for (f, g) in (0..6).flat_map(|f| (0..6).map(move |g| (f, g))) {
@@ -115,7 +115,7 @@ fn what_a_guess_tells_apart_takes_no_search() {
 }
 
 #[test]
-fn what_a_guess_is_in_takes_no_search() {
+fn a_guess_proves_overlap_without_a_search() {
     let sets =
         ["s CONTAINS 'warm'", "s LIKE '%warm%dry'", "s PREFIX 'site/'", "s NOT LIKE '%warm%'", "s SUFFIX 'cold'"];
     let sets = sets.map(strings_of);
@@ -127,33 +127,33 @@ fn what_a_guess_is_in_takes_no_search() {
 
 /// Nor does one search take more than is left.
 #[test]
-fn without_effort_no_pattern_covers_another_one() {
+fn without_a_budget_no_pattern_covers_another() {
     let (wide, narrow) = (parsed("s LIKE 'a/%/c%'"), parsed("s LIKE 'a/%/cd%' AND n > 1"));
     let (plain, narrower) = (parsed("n > 0"), parsed("n > 1 AND s LIKE 'x_y'"));
-    let enough = Effort::default();
+    let enough = WorkBudget::default();
     assert!(covers_with(&wide, &narrow, &enough) && covers_with(&plain, &narrower, &enough));
-    let none = Effort::with_steps(0);
+    let none = WorkBudget::with_steps(0);
     assert!(!covers_with(&wide, &narrow, &none) && covers_with(&plain, &narrower, &none));
 
     let test = |text: &str| parsed(text).constraints()[0].test().clone();
     let (f, g) = (test("s IN ('a', 'b', 'c')"), test("s LIKE '_' AND s BETWEEN 'a' AND 'cz'"));
     assert!(does_cover(&f, &g, &enough));
-    let little = Effort::with_steps(10);
+    let little = WorkBudget::with_steps(10);
     assert!(!does_cover(&f, &g, &little));
 }
 
 /// What is compared with few long patterns costs as much as what is compared with many short ones.
 #[test]
-fn long_patterns_take_more_effort() {
+fn long_patterns_cost_more() {
     let effort_for = |length: usize| {
         let set = |last| Test::contains(&format!("{}{last}", "a".repeat(length)));
-        let effort = Effort::with_steps(1 << 17);
-        assert!(effort.is_enough_for(&set('b'), &set('c')));
-        (1 << 17) - effort.steps_left()
+        let budget = WorkBudget::with_steps(1 << 17);
+        assert!(budget.charge_patterns(&set('b'), &set('c')));
+        (1 << 17) - budget.steps_left()
     };
     assert_eq!(
         (effort_for(1), effort_for(7), effort_for(15_999)),
-        (COMPARISON + 1, COMPARISON + 4, COMPARISON + 8_000)
+        (COMPARISON_COST + 1, COMPARISON_COST + 4, COMPARISON_COST + 8_000)
     );
 }
 
@@ -162,5 +162,5 @@ fn long_patterns_take_more_effort() {
 fn a_set_of_hundreds_of_patterns_covers_itself() {
     let text: Vec<String> = (0..240).map(|number| format!("s CONTAINS 'x{number}y'")).collect();
     let set = parsed(&text.join(" OR "));
-    assert!(covers_with(&set, &set, &Effort::default()));
+    assert!(covers_with(&set, &set, &WorkBudget::default()));
 }

@@ -3,31 +3,31 @@
 pub(super) mod name_cache;
 pub(super) mod name_filter;
 
-use super::postings::SURE;
+use super::postings::CERTAIN;
 use super::postings::keys::view;
 use super::predicates::codes::{Key, code_of, head_code, implied_key, implied_low, number_of, time_of, with_low};
 use super::predicates::dictionary::{Text, UNKNOWN};
 use super::predicates::sets::Sets;
 use super::predicates::slots::{Aspect, NO_SLOT, Slots};
 use super::rows::{HEADER, Kind, SHARED};
-use super::simd::{ones, take_ids};
-use super::subscribers::owner_tag::Whose;
+use super::simd::{set_bits, take_ids};
+use super::subscribers::owner_tag::OwnerTag;
 use crate::SubscriptionId;
 use enroute_filter::{Event, Number, RawText, RawValue, Value, ValueRef};
 use enroute_tables::{prefetch, prefetch_all};
-use name_cache::Names;
-use name_filter::Sifted;
+use name_cache::NameCache;
+use name_filter::NameHit;
 
 /// The processor is asked for so much of an event at once. Most have all their attributes there.
-const FIRST_BYTES: usize = 1024;
+const PREFETCH_BYTES: usize = 1024;
 
 /// An event as slots see it. All that the event says nothing about is zero, but what slot 0 has.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Reading {
+pub(crate) struct EventState {
     /// By slot: the key of the value (where that is a code, above a low of 0), 0 for none.
     pub(super) keys: Vec<u64>,
     /// By view: the cell of the value, 0 for none. Three more.
-    pub(super) cells: Vec<u8>,
+    pub(super) buckets: Vec<u8>,
     /// By view: the position of the value, 0 for none and for slot 0.
     pub(super) positions: Vec<u16>,
     /// Whether the `positions` are filled in.
@@ -39,30 +39,30 @@ pub(crate) struct Reading {
     /// Rows that the event may match.
     pub(super) candidates: Vec<u32>,
     /// Keys to be looked up: hash, key, and whether it leaves no doubt.
-    pub(super) asked: Vec<(u64, u64, bool)>,
+    pub(super) pending_keys: Vec<(u64, u64, bool)>,
     /// Lists to be scanned, and whether their keys leave no doubt.
     pub(super) lists: Vec<(u32, bool)>,
     /// Whether groups have to come from memory. To ask for those that are in the processor's cache costs more than it saves.
-    pub(super) are_groups_far: bool,
+    pub(super) is_memory_bound: bool,
     /// Whether ids of subscriptions are wanted, rather than owners.
     pub(super) wants_ids: bool,
-    /// [`Whose`] the entries are that the event matches for sure, found without looking at their rows. After [`Reading::sort_out`], only
+    /// [`OwnerTag`] the entries are that the event matches for sure, found without looking at their rows. After [`EventState::resolve_tags`], only
     /// groups of subscriptions are left.
-    pub(super) whose: Vec<u32>,
+    pub(super) tags: Vec<u32>,
     /// The ids in the briefs of these groups.
-    pub(super) brief_ids: Vec<u32>,
+    pub(super) compact_ids: Vec<u32>,
     /// Places in the lists that are being scanned.
-    pub(super) places: Vec<u32>,
-    /// Lists with singles that may match: number, whether the key leaves no doubt, and which of the `places` are theirs.
-    pub(super) singles: Vec<(u32, bool, std::ops::Range<usize>)>,
-    pub(super) names: Names,
+    pub(super) indexes: Vec<u32>,
+    /// Lists with singles that may match: number, whether the key leaves no doubt, and which of the `indexes` are theirs.
+    pub(super) ungrouped: Vec<(u32, bool, std::ops::Range<usize>)>,
+    pub(super) names: NameCache,
     /// Words to be looked up: slot, text, and hash.
     words: Vec<(u32, u64, u64)>,
     /// Tests of patterns that a string may pass, and the grams that say so.
     patterns: Vec<u32>,
     grams: Vec<u64>,
     /// The values of formulas that are attributes, by their numbers.
-    reckoned: Vec<(u32, Value)>,
+    computed_values: Vec<(u32, Value)>,
     /// By attribute: its number, if formulas want it; and which attributes have one.
     pub(super) numbers: Vec<Option<Number>>,
     numbered: Vec<u32>,
@@ -88,25 +88,25 @@ impl Generations {
     }
 }
 
-impl Reading {
+impl EventState {
     /// Fills in the slots of an event's attributes, in place of those of the event before, except for words: those are noted, to be
     /// looked up when what that needs has come from memory. With `in_any_order` it starts where the last event had its first known attribute.
     #[inline(always)]
     pub(super) fn read(&mut self, event: &Event, slots: &Slots, sets: &Sets, in_any_order: bool) {
-        prefetch_all(&event.as_bytes()[..event.as_bytes().len().min(FIRST_BYTES)]);
+        prefetch_all(&event.as_bytes()[..event.as_bytes().len().min(PREFETCH_BYTES)]);
         self.clear();
         let bound = slots.bound().max(1);
         if self.keys.len() < bound {
             self.keys.resize(bound, 0);
             // Three more, as vector code reads four at once.
-            self.cells.resize(2 * bound + 3, 0);
+            self.buckets.resize(2 * bound + 3, 0);
             self.positions.resize(2 * bound, 0);
             self.keys[0] = 1 << 32;
-            self.cells[..2].fill(1);
+            self.buckets[..2].fill(1);
         }
         self.names.begin(slots);
-        if slots.has_sieve() && !self.names.is_like_the_last(event) {
-            self.read_sifted(event, slots, sets);
+        if slots.has_name_filter() && !self.names.resembles_previous(event) {
+            self.read_filtered(event, slots, sets);
         } else {
             self.read_attributes(event, if in_any_order { self.names.first } else { 0 }, slots, sets);
         }
@@ -123,13 +123,13 @@ impl Reading {
         let start = start.min(count);
         self.names.first = count;
         for step in start..start + count {
-            let place = if step < count { step } else { step - count };
-            if let Some(attribute) = attributes.get(place)
+            let index = if step < count { step } else { step - count };
+            if let Some(attribute) = attributes.get(index)
                 && slots.may_know(attribute.name())
-                && let Some(number) = self.names.attribute_number(place, attribute.name(), slots)
+                && let Some(number) = self.names.attribute_number(index, attribute.name(), slots)
             {
                 self.read_value(number, attribute.value(), slots, sets);
-                self.names.first = self.names.first.min(place);
+                self.names.first = self.names.first.min(index);
                 missing -= 1;
                 if missing == 0 {
                     return;
@@ -140,17 +140,17 @@ impl Reading {
 
     /// Reads an event whose names may be any. Nobody could predict which are known, so most others are sifted out without a branch.
     #[inline(never)]
-    fn read_sifted(&mut self, event: &Event, slots: &Slots, sets: &Sets) {
+    fn read_filtered(&mut self, event: &Event, slots: &Slots, sets: &Sets) {
         let attributes = event.raw_attributes();
         for first in (0..attributes.len()).step_by(64) {
-            let (mut sifted, mut known) = ([Sifted::NONE; 64], 0_u64);
-            for (at, attribute) in (first..first + 64).map_while(|place| attributes.get(place)).enumerate() {
-                sifted[at] = slots.sift(attribute.name());
-                known |= u64::from(sifted[at].is_any()) << at;
+            let (mut hit, mut known) = ([NameHit::NONE; 64], 0_u64);
+            for (at, attribute) in (first..first + 64).map_while(|index| attributes.get(index)).enumerate() {
+                hit[at] = slots.filter_name(attribute.name());
+                known |= u64::from(hit[at].is_any()) << at;
             }
-            for at in ones(known) {
+            for at in set_bits(known) {
                 if let Some(attribute) = attributes.get(first + at)
-                    && let Some(number) = slots.sifted_number(attribute.name(), sifted[at])
+                    && let Some(number) = slots.resolve_hit(attribute.name(), hit[at])
                 {
                     self.read_value(number, attribute.value(), slots, sets);
                 }
@@ -161,10 +161,10 @@ impl Reading {
     /// Fills in the slots of formulas that are attributes.
     #[inline(never)]
     fn read_formulas(&mut self, event: &Event, slots: &Slots, sets: &Sets) {
-        for own in sets.formulas.attributes() {
-            let Some(value) = own.formula.reckon(event) else { continue };
-            self.read_value(own.attribute, raw(&value), slots, sets);
-            self.reckoned.push((own.attribute, value));
+        for computed in sets.formulas.attributes() {
+            let Some(value) = computed.formula.reckon(event) else { continue };
+            self.read_value(computed.attribute, raw(&value), slots, sets);
+            self.computed_values.push((computed.attribute, value));
         }
     }
 
@@ -172,7 +172,7 @@ impl Reading {
     #[inline(always)]
     fn read_value(&mut self, number: u32, value: RawValue<'_>, slots: &Slots, sets: &Sets) {
         let attribute = slots.attribute_at(number);
-        if attribute.is_reckoned_with {
+        if attribute.is_formula_input {
             self.keep_number(number, value, slots);
         }
         self.set(attribute.slot(Aspect::Present), 1 << 32);
@@ -188,7 +188,7 @@ impl Reading {
                 let word = attribute.slot(Aspect::Word);
                 if word != NO_SLOT {
                     match Text::of_raw(string) {
-                        Text::Short(text) => self.words.push((word, text, slots.ask_word(word, text))),
+                        Text::Short(text) => self.words.push((word, text, slots.prefetch_short_word(word, text))),
                         text @ Text::Long(_) => self.set(word, u64::from(slots.word(word, text)) << 32),
                     }
                 }
@@ -214,47 +214,47 @@ impl Reading {
 
     /// The value of an attribute, which may be a formula.
     fn value<'a>(&'a self, attribute: u32, name: &str, event: &'a Event) -> Option<ValueRef<'a>> {
-        let reckoned = self.reckoned.iter().find(|(number, _)| *number == attribute);
-        reckoned.map(|(_, value)| value.as_ref()).or_else(|| event.get(name))
+        let computed_values = self.computed_values.iter().find(|(number, _)| *number == attribute);
+        computed_values.map(|(_, value)| value.as_ref()).or_else(|| event.get(name))
     }
 
     /// Looks up the words that were noted.
     #[inline(always)]
     pub(super) fn read_words(&mut self, slots: &Slots) {
-        for place in 0..self.words.len() {
-            let (slot, text, hash) = self.words[place];
-            self.set(slot, u64::from(slots.asked_word(slot, text, hash)) << 32);
+        for index in 0..self.words.len() {
+            let (slot, text, hash) = self.words[index];
+            self.set(slot, u64::from(slots.short_word(slot, text, hash)) << 32);
         }
         self.words.clear();
     }
 
     /// Fills in the cells of slots that have a value, from one of them on.
     #[inline(always)]
-    pub(super) fn view(&mut self, places: std::ops::Range<usize>, slots: &Slots, generations: Generations) {
+    pub(super) fn view(&mut self, indexes: std::ops::Range<usize>, slots: &Slots, generations: Generations) {
         // All that lies far away is asked for before any of it is needed.
-        for &number in &self.present[places.clone()] {
-            prefetch(&slots[number].lenses[generations.parity() as usize]);
+        for &number in &self.present[indexes.clone()] {
+            prefetch(&slots[number].histograms[generations.parity() as usize]);
             prefetch(&slots[number].equalities);
         }
-        for &number in &self.present[places.clone()] {
-            slots[number].lenses[generations.parity() as usize].prefetch();
+        for &number in &self.present[indexes.clone()] {
+            slots[number].histograms[generations.parity() as usize].prefetch();
         }
-        for &number in &self.present[places.clone()] {
+        for &number in &self.present[indexes.clone()] {
             let slot = &slots[number];
             let key = self.keys[number as usize];
             for parity in generations.live() {
-                let (view, lens) = (view(number, parity) as usize, &slot.lenses[parity as usize]);
-                if lens.generation == 0 {
+                let (view, histogram) = (view(number, parity) as usize, &slot.histograms[parity as usize]);
+                if histogram.generation == 0 {
                     continue;
                 }
                 if self.has_positions {
-                    let position = lens.position(slot.aspect.full_key(key));
+                    let position = histogram.position(slot.aspect.full_key(key));
                     self.positions[view] = position;
-                    self.cells[view] = (position >> 8) as u8;
+                    self.buckets[view] = (position >> 8) as u8;
                 } else {
-                    self.cells[view] = lens.cell(code_of(key));
+                    self.buckets[view] = histogram.bucket(code_of(key));
                 }
-                lens.prefetch_posted(self.cells[view]);
+                histogram.prefetch_posted(self.buckets[view]);
             }
         }
     }
@@ -302,22 +302,22 @@ impl Reading {
 
     /// Notes an entry that the event matches for sure.
     #[inline(always)]
-    pub(super) fn note_sure(&mut self, row: u32, whose: Whose) {
+    pub(super) fn add_match(&mut self, row: u32, tag: OwnerTag) {
         if !self.wants_ids {
-            return self.candidates.push(row | SURE);
+            return self.candidates.push(row | CERTAIN);
         }
-        self.whose.push(whose.0);
+        self.tags.push(tag.0);
     }
 
-    /// Moves the ids among `whose` to `out`, and the rows to the candidates. It leaves the numbers of groups.
+    /// Moves the ids among `tags` to `out`, and the rows to the candidates. It leaves the numbers of groups.
     #[inline(always)]
-    pub(super) fn sort_out(&mut self, out: &mut Vec<SubscriptionId>) {
-        take_ids(&mut self.whose, Whose::GROUP, out);
-        if self.whose.iter().fold(0, |all, whose| all | whose) & SURE != 0 {
-            self.candidates.extend(self.whose.extract_if(.., |whose| *whose & SURE != 0));
+    pub(super) fn resolve_tags(&mut self, out: &mut Vec<SubscriptionId>) {
+        take_ids(&mut self.tags, OwnerTag::GROUP, out);
+        if self.tags.iter().fold(0, |all, tag| all | tag) & CERTAIN != 0 {
+            self.candidates.extend(self.tags.extract_if(.., |tag| *tag & CERTAIN != 0));
         }
-        for whose in &mut self.whose {
-            *whose &= !Whose::GROUP;
+        for tag in &mut self.tags {
+            *tag &= !OwnerTag::GROUP;
         }
     }
 
@@ -327,17 +327,17 @@ impl Reading {
         for &slot in &self.present {
             self.keys[slot as usize] = 0;
             let first = view(slot, 0) as usize;
-            self.cells[first..first + 2].copy_from_slice(&[0; 2]);
+            self.buckets[first..first + 2].copy_from_slice(&[0; 2]);
             self.positions[first..first + 2].copy_from_slice(&[0; 2]);
         }
         self.present.clear();
         self.words.clear();
         self.candidates.clear();
-        self.whose.clear();
-        self.asked.clear();
+        self.tags.clear();
+        self.pending_keys.clear();
         self.lists.clear();
-        self.singles.clear();
-        self.reckoned.clear();
+        self.ungrouped.clear();
+        self.computed_values.clear();
         for attribute in self.numbered.drain(..) {
             self.numbers[attribute as usize] = None;
         }
@@ -400,8 +400,8 @@ impl Reading {
                 }
                 Kind::Mask | Kind::WideMask => {
                     let words = &rest[1..kind.words()];
-                    let place = code.wrapping_sub(1);
-                    words.get(place as usize / 32).is_some_and(|word| word >> (place % 32) & 1 == 1)
+                    let index = code.wrapping_sub(1);
+                    words.get(index as usize / 32).is_some_and(|word| word >> (index % 32) & 1 == 1)
                 }
                 Kind::Absent => key == 0,
             };

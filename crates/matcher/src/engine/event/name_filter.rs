@@ -2,20 +2,20 @@
 //! which attribute most of its own may be.
 
 /// Places of the table.
-const PLACES: usize = if cfg!(test) { 16 } else { 4_096 };
+const TABLE_LEN: usize = if cfg!(test) { 16 } else { 4_096 };
 const NONE: u16 = u16::MAX;
 const SEVERAL: u16 = NONE - 1;
 
 /// See the [module's page](self).
 #[derive(Clone, Debug)]
-pub(crate) struct Sieve(Box<[u16; PLACES]>);
+pub(crate) struct NameFilter(Box<[u16; TABLE_LEN]>);
 
 /// Which attributes a name may be.
 #[derive(Clone, Copy)]
-pub(crate) struct Sifted(u16);
+pub(crate) struct NameHit(u16);
 
-impl Sifted {
-    pub(crate) const NONE: Sifted = Sifted(NONE);
+impl NameHit {
+    pub(crate) const NONE: NameHit = NameHit(NONE);
 
     #[inline(always)]
     pub(crate) fn is_any(self) -> bool {
@@ -29,26 +29,26 @@ impl Sifted {
     }
 }
 
-impl Sieve {
-    pub(crate) const BYTES: usize = size_of::<[u16; PLACES]>();
+impl NameFilter {
+    pub(crate) const BYTES: usize = size_of::<[u16; TABLE_LEN]>();
 
-    pub(crate) fn new() -> Sieve {
-        Sieve(Box::new([NONE; PLACES]))
+    pub(crate) fn new() -> NameFilter {
+        NameFilter(Box::new([NONE; TABLE_LEN]))
     }
 
     #[inline(always)]
-    pub(crate) fn get(&self, hash: u64) -> Sifted {
-        Sifted(self.0[place(hash)])
+    pub(crate) fn get(&self, hash: u64) -> NameHit {
+        NameHit(self.0[table_index(hash)])
     }
 
     pub(crate) fn insert(&mut self, hash: u64, attribute: u32) {
-        let known = &mut self.0[place(hash)];
+        let known = &mut self.0[table_index(hash)];
         *known = if *known == NONE { attribute.min(SEVERAL.into()) as u16 } else { SEVERAL };
     }
 
     /// A place that has had several stays so.
     pub(crate) fn remove(&mut self, hash: u64) {
-        let known = &mut self.0[place(hash)];
+        let known = &mut self.0[table_index(hash)];
         if *known != SEVERAL {
             *known = NONE;
         }
@@ -56,6 +56,6 @@ impl Sieve {
 }
 
 #[inline(always)]
-fn place(hash: u64) -> usize {
-    (hash >> 40) as usize % PLACES
+fn table_index(hash: u64) -> usize {
+    (hash >> 40) as usize % TABLE_LEN
 }

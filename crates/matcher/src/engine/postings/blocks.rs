@@ -1,7 +1,7 @@
 //! Blocks: up to [`BLOCK`] entries of a group, column by column.
 
 use crate::engine::simd::{Entries, LANES};
-use crate::engine::subscribers::owner_tag::Whose;
+use crate::engine::subscribers::owner_tag::OwnerTag;
 use enroute_tables::{prefetch, prefetch_all};
 use std::mem::size_of;
 
@@ -11,7 +11,7 @@ pub(crate) const BLOCK: usize = 1024;
 /// Some entries of a group.
 #[derive(Clone, Debug)]
 pub(crate) struct Block {
-    /// Two parts in one piece of memory: [`Whose`] entries are, and their rows.
+    /// Two parts in one piece of memory: [`OwnerTag`] entries are, and their rows.
     numbers: Box<[u32]>,
     /// Column by column.
     pub(crate) words: Box<[u16]>,
@@ -20,14 +20,14 @@ pub(crate) struct Block {
     /// Entries before this place in the group's order stand in other blocks, if there are any.
     pub(crate) from: u16,
     /// The least and the greatest place in the group's order of entries that were here since it was empty.
-    pub(crate) places: [u16; 2],
+    pub(crate) order_range: [u16; 2],
     /// The greatest last position of such.
     pub(crate) reach: u16,
 }
 
 impl Block {
     pub(crate) fn new(columns: usize, from: u16) -> Block {
-        Block { from, places: [u16::MAX, 0], reach: 0, ..Block::with_capacity(LANES, columns) }
+        Block { from, order_range: [u16::MAX, 0], reach: 0, ..Block::with_capacity(LANES, columns) }
     }
 
     fn with_capacity(capacity: usize, columns: usize) -> Block {
@@ -37,7 +37,7 @@ impl Block {
             length: 0,
             capacity: capacity as u16,
             from: 0,
-            places: [u16::MAX, 0],
+            order_range: [u16::MAX, 0],
             reach: 0,
         }
     }
@@ -69,18 +69,19 @@ impl Block {
             other.words[column * capacity..][..length]
                 .copy_from_slice(&self.words[column * self.capacity()..][..length]);
         }
-        *self = Block { length: self.length, from: self.from, places: self.places, reach: self.reach, ..other };
+        *self =
+            Block { length: self.length, from: self.from, order_range: self.order_range, reach: self.reach, ..other };
     }
 
     /// Appends an entry to a block that is not full; says where. Its words are still to be written.
-    pub(crate) fn push(&mut self, row: u32, whose: Whose, columns: usize) -> usize {
+    pub(crate) fn push(&mut self, row: u32, tag: OwnerTag, columns: usize) -> usize {
         if self.len() == self.capacity() {
             let more = (self.capacity() / 4).max(1).next_multiple_of(LANES);
             self.resize((self.capacity() + more).min(BLOCK), columns);
         }
         self.numbers[self.row_at(self.len())] = row;
         self.length += 1;
-        self.set_whose(self.len() - 1, whose);
+        self.set_tag(self.len() - 1, tag);
         self.len() - 1
     }
 
@@ -104,12 +105,12 @@ impl Block {
         self.numbers[self.row_at(lane)]
     }
 
-    pub(crate) fn set_whose(&mut self, lane: usize, whose: Whose) {
-        self.numbers[lane] = whose.0;
+    pub(crate) fn set_tag(&mut self, lane: usize, tag: OwnerTag) {
+        self.numbers[lane] = tag.0;
     }
 
-    pub(crate) fn whose(&self, lane: usize) -> Whose {
-        Whose(self.numbers[lane])
+    pub(crate) fn tag(&self, lane: usize) -> OwnerTag {
+        OwnerTag(self.numbers[lane])
     }
 
     /// Asks the processor for what adding an entry will need.
@@ -129,11 +130,11 @@ impl Block {
         }
     }
 
-    /// Its entries, with [`Whose`] they are or else with their rows.
+    /// Its entries, with [`OwnerTag`] they are or else with their rows.
     #[inline(always)]
-    pub(crate) fn entries(&self, with_whose: bool) -> Entries<'_> {
+    pub(crate) fn entries(&self, with_tags: bool) -> Entries<'_> {
         let (stride, parts) = (self.capacity() / LANES, self.len().div_ceil(LANES));
-        let numbers = &self.numbers.as_chunks().0[if with_whose { 0 } else { stride }..][..parts];
+        let numbers = &self.numbers.as_chunks().0[if with_tags { 0 } else { stride }..][..parts];
         Entries { count: self.len(), words: self.words.as_chunks().0, stride, numbers }
     }
 

@@ -47,7 +47,7 @@ fn weight(gate: u32) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::postings::keys::{SURELY, passes};
+    use crate::engine::postings::keys::{ALWAYS_INSIDE, passes};
 
     #[test]
     fn a_gate_is_true_wherever_an_entry_is() {
@@ -56,21 +56,24 @@ mod tests {
         let mut useful = 0;
         for _ in 0..20_000 {
             // Ranges of few views, now and then one around the end.
-            let mut entries = vec![[SURELY; WORDS]; 1 + next(5) as usize];
+            let mut entries = vec![[ALWAYS_INSIDE; WORDS]; 1 + next(5) as usize];
             for words in &mut entries {
                 for (view, word) in (2..5).zip(&mut *words) {
                     *word = view << 16 | next(256) << 8 | next(60);
                 }
-                words[next(6) as usize] = [ALWAYS, SURELY, SURELY][next(3) as usize];
+                words[next(6) as usize] = [ALWAYS, ALWAYS_INSIDE, ALWAYS_INSIDE][next(3) as usize];
             }
             let chosen = around(entries.iter().copied());
             let grown = entries[1..].iter().fold(entries[0][0], widened);
             for _ in 0..20 {
-                let mut cells = [1, 1, 0, 0, 0, 0, 0, 0];
-                cells[2..5].fill_with(|| next(256) as u8);
-                let is_wanted = entries.iter().any(|words| words.iter().all(|&word| passes(word, &cells)));
-                assert!(!is_wanted || (passes(chosen, &cells) && passes(grown, &cells)), "{entries:x?} {cells:?}");
-                useful += usize::from(!passes(chosen, &cells));
+                let mut buckets = [1, 1, 0, 0, 0, 0, 0, 0];
+                buckets[2..5].fill_with(|| next(256) as u8);
+                let is_wanted = entries.iter().any(|words| words.iter().all(|&word| passes(word, &buckets)));
+                assert!(
+                    !is_wanted || (passes(chosen, &buckets) && passes(grown, &buckets)),
+                    "{entries:x?} {buckets:?}"
+                );
+                useful += usize::from(!passes(chosen, &buckets));
             }
         }
         assert!(useful > 20_000, "{useful}");
@@ -78,13 +81,20 @@ mod tests {
 
     #[test]
     fn the_narrowest_view_that_all_entries_have_is_chosen() {
-        let entry = |cells: [(u32, u32); 2]| {
-            let [(a, b), (c, d)] = cells;
-            [2 << 16 | a << 8 | b, 4 << 16 | c << 8 | d, SURELY, SURELY, SURELY, SURELY]
+        let entry = |buckets: [(u32, u32); 2]| {
+            let [(a, b), (c, d)] = buckets;
+            [2 << 16 | a << 8 | b, 4 << 16 | c << 8 | d, ALWAYS_INSIDE, ALWAYS_INSIDE, ALWAYS_INSIDE, ALWAYS_INSIDE]
         };
         let mut entries = vec![entry([(10, 5), (200, 9)]), entry([(90, 5), (205, 9)])];
         assert_eq!(around(entries.iter().copied()), 4 << 16 | 200 << 8 | 14);
-        entries.push([2 << 16 | 95 << 8 | 5, SURELY, SURELY, SURELY, SURELY, SURELY]);
+        entries.push([
+            2 << 16 | 95 << 8 | 5,
+            ALWAYS_INSIDE,
+            ALWAYS_INSIDE,
+            ALWAYS_INSIDE,
+            ALWAYS_INSIDE,
+            ALWAYS_INSIDE,
+        ]);
         assert_eq!(around(entries.iter().copied()), 2 << 16 | 10 << 8 | 90);
         entries.push([ALWAYS; WORDS]);
         assert_eq!(around(entries.iter().copied()), ALWAYS);

@@ -8,11 +8,11 @@
 
 use crate::engine::predicates::slots::Aspect;
 use crate::engine::rows::{Kind, Predicate};
-use crate::engine::simd::ones;
-use crate::engine::statistics::{Lens, is_sharp};
+use crate::engine::simd::set_bits;
+use crate::engine::statistics::{Histogram, is_sharp};
 
 /// The largest s.
-const WHOLE: u32 = 4;
+const MAX_LEVEL: u32 = 4;
 
 /// The key of entries without any other.
 pub(crate) const UNKEYED: u64 = 2 << 32;
@@ -34,7 +34,7 @@ pub(crate) fn equality_slot(key: u64) -> Option<u32> {
 
 /// Entries under a key cell; `view` is a slot's lens, see [`view`].
 #[inline]
-fn cell(view: u32, kind: u32, index: u32) -> u64 {
+fn bucket(view: u32, kind: u32, index: u32) -> u64 {
     u64::from(view << 2 | 1) << 32 | u64::from(kind << 9 | index)
 }
 
@@ -45,35 +45,35 @@ pub(crate) fn view(slot: u32, parity: u32) -> u32 {
 }
 
 /// Kinds of key cells: 2 s, less 1 on the second grid, of which there is none with s = 0.
-const KINDS: u32 = 2 * WHOLE + 1;
+const KINDS: u32 = 2 * MAX_LEVEL + 1;
 
 /// The key cell of one kind that a cell lies in.
 #[inline]
-fn index(kind: u32, cell: u8) -> u32 {
+fn index(kind: u32, bucket: u8) -> u32 {
     let size = 2 * kind.div_ceil(2);
     let shift = if kind & 1 == 1 { (1_u32 << size) >> 1 } else { 0 };
-    (u32::from(cell) + shift) >> size
+    (u32::from(bucket) + shift) >> size
 }
 
 /// A key cell: its kind and place in its grid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct KeyCell {
+pub(crate) struct BucketRange {
     kind: u32,
     index: u32,
 }
 
-impl KeyCell {
+impl BucketRange {
     /// The smallest that holds a range of cells. Kind 0 is single cells; then per size the shifted grid and the plain one.
-    pub(crate) fn around(first: u8, last: u8) -> KeyCell {
+    pub(crate) fn around(first: u8, last: u8) -> BucketRange {
         // Smaller ones are too small for the width.
         let least = (u8::BITS - (last - first).leading_zeros()).div_ceil(2) * 2;
         let kinds = least.saturating_sub(1).min(KINDS - 1)..KINDS;
         let kind = kinds.into_iter().find(|&kind| index(kind, first) == index(kind, last)).unwrap_or(KINDS - 1);
-        KeyCell { kind, index: index(kind, first) }
+        BucketRange { kind, index: index(kind, first) }
     }
 
     /// Its first and last cell.
-    pub(crate) fn cells(self) -> (u8, u8) {
+    pub(crate) fn buckets(self) -> (u8, u8) {
         let size = 2 * self.kind.div_ceil(2);
         let shift = if self.kind & 1 == 1 { (1_u32 << size) >> 1 } else { 0 };
         let first = (self.index << size).saturating_sub(shift).max(1);
@@ -82,13 +82,13 @@ impl KeyCell {
     }
 
     pub(crate) fn key(self, view: u32) -> u64 {
-        cell(view, self.kind, self.index)
+        bucket(view, self.kind, self.index)
     }
 
     /// Notes in the lens that entries are posted here.
-    pub(crate) fn post(self, lens: &mut Lens) {
-        let posted = lens.posted.get_or_insert_with(|| Box::new([0; 256]));
-        let (first, last) = self.cells();
+    pub(crate) fn post(self, histogram: &mut Histogram) {
+        let posted = histogram.posted.get_or_insert_with(|| Box::new([0; 256]));
+        let (first, last) = self.buckets();
         if posted[usize::from(first)] >> self.kind & 1 == 0 {
             for kinds in &mut posted[usize::from(first)..=usize::from(last)] {
                 *kinds |= 1 << self.kind;
@@ -99,14 +99,14 @@ impl KeyCell {
 
 /// The keys of the key cells that hold a cell and under which entries were posted.
 #[inline]
-pub(crate) fn keys_of(lens: &Lens, view: u32, cell_of_value: u8) -> impl Iterator<Item = u64> {
-    let kinds = lens.posted.as_ref().map_or(0, |posted| posted[usize::from(cell_of_value)]);
-    ones(kinds).map(move |kind| cell(view, kind as u32, index(kind as u32, cell_of_value)))
+pub(crate) fn keys_of(histogram: &Histogram, view: u32, value_bucket: u8) -> impl Iterator<Item = u64> {
+    let kinds = histogram.posted.as_ref().map_or(0, |posted| posted[usize::from(value_bucket)]);
+    set_bits(kinds).map(move |kind| bucket(view, kind as u32, index(kind as u32, value_bucket)))
 }
 
 /// A predicate seen through its slot's lens.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Weighed {
+pub(crate) struct RatedPredicate {
     pub(crate) predicate: Predicate,
     pub(crate) view: u32,
     /// The cells it may be true in, from the first on and `span` more, cyclically; cell 0 is absence.
@@ -120,11 +120,17 @@ pub(crate) struct Weighed {
     pub(crate) truth: f32,
 }
 
-impl Weighed {
-    pub(crate) fn new(predicate: Predicate, aspect: Aspect, view: u32, lens: &Lens, present: f32) -> Weighed {
+impl RatedPredicate {
+    pub(crate) fn new(
+        predicate: Predicate,
+        aspect: Aspect,
+        view: u32,
+        histogram: &Histogram,
+        present: f32,
+    ) -> RatedPredicate {
         let keys = predicate.keys();
-        let from = lens.position(keys.0.max(1 << 32));
-        let to = if keys.1 == keys.0 { from } else { lens.position(keys.1.max(1 << 32)) };
+        let from = histogram.position(keys.0.max(1 << 32));
+        let to = if keys.1 == keys.0 { from } else { histogram.position(keys.1.max(1 << 32)) };
         let positions = positions(&predicate, aspect, [from, to]);
         // Those of the first and the last code.
         let (start, end) = ((from >> 8) as u8, (to >> 8) as u8);
@@ -138,17 +144,19 @@ impl Weighed {
             | Kind::Outline => {
                 let first = predicate.first();
                 let is_one = first == predicate.last();
-                let share = if is_one { lens.probability_in(first, start) } else { lens.probability(start, end) };
+                let share =
+                    if is_one { histogram.probability_in(first, start) } else { histogram.probability(start, end) };
                 (start, end - start, share)
             }
             Kind::Mask | Kind::WideMask => {
                 let mask = predicate.mask();
-                let (start, end) = (lens.cell(mask.trailing_zeros() + 1), lens.cell(128 - mask.leading_zeros()));
-                (start, end - start, predicate.codes().map(|code| lens.probability_of(code)).sum::<f32>().min(1.0))
+                let (start, end) =
+                    (histogram.bucket(mask.trailing_zeros() + 1), histogram.bucket(128 - mask.leading_zeros()));
+                (start, end - start, predicate.codes().map(|code| histogram.probability_of(code)).sum::<f32>().min(1.0))
             }
             Kind::Outside => {
                 let (below, above) = (start, end);
-                let inside = if above > below + 1 { lens.probability(below + 1, above - 1) } else { 0.0 };
+                let inside = if above > below + 1 { histogram.probability(below + 1, above - 1) } else { 0.0 };
                 let span = if above > below { below.wrapping_sub(above) } else { 255 };
                 // Cyclically from above to below takes in absence, which pays only where much else is excluded.
                 if inside > 0.5 { (above, span, 1.0 - inside) } else { (1, 254, 1.0 - inside) }
@@ -156,7 +164,7 @@ impl Weighed {
             Kind::NotCodes => (1, 254, 1.0),
             Kind::Absent => (0, 0, 1.0 - present),
         };
-        Weighed { predicate, view, first, span, positions, present, truth: truth.clamp(0.0001, 1.0) }
+        RatedPredicate { predicate, view, first, span, positions, present, truth: truth.clamp(0.0001, 1.0) }
     }
 
     pub(crate) fn is_absence(&self) -> bool {
@@ -184,26 +192,26 @@ impl Weighed {
     }
 
     /// The key cell of its range; the whole of the slot if it has none that could be smaller.
-    fn key_cell(&self) -> KeyCell {
+    fn bucket_range(&self) -> BucketRange {
         let last = u16::from(self.first) + u16::from(self.span);
-        if last > 255 { KeyCell::around(1, 255) } else { KeyCell::around(self.first, last as u8) }
+        if last > 255 { BucketRange::around(1, 255) } else { BucketRange::around(self.first, last as u8) }
     }
 
     /// The key that it gives, if it can, and how probably an event has that.
-    pub(crate) fn key(&self, lens: &Lens) -> Option<(Choice, f32)> {
+    pub(crate) fn key(&self, histogram: &Histogram) -> Option<(Placement, f32)> {
         if self.is_absence() {
             return None;
         }
         if self.is_equality() {
-            return Some((Choice::Equality(self.predicate.slot, self.predicate.first()), self.probability()));
+            return Some((Placement::Equality(self.predicate.slot, self.predicate.first()), self.probability()));
         }
-        let key_cell = self.key_cell();
-        let (first, last) = key_cell.cells();
-        Some((Choice::Cell(self.view, key_cell), self.present * lens.probability(first, last)))
+        let bucket_range = self.bucket_range();
+        let (first, last) = bucket_range.buckets();
+        Some((Placement::Range(self.view, bucket_range), self.present * histogram.probability(first, last)))
     }
 
     /// The first of its cells and the span. Where there is no end above, as far as can be, so that no value is at it.
-    pub(crate) fn cells(&self) -> (u8, u8) {
+    pub(crate) fn buckets(&self) -> (u8, u8) {
         let [first, span] = self.positions;
         let is_open = self.is_range() && first + span == u16::MAX;
         (self.first, if is_open { u8::MAX - self.first } else { self.span })
@@ -211,7 +219,7 @@ impl Weighed {
 
     /// The test of its cells as one word: view (16 bits), first cell, span. What does not fit is always true.
     pub(crate) fn word(&self) -> u32 {
-        let (first, span) = self.cells();
+        let (first, span) = self.buckets();
         if self.view < 1 << 16 { self.view << 16 | u32::from(first) << 8 | u32::from(span) } else { ALWAYS }
     }
 
@@ -235,14 +243,14 @@ impl Weighed {
 /// ends are odd, so that no event has them, where an event beside them leaves no doubt.
 fn positions(predicate: &Predicate, aspect: Aspect, [from, to]: [u16; 2]) -> [u16; 2] {
     const BEFORE_ALL: u16 = 255;
-    const BEHIND_ALL: u16 = u16::MAX;
+    const AFTER_ALL: u16 = u16::MAX;
     let sharpen = |position: u16, sharp: u16| if is_sharp(position) { sharp } else { position };
     let (from, to) = match predicate.kind {
         Kind::Codes | Kind::Keys | Kind::KeysWithLows => {
             let ((first, last), (least, greatest)) = (predicate.keys(), aspect.ends());
             (
                 if first <= least { BEFORE_ALL } else { sharpen(from, from - 1) },
-                if last >= greatest { BEHIND_ALL } else { sharpen(to, to + 1) },
+                if last >= greatest { AFTER_ALL } else { sharpen(to, to + 1) },
             )
         }
         Kind::Edges | Kind::Test | Kind::Formula | Kind::Outline => (from, to),
@@ -255,8 +263,8 @@ fn positions(predicate: &Predicate, aspect: Aspect, [from, to]: [u16; 2]) -> [u1
             }
         }
         Kind::NotCodes => (sharpen(from, from + 1), from - 1),
-        Kind::Mask | Kind::WideMask => (BEFORE_ALL, BEHIND_ALL),
-        Kind::Absent => (BEHIND_ALL, 1),
+        Kind::Mask | Kind::WideMask => (BEFORE_ALL, AFTER_ALL),
+        Kind::Absent => (AFTER_ALL, 1),
     };
     [from, to.wrapping_sub(from)]
 }
@@ -266,37 +274,37 @@ pub(crate) const ALWAYS: u32 = 1 << 8;
 
 /// Whether a word is true of the event with these cells by view.
 #[inline]
-pub(crate) fn passes(word: u32, cells: &[u8]) -> bool {
-    cells[(word >> 16) as usize].wrapping_sub((word >> 8) as u8) <= word as u8
+pub(crate) fn passes(word: u32, buckets: &[u8]) -> bool {
+    buckets[(word >> 16) as usize].wrapping_sub((word >> 8) as u8) <= word as u8
 }
 
 /// The word that is surely true of every event.
-pub(crate) const SURELY: u32 = 2;
+pub(crate) const ALWAYS_INSIDE: u32 = 2;
 
 /// Whether the event's cell lies strictly inside of those of a word.
 #[inline]
-pub(crate) fn is_surely_inside(word: u32, cells: &[u8]) -> bool {
-    let distance = cells[(word >> 16) as usize].wrapping_sub((word >> 8) as u8);
+pub(crate) fn is_strictly_inside(word: u32, buckets: &[u8]) -> bool {
+    let distance = buckets[(word >> 16) as usize].wrapping_sub((word >> 8) as u8);
     (distance > 0) & (distance < word as u8)
 }
 
 /// What an entry is posted under.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Choice {
+pub(crate) enum Placement {
     Unkeyed,
     /// In the bitmaps of this parity.
     Dense(u32),
     Equality(u32, u32),
-    Cell(u32, KeyCell),
+    Range(u32, BucketRange),
 }
 
-impl Choice {
+impl Placement {
     pub(crate) fn key(self) -> u64 {
         match self {
-            Choice::Unkeyed => UNKEYED,
-            Choice::Dense(parity) => DENSE | u64::from(parity),
-            Choice::Equality(slot, code) => equality(slot, code),
-            Choice::Cell(view, key_cell) => key_cell.key(view),
+            Placement::Unkeyed => UNKEYED,
+            Placement::Dense(parity) => DENSE | u64::from(parity),
+            Placement::Equality(slot, code) => equality(slot, code),
+            Placement::Range(view, bucket_range) => bucket_range.key(view),
         }
     }
 }
@@ -306,18 +314,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_cell_holds_its_range_and_an_event_in_the_range_asks_for_it() {
+    fn a_bucket_range_contains_its_range_and_is_looked_up() {
         for first in 1..=255_u8 {
             for last in first..=255 {
-                let key_cell = KeyCell::around(first, last);
-                let (start, end) = key_cell.cells();
-                assert!(start <= first && last <= end, "{first} {last} {key_cell:?}");
+                let bucket_range = BucketRange::around(first, last);
+                let (start, end) = bucket_range.buckets();
+                assert!(start <= first && last <= end, "{first} {last} {bucket_range:?}");
                 let width = u32::from(last - first) + 1;
-                assert!(u32::from(end - start) < 8 * width, "{first} {last} {key_cell:?}");
-                let mut lens = Lens::default();
-                key_cell.post(&mut lens);
-                for cell in [first, last] {
-                    assert!(keys_of(&lens, 6, cell).any(|key| key == key_cell.key(6)));
+                assert!(u32::from(end - start) < 8 * width, "{first} {last} {bucket_range:?}");
+                let mut histogram = Histogram::default();
+                bucket_range.post(&mut histogram);
+                for bucket in [first, last] {
+                    assert!(keys_of(&histogram, 6, bucket).any(|key| key == bucket_range.key(6)));
                 }
             }
         }

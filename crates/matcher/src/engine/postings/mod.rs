@@ -11,32 +11,32 @@ mod scans;
 pub(super) mod shapes;
 mod ungrouped;
 
-use super::event::Reading;
+use super::event::EventState;
 use super::rows::{self, HEADER, LISTED, Rows};
-use super::subscribers::owner_tag::Whose;
+use super::subscribers::owner_tag::OwnerTag;
 use columns::Group;
 use enroute_tables::{Flat, Item, Pages, hash_number, prefetch, prefetch_all};
 use keys::{ALWAYS, passes};
-use scans::Visits;
+use scans::BlockScans;
 use shapes::{Form, Shape};
 use std::mem::size_of;
-use ungrouped::{Single, Singles, UNKNOWN_SHAPE};
+use ungrouped::{UNKNOWN_SHAPE, Ungrouped, UngroupedEntry};
 
 /// Marks an entry that stands in the table of keys.
 const INLINE: u32 = 1 << 31;
 
 /// Marks candidates that match without further test.
-pub(super) const SURE: u32 = 1 << 31;
+pub(super) const CERTAIN: u32 = 1 << 31;
 /// Marks places in groups: 11 bits for the group, 20 for the place in it.
 const GROUPED: u32 = 1 << 31;
 const GROUP_BITS: u32 = 11;
-const PLACE_BITS: u32 = 20;
+const INDEX_BITS: u32 = 20;
 /// Of lists of this length all is known that a gate is chosen by.
-const LEAST_GATED: usize = 4;
+const MIN_GATED_LEN: usize = 4;
 /// In longer lists no gate is chosen anew, for which all entries would have to be walked through.
-const MOST_GATED: usize = 4_096;
+const MAX_GATED_LEN: usize = 4_096;
 /// Lists have groups from this length on.
-const LEAST_LIST: usize = 16;
+const MIN_GROUPED_LEN: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Posting {
@@ -56,29 +56,29 @@ impl Item for Posting {
 #[repr(align(64))]
 struct List {
     key: u64,
-    singles: Singles,
+    ungrouped: Ungrouped,
     groups: Vec<Group>,
     grouped: u32,
     /// Entries that came since the gate was chosen.
-    since: u32,
+    inserts_since_gate: u32,
 }
 
 impl List {
     fn len(&self) -> usize {
-        self.singles.len() + self.grouped as usize
+        self.ungrouped.len() + self.grouped as usize
     }
 
     /// The list's gate when an entry has come: chosen anew now and then, else widened.
-    fn gate(&mut self, gate: u32, single: &Single) -> u32 {
-        self.since += 1;
+    fn gate(&mut self, gate: u32, entry: &UngroupedEntry) -> u32 {
+        self.inserts_since_gate += 1;
         let due = if gate == ALWAYS { self.len() / 16 } else { self.len() };
-        let may_choose = (LEAST_GATED..=MOST_GATED).contains(&self.len()) && self.grouped == 0;
-        if !may_choose || (self.since as usize) < due {
-            return gates::widened(gate, &single.words);
+        let may_choose = (MIN_GATED_LEN..=MAX_GATED_LEN).contains(&self.len()) && self.grouped == 0;
+        if !may_choose || (self.inserts_since_gate as usize) < due {
+            return gates::widened(gate, &entry.words);
         }
-        self.since = 0;
+        self.inserts_since_gate = 0;
         // From the last one on: in the middle of a generation those before may have been placed in the one before.
-        gates::around((0..self.singles.len()).rev().map(|place| self.singles.words(place)))
+        gates::around((0..self.ungrouped.len()).rev().map(|index| self.ungrouped.words(index)))
     }
 
     /// The group for an entry; or else the form of the group that it waits for, among the singles. The first entries on the same slots
@@ -131,48 +131,58 @@ impl Lists {
     /// as there is a group for them now, or as more is to be known of them.
     pub(super) fn insert(&mut self, key: u64, row: u32, shape: &Shape, rows: &mut Rows, row_count: usize) -> Vec<u32> {
         let (hash, secret) = (self.hash(key), self.secret);
-        let whose = Whose::of(row, rows.header_mut(row));
-        let mut single =
-            Single { row, words: shape.words(), positions: shape.positions(), whose, shape: shape.hash(Form::Loose) };
+        let tag = OwnerTag::of(row, rows.header_mut(row));
+        let mut entry = UngroupedEntry {
+            row,
+            words: shape.words(),
+            positions: shape.positions(),
+            tag,
+            shape: shape.hash(Form::Loose),
+        };
         let Some(posting) = self.postings.find_mut(hash, |posting| posting.key == key) else {
             rows.header_mut(row)[4] = 0;
-            let posting = Posting { key, list: row | INLINE, word: single.words[0] };
+            let posting = Posting { key, list: row | INLINE, word: entry.words[0] };
             self.postings.insert(hash, posting, |posting| hash_number(posting.key, secret));
             return Vec::new();
         };
         if posting.list & INLINE != 0 {
             // The rest of its words stays unknown until there are enough entries to choose a gate for.
-            let words = std::array::from_fn(|place| if place == 0 { posting.word } else { ALWAYS });
+            let words = std::array::from_fn(|index| if index == 0 { posting.word } else { ALWAYS });
             let row = posting.list & !INLINE;
-            let first = Single { row, words, positions: None, whose: Whose(row | SURE), shape: UNKNOWN_SHAPE };
+            let first =
+                UngroupedEntry { row, words, positions: None, tag: OwnerTag(row | CERTAIN), shape: UNKNOWN_SHAPE };
             posting.list = self.lists.insert(List { key, ..List::default() });
-            self.lists[posting.list].singles.push(&first);
+            self.lists[posting.list].ungrouped.push(&first);
             set_list(rows.header_mut(first.row), posting.list);
         }
         set_list(rows.header_mut(row), posting.list);
         let list = &mut self.lists[posting.list];
         let (mut group, mut others) = (None, Vec::new());
-        if list.len() >= LEAST_LIST && !shape.is_empty() {
+        if list.len() >= MIN_GROUPED_LEN && !shape.is_empty() {
             group = list.group_for(shape).map(Some).unwrap_or_else(|form| {
-                single.shape = shape.hash(form);
-                let frequent = list.singles.frequent(single.shape, least_group(row_count))?;
+                entry.shape = shape.hash(form);
+                let frequent = list.ungrouped.rows_of_shape(entry.shape, min_group_len(row_count))?;
                 let group = list.add(Group::new(shape, form))?;
                 (others, self.has_groups) = (frequent, true);
                 Some(group)
             });
         }
         let Some(group) = group else {
-            rows.header_mut(row)[4] = list.singles.len() as u32;
-            list.singles.push(&single);
-            posting.word = list.gate(posting.word, &single);
-            return if list.len() == LEAST_GATED { list.singles.unknown().into_iter().collect() } else { Vec::new() };
+            rows.header_mut(row)[4] = list.ungrouped.len() as u32;
+            list.ungrouped.push(&entry);
+            posting.word = list.gate(posting.word, &entry);
+            return if list.len() == MIN_GATED_LEN {
+                list.ungrouped.incomplete_row().into_iter().collect()
+            } else {
+                Vec::new()
+            };
         };
-        let group_bits = GROUPED | (group as u32) << PLACE_BITS;
-        list.groups[group].push(row, whose, shape, |row, place| {
-            rows.header_mut(row)[4] = group_bits | place as u32;
+        let group_bits = GROUPED | (group as u32) << INDEX_BITS;
+        list.groups[group].push(row, tag, shape, |row, index| {
+            rows.header_mut(row)[4] = group_bits | index as u32;
         });
         list.grouped += 1;
-        posting.word = list.gate(posting.word, &single);
+        posting.word = list.gate(posting.word, &entry);
         others
     }
 
@@ -182,16 +192,16 @@ impl Lists {
     }
 
     /// Notes whose the entry with this header is.
-    pub(super) fn set_whose(&mut self, header: &[u32; HEADER], whose: Whose) {
+    pub(super) fn set_tag(&mut self, header: &[u32; HEADER], tag: OwnerTag) {
         if header[5] & LISTED == 0 {
             return;
         }
-        let (list, place) = (&mut self.lists[header[2]], header[4]);
-        if place & GROUPED != 0 {
-            let group = (place >> PLACE_BITS & ((1 << GROUP_BITS) - 1)) as usize;
-            list.groups[group].set_whose((place & ((1 << PLACE_BITS) - 1)) as usize, whose);
+        let (list, index) = (&mut self.lists[header[2]], header[4]);
+        if index & GROUPED != 0 {
+            let group = (index >> INDEX_BITS & ((1 << GROUP_BITS) - 1)) as usize;
+            list.groups[group].set_tag((index & ((1 << INDEX_BITS) - 1)) as usize, tag);
         } else {
-            list.singles.set_whose(place as usize, whose);
+            list.ungrouped.set_tag(index as usize, tag);
         }
     }
 
@@ -201,26 +211,26 @@ impl Lists {
         if header[5] & LISTED == 0 {
             return self.remove_posting(rows::key(&header));
         }
-        let (number, place) = (header[2], header[4]);
+        let (number, index) = (header[2], header[4]);
         let list = &mut self.lists[number];
         let key = list.key;
-        if place & GROUPED != 0 {
-            let group = (place >> PLACE_BITS & ((1 << GROUP_BITS) - 1)) as usize;
-            let moved = list.groups[group].swap_remove((place & ((1 << PLACE_BITS) - 1)) as usize);
+        if index & GROUPED != 0 {
+            let group = (index >> INDEX_BITS & ((1 << GROUP_BITS) - 1)) as usize;
+            let moved = list.groups[group].swap_remove((index & ((1 << INDEX_BITS) - 1)) as usize);
             if let Some(moved) = moved {
-                rows.header_mut(moved)[4] = place;
+                rows.header_mut(moved)[4] = index;
             }
             list.grouped -= 1;
             if list.grouped == 0 {
                 list.groups = Vec::new();
             }
-        } else if let Some(moved) = list.singles.swap_remove(place as usize) {
-            rows.header_mut(moved)[4] = place;
+        } else if let Some(moved) = list.ungrouped.swap_remove(index as usize) {
+            rows.header_mut(moved)[4] = index;
         }
-        match (list.singles.len(), list.grouped) {
+        match (list.ungrouped.len(), list.grouped) {
             (0, 0) => self.remove_posting(key),
             (1, 0) => {
-                let (row, word) = (list.singles.row(0), list.singles.first_word(0));
+                let (row, word) = (list.ungrouped.row(0), list.ungrouped.first_word(0));
                 rows::set_key(rows.header_mut(row), key);
                 let hash = self.hash(key);
                 let posting = self.postings.find_mut(hash, |posting| posting.key == key);
@@ -239,98 +249,98 @@ impl Lists {
 
     /// Notes a key of the event, to be looked up with all others ([`Lists::scan`]), when what that needs has come from memory.
     #[inline]
-    pub(super) fn ask(&self, key: u64, is_key_sure: bool, reading: &mut Reading) {
+    pub(super) fn queue_key(&self, key: u64, is_key_exact: bool, state: &mut EventState) {
         let hash = self.hash(key);
         self.postings.prefetch(hash);
-        reading.asked.push((hash, key, is_key_sure));
+        state.pending_keys.push((hash, key, is_key_exact));
     }
 
-    /// Notes the entries under the noted keys that the event may match, but for those in groups: see [`Lists::visit_groups`].
+    /// Notes the entries under the noted keys that the event may match, but for those in groups: see [`Lists::scan_groups`].
     #[inline(always)]
-    pub(super) fn scan(&self, reading: &mut Reading) {
-        for place in 0..reading.asked.len() {
-            let (hash, key, is_key_sure) = reading.asked[place];
+    pub(super) fn scan(&self, state: &mut EventState) {
+        for index in 0..state.pending_keys.len() {
+            let (hash, key, is_key_exact) = state.pending_keys[index];
             let Some(posting) = self.postings.find(hash, |posting| posting.key == key) else { continue };
-            if !passes(posting.word, &reading.cells) {
+            if !passes(posting.word, &state.buckets) {
                 continue;
             }
             if posting.list & INLINE == 0 {
                 prefetch(&self.lists[posting.list]);
-                reading.lists.push((posting.list, is_key_sure));
+                state.lists.push((posting.list, is_key_exact));
             } else {
-                reading.candidates.push(posting.list & !INLINE);
+                state.candidates.push(posting.list & !INLINE);
             }
         }
-        for &(number, _) in &reading.lists {
+        for &(number, _) in &state.lists {
             let list = &self.lists[number];
-            list.singles.prefetch();
-            if reading.are_groups_far {
+            list.ungrouped.prefetch();
+            if state.is_memory_bound {
                 prefetch_all(&list.groups);
             }
         }
-        self.scan_singles(reading);
+        self.scan_ungrouped(state);
     }
 
     /// Each step is taken in all lists before the next one, for which it asks the memory.
     #[inline(always)]
-    fn scan_singles(&self, reading: &mut Reading) {
-        let (mut places, mut singles) = (std::mem::take(&mut reading.places), std::mem::take(&mut reading.singles));
-        places.clear();
-        for &(number, is_key_sure) in &reading.lists {
-            let (list, before) = (&self.lists[number], places.len());
-            if reading.are_groups_far {
-                list.groups.iter().filter(|group| group.may_match(reading)).for_each(Group::prefetch);
+    fn scan_ungrouped(&self, state: &mut EventState) {
+        let (mut indexes, mut ungrouped) = (std::mem::take(&mut state.indexes), std::mem::take(&mut state.ungrouped));
+        indexes.clear();
+        for &(number, is_key_exact) in &state.lists {
+            let (list, before) = (&self.lists[number], indexes.len());
+            if state.is_memory_bound {
+                list.groups.iter().filter(|group| group.may_match(state)).for_each(Group::prefetch);
             }
-            if list.singles.len() > 0 {
-                list.singles.sift_first(&reading.cells, &mut places);
+            if list.ungrouped.len() > 0 {
+                list.ungrouped.filter_first(&state.buckets, &mut indexes);
             }
-            if places.len() > before {
-                singles.push((number, is_key_sure && !reading.has_inexact, before..places.len()));
+            if indexes.len() > before {
+                ungrouped.push((number, is_key_exact && !state.has_inexact, before..indexes.len()));
             }
         }
-        for (number, _, theirs) in &mut singles {
-            theirs.end =
-                theirs.start + self.lists[*number].singles.sift_second(&reading.cells, &mut places[theirs.clone()]);
+        for (number, _, range) in &mut ungrouped {
+            range.end =
+                range.start + self.lists[*number].ungrouped.filter_second(&state.buckets, &mut indexes[range.clone()]);
         }
-        for (number, is_key_sure, theirs) in &singles {
-            self.lists[*number].singles.decide(&places[theirs.clone()], *is_key_sure, reading);
+        for (number, is_key_exact, range) in &ungrouped {
+            self.lists[*number].ungrouped.evaluate(&indexes[range.clone()], *is_key_exact, state);
         }
-        (reading.places, reading.singles) = (places, singles);
+        (state.indexes, state.ungrouped) = (indexes, ungrouped);
     }
 
     /// Notes the entries that the event may match in the groups of the lists that were [scanned](Lists::scan).
     #[inline(always)]
-    pub(super) fn visit_groups(&self, reading: &mut Reading) {
-        let mut visits = Visits::new();
-        for which in 0..reading.lists.len() {
-            let (number, is_key_sure) = reading.lists[which];
+    pub(super) fn scan_groups(&self, state: &mut EventState) {
+        let mut scans = BlockScans::new();
+        for which in 0..state.lists.len() {
+            let (number, is_key_exact) = state.lists[which];
             for group in &self.lists[number].groups {
-                group.visit(is_key_sure, &mut visits, reading);
+                group.scan(is_key_exact, &mut scans, state);
             }
         }
-        visits.finish(reading);
+        scans.finish(state);
     }
 
     /// Asks the processor for what posting under these keys will need. Each step is taken for all keys before the next one.
-    pub(super) fn expect(&self, keys: &[u64]) {
-        let lists = self.fetch(keys);
+    pub(super) fn prefetch_inserts(&self, keys: &[u64]) {
+        let lists = self.prefetch_lists(keys);
         for list in lists.iter().filter(|list| list.grouped == 0) {
-            list.singles.prefetch_end();
+            list.ungrouped.prefetch_end();
         }
-        fetch_groups(&lists).for_each(Group::prefetch_end);
+        prefetch_groups(&lists).for_each(Group::prefetch_end);
     }
 
-    /// As [`Lists::expect`], for scanning the lists.
-    pub(super) fn expect_scans(&self, keys: &[u64]) {
-        let lists = self.fetch(keys);
+    /// As [`Lists::prefetch_inserts`], for scanning the lists.
+    pub(super) fn prefetch_scans(&self, keys: &[u64]) {
+        let lists = self.prefetch_lists(keys);
         for list in &lists {
-            list.singles.prefetch();
+            list.ungrouped.prefetch();
         }
-        fetch_groups(&lists).for_each(Group::prefetch_columns);
+        prefetch_groups(&lists).for_each(Group::prefetch_columns);
     }
 
     /// The lists under some keys, which the processor is asked for.
-    fn fetch(&self, keys: &[u64]) -> Vec<&List> {
+    fn prefetch_lists(&self, keys: &[u64]) -> Vec<&List> {
         for &key in keys {
             self.postings.prefetch(self.hash(key));
         }
@@ -353,9 +363,9 @@ impl Lists {
     }
 
     /// Asks the processor for what stands in the list of the entry with this header, once the list itself is at hand.
-    pub(super) fn prefetch_place(&self, header: &[u32]) {
+    pub(super) fn prefetch_entry(&self, header: &[u32]) {
         if header[5] & LISTED != 0 && header[4] & GROUPED == 0 {
-            self.lists[header[2]].singles.prefetch_place(header[4] as usize);
+            self.lists[header[2]].ungrouped.prefetch_entry(header[4] as usize);
         }
     }
 
@@ -366,7 +376,7 @@ impl Lists {
 
     pub(super) fn memory_usage(&self) -> usize {
         let list = |list: &List| {
-            list.singles.memory_usage()
+            list.ungrouped.memory_usage()
                 + list.groups.capacity() * size_of::<Group>()
                 + list.groups.iter().map(Group::memory_usage).sum::<usize>()
         };
@@ -375,7 +385,7 @@ impl Lists {
 }
 
 /// The groups of those lists that have few: of many, nobody knows yet which will be needed. The processor is asked for them and their blocks.
-fn fetch_groups<'a>(lists: &[&'a List]) -> impl Iterator<Item = &'a Group> {
+fn prefetch_groups<'a>(lists: &[&'a List]) -> impl Iterator<Item = &'a Group> {
     let groups = || lists.iter().filter(|list| list.groups.len() <= 2).map(|list| &list.groups);
     for groups in groups() {
         prefetch_all(groups);
@@ -385,7 +395,7 @@ fn fetch_groups<'a>(lists: &[&'a List]) -> impl Iterator<Item = &'a Group> {
 }
 
 /// So many entries of a shape make a group. In a large engine a visit waits for memory several times, which pays only for more of them.
-fn least_group(row_count: usize) -> usize {
+fn min_group_len(row_count: usize) -> usize {
     (row_count / 1_024).clamp(12, 32)
 }
 

@@ -1,27 +1,27 @@
 //! Visits of an event to blocks. In a large engine they are made some at a time: memory brings what all of them need side by side.
 
-use super::SURE;
+use super::CERTAIN;
 use super::blocks::Block;
-use super::shapes::MOST_COLUMNS;
-use crate::engine::event::Reading;
-use crate::engine::simd::{Doubts, LANES, Probe, ones, select};
+use super::shapes::MAX_COLUMNS;
+use crate::engine::event::EventState;
+use crate::engine::simd::{LANES, Probe, RecheckMask, select, set_bits};
 use smallvec::SmallVec;
 use std::ops::Range;
 
 /// Blocks that are visited together.
-const TOGETHER: usize = 8;
+const BATCH_BLOCKS: usize = 8;
 
 /// A block, and what an event has for its columns.
-struct Visit<'a> {
+struct BlockScan<'a> {
     block: &'a Block,
-    probes: [Probe; MOST_COLUMNS],
+    probes: [Probe; MAX_COLUMNS],
     /// The probes that decide something in this block.
     deciding: Range<u8>,
     /// Whether the columns say all that is to be tested.
-    is_sure: bool,
+    is_certain: bool,
 }
 
-impl Visit<'_> {
+impl BlockScan<'_> {
     #[inline(always)]
     fn probes(&self) -> &[Probe] {
         &self.probes[self.deciding.start.into()..self.deciding.end.into()]
@@ -29,61 +29,61 @@ impl Visit<'_> {
 
     /// Notes whose the entries are that match for sure. The entries that need their rows become candidates.
     #[inline(always)]
-    fn make(&self, doubts: &mut Doubts, reading: &mut Reading) {
-        let (tells_whose, before) = (self.is_sure && reading.wants_ids, reading.candidates.len());
-        let entries = self.block.entries(tells_whose);
-        let into = if tells_whose { &mut reading.whose } else { &mut reading.candidates };
-        let has_doubts = select(self.probes(), entries, into, doubts);
-        if self.is_sure {
-            for row in &mut reading.candidates[before..] {
-                *row |= SURE;
+    fn run(&self, recheck: &mut RecheckMask, state: &mut EventState) {
+        let (reports_tags, before) = (self.is_certain && state.wants_ids, state.candidates.len());
+        let entries = self.block.entries(reports_tags);
+        let into = if reports_tags { &mut state.tags } else { &mut state.candidates };
+        let needs_recheck = select(self.probes(), entries, into, recheck);
+        if self.is_certain {
+            for row in &mut state.candidates[before..] {
+                *row |= CERTAIN;
             }
         }
-        if has_doubts {
-            for (part, &doubts) in doubts[..entries.numbers.len()].iter().enumerate() {
-                ones(doubts).for_each(|lane| reading.candidates.push(self.block.row(part * LANES + lane)));
+        if needs_recheck {
+            for (part, &recheck) in recheck[..entries.numbers.len()].iter().enumerate() {
+                set_bits(recheck).for_each(|lane| state.candidates.push(self.block.row(part * LANES + lane)));
             }
         }
     }
 }
 
 /// The visits that are still to be made.
-pub(crate) struct Visits<'a> {
-    waiting: SmallVec<[Visit<'a>; TOGETHER]>,
-    doubts: Doubts,
+pub(crate) struct BlockScans<'a> {
+    waiting: SmallVec<[BlockScan<'a>; BATCH_BLOCKS]>,
+    recheck: RecheckMask,
 }
 
-impl<'a> Visits<'a> {
+impl<'a> BlockScans<'a> {
     #[inline(always)]
-    pub(crate) fn new() -> Visits<'a> {
-        Visits { waiting: SmallVec::new(), doubts: [0; _] }
+    pub(crate) fn new() -> BlockScans<'a> {
+        BlockScans { waiting: SmallVec::new(), recheck: [0; _] }
     }
 
-    /// One more, which is made by [`Visits::finish`] at the latest. Only some of the probes decide something in this block.
+    /// One more, which is made by [`BlockScans::finish`] at the latest. Only some of the probes decide something in this block.
     #[inline(always)]
     pub(crate) fn add(
         &mut self,
         block: &'a Block,
-        probes: [Probe; MOST_COLUMNS],
+        probes: [Probe; MAX_COLUMNS],
         deciding: Range<u8>,
-        is_sure: bool,
-        reading: &mut Reading,
+        is_certain: bool,
+        state: &mut EventState,
     ) {
-        let visit = Visit { block, probes, deciding, is_sure };
-        if !reading.are_groups_far {
-            return visit.make(&mut self.doubts, reading);
+        let scan = BlockScan { block, probes, deciding, is_certain };
+        if !state.is_memory_bound {
+            return scan.run(&mut self.recheck, state);
         }
-        block.entries(is_sure && reading.wants_ids).prefetch(visit.probes());
-        self.waiting.push(visit);
-        if self.waiting.len() == TOGETHER {
-            self.finish(reading);
+        block.entries(is_certain && state.wants_ids).prefetch(scan.probes());
+        self.waiting.push(scan);
+        if self.waiting.len() == BATCH_BLOCKS {
+            self.finish(state);
         }
     }
 
     /// Notes what the event may match in the blocks that wait.
-    pub(crate) fn finish(&mut self, reading: &mut Reading) {
-        for visit in &self.waiting {
-            visit.make(&mut self.doubts, reading);
+    pub(crate) fn finish(&mut self, state: &mut EventState) {
+        for scan in &self.waiting {
+            scan.run(&mut self.recheck, state);
         }
         self.waiting.clear();
     }

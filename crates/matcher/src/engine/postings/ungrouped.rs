@@ -1,17 +1,17 @@
 //! Singles: the entries of a list that are in no group.
 //!
 //! Of each entry one predicate, the one least likely to be true of an event that has the key, stands as a word about cells
-//! ([`super::keys::Weighed::word`]) in a column of all entries' first words, which is all that most of a scan reads. Then follow a
-//! column of second words, and the details: further words, the row, and [`Whose`] it is. An event strictly inside of all ranges
+//! ([`super::keys::RatedPredicate::word`]) in a column of all entries' first words, which is all that most of a scan reads. Then follow a
+//! column of second words, and the details: further words, the row, and [`OwnerTag`] it is. An event strictly inside of all ranges
 //! matches for sure, and then the row is not needed; where that cannot be said by words, one of them is [`super::keys::ALWAYS`], which nothing is
 //! strictly inside of.
 //!
 //! An entry with two predicates at most has room for their positions in its details. These leave far fewer doubts than cells.
 
-use super::keys::{SURELY, is_surely_inside, passes};
-use crate::engine::event::Reading;
+use super::keys::{ALWAYS_INSIDE, is_strictly_inside, passes};
+use crate::engine::event::EventState;
 use crate::engine::simd::find_passing;
-use crate::engine::subscribers::owner_tag::Whose;
+use crate::engine::subscribers::owner_tag::OwnerTag;
 use enroute_tables::{prefetch, prefetch_all};
 
 /// The columns of one word for each entry: two of its predicates, and the shape.
@@ -26,91 +26,95 @@ pub(crate) const WORDS: usize = 6;
 /// Stands for the third word of an entry if two positions follow. No predicate has this word.
 const POSITIONS: u32 = 0;
 /// One in so many new entries looks for others of its shape.
-const EVERY: usize = 2;
+const GROUP_CHECK_INTERVAL: usize = 2;
 /// It looks among so many of the last entries.
-const WINDOW: usize = 1024;
+const GROUP_CHECK_WINDOW: usize = 1024;
 
 /// The shape of an entry of which only the first word is known.
 pub(crate) const UNKNOWN_SHAPE: u32 = 0;
 
 /// An entry to be posted.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Single {
+pub(crate) struct UngroupedEntry {
     pub(crate) row: u32,
     /// What its predicates say about cells, the least likely first.
     pub(crate) words: [u32; WORDS],
     /// See [`Shape::positions`](super::shapes::Shape::positions).
     pub(crate) positions: Option<[u32; 2]>,
-    pub(crate) whose: Whose,
+    pub(crate) tag: OwnerTag,
     /// The hash of its shape.
     pub(crate) shape: u32,
 }
 
 /// See the [module's page](self).
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Singles {
+pub(crate) struct Ungrouped {
     /// Column by column a word for each entry that there is room for, then for each its details.
     words: Box<[u32]>,
     count: u32,
     capacity: u32,
 }
 
-impl Singles {
+impl Ungrouped {
     pub(crate) fn len(&self) -> usize {
         self.count as usize
     }
 
     /// Where a word of a column stands.
-    fn at(&self, column: usize, place: usize) -> usize {
-        column * self.capacity as usize + place
+    fn at(&self, column: usize, index: usize) -> usize {
+        column * self.capacity as usize + index
     }
 
-    fn details(&self, place: usize) -> std::ops::Range<usize> {
-        let start = self.at(COLUMNS, 0) + place * DETAILS;
+    fn details(&self, index: usize) -> std::ops::Range<usize> {
+        let start = self.at(COLUMNS, 0) + index * DETAILS;
         start..start + DETAILS
     }
 
-    pub(crate) fn row(&self, place: usize) -> u32 {
-        self.words[self.details(place).start + 1]
+    pub(crate) fn row(&self, index: usize) -> u32 {
+        self.words[self.details(index).start + 1]
     }
 
     /// The first word about the cells of an entry.
-    pub(crate) fn first_word(&self, place: usize) -> u32 {
-        self.words[self.at(FIRST, place)]
+    pub(crate) fn first_word(&self, index: usize) -> u32 {
+        self.words[self.at(FIRST, index)]
     }
 
     /// What is said about the cells of an entry.
     #[inline(always)]
-    pub(crate) fn words(&self, place: usize) -> [u32; WORDS] {
-        let [first, second] = [FIRST, SECOND].map(|column| self.words[self.at(column, place)]);
-        let [_, _, a, b, c, d] = *self.words[self.details(place)].first_chunk().expect("details are so many words");
-        if a == POSITIONS { [first, second, SURELY, SURELY, SURELY, d] } else { [first, second, a, b, c, d] }
+    pub(crate) fn words(&self, index: usize) -> [u32; WORDS] {
+        let [first, second] = [FIRST, SECOND].map(|column| self.words[self.at(column, index)]);
+        let [_, _, a, b, c, d] = *self.words[self.details(index)].first_chunk().expect("details are so many words");
+        if a == POSITIONS {
+            [first, second, ALWAYS_INSIDE, ALWAYS_INSIDE, ALWAYS_INSIDE, d]
+        } else {
+            [first, second, a, b, c, d]
+        }
     }
 
     /// The row of the first entry, if only its first word was known when it was posted.
-    pub(crate) fn unknown(&self) -> Option<u32> {
+    pub(crate) fn incomplete_row(&self) -> Option<u32> {
         (self.len() > 0 && self.words[self.at(SHAPE, 0)] == UNKNOWN_SHAPE).then(|| self.row(0))
     }
 
-    pub(crate) fn push(&mut self, single: &Single) {
+    pub(crate) fn push(&mut self, entry: &UngroupedEntry) {
         if self.count == self.capacity {
             self.resize((self.capacity + self.capacity / 2).max(self.capacity + 2));
         }
         self.count += 1;
-        let place = self.len() - 1;
-        let [first, second, ref more @ ..] = single.words;
-        for (column, word) in [(FIRST, first), (SECOND, second), (SHAPE, single.shape)] {
-            self.words[self.at(column, place)] = word;
+        let index = self.len() - 1;
+        let [first, second, ref more @ ..] = entry.words;
+        for (column, word) in [(FIRST, first), (SECOND, second), (SHAPE, entry.shape)] {
+            self.words[self.at(column, index)] = word;
         }
-        let details = self.details(place);
+        let details = self.details(index);
         let details = &mut self.words[details];
-        details[..2].copy_from_slice(&[single.whose.0, single.row]);
-        details[2..].copy_from_slice(&single.positions.map_or(*more, |[a, b]| [POSITIONS, a, b, more[3]]));
+        details[..2].copy_from_slice(&[entry.tag.0, entry.row]);
+        details[2..].copy_from_slice(&entry.positions.map_or(*more, |[a, b]| [POSITIONS, a, b, more[3]]));
     }
 
     fn resize(&mut self, capacity: u32) {
         let words = vec![0_u32; capacity as usize * (COLUMNS + DETAILS)].into();
-        let other = std::mem::replace(self, Singles { words, count: self.count, capacity });
+        let other = std::mem::replace(self, Ungrouped { words, count: self.count, capacity });
         let count = self.len();
         let (columns, details) = ((0..COLUMNS).map(|column| (column, count)), (COLUMNS, count * DETAILS));
         for (column, count) in columns.chain([details]) {
@@ -120,35 +124,35 @@ impl Singles {
     }
 
     /// Removes an entry; the last one takes its place. Says the row of that one, unless it was the last itself.
-    pub(crate) fn swap_remove(&mut self, place: usize) -> Option<u32> {
+    pub(crate) fn swap_remove(&mut self, index: usize) -> Option<u32> {
         self.count -= 1;
         let last = self.len();
         for column in 0..COLUMNS {
-            self.words[self.at(column, place)] = self.words[self.at(column, last)];
+            self.words[self.at(column, index)] = self.words[self.at(column, last)];
         }
-        self.words.copy_within(self.details(last), self.details(place).start);
-        let moved = (place < last).then(|| self.row(place));
+        self.words.copy_within(self.details(last), self.details(index).start);
+        let moved = (index < last).then(|| self.row(index));
         if self.count * 4 < self.capacity && self.capacity > 4 {
             self.resize(self.count * 2);
         }
         moved
     }
 
-    pub(crate) fn set_whose(&mut self, place: usize, whose: Whose) {
-        self.words[self.details(place).start] = whose.0;
+    pub(crate) fn set_tag(&mut self, index: usize, tag: OwnerTag) {
+        self.words[self.details(index).start] = tag.0;
     }
 
     /// The rows of late entries of this shape, if there are at least so many.
-    pub(crate) fn frequent(&self, shape: u32, least: usize) -> Option<Vec<u32>> {
+    pub(crate) fn rows_of_shape(&self, shape: u32, least: usize) -> Option<Vec<u32>> {
         let shapes = &self.words[self.at(SHAPE, 0)..][..self.len()];
-        if !shapes.len().is_multiple_of(EVERY) {
+        if !shapes.len().is_multiple_of(GROUP_CHECK_INTERVAL) {
             return None;
         }
-        let from = shapes.len().saturating_sub(WINDOW);
-        let is_such = |place: &usize| shapes[*place] == shape;
+        let from = shapes.len().saturating_sub(GROUP_CHECK_WINDOW);
+        let has_shape = |index: &usize| shapes[*index] == shape;
         // Counted in 32 bits, so that the compiler makes vector code of it.
         let count = shapes[from..].iter().map(|&other| u32::from(other == shape)).sum::<u32>() as usize;
-        (count >= least).then(|| (from..shapes.len()).filter(is_such).map(|place| self.row(place)).collect())
+        (count >= least).then(|| (from..shapes.len()).filter(has_shape).map(|index| self.row(index)).collect())
     }
 
     /// Asks the processor for what a scan begins with.
@@ -160,17 +164,17 @@ impl Singles {
     /// Asks the processor for what adding an entry will need.
     pub(crate) fn prefetch_end(&self) {
         if self.count > 0 {
-            self.prefetch_place(self.len() - 1);
+            self.prefetch_entry(self.len() - 1);
         }
     }
 
     /// Asks the processor for what removing an entry will need.
-    pub(crate) fn prefetch_place(&self, place: usize) {
-        for place in [place, self.len() - 1] {
+    pub(crate) fn prefetch_entry(&self, index: usize) {
+        for index in [index, self.len() - 1] {
             for column in 0..COLUMNS {
-                prefetch(&self.words[self.at(column, place)]);
+                prefetch(&self.words[self.at(column, index)]);
             }
-            prefetch(&self.words[self.details(place).start]);
+            prefetch(&self.words[self.details(index).start]);
         }
     }
 
@@ -180,22 +184,22 @@ impl Singles {
 
     /// Appends the places of the entries whose first words pass, and asks the processor for their second ones.
     #[inline(always)]
-    pub(crate) fn sift_first(&self, cells: &[u8], places: &mut Vec<u32>) {
-        let (before, seconds) = (places.len(), self.column(SECOND));
-        find_passing(self.column(FIRST), cells, places);
-        for &place in &places[before..] {
-            prefetch(&seconds[place as usize]);
+    pub(crate) fn filter_first(&self, buckets: &[u8], indexes: &mut Vec<u32>) {
+        let (before, seconds) = (indexes.len(), self.column(SECOND));
+        find_passing(self.column(FIRST), buckets, indexes);
+        for &index in &indexes[before..] {
+            prefetch(&seconds[index as usize]);
         }
     }
 
     /// Moves the places whose second words pass to the front, says how many they are, and asks the processor for their details.
     #[inline(always)]
-    pub(crate) fn sift_second(&self, cells: &[u8], places: &mut [u32]) -> usize {
+    pub(crate) fn filter_second(&self, buckets: &[u8], indexes: &mut [u32]) -> usize {
         let seconds = self.column(SECOND);
-        let count = keep(places, |place| passes(seconds[place], cells));
-        for &place in &places[..count] {
+        let count = keep(indexes, |index| passes(seconds[index], buckets));
+        for &index in &indexes[..count] {
             // They may lie in two lines.
-            let details = &self.words[self.details(place as usize)];
+            let details = &self.words[self.details(index as usize)];
             prefetch(&details[0]);
             prefetch(&details[DETAILS - 1]);
         }
@@ -204,36 +208,38 @@ impl Singles {
 
     /// Notes the entries at those of the places that the event may match. None is sure unless the key is.
     #[inline(always)]
-    pub(crate) fn decide(&self, places: &[u32], is_key_sure: bool, reading: &mut Reading) {
+    pub(crate) fn evaluate(&self, indexes: &[u32], is_key_exact: bool, state: &mut EventState) {
         let details = self.words[self.at(COLUMNS, 0)..].as_chunks::<DETAILS>().0;
         let (firsts, seconds) = (self.column(FIRST), self.column(SECOND));
-        for place in places.iter().map(|&place| place as usize) {
-            let (cells, first, second) = (&reading.cells[..], firsts[place], seconds[place]);
-            let [whose, row, ref more @ ..] = details[place];
-            let (mut may_match, mut is_sure) = (true, is_key_sure);
+        for index in indexes.iter().map(|&index| index as usize) {
+            let (buckets, first, second) = (&state.buckets[..], firsts[index], seconds[index]);
+            let [tag, row, ref more @ ..] = details[index];
+            let (mut may_match, mut is_certain) = (true, is_key_exact);
             match *more {
-                [POSITIONS, a, b, _] if reading.has_positions => {
+                [POSITIONS, a, b, _] if state.has_positions => {
                     for (word, positions) in [(first, a), (second, b)] {
-                        let distance = reading.positions[(word >> 16) as usize].wrapping_sub((positions >> 16) as u16);
+                        let distance = state.positions[(word >> 16) as usize].wrapping_sub((positions >> 16) as u16);
                         may_match &= distance <= positions as u16;
-                        is_sure &= (distance > 0) & (distance < positions as u16);
+                        is_certain &= (distance > 0) & (distance < positions as u16);
                     }
                 }
                 [POSITIONS, _, _, last] => {
-                    is_sure &= is_surely_inside(first, cells) & is_surely_inside(second, cells) & (last == SURELY);
+                    is_certain &= is_strictly_inside(first, buckets)
+                        & is_strictly_inside(second, buckets)
+                        & (last == ALWAYS_INSIDE);
                 }
                 _ => {
                     for &word in more {
-                        may_match &= passes(word, cells);
-                        is_sure &= is_surely_inside(word, cells);
+                        may_match &= passes(word, buckets);
+                        is_certain &= is_strictly_inside(word, buckets);
                     }
-                    is_sure &= is_surely_inside(first, cells) & is_surely_inside(second, cells);
+                    is_certain &= is_strictly_inside(first, buckets) & is_strictly_inside(second, buckets);
                 }
             }
-            match (may_match, is_sure) {
+            match (may_match, is_certain) {
                 (false, _) => {}
-                (true, true) => reading.note_sure(row, Whose(whose)),
-                (true, false) => reading.candidates.push(row),
+                (true, true) => state.add_match(row, OwnerTag(tag)),
+                (true, false) => state.candidates.push(row),
             }
         }
     }
@@ -245,12 +251,12 @@ impl Singles {
 
 /// Moves the places that pass to the front, and says how many they are. Without a branch, as nobody could predict it.
 #[inline(always)]
-fn keep(places: &mut [u32], passes: impl Fn(usize) -> bool) -> usize {
+fn keep(indexes: &mut [u32], passes: impl Fn(usize) -> bool) -> usize {
     let mut count = 0;
-    for at in 0..places.len() {
-        let place = places[at];
-        places[count] = place;
-        count += usize::from(passes(place as usize));
+    for at in 0..indexes.len() {
+        let index = indexes[at];
+        indexes[count] = index;
+        count += usize::from(passes(index as usize));
     }
     count
 }

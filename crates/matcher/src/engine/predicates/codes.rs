@@ -19,7 +19,7 @@ pub(crate) struct Key {
 }
 
 /// The least key of a value.
-const LEAST: u64 = 1 << 32;
+const MIN_KEY: u64 = 1 << 32;
 const SIGN: u64 = 1 << 63;
 
 impl Key {
@@ -30,7 +30,7 @@ impl Key {
 
     pub(crate) fn of_time(time: Timestamp) -> Key {
         let ordered = time.0 as u64 ^ SIGN;
-        Key { bits: ordered.max(LEAST), is_exact: ordered >= LEAST }
+        Key { bits: ordered.max(MIN_KEY), is_exact: ordered >= MIN_KEY }
     }
 
     /// The key of an event's number or time; none for NaN and other classes.
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_in_the_order_of_numbers_and_lead_back() {
+    fn number_keys_are_ordered_and_round_trip() {
         let floats = [
             f64::NEG_INFINITY,
             -1e300,

@@ -12,7 +12,7 @@ use std::mem::size_of;
 pub(crate) const UNKNOWN: u32 = u32::MAX;
 
 /// The most bytes of a short string.
-const SHORT: usize = size_of::<u64>();
+const MAX_SHORT_BYTES: usize = size_of::<u64>();
 /// Marks the slot of a word that is not short.
 const LONG: u32 = 1 << 31;
 
@@ -33,7 +33,7 @@ impl Item for Word {
 /// A string that may have a code.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Text<'a> {
-    /// At most [`SHORT`] bytes, the last of which is not zero, as a little-endian number.
+    /// At most [`MAX_SHORT_BYTES`] bytes, the last of which is not zero, as a little-endian number.
     Short(u64),
     Long(&'a [u8]),
 }
@@ -42,12 +42,12 @@ impl<'a> Text<'a> {
     /// Of a string whose first bytes are this number.
     #[inline]
     fn new(head: u64, length: usize, bytes: impl FnOnce() -> &'a [u8]) -> Text<'a> {
-        let is_short = length <= SHORT && (length == 0 || head >> (8 * (length - 1)) != 0);
+        let is_short = length <= MAX_SHORT_BYTES && (length == 0 || head >> (8 * (length - 1)) != 0);
         if is_short { Text::Short(head) } else { Text::Long(bytes()) }
     }
 
     pub(crate) fn of(bytes: &'a [u8]) -> Text<'a> {
-        let mut head = [0; SHORT];
+        let mut head = [0; MAX_SHORT_BYTES];
         for (to, from) in head.iter_mut().zip(bytes) {
             *to = *from;
         }
@@ -73,12 +73,12 @@ pub(crate) struct Dictionary {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Codes {
     /// By code, less 1.
-    known: Pages<Known>,
+    known: Pages<CodeEntry>,
 }
 
 /// What has a code.
 #[derive(Clone, Debug)]
-struct Known {
+struct CodeEntry {
     /// As in its [`Word`].
     text: u64,
     users: u32,
@@ -129,7 +129,7 @@ impl Dictionary {
 
     /// Asks the processor for what looking up a short string will need; says its hash.
     #[inline]
-    pub(crate) fn ask(&self, slot: u32, text: u64) -> u64 {
+    pub(crate) fn prefetch_short(&self, slot: u32, text: u64) -> u64 {
         let hash = hash((text, slot), self.secrets);
         self.words.prefetch(hash);
         hash
@@ -142,7 +142,7 @@ impl Dictionary {
 
     /// The code of a short string with this hash, [`UNKNOWN`] if it has none.
     #[inline]
-    pub(crate) fn asked(&self, slot: u32, text: u64, hash: u64) -> u32 {
+    pub(crate) fn short_code(&self, slot: u32, text: u64, hash: u64) -> u32 {
         let found = self.words.find(hash, |word| word.text == text && word.slot == slot);
         found.map_or(UNKNOWN, |word| word.code)
     }
@@ -161,7 +161,7 @@ impl Dictionary {
             return code;
         }
         let bytes = if let Text::Long(bytes) = text { bytes } else { &[] };
-        let known = Known { text: key.0, users: 1, is_long: matches!(text, Text::Long(_)), bytes: bytes.into() };
+        let known = CodeEntry { text: key.0, users: 1, is_long: matches!(text, Text::Long(_)), bytes: bytes.into() };
         let code = codes.known.insert(known) + 1;
         let secrets = self.secrets;
         let word = Word { text: key.0, slot: key.1, code };
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_are_told_apart_whatever_their_length() {
+    fn strings_of_any_length_get_distinct_codes() {
         let texts = ["", "\0", "a", "a\0", "ab", "abcdefg", "abcdefg\0", "abcdefgh", "abcdefghi", "abcdefgh\0"];
         let (mut dictionary, mut codes) = (Dictionary::default(), Codes::default());
         for (text, code) in texts.iter().zip(1..) {

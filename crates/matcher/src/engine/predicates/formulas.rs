@@ -20,13 +20,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// From so many uses on a formula is an attribute.
-const MANY: u32 = 32;
+const PROMOTION_THRESHOLD: u32 = 32;
 /// So many are attributes at a time, as each event has to be reckoned for all of them.
-const MOST: usize = 16;
+const MAX_COMPUTED: usize = 16;
 /// So many tests, or fewer, are all made, ordered or not.
-const FEW: usize = 64;
+const MAX_LINEAR_TESTS: usize = 64;
 /// Bytes of their names.
-const LONG: usize = 256;
+const NAME_BYTES: usize = 256;
 
 /// All formulas in use, and the tests of those that are no attributes.
 #[derive(Clone, Debug, Default)]
@@ -35,15 +35,15 @@ pub(crate) struct Formulas {
     tests: Interner<FormulaTest>,
     outlines: Interner<Outline>,
     /// By outline: the numbers of its attributes.
-    outlined: Pages<Box<[u32]>>,
+    outline_attributes: Pages<Box<[u32]>>,
     /// Who asks for the rows that have an outline.
     pub(crate) variants: Pages<Variants>,
-    attributes: Vec<OwnAttribute>,
+    attributes: Vec<ComputedAttribute>,
 }
 
 /// A formula that is an attribute.
 #[derive(Clone, Debug)]
-pub(crate) struct OwnAttribute {
+pub(crate) struct ComputedAttribute {
     pub(crate) formula: Formula,
     /// The number of the formula, and of the attribute among [`Slots`].
     number: u32,
@@ -59,7 +59,7 @@ pub(crate) enum Passing {
 }
 
 /// How what is said of a formula is found out.
-pub(crate) enum Place {
+pub(crate) enum Evaluation {
     /// By the test of this number.
     Test(u32),
     /// As what is said of the attribute of this name.
@@ -68,19 +68,19 @@ pub(crate) enum Place {
 
 impl Formulas {
     /// One use more of a formula.
-    pub(crate) fn acquire(&mut self, test: &FormulaTest, slots: &mut Slots) -> Place {
+    pub(crate) fn acquire(&mut self, test: &FormulaTest, slots: &mut Slots) -> Evaluation {
         let number = self.formulas.acquire(test.formula());
-        if let Some(own) = self.attributes.iter().find(|own| own.number == number) {
-            return Place::Attribute(Arc::clone(&own.name));
+        if let Some(computed) = self.attributes.iter().find(|computed| computed.number == number) {
+            return Evaluation::Attribute(Arc::clone(&computed.name));
         }
-        if self.formulas.references(number) < MANY || self.attributes.len() == MOST {
-            return Place::Test(self.tests.acquire(test));
+        if self.formulas.references(number) < PROMOTION_THRESHOLD || self.attributes.len() == MAX_COMPUTED {
+            return Evaluation::Test(self.tests.acquire(test));
         }
-        let name: Arc<str> = format!("{number:0>LONG$}").into();
+        let name: Arc<str> = format!("{number:0>NAME_BYTES$}").into();
         let attribute = slots.acquire_attribute(&name);
         let formula = test.formula().clone();
-        self.attributes.push(OwnAttribute { formula, number, attribute, name: Arc::clone(&name) });
-        Place::Attribute(name)
+        self.attributes.push(ComputedAttribute { formula, number, attribute, name: Arc::clone(&name) });
+        Evaluation::Attribute(name)
     }
 
     /// One use more of an outline; says its number.
@@ -89,14 +89,14 @@ impl Formulas {
         if self.outlines.references(number) == 1 {
             let attributes = outline.attributes().map(|name| {
                 let attribute = slots.acquire_attribute(name);
-                slots.attribute_mut(attribute).is_reckoned_with = true;
+                slots.attribute_mut(attribute).is_formula_input = true;
                 attribute
             });
             let attributes = attributes.collect();
-            if number as usize == self.outlined.bound() {
-                self.outlined.insert(attributes);
+            if number as usize == self.outline_attributes.bound() {
+                self.outline_attributes.insert(attributes);
             } else {
-                self.outlined[number] = attributes;
+                self.outline_attributes[number] = attributes;
             }
         }
         number
@@ -105,7 +105,7 @@ impl Formulas {
     /// One use less of an outline.
     pub(crate) fn release_outline(&mut self, number: u32, slots: &mut Slots) {
         if self.outlines.release(number) {
-            for &attribute in &self.outlined[number] {
+            for &attribute in &self.outline_attributes[number] {
                 slots.release_attribute(attribute);
             }
         }
@@ -121,22 +121,22 @@ impl Formulas {
     /// One use less of an attribute, after its slot was released: it may be that of a formula.
     #[inline]
     pub(crate) fn release_attribute(&mut self, attribute: u32, slots: &mut Slots) {
-        if let Some(own) = self.attributes.iter().find(|own| own.attribute == attribute) {
-            self.release(own.number, slots);
+        if let Some(computed) = self.attributes.iter().find(|computed| computed.attribute == attribute) {
+            self.release(computed.number, slots);
         }
     }
 
     fn release(&mut self, number: u32, slots: &mut Slots) {
         if self.formulas.release(number)
-            && let Some(place) = self.attributes.iter().position(|own| own.number == number)
+            && let Some(index) = self.attributes.iter().position(|computed| computed.number == number)
         {
-            slots.release_attribute(self.attributes.swap_remove(place).attribute);
+            slots.release_attribute(self.attributes.swap_remove(index).attribute);
         }
     }
 
     /// The formulas that are attributes.
     #[inline]
-    pub(crate) fn attributes(&self) -> &[OwnAttribute] {
+    pub(crate) fn attributes(&self) -> &[ComputedAttribute] {
         &self.attributes
     }
 
@@ -149,8 +149,8 @@ impl Formulas {
     /// Whether the event passes the tests with an outline and these constants, as they stand in a row. `numbers` are the event's, by attribute.
     #[inline]
     pub(crate) fn passes_outline(&self, outline: u32, constants: &[u32], numbers: &[Option<Number>]) -> bool {
-        let attributes = &self.outlined[outline];
-        let number_of = |place: usize| numbers.get(attributes[place] as usize).copied().flatten();
+        let attributes = &self.outline_attributes[outline];
+        let number_of = |index: usize| numbers.get(attributes[index] as usize).copied().flatten();
         self.outlines[outline].passes(number_of, rows::constants(constants))
     }
 
@@ -165,14 +165,14 @@ impl Formulas {
         room: &mut Room,
         mut found: impl FnMut(Passing),
     ) {
-        let attributes = &self.outlined[outline];
-        let number_of = |place: usize| numbers.get(attributes[place] as usize).copied().flatten();
-        if !(0..attributes.len()).all(|place| number_of(place).is_some()) {
+        let attributes = &self.outline_attributes[outline];
+        let number_of = |index: usize| numbers.get(attributes[index] as usize).copied().flatten();
+        if !(0..attributes.len()).all(|index| number_of(index).is_some()) {
             return;
         }
         let outline = &self.outlines[outline];
         if is_ordered
-            && constants.count > FEW
+            && constants.count > MAX_LINEAR_TESTS
             && let Some(passing) = outline.passing_in_order(number_of, constants)
         {
             return found(Passing::Range(passing));
@@ -192,9 +192,9 @@ impl Formulas {
         self.formulas.memory_usage()
             + self.tests.memory_usage()
             + self.outlines.memory_usage()
-            + self.outlined.memory_usage()
+            + self.outline_attributes.memory_usage()
             + self.variants.memory_usage()
             + self.variants.iter().map(Variants::memory_usage).sum::<usize>()
-            + self.attributes.capacity() * (size_of::<OwnAttribute>() + LONG)
+            + self.attributes.capacity() * (size_of::<ComputedAttribute>() + NAME_BYTES)
     }
 }

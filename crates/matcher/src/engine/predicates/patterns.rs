@@ -1,6 +1,6 @@
 //! Which tests of patterns a string may pass: those one of whose grams it contains.
 //!
-//! A gram is a run of at most [`LONGEST`] bytes that a string cannot lack if it passes: part of a literal of SUFFIX, CONTAINS or
+//! A gram is a run of at most [`MAX_GRAM_BYTES`] bytes that a string cannot lack if it passes: part of a literal of SUFFIX, CONTAINS or
 //! LIKE. Each test is listed under one gram for each of its terms, the one that is rarest so far: in the fewest tests, and with the
 //! fewest listed. So long patterns are told apart that share most of their text. An event's string is walked once for each length of grams, whatever
 //! the number of patterns; and unlike an automaton over all of them, grams come and go one by one.
@@ -9,19 +9,19 @@ use enroute_filter::{Pattern, PatternKind, StringSet, Symbol};
 use enroute_tables::{Flat, Item, Order, Pages, hash_number};
 use std::mem::size_of;
 
-const LONGEST: usize = 4;
+const MAX_GRAM_BYTES: usize = 4;
 
 /// Tests of one gram for which no shorter gram is looked for.
-const FEW: usize = 16;
+const RARE_GRAM_TESTS: usize = 16;
 
 /// Grams of one literal that are looked at: those at both ends, and as many in between.
-const AT_ENDS: usize = 16;
+const EDGE_WINDOWS: usize = 16;
 
 /// A power of two; there are none before the first pattern.
 const COUNTERS: usize = 1 << 12;
 
 /// Grams of one term that are looked at.
-const LOOKED_AT: usize = 1_024;
+const MAX_WINDOWS: usize = 1_024;
 
 /// Tests by gram.
 #[derive(Clone, Debug, Default)]
@@ -30,7 +30,7 @@ pub(crate) struct Grams {
     /// The tests that are listed under each gram.
     lists: Pages<Vec<u32>>,
     /// How many grams there are of each length, less one.
-    lengths: [usize; LONGEST],
+    lengths: [usize; MAX_GRAM_BYTES],
     /// Roughly, in how many tests grams have been seen: each by some bits of its hash, which others share.
     seen: Vec<u16>,
     secret: u64,
@@ -86,12 +86,12 @@ pub(crate) fn literals(strings: &StringSet) -> Option<Vec<Vec<String>>> {
 }
 
 /// Runs of so many bytes, of a long literal only some.
-fn some_windows(literal: &str, length: usize) -> impl Iterator<Item = &[u8]> {
+fn sample_windows(literal: &str, length: usize) -> impl Iterator<Item = &[u8]> {
     let windows = (literal.len() + 1).saturating_sub(length);
-    let inner = windows.saturating_sub(2 * AT_ENDS);
-    let between = (0..inner).step_by(inner.div_ceil(2 * AT_ENDS).max(1)).map(|place| AT_ENDS + place);
-    let at_ends = (0..windows).take(AT_ENDS).chain((AT_ENDS..windows).rev().take(AT_ENDS));
-    at_ends.chain(between).map(move |place| &literal.as_bytes()[place..place + length])
+    let inner = windows.saturating_sub(2 * EDGE_WINDOWS);
+    let between = (0..inner).step_by(inner.div_ceil(2 * EDGE_WINDOWS).max(1)).map(|index| EDGE_WINDOWS + index);
+    let at_ends = (0..windows).take(EDGE_WINDOWS).chain((EDGE_WINDOWS..windows).rev().take(EDGE_WINDOWS));
+    at_ends.chain(between).map(move |index| &literal.as_bytes()[index..index + length])
 }
 
 impl Grams {
@@ -103,14 +103,14 @@ impl Grams {
     /// it.
     fn rarest(&self, attribute: u32, literals: &[String]) -> u64 {
         let mut rarest: Option<(usize, u64)> = None;
-        for length in (1..=LONGEST).rev() {
-            let windows = literals.iter().flat_map(|literal| some_windows(literal, length)).take(LOOKED_AT);
+        for length in (1..=MAX_GRAM_BYTES).rev() {
+            let windows = literals.iter().flat_map(|literal| sample_windows(literal, length)).take(MAX_WINDOWS);
             let rank = |key: u64| self.tests(key).len() + usize::from(self.seen[self.counter(key)]);
             let keys = windows.map(|window| key(attribute, window)).map(|key| (rank(key), key));
             let of_length = keys.min_by_key(|(tests, _)| *tests);
             let is_rarer = |(tests, _): &(usize, u64)| rarest.is_none_or(|(fewest, _)| tests * 4 < fewest);
             rarest = of_length.filter(is_rarer).or(rarest);
-            if rarest.is_some_and(|(tests, _)| tests < FEW) {
+            if rarest.is_some_and(|(tests, _)| tests < RARE_GRAM_TESTS) {
                 break;
             }
         }
@@ -121,8 +121,8 @@ impl Grams {
     pub(crate) fn add(&mut self, attribute: u32, literals: &[String], test: u32) -> u64 {
         self.seen.resize(COUNTERS, 0);
         let key = self.rarest(attribute, literals);
-        for length in 1..=LONGEST {
-            for window in literals.iter().flat_map(|literal| some_windows(literal, length)).take(LOOKED_AT) {
+        for length in 1..=MAX_GRAM_BYTES {
+            for window in literals.iter().flat_map(|literal| sample_windows(literal, length)).take(MAX_WINDOWS) {
                 let counter = self.counter(self::key(attribute, window));
                 self.seen[counter] = self.seen[counter].saturating_add(1);
             }
@@ -167,7 +167,7 @@ impl Grams {
     pub(crate) fn candidates(&self, attribute: u32, string: &str, found: &mut Vec<u64>, out: &mut Vec<u32>) {
         found.clear();
         out.clear();
-        for length in (1..=LONGEST).filter(|length| self.lengths[length - 1] > 0) {
+        for length in (1..=MAX_GRAM_BYTES).filter(|length| self.lengths[length - 1] > 0) {
             let keys = string.as_bytes().windows(length).map(|window| key(attribute, window));
             found.extend(keys.filter(|&key| self.list(key).is_some()));
         }
@@ -194,7 +194,7 @@ mod tests {
 
     /// Of a hundred long patterns that differ at one place, an event that fits one is compared with hardly any other.
     #[test]
-    fn patterns_that_share_most_of_their_text_are_told_apart() {
+    fn similar_patterns_get_different_grams() {
         let shared = "lorem ipsum dolor sit amet ".repeat(20);
         let texts: [fn(&str, usize) -> String; 3] = [
             |shared, number| format!("{shared}{number:04}"),

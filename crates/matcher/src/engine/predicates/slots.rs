@@ -6,9 +6,9 @@
 
 use super::codes::{Key, code_of, implied_key};
 use super::dictionary::{Codes, Dictionary, Text, UNKNOWN};
-use crate::engine::event::name_filter::{Sieve, Sifted};
+use crate::engine::event::name_filter::{NameFilter, NameHit};
 use crate::engine::random_secrets;
-use crate::engine::statistics::{Lens, Sample};
+use crate::engine::statistics::{Histogram, Sample};
 use enroute_filter::{Number, RawText};
 use enroute_tables::{Flat, Pages, fold};
 use std::hash::BuildHasher;
@@ -92,7 +92,7 @@ pub(crate) struct Attribute {
     /// Its tests of patterns, if there are any: see [`super::patterns`].
     pub(crate) has_patterns: bool,
     /// Whether its number is wanted for formulas.
-    pub(crate) is_reckoned_with: bool,
+    pub(crate) is_formula_input: bool,
 }
 
 /// A slot. See the [module's page](self).
@@ -107,12 +107,12 @@ pub(crate) struct Slot {
     /// Operands, which tell something of values as long as no event was seen.
     pub(crate) operands: Sample,
     /// By parity of the generation.
-    pub(crate) lenses: [Lens; 2],
+    pub(crate) histograms: [Histogram; 2],
     words: Option<Box<Codes>>,
 }
 
 /// An engine that knows more names may get events with any of them. Few in unit tests.
-const MANY_NAMES: usize = if cfg!(test) { 4 } else { 24 };
+const NAME_FILTER_THRESHOLD: usize = if cfg!(test) { 4 } else { 24 };
 
 /// All attributes and slots.
 #[derive(Clone, Debug)]
@@ -122,23 +122,23 @@ pub(crate) struct Slots {
     by_name: Flat<(u32, u32)>,
     /// The [`initial`] of each name that is or was there.
     initials: u64,
-    sieve: Option<Sieve>,
+    name_filter: Option<NameFilter>,
     slots: Vec<Slot>,
     vacant: Vec<u32>,
     dictionary: Dictionary,
     hasher: foldhash::fast::RandomState,
     secrets: [u64; 2],
     /// Differs from that of any other engine, and from any at a time when a name had another number.
-    edition: u64,
+    version: u64,
     /// How many attributes are in use.
     pub(crate) attribute_count: usize,
 }
 
 /// Counts the editions of all engines.
-static EDITIONS: AtomicU64 = AtomicU64::new(1);
+static VERSIONS: AtomicU64 = AtomicU64::new(1);
 
-fn next_edition() -> u64 {
-    EDITIONS.fetch_add(1, Ordering::Relaxed)
+fn next_version() -> u64 {
+    VERSIONS.fetch_add(1, Ordering::Relaxed)
 }
 
 impl Default for Slots {
@@ -147,13 +147,13 @@ impl Default for Slots {
             attributes: Pages::default(),
             by_name: Flat::default(),
             initials: 0,
-            sieve: None,
+            name_filter: None,
             slots: Vec::new(),
             vacant: Vec::new(),
             dictionary: Dictionary::default(),
             hasher: Default::default(),
             secrets: random_secrets(),
-            edition: next_edition(),
+            version: next_version(),
             attribute_count: 0,
         }
     }
@@ -164,9 +164,9 @@ impl Slots {
     #[inline(always)]
     pub(crate) fn attribute_number(&self, name: RawText<'_>) -> Option<u32> {
         let (head, hash) = (name.head(), self.hash(name));
-        let found = self
-            .by_name
-            .find(hash, |&(piece, number)| piece == piece_of(hash) && self.attributes[number].has_name(name, head));
+        let found = self.by_name.find(hash, |&(hash_tag, number)| {
+            hash_tag == hash_tag_of(hash) && self.attributes[number].has_name(name, head)
+        });
         found.map(|&(_, number)| number)
     }
 
@@ -176,49 +176,49 @@ impl Slots {
         self.initials & initial(name) != 0
     }
 
-    /// Whether there are or were so many attributes that names can be [sifted](Slots::sift).
+    /// Whether there are or were so many attributes that names can be [sifted](Slots::filter_name).
     #[inline]
-    pub(crate) fn has_sieve(&self) -> bool {
-        !cfg!(enroute_small) && self.sieve.is_some()
+    pub(crate) fn has_name_filter(&self) -> bool {
+        !cfg!(enroute_small) && self.name_filter.is_some()
     }
 
     /// Which attributes a name may be, if there is a sieve.
     #[inline(always)]
-    pub(crate) fn sift(&self, name: RawText<'_>) -> Sifted {
-        self.sieve.as_ref().map_or(Sifted::NONE, |sieve| sieve.get(self.hash(name)))
+    pub(crate) fn filter_name(&self, name: RawText<'_>) -> NameHit {
+        self.name_filter.as_ref().map_or(NameHit::NONE, |name_filter| name_filter.get(self.hash(name)))
     }
 
     /// As [`Slots::attribute_number`], of a name that was sifted.
     #[inline(always)]
-    pub(crate) fn sifted_number(&self, name: RawText<'_>, sifted: Sifted) -> Option<u32> {
-        match sifted.only() {
+    pub(crate) fn resolve_hit(&self, name: RawText<'_>, hit: NameHit) -> Option<u32> {
+        match hit.only() {
             Some(number) => self.attributes[number].has_name(name, name.head()).then_some(number),
             None => self.attribute_number(name),
         }
     }
 
     /// Puts a new attribute into the sieve. Makes the sieve when there are many.
-    fn sift_in(&mut self, hash: u64, number: u32) {
-        if let Some(sieve) = &mut self.sieve {
-            sieve.insert(hash, number);
-        } else if self.attribute_count > MANY_NAMES {
-            let mut sieve = Sieve::new();
+    fn add_to_filter(&mut self, hash: u64, number: u32) {
+        if let Some(name_filter) = &mut self.name_filter {
+            name_filter.insert(hash, number);
+        } else if self.attribute_count > NAME_FILTER_THRESHOLD {
+            let mut name_filter = NameFilter::new();
             for (number, attribute) in (0..).zip(self.attributes.iter()).filter(|(_, attribute)| attribute.users > 0) {
-                sieve.insert(self.hash(RawText::from(&*attribute.name)), number);
+                name_filter.insert(self.hash(RawText::from(&*attribute.name)), number);
             }
-            self.sieve = Some(sieve);
+            self.name_filter = Some(name_filter);
         }
     }
 
     /// Which names have which numbers: see [`crate::engine::event::name_cache`].
     #[inline]
-    pub(crate) fn edition(&self) -> u64 {
-        self.edition
+    pub(crate) fn version(&self) -> u64 {
+        self.version
     }
 
     #[inline]
     fn hash(&self, name: RawText<'_>) -> u64 {
-        if name.length() <= HEAD {
+        if name.length() <= HEAD_BYTES {
             let head = name.head();
             return fold(head as u64 ^ self.secrets[0], (head >> 64) as u64 ^ self.secrets[1]);
         }
@@ -227,14 +227,14 @@ impl Slots {
 
     /// Asks the processor for what looking up a short word will need; says its hash.
     #[inline]
-    pub(crate) fn ask_word(&self, slot: u32, text: u64) -> u64 {
-        self.dictionary.ask(slot, text)
+    pub(crate) fn prefetch_short_word(&self, slot: u32, text: u64) -> u64 {
+        self.dictionary.prefetch_short(slot, text)
     }
 
     /// The code of a short word with this hash.
     #[inline]
-    pub(crate) fn asked_word(&self, slot: u32, text: u64, hash: u64) -> u32 {
-        self.dictionary.asked(slot, text, hash)
+    pub(crate) fn short_word(&self, slot: u32, text: u64, hash: u64) -> u32 {
+        self.dictionary.short_code(slot, text, hash)
     }
 
     /// The code of a string in a slot of words.
@@ -249,7 +249,7 @@ impl Slots {
     }
 
     /// The code of a word, if it has one. Asks the processor for what one use more will need.
-    pub(crate) fn expect_word(&self, slot: u32, text: Text<'_>) -> Option<u32> {
+    pub(crate) fn prefetch_word_count(&self, slot: u32, text: Text<'_>) -> Option<u32> {
         let code = Some(self.word(slot, text)).filter(|code| *code != UNKNOWN)?;
         self.slots[slot as usize].words.as_ref()?.prefetch(code);
         Some(code)
@@ -278,18 +278,18 @@ impl Slots {
             users: 1,
             slots: [NO_SLOT; ASPECTS],
             has_patterns: false,
-            is_reckoned_with: false,
+            is_formula_input: false,
         };
         let number = self.attributes.insert(attribute);
         self.initials |= initial(raw);
         self.attribute_count += 1;
-        self.edition = next_edition();
+        self.version = next_version();
         let mut by_name = std::mem::take(&mut self.by_name);
         let hash_of = |&(_, number): &(u32, u32)| self.hash(RawText::from(&*self.attributes[number].name));
         let hash = self.hash(raw);
-        by_name.insert(hash, (piece_of(hash), number), hash_of);
+        by_name.insert(hash, (hash_tag_of(hash), number), hash_of);
         self.by_name = by_name;
-        self.sift_in(hash, number);
+        self.add_to_filter(hash, number);
         number
     }
 
@@ -297,13 +297,13 @@ impl Slots {
     pub(crate) fn release_attribute(&mut self, number: u32) {
         self.attributes[number].users -= 1;
         if self.attributes[number].users == 0 {
-            self.edition = next_edition();
+            self.version = next_version();
             let mut by_name = std::mem::take(&mut self.by_name);
             let hash_of = |&(_, number): &(u32, u32)| self.hash(RawText::from(&*self.attributes[number].name));
             let hash = hash_of(&(0, number));
             by_name.remove(hash, |&(_, other)| other == number, hash_of);
-            if let Some(sieve) = &mut self.sieve {
-                sieve.remove(hash);
+            if let Some(name_filter) = &mut self.name_filter {
+                name_filter.remove(hash);
             }
             self.by_name = by_name;
             self.attributes[number].name = Arc::from("");
@@ -394,13 +394,13 @@ impl Slots {
     pub(crate) fn memory_usage(&self) -> usize {
         let slot = |slot: &Slot| {
             slot.operands.memory_usage()
-                + slot.lenses.iter().map(Lens::memory_usage).sum::<usize>()
+                + slot.histograms.iter().map(Histogram::memory_usage).sum::<usize>()
                 + slot.words.as_ref().map_or(0, |words| size_of::<Codes>() + words.memory_usage())
         };
         self.attributes.memory_usage()
             + self.attributes.iter().map(|attribute| attribute.name.len() + 16).sum::<usize>()
             + self.by_name.memory_usage()
-            + self.sieve.as_ref().map_or(0, |_| Sieve::BYTES)
+            + self.name_filter.as_ref().map_or(0, |_| NameFilter::BYTES)
             + self.slots.capacity() * size_of::<Slot>()
             + self.slots.iter().map(slot).sum::<usize>()
             + self.vacant.capacity() * size_of::<u32>()
@@ -409,7 +409,7 @@ impl Slots {
 }
 
 /// The most bytes of a name that its head says all of.
-const HEAD: usize = size_of::<u128>();
+const HEAD_BYTES: usize = size_of::<u128>();
 
 /// The first byte and the length of a name, as one bit.
 #[inline]
@@ -420,7 +420,7 @@ fn initial(name: RawText<'_>) -> u64 {
 
 /// What stands of a hash in the table of names.
 #[inline]
-fn piece_of(hash: u64) -> u32 {
+fn hash_tag_of(hash: u64) -> u32 {
     (hash >> 32) as u32
 }
 
@@ -430,7 +430,7 @@ impl Attribute {
     fn has_name(&self, name: RawText<'_>, head: u128) -> bool {
         self.head == head
             && self.name.len() == name.length()
-            && (name.length() <= HEAD || *self.name.as_bytes() == *name.as_bytes())
+            && (name.length() <= HEAD_BYTES || *self.name.as_bytes() == *name.as_bytes())
     }
 
     #[inline]
@@ -447,7 +447,7 @@ impl Slot {
             users: 1,
             equalities: 0,
             operands: Sample::default(),
-            lenses: Default::default(),
+            histograms: Default::default(),
             words: None,
         }
     }

@@ -16,16 +16,16 @@
 //! What becomes of formulas stands in [`super::formulas`].
 
 use super::codes::{Key, code_of, implied_low, is_least_of_code, string_code};
-use super::formulas::Place;
+use super::formulas::Evaluation;
 use super::sets::Sets;
 use super::slots::{Aspect, Slot, Slots};
-use crate::engine::Each;
+use crate::engine::PerPredicate;
 use crate::engine::rows::{Kind, Predicate};
 use enroute_filter::{Class, Conjunction, Constraint, Outline, Test, ValueSet};
 use smallvec::SmallVec;
 
 /// Most strings of a set that become a mask.
-const MOST_WORDS: usize = 128;
+const MAX_MASK_VALUES: usize = 128;
 
 /// Turns constraints into predicates, and gives back what predicates use.
 pub(crate) struct Translator<'a> {
@@ -66,11 +66,11 @@ impl Translator<'_> {
 
     /// The predicates of a conjunction, and the constants in which others may differ that have the same. What only its formulas ask for is
     /// left to them, unless there is nothing else to find it by.
-    pub(crate) fn acquire_all(&mut self, conjunction: &Conjunction) -> (Each<Predicate>, Vec<f64>) {
+    pub(crate) fn acquire_all(&mut self, conjunction: &Conjunction) -> (PerPredicate<Predicate>, Vec<f64>) {
         if conjunction.formulas().is_empty() {
             return (conjunction.constraints().iter().map(|constraint| self.acquire(constraint)).collect(), Vec::new());
         }
-        let mut predicates: Each<_> =
+        let mut predicates: PerPredicate<_> =
             conjunction.own_constraints().map(|constraint| self.acquire(constraint)).collect();
         let is_alone = predicates.is_empty();
         let (mut tests, mut outline, mut constants) = (Vec::new(), Outline::default(), Vec::new());
@@ -82,10 +82,10 @@ impl Translator<'_> {
                 continue;
             }
             match self.sets.formulas.acquire(test, self.slots) {
-                Place::Attribute(name) => {
+                Evaluation::Attribute(name) => {
                     predicates.push(self.acquire(&Constraint::new(name, Test::In(test.values().clone()))));
                 }
-                Place::Test(number) => {
+                Evaluation::Test(number) => {
                     let attribute = test.formula().attributes().next().expect("every formula has an attribute");
                     let slot = self.slots.acquire(attribute, Aspect::Present);
                     tests.push(Predicate { slot, kind: Kind::Formula, words: [1, 1, number, 0] });
@@ -133,7 +133,7 @@ impl Translator<'_> {
             return Some(self.interval(constraint, aspect, if first.is_exact { first.bits } else { 0 }, last.bits));
         }
         let is_number = |&(first, last): &(Key, Key)| first == last && first.is_exact && aspect == Aspect::Number;
-        if intervals.len() <= MOST_WORDS && intervals.iter().all(is_number) {
+        if intervals.len() <= MAX_MASK_VALUES && intervals.iter().all(is_number) {
             let words = intervals.iter().map(|(key, _)| key.bits.to_le_bytes());
             if let Some(predicate) = self.words(constraint, Aspect::Numeral, words) {
                 return Some(predicate);
@@ -168,7 +168,7 @@ impl Translator<'_> {
             end.is_some_and(|end| end.strip_prefix(first).is_some_and(|rest| rest == "\0"))
         };
         let intervals = set.strings().intervals();
-        if intervals.len() <= MOST_WORDS && set.strings().intervals().all(is_point) {
+        if intervals.len() <= MAX_MASK_VALUES && set.strings().intervals().all(is_point) {
             let words = set.strings().intervals().map(|(first, _)| first.as_bytes());
             if let Some(predicate) = self.words(constraint, Aspect::Word, words) {
                 return predicate;

@@ -1,6 +1,6 @@
 //! The loops for processors with AVX2.
 
-use super::{Doubts, Entries, LANES, Probe, passes};
+use super::{Entries, LANES, Probe, RecheckMask, passes};
 use crate::SubscriptionId;
 use std::arch::x86_64::*;
 
@@ -20,7 +20,7 @@ static ONES: [u64; 256] = {
 /// The places of the ones of a byte, a word each.
 #[inline]
 #[target_feature(enable = "avx2")]
-fn places_of_ones(bits: u8) -> __m256i {
+fn set_bit_indexes(bits: u8) -> __m256i {
     _mm256_cvtepu8_epi32(_mm_cvtsi64_si128(ONES[usize::from(bits)] as i64))
 }
 
@@ -30,7 +30,7 @@ pub(super) fn select<const N: usize>(
     probes: [Probe; N],
     entries: Entries<'_>,
     into: &mut Vec<u32>,
-    doubts: &mut Doubts,
+    recheck: &mut RecheckMask,
 ) -> bool {
     let (zero, all) = (_mm256_setzero_si256(), |word: u16| _mm256_set1_epi16(word as i16));
     // SAFETY: each half of the lanes is as many bytes as are loaded, wherever it lies.
@@ -43,7 +43,7 @@ pub(super) fn select<const N: usize>(
     let columns = probes.map(|probe| entries.columns(probe));
     into.reserve(entries.numbers.len() * LANES);
     let (room, mut count, mut any) = (into.spare_capacity_mut().as_mut_ptr(), 0, 0);
-    for (part, (numbers, doubts)) in entries.numbers.iter().zip(doubts).enumerate() {
+    for (part, (numbers, recheck)) in entries.numbers.iter().zip(recheck).enumerate() {
         // Not zero where the event is outside of a range; and how far it is inside of all.
         let (mut outside, mut inside) = ([zero; 2], [all(u16::MAX); 2]);
         for (probe, [words, spans]) in probes.iter().zip(&columns) {
@@ -58,17 +58,17 @@ pub(super) fn select<const N: usize>(
             }
         }
         let maybe = zeros(outside) & entries.used(part);
-        *doubts = maybe & zeros(inside);
-        any |= *doubts;
-        let surely = maybe ^ *doubts;
-        if surely == 0 {
+        *recheck = maybe & zeros(inside);
+        any |= *recheck;
+        let certain = maybe ^ *recheck;
+        if certain == 0 {
             continue;
         }
-        for (eight, bits) in numbers.as_chunks::<EIGHT>().0.iter().zip(surely.to_le_bytes()) {
+        for (eight, bits) in numbers.as_chunks::<EIGHT>().0.iter().zip(certain.to_le_bytes()) {
             // SAFETY: eight numbers are read. Eight are written behind at most as many as stand before these: there is room for all.
             unsafe {
                 let chosen =
-                    _mm256_permutevar8x32_epi32(_mm256_loadu_si256(eight.as_ptr().cast()), places_of_ones(bits));
+                    _mm256_permutevar8x32_epi32(_mm256_loadu_si256(eight.as_ptr().cast()), set_bit_indexes(bits));
                 _mm256_storeu_si256(room.add(count).cast(), chosen);
             }
             count += bits.count_ones() as usize;
@@ -95,11 +95,11 @@ pub(super) fn take_ids(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<Subscri
             let eight = _mm256_loadu_si256(start.add(part * EIGHT).cast());
             let others = _mm256_cmpeq_epi32(_mm256_max_epu32(eight, _mm256_set1_epi32(limit as i32)), eight);
             let others = _mm256_movemask_ps(_mm256_castsi256_ps(others)) as u8;
-            let short = _mm256_permutevar8x32_epi32(eight, places_of_ones(!others));
+            let short = _mm256_permutevar8x32_epi32(eight, set_bit_indexes(!others));
             let (low, high) = (_mm256_castsi256_si128(short), _mm256_extracti128_si256::<1>(short));
             _mm256_storeu_si256(room.add(taken).cast(), _mm256_cvtepu32_epi64(low));
             _mm256_storeu_si256(room.add(taken + EIGHT / 2).cast(), _mm256_cvtepu32_epi64(high));
-            _mm256_storeu_si256(start.add(kept).cast(), _mm256_permutevar8x32_epi32(eight, places_of_ones(others)));
+            _mm256_storeu_si256(start.add(kept).cast(), _mm256_permutevar8x32_epi32(eight, set_bit_indexes(others)));
             taken += others.count_zeros() as usize;
             kept += others.count_ones() as usize;
         }
@@ -111,9 +111,9 @@ pub(super) fn take_ids(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<Subscri
 
 /// As [`super::find_passing_each`], eight at a time without a branch.
 #[target_feature(enable = "avx2,popcnt")]
-pub(super) fn find_passing(words: &[u32], cells: &[u8], into: &mut Vec<u32>) {
+pub(super) fn find_passing(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
     // What is gathered are four bytes from a cell on, of which the first is meant.
-    let bound = _mm256_set1_epi32(cells.len().saturating_sub(3).min(1 << 16) as i32);
+    let bound = _mm256_set1_epi32(buckets.len().saturating_sub(3).min(1 << 16) as i32);
     let low_byte = _mm256_set1_epi32(0xFF);
     into.reserve(words.len());
     let (room, mut count) = (into.spare_capacity_mut(), 0);
@@ -126,18 +126,18 @@ pub(super) fn find_passing(words: &[u32], cells: &[u8], into: &mut Vec<u32>) {
             let views = _mm256_srli_epi32::<16>(words);
             let known = _mm256_movemask_epi8(_mm256_cmpgt_epi32(bound, views));
             assert!(known == -1, "every word is about a view that has a cell");
-            let cells = _mm256_i32gather_epi32::<1>(cells.as_ptr().cast(), views);
-            let distance = _mm256_and_si256(_mm256_sub_epi32(cells, _mm256_srli_epi32::<8>(words)), low_byte);
+            let buckets = _mm256_i32gather_epi32::<1>(buckets.as_ptr().cast(), views);
+            let distance = _mm256_and_si256(_mm256_sub_epi32(buckets, _mm256_srli_epi32::<8>(words)), low_byte);
             let failing = _mm256_cmpgt_epi32(distance, _mm256_and_si256(words, low_byte));
             let passing = !_mm256_movemask_ps(_mm256_castsi256_ps(failing)) as u8;
-            let places = _mm256_add_epi32(places_of_ones(passing), _mm256_set1_epi32((number * EIGHT) as i32));
-            _mm256_storeu_si256(room[count..count + EIGHT].as_mut_ptr().cast(), places);
+            let indexes = _mm256_add_epi32(set_bit_indexes(passing), _mm256_set1_epi32((number * EIGHT) as i32));
+            _mm256_storeu_si256(room[count..count + EIGHT].as_mut_ptr().cast(), indexes);
             count += passing.count_ones() as usize;
         }
     }
-    for (place, &word) in (parts.len() * EIGHT..).zip(rest) {
-        room[count].write(place as u32);
-        count += usize::from(passes(word, cells));
+    for (index, &word) in (parts.len() * EIGHT..).zip(rest) {
+        room[count].write(index as u32);
+        count += usize::from(passes(word, buckets));
     }
     // SAFETY: so many of the room were written.
     unsafe { into.set_len(into.len() + count) };

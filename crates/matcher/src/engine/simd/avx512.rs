@@ -1,6 +1,6 @@
 //! The loops for processors with AVX-512.
 
-use super::{Doubts, Entries, LANES, Probe};
+use super::{Entries, LANES, Probe, RecheckMask};
 use crate::SubscriptionId;
 use std::arch::x86_64::*;
 
@@ -13,7 +13,7 @@ pub(super) fn select<const N: usize>(
     probes: [Probe; N],
     entries: Entries<'_>,
     into: &mut Vec<u32>,
-    doubts: &mut Doubts,
+    recheck: &mut RecheckMask,
 ) -> bool {
     let all = |word: u16| _mm512_set1_epi16(word as i16);
     // SAFETY: the lanes are as many bytes as are loaded, wherever they lie.
@@ -23,7 +23,7 @@ pub(super) fn select<const N: usize>(
     let (room, mut count, mut any) = (into.spare_capacity_mut().as_mut_ptr(), 0, 0);
     // Not zero in the lanes that have an entry.
     let mut left = _mm512_subs_epu16(all(entries.count as u16), load(&std::array::from_fn(|lane| lane as u16)));
-    for (part, (numbers, doubts)) in entries.numbers.iter().zip(doubts).enumerate() {
+    for (part, (numbers, recheck)) in entries.numbers.iter().zip(recheck).enumerate() {
         // Which entries may match, and how far the event is inside of all their ranges.
         let (mut maybe, mut inside) = (_mm512_test_epi16_mask(left, left), all(u16::MAX));
         left = _mm512_subs_epu16(left, all(LANES as u16));
@@ -34,13 +34,13 @@ pub(super) fn select<const N: usize>(
             inside = _mm512_min_epu16(inside, _mm512_or_si512(margin, all(probe.exact)));
             maybe = _mm512_mask_cmple_epu16_mask(maybe, distance, bound);
         }
-        let surely = _mm512_mask_test_epi16_mask(maybe, inside, inside);
-        *doubts = maybe ^ surely;
-        any |= *doubts;
-        if surely == 0 {
+        let certain = _mm512_mask_test_epi16_mask(maybe, inside, inside);
+        *recheck = maybe ^ certain;
+        any |= *recheck;
+        if certain == 0 {
             continue;
         }
-        for (sixteen, bits) in numbers.as_chunks::<WORDS>().0.iter().zip([surely as u16, (surely >> 16) as u16]) {
+        for (sixteen, bits) in numbers.as_chunks::<WORDS>().0.iter().zip([certain as u16, (certain >> 16) as u16]) {
             // SAFETY: sixteen numbers are read. Sixteen are written behind at most as many as stand before these: there is room for all.
             unsafe {
                 let chosen = _mm512_maskz_compress_epi32(bits, _mm512_loadu_si512(sixteen.as_ptr().cast()));
@@ -85,13 +85,13 @@ pub(super) fn take_ids(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<Subscri
 
 /// As [`super::find_passing_each`], sixteen at a time without a branch.
 #[target_feature(enable = "avx512f,popcnt")]
-pub(super) fn find_passing(words: &[u32], cells: &[u8], into: &mut Vec<u32>) {
+pub(super) fn find_passing(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
     // What is gathered are four bytes from a cell on, of which the first is meant.
-    let bound = cells.len().saturating_sub(3);
+    let bound = buckets.len().saturating_sub(3);
     into.reserve(words.len() + WORDS);
     let mut length = into.len();
     let low_byte = _mm512_set1_epi32(0xFF);
-    let (mut places, step) =
+    let (mut indexes, step) =
         (_mm512_setr_epi32(0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15), _mm512_set1_epi32(WORDS as i32));
     for part in words.chunks(WORDS) {
         let lanes = u16::MAX >> (WORDS - part.len());
@@ -103,15 +103,16 @@ pub(super) fn find_passing(words: &[u32], cells: &[u8], into: &mut Vec<u32>) {
             let views = _mm512_srli_epi32::<16>(words);
             let known = _mm512_cmplt_epu32_mask(views, _mm512_set1_epi32(bound as i32));
             assert!(known & lanes == lanes, "every word is about a view that has a cell");
-            let cells = _mm512_mask_i32gather_epi32::<1>(_mm512_setzero_si512(), lanes, views, cells.as_ptr().cast());
-            let distance = _mm512_and_si512(_mm512_sub_epi32(cells, _mm512_srli_epi32::<8>(words)), low_byte);
+            let buckets =
+                _mm512_mask_i32gather_epi32::<1>(_mm512_setzero_si512(), lanes, views, buckets.as_ptr().cast());
+            let distance = _mm512_and_si512(_mm512_sub_epi32(buckets, _mm512_srli_epi32::<8>(words)), low_byte);
             let passing = _mm512_mask_cmple_epu32_mask(lanes, distance, _mm512_and_si512(words, low_byte));
-            let passing_places = _mm512_maskz_compress_epi32(passing, places);
+            let passing_places = _mm512_maskz_compress_epi32(passing, indexes);
             _mm512_storeu_si512(into.as_mut_ptr().add(length).cast(), passing_places);
             passing
         };
         length += passing.count_ones() as usize;
-        places = _mm512_add_epi32(places, step);
+        indexes = _mm512_add_epi32(indexes, step);
     }
     // SAFETY: all up to there was written, and there is room for it, as said above.
     unsafe { into.set_len(length) };

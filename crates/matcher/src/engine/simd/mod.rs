@@ -132,7 +132,7 @@ impl<'a> Entries<'a> {
 }
 
 /// A bit for each entry.
-pub(super) type Doubts = [u32; 32];
+pub(super) type RecheckMask = [u32; 32];
 
 /// Does some work, compiled for the best instruction set as far as it is inlined.
 #[inline]
@@ -153,28 +153,33 @@ fn with_avx2<T>(work: impl FnOnce() -> T) -> T {
 
 /// Appends the numbers of the entries that pass all probes without a doubt. Marks those that pass with one, and says whether there are any.
 #[inline]
-pub(super) fn select(probes: &[Probe], entries: Entries<'_>, into: &mut Vec<u32>, doubts: &mut Doubts) -> bool {
+pub(super) fn select(probes: &[Probe], entries: Entries<'_>, into: &mut Vec<u32>, recheck: &mut RecheckMask) -> bool {
     #[cfg(target_arch = "x86_64")]
     if has!("avx512bw", "popcnt") {
         // SAFETY: the processor has the instructions, as was just asked.
-        return unsafe { with_array!(avx512::select, probes, entries, into, doubts) };
+        return unsafe { with_array!(avx512::select, probes, entries, into, recheck) };
     }
-    select_without_avx512(probes, entries, into, doubts)
+    select_without_avx512(probes, entries, into, recheck)
 }
 
 #[inline]
-fn select_without_avx512(probes: &[Probe], entries: Entries<'_>, into: &mut Vec<u32>, doubts: &mut Doubts) -> bool {
+fn select_without_avx512(
+    probes: &[Probe],
+    entries: Entries<'_>,
+    into: &mut Vec<u32>,
+    recheck: &mut RecheckMask,
+) -> bool {
     #[cfg(target_arch = "x86_64")]
     if has!("avx2", "popcnt") {
         // SAFETY: the processor has the instructions, as was just asked.
-        return unsafe { with_array!(avx2::select, probes, entries, into, doubts) };
+        return unsafe { with_array!(avx2::select, probes, entries, into, recheck) };
     }
-    select_lanes(probes, entries, into, doubts)
+    select_lanes(probes, entries, into, recheck)
 }
 
-fn select_lanes(probes: &[Probe], entries: Entries<'_>, into: &mut Vec<u32>, doubts: &mut Doubts) -> bool {
+fn select_lanes(probes: &[Probe], entries: Entries<'_>, into: &mut Vec<u32>, recheck: &mut RecheckMask) -> bool {
     for (part, numbers) in entries.numbers.iter().enumerate() {
-        let (mut maybe, mut surely) = ([u16::MAX; LANES], [u16::MAX; LANES]);
+        let (mut maybe, mut certain) = ([u16::MAX; LANES], [u16::MAX; LANES]);
         for &probe in probes {
             let [words, spans] = entries.columns(probe);
             let (words, spans) = (&words[part], &spans[part]);
@@ -183,14 +188,14 @@ fn select_lanes(probes: &[Probe], entries: Entries<'_>, into: &mut Vec<u32>, dou
                 let bound = spans[lane] & probe.spans | probe.bound;
                 let margin = distance.min(bound.wrapping_sub(distance)) | probe.exact;
                 maybe[lane] &= if distance <= bound { u16::MAX } else { 0 };
-                surely[lane] &= if margin != 0 { u16::MAX } else { 0 };
+                certain[lane] &= if margin != 0 { u16::MAX } else { 0 };
             }
         }
-        let (maybe, surely) = (bits(&maybe) & entries.used(part), bits(&surely));
-        ones(maybe & surely).for_each(|lane| into.push(numbers[lane]));
-        doubts[part] = maybe & !surely;
+        let (maybe, certain) = (bits(&maybe) & entries.used(part), bits(&certain));
+        set_bits(maybe & certain).for_each(|lane| into.push(numbers[lane]));
+        recheck[part] = maybe & !certain;
     }
-    doubts[..entries.numbers.len()].iter().any(|&doubts| doubts != 0)
+    recheck[..entries.numbers.len()].iter().any(|&recheck| recheck != 0)
 }
 
 /// One bit of each lane, which is all ones or all zeros.
@@ -198,10 +203,10 @@ fn select_lanes(probes: &[Probe], entries: Entries<'_>, into: &mut Vec<u32>, dou
 fn bits(lanes: &[u16; LANES]) -> u32 {
     let bytes = lanes.map(|lane| lane as u8);
     let mut bits = 0;
-    for (place, eight) in bytes.as_chunks::<8>().0.iter().enumerate() {
+    for (index, eight) in bytes.as_chunks::<8>().0.iter().enumerate() {
         // Multiplying moves bit 0 of byte k to bit 56 + k, with nothing carried in between.
         let eight = (u64::from_le_bytes(*eight) & 0x0101_0101_0101_0101).wrapping_mul(0x0102_0408_1020_4080) >> 56;
-        bits |= (eight as u32) << (8 * place);
+        bits |= (eight as u32) << (8 * index);
     }
     bits
 }
@@ -237,32 +242,32 @@ fn take_each_id(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<SubscriptionId
 /// # Panics
 /// A word is about a view that has no cell, or, as cells are followed by three more, perhaps about one of those.
 #[inline]
-pub(super) fn find_passing(words: &[u32], cells: &[u8], into: &mut Vec<u32>) {
+pub(super) fn find_passing(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
     #[cfg(target_arch = "x86_64")]
     if has!("avx512f", "popcnt") {
         // SAFETY: the processor has the instructions, as was just asked.
-        return unsafe { avx512::find_passing(words, cells, into) };
+        return unsafe { avx512::find_passing(words, buckets, into) };
     }
-    find_passing_without_avx512(words, cells, into);
+    find_passing_without_avx512(words, buckets, into);
 }
 
 #[inline]
-fn find_passing_without_avx512(words: &[u32], cells: &[u8], into: &mut Vec<u32>) {
+fn find_passing_without_avx512(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
     #[cfg(target_arch = "x86_64")]
     if has!("avx2", "popcnt") {
         // SAFETY: the processor has the instructions, as was just asked.
-        return unsafe { avx2::find_passing(words, cells, into) };
+        return unsafe { avx2::find_passing(words, buckets, into) };
     }
-    find_passing_each(words, cells, into);
+    find_passing_each(words, buckets, into);
 }
 
-fn find_passing_each(words: &[u32], cells: &[u8], into: &mut Vec<u32>) {
+fn find_passing_each(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
     let (start, mut count) = (into.len(), 0);
     into.resize(start + words.len(), 0);
-    for (place, &word) in words.iter().enumerate() {
+    for (index, &word) in words.iter().enumerate() {
         // Without a branch, as nobody could predict it.
-        into[start + count] = place as u32;
-        count += usize::from(passes(word, cells));
+        into[start + count] = index as u32;
+        count += usize::from(passes(word, buckets));
     }
     into.truncate(start + count);
 }
@@ -279,15 +284,15 @@ pub(super) fn count_up_to(line: &[u32; LINE], number: u32) -> usize {
 
 /// The places of the ones.
 #[inline]
-pub(super) fn ones(bits: impl Into<u64>) -> impl Iterator<Item = usize> {
+pub(super) fn set_bits(bits: impl Into<u64>) -> impl Iterator<Item = usize> {
     let mut bits = bits.into();
     std::iter::from_fn(move || {
         if bits == 0 {
             return None;
         }
-        let place = bits.trailing_zeros() as usize;
+        let index = bits.trailing_zeros() as usize;
         bits &= bits - 1;
-        Some(place)
+        Some(index)
     })
 }
 
@@ -298,47 +303,47 @@ const WIDE_STRIP: usize = 32;
 
 /// The union of some bitmaps, as far as `into` goes.
 #[inline]
-pub(super) fn unite(into: &mut [u64], bitmaps: &[&[u64]]) {
+pub(super) fn union_into(into: &mut [u64], bitmaps: &[&[u64]]) {
     #[cfg(target_arch = "x86_64")]
     {
         if has!("avx512f") {
             // SAFETY: the processor has the instructions, as was just asked.
-            return unsafe { unite_avx512(into, bitmaps) };
+            return unsafe { union_avx512(into, bitmaps) };
         }
         if has!("avx2") {
             // SAFETY: as above.
-            return unsafe { unite_avx2(into, bitmaps) };
+            return unsafe { union_avx2(into, bitmaps) };
         }
     }
-    unite_strips(into, bitmaps);
+    union_strips(into, bitmaps);
 }
 
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx512f")]
-fn unite_avx512(into: &mut [u64], bitmaps: &[&[u64]]) {
-    unite_strips(into, bitmaps);
+fn union_avx512(into: &mut [u64], bitmaps: &[&[u64]]) {
+    union_strips(into, bitmaps);
 }
 
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx2")]
-fn unite_avx2(into: &mut [u64], bitmaps: &[&[u64]]) {
-    unite_strips(into, bitmaps);
+fn union_avx2(into: &mut [u64], bitmaps: &[&[u64]]) {
+    union_strips(into, bitmaps);
 }
 
 #[inline(always)]
-fn unite_strips(into: &mut [u64], bitmaps: &[&[u64]]) {
+fn union_strips(into: &mut [u64], bitmaps: &[&[u64]]) {
     let (wide, rest) = into.as_chunks_mut::<WIDE_STRIP>();
     let start = wide.len() * WIDE_STRIP;
     for (number, strip) in wide.iter_mut().enumerate() {
-        unite_strip(strip, bitmaps, number * WIDE_STRIP);
+        union_strip(strip, bitmaps, number * WIDE_STRIP);
     }
     for (number, strip) in rest.as_chunks_mut::<STRIP>().0.iter_mut().enumerate() {
-        unite_strip(strip, bitmaps, start + number * STRIP);
+        union_strip(strip, bitmaps, start + number * STRIP);
     }
 }
 
 #[inline(always)]
-fn unite_strip<const WORDS: usize>(into: &mut [u64; WORDS], bitmaps: &[&[u64]], start: usize) {
+fn union_strip<const WORDS: usize>(into: &mut [u64; WORDS], bitmaps: &[&[u64]], start: usize) {
     let mut union = [0; WORDS];
     for bitmap in bitmaps {
         let strip: &[u64; WORDS] = bitmap[start..].first_chunk().expect("bitmaps are padded");

@@ -14,7 +14,7 @@ fn probe_and_meaning(kind: u16, column: u16, position: u16) -> (Probe, impl Fn([
 }
 
 #[test]
-fn all_variants_select_as_the_probes_say() {
+fn all_variants_select_the_same_entries() {
     let mut random = enroute_testkit::Random(1);
     // Few different positions, so that some stand at the ends of ranges.
     let mut position = || *random.pick(&[0, 1, 2, 3, 0x8000, 0x8002, u16::MAX - 1, u16::MAX]);
@@ -29,9 +29,9 @@ fn all_variants_select_as_the_probes_say() {
         for entry in 0..count {
             let of = |number: usize| [0, 1].map(|column| words[(2 * number + column) * stride * LANES + entry]);
             let verdicts = || meanings.iter().enumerate().map(|(number, meaning)| meaning(of(number)));
-            let (maybe, surely) = (verdicts().all(|(maybe, _)| maybe), verdicts().all(|(_, surely)| surely));
-            expected.0.extend(surely.then_some(numbers[entry]));
-            expected.1[entry / LANES] |= u32::from(maybe && !surely) << (entry % LANES);
+            let (maybe, certain) = (verdicts().all(|(maybe, _)| maybe), verdicts().all(|(_, certain)| certain));
+            expected.0.extend(certain.then_some(numbers[entry]));
+            expected.1[entry / LANES] |= u32::from(maybe && !certain) << (entry % LANES);
         }
         let numbers = &numbers.as_chunks().0[..count.div_ceil(LANES)];
         let entries = Entries { count, words: words.as_chunks().0, stride, numbers };
@@ -48,7 +48,7 @@ fn all_variants_select_as_the_probes_say() {
 #[test]
 fn all_variants_take_the_same_ids() {
     for length in 0..70 {
-        let numbers: Vec<u32> = (0..length).map(|place: u32| place.wrapping_mul(0x9E37_79B9)).collect();
+        let numbers: Vec<u32> = (0..length).map(|index: u32| index.wrapping_mul(0x9E37_79B9)).collect();
         for limit in [0, 1, 1 << 30, 1 << 31, u32::MAX] {
             let (short, others): (Vec<u32>, Vec<u32>) = numbers.iter().partition(|&&number| number < limit);
             let ids: Vec<SubscriptionId> = [5].iter().chain(&short).map(|&id| SubscriptionId(id.into())).collect();
@@ -65,15 +65,15 @@ fn all_variants_take_the_same_ids() {
 fn all_variants_find_the_same_words() {
     let mut random = enroute_testkit::Random(1);
     let mut next = |bound| random.below(bound) as u32;
-    let cells: Vec<u8> = (0..40).map(|_| next(4) as u8 * 85).collect();
+    let buckets: Vec<u8> = (0..40).map(|_| next(4) as u8 * 85).collect();
     for length in 0..200 {
         // The last three cells are there for what reads four at once.
         let words: Vec<u32> = (0..length).map(|_| next(37) << 16 | (next(4) * 85) << 8 | next(256)).collect();
-        let plainly = words.iter().zip(0..).filter(|(word, _)| passes(**word, &cells)).map(|(_, place)| place);
+        let plainly = words.iter().zip(0..).filter(|(word, _)| passes(**word, &buckets)).map(|(_, index)| index);
         let expected: Vec<u32> = std::iter::once(7).chain(plainly).collect();
         for find in [find_passing, find_passing_without_avx512, find_passing_each] {
             let mut into = vec![7];
-            find(&words, &cells, &mut into);
+            find(&words, &buckets, &mut into);
             assert_eq!(into, expected);
         }
     }
@@ -81,7 +81,7 @@ fn all_variants_find_the_same_words() {
 
 #[test]
 fn numbers_of_a_line_are_counted() {
-    let line: [u32; LINE] = std::array::from_fn(|place| [0, 5, 1 << 31, u32::MAX][place / 4]);
+    let line: [u32; LINE] = std::array::from_fn(|index| [0, 5, 1 << 31, u32::MAX][index / 4]);
     for (number, count) in [(0, 4), (4, 4), (5, 8), (1 << 31, 12), (u32::MAX - 1, 12), (u32::MAX, 16)] {
         assert_eq!(count_up_to(&line, number), count, "{number}");
     }
@@ -89,13 +89,13 @@ fn numbers_of_a_line_are_counted() {
 
 #[test]
 #[should_panic]
-fn a_word_about_no_cell_is_refused() {
-    let cells = [0; 40];
-    find_passing(&[(cells.len() as u32) << 16], &cells, &mut Vec::new());
+fn a_word_for_an_unknown_view_panics() {
+    let buckets = [0; 40];
+    find_passing(&[(buckets.len() as u32) << 16], &buckets, &mut Vec::new());
 }
 
 #[test]
-fn all_variants_unite_alike() {
+fn all_variants_compute_the_same_union() {
     let bitmaps: Vec<Vec<u64>> = (0..5_u64)
         .map(|bitmap| {
             (0..72).map(|word| (word * 5 + bitmap).wrapping_mul(0x9E37_79B9_7F4A_7C15) & 1 << (word % 64)).collect()
@@ -105,22 +105,22 @@ fn all_variants_unite_alike() {
         let bitmaps: Vec<&[u64]> = bitmaps[..count].iter().map(|bitmap| &bitmap[..]).collect();
         let plainly: Vec<u64> =
             (0..72).map(|word| bitmaps.iter().fold(0, |union, bitmap| union | bitmap[word])).collect();
-        let check = |unite: &dyn Fn(&mut [u64])| {
-            let mut union = vec![7; 72];
-            unite(&mut union);
-            assert_eq!(union, plainly);
+        let check = |union_into: &dyn Fn(&mut [u64])| {
+            let mut found = vec![7; 72];
+            union_into(&mut found);
+            assert_eq!(found, plainly);
         };
-        check(&|into| unite(into, &bitmaps));
-        check(&|into| unite_strips(into, &bitmaps));
+        check(&|into| union_into(into, &bitmaps));
+        check(&|into| union_strips(into, &bitmaps));
         #[cfg(target_arch = "x86_64")]
         {
             if is_x86_feature_detected!("avx2") {
                 // SAFETY: the processor has the instructions, as was just asked.
-                check(&|into| unsafe { unite_avx2(into, &bitmaps) });
+                check(&|into| unsafe { union_avx2(into, &bitmaps) });
             }
             if is_x86_feature_detected!("avx512f") {
                 // SAFETY: as above.
-                check(&|into| unsafe { unite_avx512(into, &bitmaps) });
+                check(&|into| unsafe { union_avx512(into, &bitmaps) });
             }
         }
     }

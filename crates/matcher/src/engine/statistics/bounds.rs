@@ -4,7 +4,7 @@ use crate::engine::simd::{LINE, count_up_to};
 use enroute_tables::prefetch;
 
 /// The most codes: as many as the lines that one line can be about have.
-const MOST: usize = LINE * LINE;
+const MAX_BOUNDS: usize = LINE * LINE;
 
 /// The codes in a cache line.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,7 @@ impl Line {
 impl Bounds {
     /// Of codes that are in ascending order, 256 at most.
     pub(crate) fn new(codes: &[u32]) -> Bounds {
-        assert!(codes.len() <= MOST, "more codes than two lines can tell apart");
+        assert!(codes.len() <= MAX_BOUNDS, "more codes than two lines can tell apart");
         let lines = codes.chunks(LINE).map(|codes| {
             let mut line = Line([u32::MAX; LINE]);
             line.0[..codes.len()].copy_from_slice(codes);
@@ -62,9 +62,9 @@ impl Bounds {
         before.min(self.count)
     }
 
-    pub(crate) fn get(&self, place: usize) -> Option<u32> {
-        let line = place / LINE + usize::from(self.count > LINE);
-        (place < self.count).then(|| self.lines[line].0[place % LINE])
+    pub(crate) fn get(&self, index: usize) -> Option<u32> {
+        let line = index / LINE + usize::from(self.count > LINE);
+        (index < self.count).then(|| self.lines[line].0[index % LINE])
     }
 
     /// Asks the processor for what finding a place begins with.
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_those_of_a_search() {
+    fn lookups_agree_with_a_binary_search() {
         for count in [0, 1, 2, 15, 16, 17, 31, 32, 33, 252, 255, 256] {
             let codes: Vec<u32> = (0..count).map(|number| 7 + 3 * number * number).collect();
             let greatest =
@@ -93,7 +93,7 @@ mod tests {
             for codes in [codes.clone(), greatest.collect()] {
                 let bounds = Bounds::new(&codes);
                 assert_eq!(bounds.len(), codes.len());
-                assert!((0..codes.len() + 20).all(|place| bounds.get(place) == codes.get(place).copied()));
+                assert!((0..codes.len() + 20).all(|index| bounds.get(index) == codes.get(index).copied()));
                 let around = codes.iter().flat_map(|&code| [code - 1, code, code.saturating_add(1)]);
                 for code in around.chain([0, 1, u32::MAX - 1, u32::MAX]) {
                     let expected = codes.partition_point(|&bound| bound <= code);

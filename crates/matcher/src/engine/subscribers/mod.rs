@@ -4,13 +4,13 @@ pub(super) mod owner_tag;
 mod position_index;
 pub(super) mod variants;
 
-use super::event::Reading;
+use super::event::EventState;
 use super::rows::{self, Rows};
 use super::simd::take_ids;
 use crate::scratch::Marks;
 use crate::{Owner, SubscriptionId};
 use enroute_tables::{Directory, Pages, prefetch};
-use position_index::Places;
+use position_index::PositionIndex;
 use std::collections::BTreeMap;
 use std::mem::size_of;
 
@@ -21,13 +21,13 @@ const NO_ROWS: u32 = u32::MAX;
 /// Marks the number of a subscription where others have the number of their only row.
 const NUMBER: u32 = 1 << 31;
 
-/// Marks the number of a group among the ids of a [`Brief`].
-const WHOLE: u32 = 1 << 31;
-/// The most subscriptions of a [`Brief`].
-const BRIEF: usize = 7;
+/// Marks the number of a group among the ids of a [`CompactGroup`].
+const SPILLED: u32 = 1 << 31;
+/// The most subscriptions of a [`CompactGroup`].
+const COMPACT_IDS: usize = 7;
 
 /// For so many groups at a time the processor is told what will be needed.
-pub(super) const GROUPS_AHEAD: usize = 32;
+pub(super) const PREFETCH_GROUPS: usize = 32;
 
 /// A subscription.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +40,7 @@ pub(super) struct Subscription {
 
 /// How a subscription is found.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Found {
+pub(super) enum Location {
     /// By its only row, which no other subscription has.
     Row(u32),
     /// By its number.
@@ -56,8 +56,8 @@ pub(super) struct Group {
     pub(super) others: Vec<u32>,
     /// How many there are of each owner.
     pub(super) owners: BTreeMap<u32, u32>,
-    places_alone: Places,
-    places_of_others: Places,
+    alone_positions: PositionIndex,
+    other_positions: PositionIndex,
 }
 
 impl Group {
@@ -66,11 +66,11 @@ impl Group {
         match only {
             Some(id) => {
                 self.alone.push(id);
-                self.places_alone.append(self.alone.len(), |place| self.alone[place].0);
+                self.alone_positions.append(self.alone.len(), |index| self.alone[index].0);
             }
             None => {
                 self.others.push(number);
-                self.places_of_others.append(self.others.len(), |place| self.others[place].into());
+                self.other_positions.append(self.others.len(), |index| self.others[index].into());
             }
         }
         *self.owners.entry(owner).or_default() += 1;
@@ -81,13 +81,13 @@ impl Group {
         let is_in = "every subscription is in its group";
         match only {
             Some(id) => {
-                let place = self.places_alone.take(id.0, self.alone.len(), |place| self.alone[place].0);
-                self.alone.swap_remove(place.expect(is_in));
+                let index = self.alone_positions.take(id.0, self.alone.len(), |index| self.alone[index].0);
+                self.alone.swap_remove(index.expect(is_in));
             }
             None => {
-                let key_at = |place: usize| u64::from(self.others[place]);
-                let place = self.places_of_others.take(number.into(), self.others.len(), key_at);
-                self.others.swap_remove(place.expect(is_in));
+                let key_at = |index: usize| u64::from(self.others[index]);
+                let index = self.other_positions.take(number.into(), self.others.len(), key_at);
+                self.others.swap_remove(index.expect(is_in));
             }
         }
         let count = self.owners.get_mut(&owner).expect(is_in);
@@ -102,28 +102,28 @@ impl Group {
         self.alone.capacity() * size_of::<SubscriptionId>()
             + self.others.capacity() * size_of::<u32>()
             + self.owners.len() * 16
-            + self.places_alone.memory_usage()
-            + self.places_of_others.memory_usage()
+            + self.alone_positions.memory_usage()
+            + self.other_positions.memory_usage()
     }
 }
 
 /// A group in half a cache line: most groups are small, and an event may match thousands. First stand the ids, last their count.
-/// A group that is large, or has a long id or a subscription with other entries, has its number with [`WHOLE`] for its only id.
+/// A group that is large, or has a long id or a subscription with other entries, has its number with [`SPILLED`] for its only id.
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(align(32))]
-struct Brief([u32; BRIEF + 1]);
+struct CompactGroup([u32; COMPACT_IDS + 1]);
 
-impl Brief {
-    fn of(number: u32, group: &Group) -> Brief {
-        let is_short = |id: &SubscriptionId| id.0 < WHOLE.into();
-        if group.alone.len() > BRIEF || !group.others.is_empty() || !group.alone.iter().all(is_short) {
-            return Brief([number | WHOLE, 0, 0, 0, 0, 0, 0, 1]);
+impl CompactGroup {
+    fn of(number: u32, group: &Group) -> CompactGroup {
+        let is_short = |id: &SubscriptionId| id.0 < SPILLED.into();
+        if group.alone.len() > COMPACT_IDS || !group.others.is_empty() || !group.alone.iter().all(is_short) {
+            return CompactGroup([number | SPILLED, 0, 0, 0, 0, 0, 0, 1]);
         }
-        let mut brief = Brief([group.alone.len() as u32; BRIEF + 1]);
-        for (short, id) in brief.0.iter_mut().zip(&group.alone) {
+        let mut compact = CompactGroup([group.alone.len() as u32; COMPACT_IDS + 1]);
+        for (short, id) in compact.0.iter_mut().zip(&group.alone) {
             *short = id.0 as u32;
         }
-        brief
+        compact
     }
 }
 
@@ -145,7 +145,7 @@ pub(super) struct Subscribers {
     by_owner: Directory,
     pub(super) groups: Pages<Group>,
     /// By group.
-    briefs: Pages<Brief>,
+    compact_groups: Pages<CompactGroup>,
     count: usize,
     owner_count: usize,
 }
@@ -156,7 +156,7 @@ impl Subscribers {
         self.by_id.prefetch(self.by_id.hash(id));
     }
 
-    pub(super) fn find(&self, id: SubscriptionId, rows: &Rows) -> Option<Found> {
+    pub(super) fn find(&self, id: SubscriptionId, rows: &Rows) -> Option<Location> {
         let id_of = |target: u32| match target & NUMBER {
             0 => {
                 rows.prefetch(target);
@@ -165,7 +165,7 @@ impl Subscribers {
             _ => self.subscriptions[target & !NUMBER].id,
         };
         let target = self.by_id.find(self.by_id.hash(id), |target| id_of(target) == id)?;
-        Some(if target & NUMBER == 0 { Found::Row(target) } else { Found::Subscription(target & !NUMBER) })
+        Some(if target & NUMBER == 0 { Location::Row(target) } else { Location::Subscription(target & !NUMBER) })
     }
 
     /// Adds a subscription that is not there, without rows; says its number and its owner's. It is found once it has rows.
@@ -185,10 +185,10 @@ impl Subscribers {
     }
 
     /// Notes the rows of a subscription that had none. If it is the only one's, the row names it.
-    pub(super) fn set_rows(&mut self, number: u32, rows: &[u32], is_only_ones: bool) {
+    pub(super) fn set_rows(&mut self, number: u32, rows: &[u32], is_exclusive: bool) {
         let (rows, target) = match rows {
             [] => (NO_ROWS, number | NUMBER),
-            [row] => (*row, if is_only_ones { *row } else { number | NUMBER }),
+            [row] => (*row, if is_exclusive { *row } else { number | NUMBER }),
             several => (self.lists.insert(several.into()) | SEVERAL, number | NUMBER),
         };
         self.subscriptions[number].rows = rows;
@@ -244,39 +244,39 @@ impl Subscribers {
     /// Adds a subscription to a group, or removes one.
     pub(super) fn change_group<T>(&mut self, number: u32, change: impl FnOnce(&mut Group) -> T) -> T {
         let changed = change(&mut self.groups[number]);
-        while self.briefs.bound() <= number as usize {
-            self.briefs.insert(Brief::default());
+        while self.compact_groups.bound() <= number as usize {
+            self.compact_groups.insert(CompactGroup::default());
         }
-        self.briefs[number] = Brief::of(number, &self.groups[number]);
+        self.compact_groups[number] = CompactGroup::of(number, &self.groups[number]);
         changed
     }
 
     /// Asks the processor for what reporting a group begins with.
     #[inline]
     pub(super) fn prefetch_group(&self, group: u32) {
-        prefetch(&self.briefs[group]);
+        prefetch(&self.compact_groups[group]);
     }
 
     /// Appends the subscriptions of the groups in a reading.
     #[inline(always)]
-    pub(super) fn report(&self, reading: &mut Reading, marks: &mut Marks, out: &mut Vec<SubscriptionId>) {
-        let Reading { whose: groups, brief_ids: words, .. } = reading;
+    pub(super) fn report(&self, state: &mut EventState, marks: &mut Marks, out: &mut Vec<SubscriptionId>) {
+        let EventState { tags: groups, compact_ids: words, .. } = state;
         words.clear();
-        words.resize(groups.len() * BRIEF + 1, 0);
+        words.resize(groups.len() * COMPACT_IDS + 1, 0);
         let mut count = 0;
         // Without a branch, as nobody could predict it. So the processor also waits for many briefs at a time.
         for &group in groups.iter() {
-            let brief = &self.briefs[group].0;
-            words[count..][..BRIEF + 1].copy_from_slice(brief);
-            count += brief[BRIEF] as usize;
+            let compact = &self.compact_groups[group].0;
+            words[count..][..COMPACT_IDS + 1].copy_from_slice(compact);
+            count += compact[COMPACT_IDS] as usize;
         }
         words.truncate(count);
-        take_ids(words, WHOLE, out);
-        for some in words.chunks(GROUPS_AHEAD) {
-            let mut groups = [&self.groups[some[0] & !WHOLE]; GROUPS_AHEAD];
+        take_ids(words, SPILLED, out);
+        for some in words.chunks(PREFETCH_GROUPS) {
+            let mut groups = [&self.groups[some[0] & !SPILLED]; PREFETCH_GROUPS];
             let groups = &mut groups[..some.len()];
             for (group, &number) in groups.iter_mut().zip(some) {
-                *group = &self.groups[number & !WHOLE];
+                *group = &self.groups[number & !SPILLED];
                 prefetch(&group.alone);
             }
             groups.iter().filter_map(|group| group.alone.first()).for_each(prefetch);
@@ -325,7 +325,7 @@ impl Subscribers {
             + self.owners.memory_usage()
             + self.by_owner.memory_usage()
             + self.groups.memory_usage()
-            + self.briefs.memory_usage()
+            + self.compact_groups.memory_usage()
             + self.groups.iter().map(Group::memory_usage).sum::<usize>()
     }
 }

@@ -5,57 +5,57 @@ use enroute_tables::{Flat, hash_number};
 use std::mem::size_of;
 
 /// Shorter lists are searched.
-const LONG: usize = 64;
+const MIN_INDEXED_LEN: usize = 64;
 
 /// Finds members of a list that somebody else keeps, by a key that each of them has. Several may have the same.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Places {
+pub(crate) struct PositionIndex {
     /// None if the list is short.
-    long: Option<Box<Long>>,
+    table: Option<Box<Table>>,
 }
 
 #[derive(Clone, Debug)]
-struct Long {
+struct Table {
     /// Of all members, by their keys.
-    places: Flat<u32>,
+    indexes: Flat<u32>,
     secret: u64,
 }
 
-impl Places {
+impl PositionIndex {
     /// Notes that a member was appended, and that there are `count` now. `key_at` says the key at a place.
     pub(crate) fn append(&mut self, count: usize, key_at: impl Fn(usize) -> u64) {
-        let first_new = match self.long {
+        let first_new = match self.table {
             Some(_) => count - 1,
-            None if count < LONG => return,
+            None if count < MIN_INDEXED_LEN => return,
             None => 0,
         };
-        let new = || Box::new(Long { places: Flat::default(), secret: random_secrets()[0] });
-        let Long { places, secret } = &mut **self.long.get_or_insert_with(new);
-        let hash_at = |place: &u32| hash_number(key_at(*place as usize), *secret);
-        for place in first_new as u32..count as u32 {
-            places.insert(hash_at(&place), place, hash_at);
+        let new = || Box::new(Table { indexes: Flat::default(), secret: random_secrets()[0] });
+        let Table { indexes, secret } = &mut **self.table.get_or_insert_with(new);
+        let hash_at = |index: &u32| hash_number(key_at(*index as usize), *secret);
+        for index in first_new as u32..count as u32 {
+            indexes.insert(hash_at(&index), index, hash_at);
         }
     }
 
     /// The place of a member with this key, to be removed from there; the last of the `count` members has to take its place.
     pub(crate) fn take(&mut self, key: u64, count: usize, key_at: impl Fn(usize) -> u64) -> Option<usize> {
-        let Some(long) = &mut self.long else { return (0..count).find(|&place| key_at(place) == key) };
-        let Long { places, secret } = &mut **long;
-        let hash_at = |place: &u32| hash_number(key_at(*place as usize), *secret);
-        let place = *places.find(hash_number(key, *secret), |&place| key_at(place as usize) == key)?;
-        places.remove(hash_at(&place), |&other| other == place, hash_at);
+        let Some(table) = &mut self.table else { return (0..count).find(|&index| key_at(index) == key) };
+        let Table { indexes, secret } = &mut **table;
+        let hash_at = |index: &u32| hash_number(key_at(*index as usize), *secret);
+        let index = *indexes.find(hash_number(key, *secret), |&index| key_at(index as usize) == key)?;
+        indexes.remove(hash_at(&index), |&other| other == index, hash_at);
         let last = count - 1;
-        if let Some(moved) = places.find_mut(hash_number(key_at(last), *secret), |&other| other as usize == last) {
-            *moved = place;
+        if let Some(moved) = indexes.find_mut(hash_number(key_at(last), *secret), |&other| other as usize == last) {
+            *moved = index;
         }
-        if last < LONG / 2 {
-            self.long = None;
+        if last < MIN_INDEXED_LEN / 2 {
+            self.table = None;
         }
-        Some(place as usize)
+        Some(index as usize)
     }
 
     pub(crate) fn memory_usage(&self) -> usize {
-        self.long.as_ref().map_or(0, |long| size_of::<Long>() + long.places.memory_usage())
+        self.table.as_ref().map_or(0, |table| size_of::<Table>() + table.indexes.memory_usage())
     }
 }
 
@@ -65,51 +65,53 @@ mod tests {
     use std::cell::Cell;
 
     /// Fills a list with these keys, then removes them in this order; says how many keys one removal looked at, at most.
-    fn looked_at(mut keys: Vec<u64>, order: impl IntoIterator<Item = u64>) -> usize {
-        let mut places = Places::default();
+    fn max_lookups(mut keys: Vec<u64>, order: impl IntoIterator<Item = u64>) -> usize {
+        let mut indexes = PositionIndex::default();
         for count in 1..=keys.len() {
-            places.append(count, |place| keys[place]);
+            indexes.append(count, |index| keys[index]);
         }
         let mut most = 0;
         for key in order {
-            let looked_at = Cell::new(0);
-            let place = places.take(key, keys.len(), |place| {
-                looked_at.set(looked_at.get() + 1);
-                keys[place]
+            let max_lookups = Cell::new(0);
+            let index = indexes.take(key, keys.len(), |index| {
+                max_lookups.set(max_lookups.get() + 1);
+                keys[index]
             });
-            assert_eq!(keys.swap_remove(place.unwrap()), key);
-            most = most.max(looked_at.get());
+            assert_eq!(keys.swap_remove(index.unwrap()), key);
+            most = most.max(max_lookups.get());
         }
-        assert!(keys.is_empty() && places.long.is_none());
+        assert!(keys.is_empty() && indexes.table.is_none());
         most
     }
 
     #[test]
-    fn no_removal_looks_at_many() {
+    fn a_removal_reads_few_keys() {
         let keys = || 0..20_000;
-        for most in [looked_at(keys().collect(), keys()), looked_at(keys().collect(), keys().rev())] {
-            assert!(most <= 3 * LONG, "{most}");
+        for most in [max_lookups(keys().collect(), keys()), max_lookups(keys().collect(), keys().rev())] {
+            assert!(most <= 3 * MIN_INDEXED_LEN, "{most}");
         }
     }
 
     #[test]
-    fn a_list_may_grow_and_shrink_around_the_length_that_is_long() {
-        let (mut places, mut keys, mut next) = (Places::default(), Vec::new(), 0);
-        for most in [LONG, LONG / 2, LONG, LONG / 2 - 2, LONG + 1, 0] {
+    fn a_list_may_cross_the_threshold_repeatedly() {
+        let (mut indexes, mut keys, mut next) = (PositionIndex::default(), Vec::new(), 0);
+        for most in
+            [MIN_INDEXED_LEN, MIN_INDEXED_LEN / 2, MIN_INDEXED_LEN, MIN_INDEXED_LEN / 2 - 2, MIN_INDEXED_LEN + 1, 0]
+        {
             while keys.len() < most {
                 next += 1;
                 keys.push(next);
-                places.append(keys.len(), |place| keys[place]);
+                indexes.append(keys.len(), |index| keys[index]);
             }
             while keys.len() > most {
                 let key = keys[next as usize % keys.len()];
-                let place = places.take(key, keys.len(), |place| keys[place]).expect("it is there");
-                assert_eq!(keys.swap_remove(place), key);
+                let index = indexes.take(key, keys.len(), |index| keys[index]).expect("it is there");
+                assert_eq!(keys.swap_remove(index), key);
                 // One comes for every third that goes.
                 next += 1;
                 if next % 3 == 0 {
                     keys.push(next);
-                    places.append(keys.len(), |place| keys[place]);
+                    indexes.append(keys.len(), |index| keys[index]);
                 }
             }
         }
@@ -118,16 +120,16 @@ mod tests {
     #[test]
     fn members_may_have_the_same_key() {
         let keys = || (0..3_000).map(|number| if number % 3 == 0 { 7 } else { 100 + number });
-        assert!(looked_at(keys().collect(), keys()) >= 1);
+        assert!(max_lookups(keys().collect(), keys()) >= 1);
     }
 
     #[test]
-    fn what_is_not_there_is_not_found() {
-        let (mut places, keys) = (Places::default(), [1; 100]);
-        assert_eq!(places.take(1, 0, |place| keys[place]), None);
+    fn missing_keys_are_not_found() {
+        let (mut indexes, keys) = (PositionIndex::default(), [1; 100]);
+        assert_eq!(indexes.take(1, 0, |index| keys[index]), None);
         for count in 1..=100 {
-            places.append(count, |place| keys[place]);
+            indexes.append(count, |index| keys[index]);
         }
-        assert_eq!(places.take(2, 100, |place| keys[place]), None);
+        assert_eq!(indexes.take(2, 100, |index| keys[index]), None);
     }
 }

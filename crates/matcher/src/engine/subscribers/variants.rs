@@ -1,17 +1,17 @@
 //! Entries that differ in the constants of their formulas only, such as `kind = 'k' AND price * 3 > qty + 17`: they are one row, which has
 //! all that they have in common, and these variants of it.
 
-use super::position_index::Places;
+use super::position_index::PositionIndex;
 use crate::SubscriptionId;
 use crate::engine::predicates::formulas::{Formulas, Passing};
-use crate::engine::simd::ones;
+use crate::engine::simd::set_bits;
 use crate::scratch::Marks;
 use enroute_filter::{Constants, Number, Room};
 use enroute_tables::prefetch;
 use std::mem::size_of;
 
 /// Members that may stand in order: one that comes moves all that stand behind it.
-const ORDERED: usize = 4096;
+const MAX_ORDERED: usize = 4096;
 
 /// Who asks for a row, with the constants of each.
 #[derive(Clone, Debug, Default)]
@@ -19,11 +19,11 @@ pub(crate) struct Variants {
     ids: Vec<SubscriptionId>,
     members: Vec<Member>,
     /// Of members, by their numbers. Those that stand in order are searched.
-    places: Places,
+    indexes: PositionIndex,
     /// Whether some subscription has other rows, too.
     has_others: bool,
     /// Whether members stand in the order of the only constant in which they differ, if there is one: then those whose formulas say yes stand
-    /// together. They do as long as there were never more than [`ORDERED`].
+    /// together. They do as long as there were never more than [`MAX_ORDERED`].
     is_ordered: bool,
     /// By bits: the constants for which that is so.
     ordering: u64,
@@ -57,20 +57,20 @@ impl Variants {
         if last == self.room as usize {
             self.resize(constants.len(), (2 * last).max(1));
         }
-        let place = self.place_for(constants);
-        self.ids.insert(place, id);
-        self.members.insert(place, member);
+        let index = self.index_for(constants);
+        self.ids.insert(index, id);
+        self.members.insert(index, member);
         for (column, constant) in self.constants.chunks_mut(self.room as usize).zip(constants) {
-            column.copy_within(place..last, place + 1);
-            column[place] = *constant;
+            column.copy_within(index..last, index + 1);
+            column[index] = *constant;
         }
         if !self.is_ordered {
-            self.places.append(self.members.len(), |place| self.members[place].number.into());
+            self.indexes.append(self.members.len(), |index| self.members[index].number.into());
         }
     }
 
     /// Where a member with these constants belongs.
-    fn place_for(&mut self, constants: &[f64]) -> usize {
+    fn index_for(&mut self, constants: &[f64]) -> usize {
         let last = self.members.len();
         for (number, (column, constant)) in self.constants.chunks(self.room as usize).zip(constants).enumerate() {
             if number < 64 && last > 0 && column[0] != *constant {
@@ -82,7 +82,7 @@ impl Variants {
         }
         let differing = !self.alike;
         let is_in_order = differing.count_ones() <= 1 && differing & !self.ordering == 0;
-        self.is_ordered &= is_in_order && last < ORDERED;
+        self.is_ordered &= is_in_order && last < MAX_ORDERED;
         if !self.is_ordered || differing == 0 {
             return last;
         }
@@ -92,19 +92,19 @@ impl Variants {
 
     /// Removes one variant of a subscription; whether it was the last.
     pub(crate) fn remove(&mut self, number: u32) -> bool {
-        let key_at = |place: usize| u64::from(self.members[place].number);
-        let place = self.places.take(number.into(), self.members.len(), key_at);
-        let place = place.expect("every subscription is among the variants of its rows");
+        let key_at = |index: usize| u64::from(self.members[index].number);
+        let index = self.indexes.take(number.into(), self.members.len(), key_at);
+        let index = index.expect("every subscription is among the variants of its rows");
         let last = self.members.len() - 1;
         // What comes in its place: the next ones, or the last.
-        let moved = if self.is_ordered { place + 1..last + 1 } else { last..last + 1 };
-        self.ids.copy_within(moved.clone(), place);
+        let moved = if self.is_ordered { index + 1..last + 1 } else { last..last + 1 };
+        self.ids.copy_within(moved.clone(), index);
         self.ids.truncate(last);
-        self.members.copy_within(moved.clone(), place);
+        self.members.copy_within(moved.clone(), index);
         self.members.truncate(last);
         let room = self.room as usize;
         for column in self.constants.chunks_mut(room) {
-            column.copy_within(moved.clone(), place);
+            column.copy_within(moved.clone(), index);
         }
         if last > 0 && last * 4 <= room {
             self.resize(self.constants.len() / room, room / 2);
@@ -145,14 +145,14 @@ impl Variants {
         marks: &mut Marks,
         out: &mut Vec<SubscriptionId>,
     ) {
-        let mut is_new = |place: &usize| marks.report(self.members[*place].number);
+        let mut is_new = |index: &usize| marks.report(self.members[*index].number);
         formulas.passing(self.outline, self.constants(), self.is_ordered, numbers, room, |passing| match passing {
-            Passing::Range(places) if self.has_others => {
-                out.extend(places.filter(&mut is_new).map(|place| self.ids[place]));
+            Passing::Range(indexes) if self.has_others => {
+                out.extend(indexes.filter(&mut is_new).map(|index| self.ids[index]));
             }
-            Passing::Range(places) => out.extend_from_slice(&self.ids[places]),
+            Passing::Range(indexes) => out.extend_from_slice(&self.ids[indexes]),
             Passing::Bits(from, bits) if self.has_others => {
-                out.extend(ones(bits).map(|place| from + place).filter(&mut is_new).map(|place| self.ids[place]));
+                out.extend(set_bits(bits).map(|index| from + index).filter(&mut is_new).map(|index| self.ids[index]));
             }
             Passing::Bits(from, bits) => choose(&self.ids[from..], bits, out),
         });
@@ -167,8 +167,8 @@ impl Variants {
         mut found: impl FnMut(u32),
     ) {
         formulas.passing(self.outline, self.constants(), self.is_ordered, numbers, room, |passing| match passing {
-            Passing::Range(places) => self.members[places].iter().for_each(|member| found(member.owner)),
-            Passing::Bits(from, bits) => ones(bits).for_each(|place| found(self.members[from + place].owner)),
+            Passing::Range(indexes) => self.members[indexes].iter().for_each(|member| found(member.owner)),
+            Passing::Bits(from, bits) => set_bits(bits).for_each(|index| found(self.members[from + index].owner)),
         });
     }
 
@@ -181,7 +181,7 @@ impl Variants {
         self.ids.capacity() * size_of::<SubscriptionId>()
             + self.members.capacity() * size_of::<Member>()
             + self.constants.capacity() * size_of::<f64>()
-            + self.places.memory_usage()
+            + self.indexes.memory_usage()
     }
 }
 
@@ -193,8 +193,8 @@ fn choose(ids: &[SubscriptionId], mut chosen: u64, into: &mut Vec<SubscriptionId
     }
     // As it is known how many there are, room is made once.
     into.extend((0..chosen.count_ones()).map(|_| {
-        let place = chosen.trailing_zeros();
+        let index = chosen.trailing_zeros();
         chosen &= chosen.wrapping_sub(1);
-        ids[place as usize]
+        ids[index as usize]
     }));
 }

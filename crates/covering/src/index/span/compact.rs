@@ -1,14 +1,14 @@
 //! Spans in few bytes, to be compared at a glance.
 
-use super::{ALL, Code, HOLE, Kind, LEFT, Line, PATTERN, POINT, Span, only_pattern};
+use super::{ALL, Axis, Code, HOLE, Kind, LEFT, PATTERN, POINT, Span, only_pattern};
 use crate::budget::interval_count;
-use crate::index::pattern_bits::pieces;
+use crate::index::pattern_bits::char_bits;
 use enroute_filter::{Test, ValueSet};
 use std::hash::{BuildHasher, Hash};
 
 /// Where in an outline's ends the line is.
-const LINE_SHIFT: u32 = 29;
-const STRING_LINE: u32 = Line::String as u32;
+const AXIS_SHIFT: u32 = 29;
+const STRING_AXIS: u32 = Axis::String as u32;
 /// Digits that are alike in a cell, of either size: of numbers, what is between two powers of two is 16 large cells or 256 small ones.
 const CELL_DIGITS: [u8; 2] = [4, 5];
 /// Marks the low end of a list of single values, as `IN` gives. With the kind `All` they are the values that `NOT IN` leaves out.
@@ -16,11 +16,11 @@ const LIST: u32 = 1;
 /// Marks the high end of an interval with patterns. They may leave so few of its values that a list has all.
 const PATTERNS: u32 = 1;
 /// A longer list would have nearly all bits, and counts as an interval.
-const LONGEST_LIST: usize = 64;
+const MAX_LIST_LEN: usize = 64;
 
 /// See the [module page](self).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Outline {
+pub(crate) struct CompactSpan {
     /// Of the kind, its [`Kind::number`].
     pub(crate) kind: u8,
     /// The line, the first bits of the low code, and perhaps [`LIST`]. Of a pattern, half of its pieces.
@@ -32,12 +32,12 @@ pub(crate) struct Outline {
 
 impl Span {
     /// The outline of the test that has this span.
-    pub(crate) fn outline(&self, test: &Test) -> Outline {
+    pub(crate) fn compact(&self, test: &Test) -> CompactSpan {
         let kind = self.group.kind.number();
         if self.is_mixed() {
-            return Outline { kind, low: 0, high: u32::MAX };
+            return CompactSpan { kind, low: 0, high: u32::MAX };
         }
-        let short = |code: &Code| short(self.group.line, code);
+        let short = |code: &Code| short(self.group.axis, code);
         let low = short(&self.low) & !LIST;
         let set = if let Test::In(set) = test { Some(set) } else { None };
         let high = |code: &Code| short(code) & !PATTERNS | u32::from(set.is_some_and(ValueSet::has_patterns));
@@ -48,9 +48,9 @@ impl Span {
             }
             Kind::Pattern => {
                 let pattern = set.and_then(|set| only_pattern(set.strings()));
-                let pieces = pattern.map_or(0, |pattern| pieces(pattern.symbols()));
-                let pieces = pieces as u64 | (pieces >> 64) as u64;
-                (pieces as u32, (pieces >> 32) as u32)
+                let pattern_bits = pattern.map_or(0, |pattern| char_bits(pattern.symbols()));
+                let pattern_bits = pattern_bits as u64 | (pattern_bits >> 64) as u64;
+                (pattern_bits as u32, (pattern_bits >> 32) as u32)
             }
             Kind::Inner(_) if let Some(bits) = set.and_then(bits_of_list) => (low | LIST, bits),
             Kind::All if let Some(bits) = set.and_then(bits_of_gaps) => (low | LIST, bits),
@@ -60,19 +60,19 @@ impl Span {
                 (short(&first) & !LIST, high(&last))
             }
         };
-        Outline { kind, low, high }
+        CompactSpan { kind, low, high }
     }
 
     /// The least and the greatest place of the span that has this outline.
-    pub(crate) fn places(&self, outline: Outline) -> (u32, u32) {
-        let (low, high) = outline.ends();
-        let is_in = outline.is_list() && outline.kind != ALL;
-        (low, if is_in { short(self.group.line, &self.high) | PATTERNS } else { high })
+    pub(crate) fn places(&self, compact: CompactSpan) -> (u32, u32) {
+        let (low, high) = compact.ends();
+        let is_in = compact.is_list() && compact.kind != ALL;
+        (low, if is_in { short(self.group.axis, &self.high) | PATTERNS } else { high })
     }
 }
 
-fn short(line: Line, code: &Code) -> u32 {
-    (line as u32) << LINE_SHIFT | (code.head >> 35) as u32
+fn short(axis: Axis, code: &Code) -> u32 {
+    (axis as u32) << AXIS_SHIFT | (code.head >> 35) as u32
 }
 
 fn hash(value: impl Hash) -> u32 {
@@ -86,23 +86,23 @@ fn bit(hash: u32) -> u32 {
 /// A bit for each value of a set of one class, if it is a short list of single values.
 fn bits_of_list(set: &ValueSet) -> Option<u32> {
     let (numbers, times, strings) = (set.numbers().intervals(), set.times().intervals(), set.strings().intervals());
-    if !(2..=LONGEST_LIST).contains(&(numbers.len() + times.len() + strings.len())) || set.has_patterns() {
+    if !(2..=MAX_LIST_LEN).contains(&(numbers.len() + times.len() + strings.len())) || set.has_patterns() {
         return None;
     }
     let numbers = numbers.map(|(low, high)| (low == high).then(|| hash(Code::of_number(low.to_f64_rounded()).head)));
     let times = times.map(|(low, high)| (low == high).then(|| hash(Code::of_time(low).head)));
-    let strings = strings.map(|(low, behind)| (behind?.strip_prefix(low)? == "\0").then(|| hash(low)));
+    let strings = strings.map(|(low, end)| (end?.strip_prefix(low)? == "\0").then(|| hash(low)));
     numbers.chain(times).chain(strings).try_fold(0, |bits, hash| Some(bits | bit(hash?)))
 }
 
 /// A bit for each value that a set of one class lacks, if these are a short list of single values.
 fn bits_of_gaps(set: &ValueSet) -> Option<u32> {
     let intervals = interval_count(set);
-    let class = set.classes().next().filter(|_| (3..=LONGEST_LIST).contains(&intervals) && !set.has_patterns())?;
+    let class = set.classes().next().filter(|_| (3..=MAX_LIST_LEN).contains(&intervals) && !set.has_patterns())?;
     bits_of_list(&set.complement_within(class))
 }
 
-impl Outline {
+impl CompactSpan {
     pub(crate) fn is_point(self) -> bool {
         self.kind == POINT
     }
@@ -115,11 +115,11 @@ impl Outline {
     fn ends(self) -> (u32, u32) {
         match self.kind {
             POINT => (self.low, self.low),
-            PATTERN => (STRING_LINE << LINE_SHIFT, ((STRING_LINE + 1) << LINE_SHIFT) - 1),
+            PATTERN => (STRING_AXIS << AXIS_SHIFT, ((STRING_AXIS + 1) << AXIS_SHIFT) - 1),
             ALL if self.is_list() => {
-                let lines = [Line::Number, Line::String, Line::Time];
-                let line = lines.into_iter().find(|line| *line as u32 == self.low >> LINE_SHIFT);
-                (self.low & !LIST, line.map_or(u32::MAX, |line| short(line, &line.ends().1) | PATTERNS))
+                let axes = [Axis::Number, Axis::String, Axis::Time];
+                let axis = axes.into_iter().find(|axis| *axis as u32 == self.low >> AXIS_SHIFT);
+                (self.low & !LIST, axis.map_or(u32::MAX, |axis| short(axis, &axis.ends().1) | PATTERNS))
             }
             _ if self.is_list() => (self.low & !LIST, self.low & !LIST),
             _ => (self.low, self.high | PATTERNS),
@@ -130,18 +130,18 @@ impl Outline {
     /// the same. Strings have none: most are single values, whose cells would take bits of a signature and tell nothing more.
     pub(crate) fn cells(self) -> impl Iterator<Item = u32> {
         let common = match self.kind {
-            _ if self.low >> LINE_SHIFT == STRING_LINE => 0,
+            _ if self.low >> AXIS_SHIFT == STRING_AXIS => 0,
             POINT => u8::MAX,
             kind if kind > PATTERN && kind < HOLE => kind - PATTERN - 1,
             _ => 0,
         };
-        let begins = self.low << (u32::BITS - LINE_SHIFT);
+        let begins = self.low << (u32::BITS - AXIS_SHIFT);
         let cell = move |digits: u8| begins >> (u32::BITS - 4 * u32::from(digits)) | u32::from(digits) << 24;
         CELL_DIGITS.into_iter().filter(move |&digits| common >= digits).map(cell)
     }
 
     /// Whether the span may contain the other one.
-    pub(crate) fn may_contain(self, other: Outline) -> bool {
+    pub(crate) fn may_contain(self, other: CompactSpan) -> bool {
         match (self.kind, other.kind) {
             (POINT, _) => self == other,
             (PATTERN, PATTERN) => self.low & !other.low == 0 && self.high & !other.high == 0,
@@ -160,6 +160,6 @@ impl Outline {
     pub(crate) fn rank(self) -> u64 {
         let (low, high) = self.ends();
         let end = if self.kind == LEFT { high } else { low };
-        u64::from(high >> LINE_SHIFT) << 40 | u64::from(self.kind) << 32 | u64::from(end)
+        u64::from(high >> AXIS_SHIFT) << 40 | u64::from(self.kind) << 32 | u64::from(end)
     }
 }
