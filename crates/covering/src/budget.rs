@@ -1,38 +1,38 @@
-//! How much a change of a forest may do at a time, so that nobody else waits long.
+//! Limits the work of one change to a forest, so that it never blocks the broker for long.
 
 use crate::relation::pattern::{sets_with_patterns, size};
 use enroute_filter::{Conjunction, Constraint, Test, ValueSet};
 use std::cell::Cell;
 
-/// Steps that one change of a forest may spend on patterns: some milliseconds, in which tens of thousands are compared.
+/// Steps that one change may spend on patterns: a few milliseconds, enough for tens of thousands of comparisons.
 const MAX_PATTERN_STEPS: usize = 1 << 17;
 
-/// Intervals that one change of a forest may read of long sets that are much alike: some milliseconds, too.
+/// Intervals that one change may read from large, similar sets. This also takes a few milliseconds.
 const MAX_VALUES: usize = 1 << 16;
 
-/// Sets of so few intervals are compared in any case.
+/// Sets with at most this many intervals are always compared.
 const SMALL_SET_INTERVALS: usize = 16;
 
-/// Values of a long set that are tried before it is read as a whole.
+/// The number of values of a large set that are spot-checked before the whole set is read.
 const SAMPLES: usize = 4;
 
-/// Looking for these takes as long as reading so many.
+/// The cost of that spot check, in intervals.
 const SAMPLING_COST: usize = 64;
 
-/// Steps that comparing two patterns takes, roughly.
+/// The approximate cost of comparing two patterns, in steps.
 pub(crate) const COMPARISON_COST: usize = 4;
 
-/// So many bytes that a pattern is compared with are one step more.
+/// Comparing a pattern costs one extra step per this many bytes.
 const BYTES_PER_STEP: usize = 4;
 
-/// What one change may spend on moving conjunctions, in hundredths of a microsecond: some milliseconds. Small in tests, which otherwise
-/// would never see it reached.
+/// The budget of one change for moving conjunctions, in units of 10 ns: a few milliseconds. It is small in tests, so
+/// that they reach it.
 const MAX_MOVES: usize = if cfg!(test) { 300 } else { 1 << 17 };
 
-/// What it takes to move a conjunction, and each of its constraints as much again.
+/// The cost of moving a conjunction, and the additional cost of each of its constraints.
 const CONSTRAINT_COST: usize = 100;
 
-/// What one change of a forest may still spend: on comparing patterns, on comparing long sets of values, and on moving conjunctions.
+/// The work that one change may still spend on comparing patterns, comparing large value sets and moving conjunctions.
 #[derive(Clone, Debug)]
 pub(crate) struct WorkBudget {
     patterns: Cell<usize>,
@@ -51,7 +51,7 @@ impl Default for WorkBudget {
 }
 
 impl WorkBudget {
-    /// For two conjunctions alone: their values are compared, however many there are.
+    /// Returns the budget for comparing a single pair of conjunctions, which does not limit the number of values.
     pub(crate) fn for_pair() -> WorkBudget {
         WorkBudget { values: Cell::new(usize::MAX), ..WorkBudget::default() }
     }
@@ -61,17 +61,17 @@ impl WorkBudget {
         WorkBudget { patterns: Cell::new(steps), ..WorkBudget::default() }
     }
 
-    /// What is left for patterns, in steps of a search.
+    /// Returns the search steps that remain for patterns.
     pub(crate) fn steps_left(&self) -> usize {
         self.patterns.get()
     }
 
-    /// Takes off steps of a search, and says whether there were as many.
+    /// Charges search steps, and returns whether the budget covered them.
     pub(crate) fn take_steps(&self, steps: usize) -> bool {
         spend(&self.patterns, steps)
     }
 
-    /// Whether one more conjunction may become a root, or stop being one.
+    /// Returns whether one more conjunction may become a root or stop being one, and charges for the move.
     pub(crate) fn may_move(&self, conjunction: &Conjunction) -> bool {
         let may = self.may_move_more();
         let constraint = |it: &Constraint| match it.test() {
@@ -85,17 +85,17 @@ impl WorkBudget {
         may
     }
 
-    /// Whether any may.
     pub(crate) fn may_move_more(&self) -> bool {
         self.moves.get() > 0
     }
 
-    /// Looks at something that may have to be moved.
+    /// Charges for visiting a node that may have to move.
     pub(crate) fn charge_visit(&self) {
         spend(&self.moves, 1);
     }
 
-    /// Whether the first of two tests may equal or cover the second, as far as a glance tells, and they may still be read for that.
+    /// Charges for reading two tests. Returns `false` if the budget is exhausted, or if a spot check shows that `f`
+    /// cannot cover `g`.
     pub(crate) fn charge_values(&self, f: &Test, g: &Test) -> bool {
         let (Test::In(f), Test::In(g)) = (f, g) else { return true };
         if f.has_patterns() && g.has_patterns() {
@@ -106,7 +106,7 @@ impl WorkBudget {
             || (spend(&self.values, SAMPLING_COST) && !lacks_a_sample(f, g) && spend(&self.values, values))
     }
 
-    /// Whether two tests may still be compared.
+    /// Charges for comparing the patterns of two tests, and returns whether the budget covered it.
     pub(crate) fn charge_patterns(&self, f: &Test, g: &Test) -> bool {
         let Some((f, g)) = sets_with_patterns(f, g) else { return true };
         let [f_terms, g_terms] = [f, g].map(|set| set.strings().terms().len().max(1));
@@ -115,19 +115,18 @@ impl WorkBudget {
     }
 }
 
-/// Takes off what something costs, and says whether there was as much.
+/// Subtracts a cost, and returns whether enough was left.
 fn spend(left: &Cell<usize>, steps: usize) -> bool {
     let rest = left.get().checked_sub(steps);
     left.set(rest.unwrap_or(0));
     rest.is_some()
 }
 
-/// How many intervals a set has.
 pub(crate) fn interval_count(set: &ValueSet) -> usize {
     set.numbers().intervals().len() + set.times().intervals().len() + set.strings().intervals().len()
 }
 
-/// Whether one of some values of `g` is not in `f`: mostly so if `f` does not cover it.
+/// Returns whether a sampled value of `g` is missing from `f`, which is likely if `f` does not cover `g`.
 fn lacks_a_sample(f: &ValueSet, g: &ValueSet) -> bool {
     fn samples<V>(mut values: impl ExactSizeIterator<Item = V>) -> impl Iterator<Item = V> {
         let step = (values.len() / SAMPLES).max(1);

@@ -1,4 +1,4 @@
-//! Tests only: small domains, so that covering really happens, with the events that tell all their filters apart.
+//! Test domains that are small enough for covering to occur, with events that distinguish all their filters.
 
 use enroute_filter::{
     Class, Comparison, Conjunction, Constraint, Event, Filter, Limits, Number, Test, Timestamp, Value, ValueRef,
@@ -13,7 +13,7 @@ const STRINGS: [&str; 4] = ["", "a", "ab", "b"];
 const COMPARISONS: [Comparison; 6] =
     [Comparison::Eq, Comparison::Ne, Comparison::Lt, Comparison::Le, Comparison::Gt, Comparison::Ge];
 
-/// Tests on the numbers 0 to 3, and of presence.
+/// Returns tests on the numbers 0 to 3, and presence tests.
 pub(crate) fn number_tests() -> Vec<Test> {
     let mut tests = vec![Test::Absent, Test::Present, Test::In(ValueSet::all_of(Class::Number))];
     for value in 0..4 {
@@ -26,7 +26,7 @@ pub(crate) fn number_tests() -> Vec<Test> {
     distinct(tests)
 }
 
-/// Tests without patterns on some values of all classes.
+/// Returns tests without patterns on a few values of every type.
 pub(crate) fn mixed_tests() -> Vec<Test> {
     let mut tests = vec![Test::Absent, Test::Present];
     tests.extend(
@@ -45,7 +45,7 @@ pub(crate) fn mixed_tests() -> Vec<Test> {
     distinct(tests)
 }
 
-/// Tests with patterns, their complements, and unions with sets of strings.
+/// Returns tests with patterns, their complements, and their unions with string sets.
 pub(crate) fn pattern_tests() -> Vec<Test> {
     let like = |pattern| Test::like(pattern, None).expect("has no escape");
     let mut tests = vec![Test::suffix("b"), Test::suffix("ab"), Test::contains("a"), Test::contains("ab")];
@@ -76,7 +76,7 @@ fn values() -> Vec<Value> {
     scalars.into_iter().chain(STRINGS.map(Value::from)).collect()
 }
 
-/// Values at, and right beside, every boundary of the numbers' tests; `None` is "absent".
+/// Returns values at and next to every bound of the number tests. `None` stands for an absent attribute.
 pub(crate) fn number_points() -> Vec<Option<Value>> {
     let mut points = vec![None, Some(Value::Float(f64::NAN)), Some(Value::from("a"))];
     for value in 0..4 {
@@ -85,7 +85,7 @@ pub(crate) fn number_points() -> Vec<Option<Value>> {
     points
 }
 
-/// Values at, and right beside, every boundary of the mixed tests and of prefixes, and strings that tell patterns apart.
+/// Returns values at and next to every bound of the mixed tests, and strings that distinguish the patterns.
 pub(crate) fn mixed_points() -> Vec<Option<Value>> {
     let mut points = vec![None, Some(Value::Float(f64::NAN)), Some(Value::Bool(false)), Some(Value::Bool(true))];
     points.extend([0.0, 1.0, 2.5].into_iter().filter_map(Number::from_f64).flat_map(beside_number));
@@ -100,7 +100,7 @@ fn beside_number(number: Number) -> [Option<Value>; 3] {
     [number.predecessor(), Some(number), number.successor()].map(|near| near.map(|near| near.to_value().to_value()))
 }
 
-/// One event for each combination of points for the first so many names.
+/// Returns one event for each combination of points on the first `names` attributes.
 pub(crate) fn events(points: &[Option<Value>], names: usize) -> Vec<Event> {
     let mut builders = vec![Event::builder()];
     for name in &NAMES[..names] {
@@ -117,7 +117,7 @@ pub(crate) fn events(points: &[Option<Value>], names: usize) -> Vec<Event> {
     builders.into_iter().map(|builder| builder.build().expect("is small")).collect()
 }
 
-/// Conjunctions of tests on some of the first so many names.
+/// Generates conjunctions of tests on some of the first `names` attributes.
 pub(crate) fn conjunction(tests: Vec<Test>, names: usize) -> impl Strategy<Value = Conjunction> {
     let test = proptest::option::of(proptest::sample::select(tests));
     proptest::collection::vec(test, names).prop_map(|tests| {
@@ -126,7 +126,7 @@ pub(crate) fn conjunction(tests: Vec<Test>, names: usize) -> impl Strategy<Value
     })
 }
 
-/// Disjunctions of up to three such conjunctions.
+/// Generates disjunctions of up to three such conjunctions.
 pub(crate) fn filter(tests: Vec<Test>, names: usize) -> impl Strategy<Value = Filter> {
     proptest::collection::vec(conjunction(tests, names), 0..=3)
         .prop_map(|conjunctions| Filter::any_of(conjunctions, &Limits::default()).expect("is small"))
@@ -139,7 +139,7 @@ pub(crate) fn parsed(text: &str) -> Conjunction {
     conjunction.clone()
 }
 
-/// A conjunction of one constraint.
+/// Builds a conjunction of one constraint.
 pub(crate) fn single(name: &str, test: Test) -> Conjunction {
     Conjunction::new([Constraint::new(Arc::from(name), test)]).expect("satisfiable")
 }

@@ -1,4 +1,4 @@
-//! The naive scan: the truth that the other engines are tested against.
+//! The naive scan, which is the reference for testing other engines.
 
 use crate::{Owner, Scratch, SubscriptionId};
 use enroute_filter::{Event, Filter};
@@ -84,7 +84,7 @@ impl NaiveScan {
     }
 }
 
-/// An estimate of what a filter owns: its fixed parts, and its operands as they travel.
+/// Estimates the heap memory of a filter, from its fixed parts and the encoded size of its operands.
 fn filter_heap(filter: &Filter) -> usize {
     let constraint = size_of::<(enroute_filter::Constraint, std::sync::Arc<str>, enroute_filter::Test)>();
     let fixed: usize = filter

@@ -1,4 +1,4 @@
-//! Events that come together can be matched together, by several threads.
+//! Matches a batch of events on several threads.
 
 use crate::Scratch;
 use enroute_filter::Event;
@@ -15,7 +15,8 @@ pub fn answer_all<T: Send>(
     answer: impl Fn(&Event, &mut Scratch, &mut Vec<T>) + Sync,
 ) -> Vec<Vec<T>> {
     let mut answers: Vec<Vec<T>> = events.iter().map(|_| Vec::new()).collect();
-    // Each thread takes the next event: one may take a hundred times as long as another, and a thread may begin late.
+    // Each thread takes one event at a time, because one event may take a hundred times as long as another, and a
+    // thread may start late.
     let left = Mutex::new(events.iter().zip(&mut answers));
     let next = || left.lock().unwrap_or_else(PoisonError::into_inner).next();
     let work = |scratch: &mut Scratch| {
@@ -26,7 +27,7 @@ pub fn answer_all<T: Send>(
     if let Some((first, others)) = scratches.split_first_mut() {
         thread::scope(|scope| {
             for scratch in others {
-                // Where the system has no more threads, the others do it all.
+                // If a thread cannot be started, the others do its share.
                 let _ = thread::Builder::new().spawn_scoped(scope, || work(scratch));
             }
             work(first);

@@ -1,4 +1,4 @@
-//! What matching writes while it runs, kept apart from the engines so that they are matched through `&self`.
+//! The mutable state of matching. It is separate from the engines, so that they can match through `&self`.
 
 /// Reusable buffers for matching on one thread. A scratch works with any engine, regardless of its earlier use.
 ///
@@ -6,10 +6,10 @@
 #[derive(Clone, Debug, Default)]
 pub struct Scratch {
     pub(crate) marks: Marks,
-    /// The event as the production engine's slots see it.
+    /// The slot values and lookup buffers of the current event.
     pub(crate) state: crate::engine::EventState,
     pub(crate) counts: Counts,
-    /// For formulas that are reckoned together.
+    /// Buffers for evaluating many variants of a formula together.
     pub(crate) room: enroute_filter::Room,
 }
 
@@ -21,19 +21,19 @@ impl Scratch {
     }
 }
 
-/// What was counted.
+/// Counters for the work of matching.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counts {
-    /// How many events the production engine was asked about.
+    /// The number of events that an [`Enindex`](crate::Enindex) has matched with this scratch.
     pub(crate) events: u32,
-    /// How many subscriptions (or parts of them) the last event was tested against.
+    /// The number of subscriptions or rows that the last event was tested against.
     pub(crate) tested: usize,
-    /// The same of the last events together, with what they were found to match at a glance. Older ones fade.
+    /// A decaying sum over recent events of the tested rows and the certain matches.
     recent: usize,
 }
 
 impl Counts {
-    /// About so many events are in the sum.
+    /// The approximate number of events in that sum.
     const WINDOW_EVENTS: usize = 32;
 
     pub(crate) fn add_event(&mut self, tested: usize, found: usize) {
@@ -43,16 +43,16 @@ impl Counts {
     }
 }
 
-/// Which subscriptions or owners an event has reported.
+/// Tracks the subscriptions or owners that the current event has already reported.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Marks {
     event: u32,
-    /// By subscription or owner: the event that reported it.
+    /// For each subscription or owner, the number of the last event that reported it.
     reported: Vec<u32>,
 }
 
 impl Marks {
-    /// Starts an event on an engine with at most so many subscriptions or owners.
+    /// Starts a new event, for subscription or owner numbers below `reported`.
     pub(crate) fn begin(&mut self, reported: usize) {
         if self.event == u32::MAX {
             self.reported.clear();
@@ -68,7 +68,7 @@ impl Marks {
         self.reported[number as usize] == self.event
     }
 
-    /// Whether this is the first report of the number for this event.
+    /// Marks a number, and returns whether this is its first report for the event.
     pub(crate) fn report(&mut self, number: u32) -> bool {
         std::mem::replace(&mut self.reported[number as usize], self.event) != self.event
     }
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn nothing_of_an_earlier_event_survives_the_wrap_of_event_numbers() {
         let mut marks = Marks::default();
-        // The second round has the number of the first again.
+        // The second round reuses the event number of the first.
         for _ in 0..2 {
             marks.begin(1);
             assert_eq!(marks.event, 1);

@@ -1,11 +1,10 @@
-//! Hints to the processor's cache. They change no result.
+//! Prefetch hints for the CPU cache. They never change a result.
 
 #![allow(unsafe_code, reason = "the instruction has no safe form")]
 
-/// Bytes of a line of the cache.
 const CACHE_LINE_BYTES: usize = 64;
 
-/// Asks the processor to have a place of memory at hand soon.
+/// Hints that `address` will be read soon, so that the CPU starts to load its cache line.
 #[inline]
 pub fn prefetch<T>(address: &T) {
     prefetch_at(std::ptr::from_ref(address).cast());
@@ -16,14 +15,14 @@ fn prefetch_at(address: *const u8) {
     #[cfg(target_arch = "x86_64")]
     {
         use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-        // SAFETY: it changes nothing that a program can see, wherever the pointer leads.
+        // SAFETY: a prefetch has no visible effect and never faults, whatever the address.
         unsafe { _mm_prefetch::<_MM_HINT_T0>(address.cast()) };
     }
     #[cfg(not(target_arch = "x86_64"))]
     let _ = address;
 }
 
-/// Asks the processor for all cache lines of some items.
+/// Prefetches every cache line of a slice.
 #[inline]
 pub fn prefetch_all<T>(items: &[T]) {
     let bytes = items.as_ptr_range();

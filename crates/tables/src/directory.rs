@@ -1,53 +1,53 @@
-//! Finds things that stand elsewhere, by a hash of them.
+//! A hash index for values that are stored elsewhere.
 
 use crate::{Flat, hash_number};
 use std::hash::{BuildHasher, Hash};
 
-/// Numbers under hashes of 32 bits. The caller knows what a number stands for. `u32::MAX` is no number.
+/// Maps 32-bit hashes to numbers, such as indexes into the caller's own storage. `u32::MAX` is not a valid number.
 #[derive(Clone, Debug, Default)]
 pub struct Directory {
-    /// Each hash with its number. A hash is kept, as it takes long to compute it anew.
+    /// Pairs of hash and number. The hash is stored because recomputing it can be slow.
     items: Flat<(u32, u32)>,
-    /// Each directory has a secret of its own, so that nobody can choose keys that share a hash.
+    /// Each directory has its own random seed, so that clients cannot choose colliding keys.
     hasher: foldhash::fast::RandomState,
 }
 
 impl Directory {
-    /// The hash of a key in this directory.
+    /// Returns this directory's hash of a key.
     #[inline]
     pub fn hash(&self, key: impl Hash) -> u32 {
         self.hasher.hash_one(key) as u32
     }
 
-    /// Asks the processor for what finding this hash will need.
+    /// Prefetches the memory that a lookup of `hash` will read.
     #[inline]
     pub fn prefetch(&self, hash: u32) {
         self.items.prefetch(spread(hash));
     }
 
-    /// The number under this hash that `is_match` holds of.
+    /// Returns the number under `hash` that satisfies `is_match`.
     #[inline]
     pub fn find(&self, hash: u32, mut is_match: impl FnMut(u32) -> bool) -> Option<u32> {
         self.items.find(spread(hash), |&(other, number)| other == hash && is_match(number)).map(|&(_, number)| number)
     }
 
-    /// Adds a number that is not there yet.
+    /// Adds a number that is not yet present.
     pub fn insert(&mut self, hash: u32, number: u32) {
         self.items.insert(spread(hash), (hash, number), |&(hash, _)| spread(hash));
     }
 
-    /// Removes a number, if it is under this hash. Says whether it was.
+    /// Removes a number from under `hash`, and returns whether it was there.
     pub fn remove(&mut self, hash: u32, number: u32) -> bool {
         self.items.remove(spread(hash), |item| *item == (hash, number), |&(hash, _)| spread(hash))
     }
 
-    /// All numbers, if there never were more than so many: see [`Flat::all_if_few`].
+    /// Returns all numbers if the directory has never held more than `most`. See [`Flat::all_if_few`].
     #[inline]
     pub fn all_if_few(&self, most: usize) -> Option<impl Iterator<Item = u32>> {
         Some(self.items.all_if_few(most)?.map(|&(_, number)| number))
     }
 
-    /// Bytes in use.
+    /// Returns the allocated memory in bytes.
     pub fn memory_usage(&self) -> usize {
         self.items.memory_usage()
     }

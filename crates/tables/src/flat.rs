@@ -1,19 +1,19 @@
-//! A hash table of small items, for what is looked up most: an item is found by one access to memory, which can be asked for before.
+//! A hash table of small items for hot lookups. A lookup usually reads one cache line, which can be prefetched.
 //!
-//! Buckets are split one at a time, so that no insertion moves more than one bucket's items. A bucket is
-//! an array with linear probing; removing moves later items back, so that nothing is left of removed ones.
+//! It uses extendible hashing: buckets are split one at a time, so no insertion moves more than one bucket's items.
+//! Each bucket is an array with linear probing. Removal shifts later items back, so there are no tombstones.
 
 use std::mem::size_of;
 
-/// A bucket with more items is split; its array has room for twice as many. Most of what is looked up is not there, which a vacant slot
-/// tells.
+/// A bucket is split when it has this many items. Its array is at most half full, because most lookups miss and end at
+/// the first vacant slot.
 const MAX_BUCKET_ITEMS: usize = 512;
-/// No bucket is split beyond this depth, so that equal hashes cannot make the directory explode.
+/// No bucket is split beyond this depth, so that similar hashes cannot make the directory explode.
 const MAX_DEPTH: u32 = 20;
 
-/// Items of a [`Flat`].
+/// An item of a [`Flat`].
 pub trait Item: Copy + PartialEq {
-    /// What stands where there is none.
+    /// The value of an empty slot. It must never be inserted.
     const VACANT: Self;
 }
 
@@ -25,10 +25,10 @@ impl Item for (u32, u32) {
     const VACANT: Self = (u32::MAX, u32::MAX);
 }
 
-/// Items under hashes of 64 bits, which the caller computes.
+/// A hash table whose 64-bit hashes the caller computes.
 #[derive(Clone, Debug)]
 pub struct Flat<T> {
-    /// The bucket of each value of the `depth` lowest of the directory's bits of a hash.
+    /// The bucket number for each value of the lowest `depth` bits of [`directory_bits`].
     directory: Vec<u32>,
     buckets: Vec<Bucket<T>>,
     depth: u32,
@@ -38,7 +38,7 @@ pub struct Flat<T> {
 struct Bucket<T> {
     depth: u32,
     count: u32,
-    /// Empty, or as long as a power of two.
+    /// The length is zero or a power of two.
     slots: Box<[T]>,
 }
 
@@ -48,13 +48,13 @@ impl<T> Default for Flat<T> {
     }
 }
 
-/// The bits of a hash that choose the bucket; the lowest choose the slot.
+/// Returns the bits of a hash that select the bucket. The lowest bits select the slot.
 fn directory_bits(hash: u64) -> usize {
     (hash >> 28) as usize
 }
 
 impl<T: Item> Bucket<T> {
-    /// The slots from the one of a hash on, each once.
+    /// Returns the probe sequence of a hash, which visits each slot once.
     #[inline]
     fn slots_from(&self, hash: u64) -> impl Iterator<Item = usize> + use<T> {
         let length = self.slots.len();
@@ -111,7 +111,7 @@ impl<T: Item> Bucket<T> {
             if item == T::VACANT {
                 break;
             }
-            // It may move back unless it would then stand before its own slot.
+            // The item may move back, unless that would put it before its home slot.
             let distance = index.wrapping_sub(hash_of(&item) as usize) & mask;
             if distance >= (index.wrapping_sub(gap) & mask) {
                 self.slots[gap] = item;
@@ -136,7 +136,7 @@ impl<T: Item> Flat<T> {
         Some(&mut self.buckets[bucket as usize])
     }
 
-    /// Asks the processor for what finding an item of this hash will need.
+    /// Prefetches the memory that a lookup of `hash` will read.
     #[inline]
     pub fn prefetch(&self, hash: u64) {
         if let Some(bucket) = self.bucket(hash)
@@ -146,21 +146,21 @@ impl<T: Item> Flat<T> {
         }
     }
 
-    /// The item of this hash that `equal` holds of.
+    /// Returns the item with this hash that satisfies `equal`.
     #[inline]
     pub fn find(&self, hash: u64, equal: impl FnMut(&T) -> bool) -> Option<&T> {
         let bucket = self.bucket(hash)?;
         bucket.find_slot(hash, equal).map(|index| &bucket.slots[index])
     }
 
-    /// As [`Flat::find`]. The item must keep its hash.
+    /// Like [`Flat::find`], but mutable. The item's hash must not change.
     pub fn find_mut(&mut self, hash: u64, equal: impl FnMut(&T) -> bool) -> Option<&mut T> {
         let bucket = self.bucket_mut(hash)?;
         bucket.find_slot(hash, equal).map(|index| &mut bucket.slots[index])
     }
 
-    /// All items, if there never were more than so many, in no order that means anything. A table that was larger keeps its room, and to go
-    /// through that would take long.
+    /// Returns all items in arbitrary order, if the table has never held more than `most`. A table that was once larger
+    /// keeps its capacity, which would be slow to scan.
     #[inline]
     pub fn all_if_few(&self, most: usize) -> Option<impl Iterator<Item = &T>> {
         let slots: &[T] = match &*self.buckets {
@@ -171,7 +171,7 @@ impl<T: Item> Flat<T> {
         Some(slots.iter().filter(|item| **item != T::VACANT))
     }
 
-    /// Adds an item that is not there yet.
+    /// Adds an item that is not yet present. `hash_of` returns the hash of any stored item.
     pub fn insert(&mut self, hash: u64, item: T, hash_of: impl Fn(&T) -> u64) {
         if self.buckets.is_empty() {
             self.buckets.push(Bucket { depth: 0, count: 0, slots: Box::default() });
@@ -206,13 +206,13 @@ impl<T: Item> Flat<T> {
         }
     }
 
-    /// Removes the item that `equal` holds of. Says whether there was one.
+    /// Removes the item that satisfies `equal`, and returns whether there was one.
     pub fn remove(&mut self, hash: u64, equal: impl FnMut(&T) -> bool, hash_of: impl Fn(&T) -> u64) -> bool {
         let Some(bucket) = self.bucket_mut(hash) else { return false };
         bucket.find_slot(hash, equal).map(|index| bucket.remove(index, &hash_of)).is_some()
     }
 
-    /// Bytes in use.
+    /// Returns the allocated memory in bytes.
     pub fn memory_usage(&self) -> usize {
         let slots: usize = self.buckets.iter().map(|bucket| size_of_val(&*bucket.slots)).sum();
         slots + self.buckets.capacity() * size_of::<Bucket<T>>() + self.directory.capacity() * size_of::<u32>()
@@ -243,7 +243,7 @@ mod tests {
     #[test]
     fn holds_what_was_inserted_and_not_removed() {
         let number_of = |item: &(u32, u32)| u64::from(item.0);
-        // Hashes as they should be, some alike, all alike.
+        // The masks give good hashes, many collisions, and only collisions.
         for mask in [u64::MAX, 31, 0] {
             let hash = |item: &(u32, u32)| hash_number(number_of(item), 7) & mask;
             let (mut table, mut model, mut random) = (Flat::<(u32, u32)>::default(), BTreeSet::new(), Random(1));

@@ -1,8 +1,10 @@
-//! Tables for millions of items. They grow piece by piece, so that no insertion waits for a whole table to be copied.
+//! Tables for millions of items. They grow incrementally, so that no insertion copies a whole table.
 //!
-//! At that size a look-up mostly waits for memory. So a caller can [ask](prefetch) for many places first, and wait for all of them once.
+//! At that size, a lookup mostly waits for memory. A caller can [`prefetch`] many addresses first, so that the waits
+//! overlap.
 //!
-//! Filters, the matcher, the covering forest and the broker's core share this crate, and [sort](Order) by it. Programs have no use for it.
+//! The filter, matcher, covering and broker crates share this crate, including its [sorting](Order). Applications do
+//! not need it.
 
 mod cache;
 mod directory;

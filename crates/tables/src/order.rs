@@ -1,22 +1,22 @@
-//! Sorting that takes little code in a small program.
+//! Sorting that adds little code to a small binary.
 //!
-//! The standard library's sort is some 3 kB of code for each type and comparison. A program that is built with `--cfg enroute_small` has
-//! one heap sort for all instead. Any other has the standard one.
+//! The standard library's sort takes about 3 kB of code for each type and comparison. A build with `--cfg
+//! enroute_small` uses one shared heap sort instead. All other builds use the standard sort.
 
 use std::cmp::Ordering;
 
-/// Sorts in place. Items that compare equal come in no order that means anything.
+/// Unstable in-place sorting: equal items end up in arbitrary order.
 pub trait Order<T> {
-    /// As [`slice::sort_unstable_by`].
+    /// Sorts like [`slice::sort_unstable_by`].
     fn order_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
 
-    /// As [`slice::sort_unstable_by_key`].
+    /// Sorts like [`slice::sort_unstable_by_key`].
     #[inline]
     fn order_by_key<K: Ord>(&mut self, mut key: impl FnMut(&T) -> K) {
         self.order_by(|a, b| key(a).cmp(&key(b)));
     }
 
-    /// As [`slice::sort_unstable`].
+    /// Sorts like [`slice::sort_unstable`].
     fn order(&mut self)
     where
         T: Ord;
@@ -37,7 +37,7 @@ impl<T> Order<T> for [T] {
     }
 }
 
-/// What the heap sort does with the items at two places.
+/// An operation of the heap sort on the items at two indexes.
 #[derive(Clone, Copy)]
 enum Step {
     IsLess,
@@ -56,7 +56,7 @@ fn by_heap<T>(items: &mut [T], mut compare: impl FnMut(&T, &T) -> Ordering) {
 
 #[inline(never)]
 fn heap_sort(length: usize, take: &mut dyn FnMut(Step, usize, usize) -> bool) {
-    // First the heap is built. Then its top goes behind it, again and again.
+    // The first phase builds the heap. The second repeatedly moves its top to the end.
     let building = (0..length / 2).rev().map(|top| (top, length));
     for (mut parent, end) in building.chain((1..length).rev().map(|end| (0, end))) {
         if end < length {

@@ -1,15 +1,15 @@
-//! A vector in pages, so that growing never moves what is there.
+//! A slab that is stored in pages, so that growing never copies all values.
 
 use std::mem::size_of;
 use std::ops::{Index, IndexMut};
 
 const PAGE_LEN: usize = 1024;
 
-/// Values under small numbers; the number of a removed value goes to a later one. No operation moves more than a page.
+/// Stores values under small numbers, and reuses the numbers of removed values. No operation moves more than one page.
 #[derive(Clone, Debug)]
 pub struct Pages<T> {
     pages: Vec<Vec<T>>,
-    /// In pages too; all but the last are full.
+    /// The free list, also in pages. All pages but the last are full.
     vacant: Vec<Vec<u32>>,
 }
 
@@ -20,7 +20,7 @@ impl<T> Default for Pages<T> {
 }
 
 impl<T> Pages<T> {
-    /// Keeps a value; says its number.
+    /// Stores a value and returns its number.
     pub fn insert(&mut self, value: T) -> u32 {
         if let Some(number) = self.vacant.last_mut().and_then(Vec::pop) {
             self.vacant.pop_if(|page| page.is_empty());
@@ -32,37 +32,37 @@ impl<T> Pages<T> {
         u32::try_from(page * PAGE_LEN + self.pages[page].len() - 1).expect("fewer than 2^32 values fit into memory")
     }
 
-    /// Gives a number back; what stands there is of no use any more.
+    /// Frees a number for reuse. The old value stays in memory until then.
     pub fn vacate(&mut self, number: u32) {
         push(&mut self.vacant, number);
     }
 
-    /// How many values there are, without those of vacant numbers.
+    /// Returns the number of values, not counting vacated ones.
     pub fn len(&self) -> usize {
         len(&self.pages) - len(&self.vacant)
     }
 
-    /// Whether all numbers are vacant.
+    /// Returns whether all numbers are vacant.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The numbers that the next values get, if none is given back meanwhile.
+    /// Returns the numbers that the next insertions will get, provided that none is vacated meanwhile.
     pub fn next_numbers(&self) -> impl Iterator<Item = u32> {
         self.vacant.iter().flatten().rev().copied().chain(self.bound() as u32..)
     }
 
-    /// Every number is smaller.
+    /// Returns an exclusive upper bound on all numbers.
     pub fn bound(&self) -> usize {
         len(&self.pages)
     }
 
-    /// All values, those of vacant numbers too.
+    /// Returns all values, including vacated ones.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.pages.iter().flatten()
     }
 
-    /// Bytes of the pages, without what the values own.
+    /// Returns the bytes allocated for the pages, excluding memory that the values own.
     pub fn memory_usage(&self) -> usize {
         memory_usage(&self.pages) + memory_usage(&self.vacant)
     }
@@ -75,7 +75,7 @@ fn len<T>(pages: &[Vec<T>]) -> usize {
 /// Appends a value to the last page, or to a new one if that is full.
 fn push<T>(pages: &mut Vec<Vec<T>>, value: T) {
     if pages.last().is_none_or(|page| page.len() == PAGE_LEN) {
-        // The first page grows as it is filled, so that a small table is small.
+        // The first page grows on demand, so that a small table stays small.
         pages.push(if pages.is_empty() { Vec::new() } else { Vec::with_capacity(PAGE_LEN) });
     }
     pages.last_mut().expect("there is one now").push(value);

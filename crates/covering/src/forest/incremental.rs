@@ -1,12 +1,12 @@
-//! Changes that take long, in pieces.
+//! Splits long changes to a forest into short steps.
 //!
-//! A conjunction may come to cover hundreds of thousands of roots, or leave as many behind. Nobody else is to wait for all of them to be
-//! moved. So a change moves as many as take some milliseconds, and [`Forest::settle`] goes on. Meanwhile others are told of more than
-//! the roots, never of less:
+//! One conjunction can cover hundreds of thousands of roots, or leave as many behind when it is removed. To avoid
+//! blocking the broker, a change moves nodes for a few milliseconds only, and [`Forest::settle`] continues. Meanwhile
+//! the forest announces more than the true roots, never less:
 //!
-//! - a root that may still cover others stands beside them;
-//! - a node that nobody wants any more stays as long as it has children, and gets no new ones from elsewhere;
-//! - TRUE stands as long as there are roots of which others are not told.
+//! - A new root coexists with the roots that it covers but that have not moved yet.
+//! - A node without owners remains until it has no children, and receives no new ones from elsewhere.
+//! - TRUE remains as long as any root is unannounced.
 
 use super::{Everything, Forest, Moves, RootChange, RootDifference, is_above, sorted};
 use crate::budget::WorkBudget;
@@ -16,14 +16,14 @@ use enroute_filter::Conjunction;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What is left to do.
+/// Work that remains to be done.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Deferred {
     /// Roots that may cover other roots.
     pub(super) covering: BTreeSet<NodeId>,
-    /// Nodes that nobody wants any more.
+    /// Nodes that have lost their last owner.
     pub(super) unowned: BTreeSet<NodeId>,
-    /// Others are not told of roots with lesser numbers, as TRUE covers them.
+    /// Roots with lower ids are not announced, because TRUE covers them.
     hidden: u32,
 }
 
@@ -45,7 +45,7 @@ impl Forest {
         self.everything.as_ref().is_none_or(|it| !it.owners.is_empty() && self.hides_all())
     }
 
-    /// Ends what a change began, and says how all of it together changes the roots, sorted.
+    /// Finishes all deferred work, and returns the sorted net change, including `change`.
     pub(super) fn settled_after(&mut self, change: RootChange) -> RootChange {
         if self.is_settled() {
             return sorted(change);
@@ -70,17 +70,16 @@ impl Forest {
         }
     }
 
-    /// Whether others are told of TRUE alone.
+    /// Returns whether TRUE is the only announced root.
     pub(super) fn hides_all(&self) -> bool {
         self.deferred.hidden == u32::MAX
     }
 
-    /// Whether others are told of a root.
     pub(super) fn is_announced(&self, root: NodeId) -> bool {
         root.0 >= self.deferred.hidden
     }
 
-    /// Roots that another one covers, as many as may be moved. If that is not all of them, it is noted.
+    /// Finds the roots that `id` covers, as many as the budget allows to move. If more remain, the search is deferred.
     pub(super) fn covered_within_budget(
         &mut self,
         id: NodeId,
@@ -101,7 +100,7 @@ impl Forest {
         covered
     }
 
-    /// Hangs more roots under one that covers them.
+    /// Continues to attach covered roots to `id`.
     fn demote_more(&mut self, id: NodeId, budget: &WorkBudget) -> RootChange {
         let query = self.index.analyze(self.nodes.conjunction(id));
         let narrowest = self.index.narrowest(&query).expect("TRUE is no node");
@@ -111,7 +110,7 @@ impl Forest {
         self.announce(moves, None)
     }
 
-    /// Finds new places for the children of a node that nobody wants, as many as may be moved. Without children it goes.
+    /// Moves the children of a node without owners, as far as the budget allows. The node is removed once it has none.
     pub(super) fn release(&mut self, id: NodeId, budget: &WorkBudget) -> RootChange {
         let may_move = |child: &NodeId| budget.may_move(self.nodes.conjunction(*child));
         let children: Vec<NodeId> = self.nodes.children(id).take_while(may_move).collect();
@@ -119,7 +118,7 @@ impl Forest {
             self.nodes.take(child);
         }
         let is_last = self.nodes.children(id).next().is_none();
-        // If all went at once, then none of the children covers a root that was there beside the node.
+        // If all children move in one step, none of them covers a root that existed beside this node.
         let is_first = !self.deferred.unowned.remove(&id);
         let may_cover_roots = !(is_first && is_last) || self.deferred.covering.contains(&id);
         let mut moves = Moves::with(budget);
@@ -152,11 +151,11 @@ impl Forest {
         change
     }
 
-    /// Somebody wants a node again that was about to go.
+    /// Gives an owner to a node that was being removed.
     pub(super) fn revive(&mut self, id: NodeId, owner: u64) {
         self.nodes.set_owner(id, owner);
         if self.nodes.is_root(id) {
-            // Some of what it covers have become roots.
+            // Some of its former children have become roots.
             self.deferred.covering.insert(id);
         }
     }
@@ -178,7 +177,7 @@ impl Forest {
         RootChange::default()
     }
 
-    /// Tells others of fewer roots while somebody wants everything, of more while nobody does, and then no longer of TRUE.
+    /// Withdraws some roots while TRUE has owners. Once it has none, announces them again and finally withdraws TRUE.
     fn update_hidden(&mut self, budget: &WorkBudget) -> RootChange {
         let Some(everything) = &self.everything else { return RootChange::default() };
         let (is_wanted, slots) = (!everything.owners.is_empty(), self.nodes.slots());
@@ -193,7 +192,7 @@ impl Forest {
             }
         }
         let change = if is_wanted {
-            // Those that come later are hidden, too.
+            // `u32::MAX` also hides the nodes that are added later.
             self.deferred.hidden = if hidden == slots { u32::MAX } else { hidden };
             RootChange { added: Vec::new(), removed: roots }
         } else {

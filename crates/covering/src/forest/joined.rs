@@ -1,7 +1,7 @@
-//! The roots of two forests together.
+//! The combined roots of two forests.
 //!
-//! One forest over all would hold most conjunctions a second time. Here the forests stay as they are, and what is kept beside them is
-//! only which root hides which root of the other one.
+//! A third forest over both would store most conjunctions twice. Instead, the two forests stay as they are, and this
+//! module only records which root hides which root of the other forest.
 
 use crate::budget::WorkBudget;
 use crate::forest::summary::PredicateSummary;
@@ -37,34 +37,34 @@ impl Part {
 #[derive(Clone, Debug, Default)]
 pub struct Joined {
     sides: [Side; 2],
-    /// The last number that a hidden or late root got.
+    /// The last sequence number given to a hidden or retired root.
     last: u64,
-    /// Roots that their forest has no more, to be forgotten in this order.
+    /// Retired roots, in the order in which they will be dropped.
     leaving: VecDeque<(Part, Arc<Conjunction>)>,
-    /// Roots that may cover more in the other forest.
+    /// Roots that may cover more roots of the other forest.
     pending: VecDeque<(Part, Arc<Conjunction>)>,
 }
 
-/// A forest, and what there is between its roots and those of the other one.
+/// One forest, and the relations between its roots and those of the other.
 #[derive(Clone, Debug, Default)]
 struct Side {
     forest: Forest,
-    /// Roots that one of the other forest covers, each with that one, and with its number among those that it hides.
+    /// For each root that the other forest covers, the covering root and the key in that root's `hides` entry.
     hidden: Map<(Arc<Conjunction>, u64)>,
-    /// Roots that hide some in the other forest, each with these, by number.
+    /// For each root that hides roots of the other forest, those roots by sequence number.
     hides: Map<BTreeMap<u64, Arc<Conjunction>>>,
-    /// Roots that the forest has no more, and that are still there for others, numbered.
+    /// Roots that have left the forest but are still announced, with their sequence numbers.
     retired: Map<u64>,
 }
 
-/// Among more roots of the other forest none is looked for a second time, which takes long. So there may be more roots than need be.
+/// If the other forest has more roots, an unfinished search is too slow to repeat. Redundant roots may then remain.
 const MAX_SEARCHED_ROOTS: usize = 1 << 17;
 
-/// Something for each of some roots. Found by their hashes, as long ones take long to compare.
+/// A map from roots. It is hashed, because comparing large conjunctions is slow.
 type Map<T> = HashMap<Arc<Conjunction>, T, foldhash::fast::RandomState>;
 
 impl Side {
-    /// A root does not hide the one with that number any more.
+    /// Records that `coverer` no longer hides the root with this sequence number.
     fn show(&mut self, coverer: &Arc<Conjunction>, number: u64) {
         if let Some(hidden) = self.hides.get_mut(coverer) {
             hidden.remove(&number);
@@ -84,7 +84,7 @@ impl Side {
     fn find_coverer(&self, conjunction: &Arc<Conjunction>, budget: &WorkBudget) -> Option<Arc<Conjunction>> {
         let is_shown = |root: &Conjunction| !self.hidden.contains_key(root);
         if self.retired.contains_key(conjunction) && is_shown(conjunction) {
-            // Others know it from there, and get to keep it.
+            // The retired root is still announced, so keeping it avoids a change.
             return Some(conjunction.clone());
         }
         self.forest.find_root_above(conjunction, budget, is_shown).map(|root| Arc::new(root.clone()))
@@ -135,7 +135,7 @@ impl Joined {
                 if self.sides[part as usize].hidden.contains_key(root) {
                     continue;
                 }
-                // It has never been away, but perhaps there is something above it by now.
+                // The root was never withdrawn, but the other forest may cover it by now.
                 roots.remove(root.clone());
             }
             self.add(part, root, &budget, &mut roots);
@@ -170,7 +170,7 @@ impl Joined {
         self.leaving.is_empty() && self.pending.is_empty() && self.sides.iter().all(|side| side.forest.is_settled())
     }
 
-    /// Shows a root or hides it, whichever it takes.
+    /// Announces a new root, or hides it if the other forest covers it.
     fn add(&mut self, part: Part, root: &Arc<Conjunction>, budget: &WorkBudget, roots: &mut RootDifference) {
         let other = &self.sides[part.other() as usize];
         if other.forest.is_empty() && other.retired.is_empty() {
@@ -183,7 +183,7 @@ impl Joined {
         self.hide_covered(part, root, budget, roots);
     }
 
-    /// Hides what a root covers in the other forest, as much as there is time for.
+    /// Hides the roots of the other forest that `root` covers, as far as the budget allows.
     fn hide_covered(&mut self, part: Part, root: &Arc<Conjunction>, budget: &WorkBudget, roots: &mut RootDifference) {
         let other = &self.sides[part.other() as usize];
         let (covered, is_searchable) =
@@ -203,20 +203,20 @@ impl Joined {
         self.sides[part as usize].hidden.insert(root, (coverer, self.last));
     }
 
-    /// Forgets roots that are gone, as far as there is time.
+    /// Drops retired roots, as far as the budget allows.
     fn drain_retired(&mut self, budget: &WorkBudget, roots: &mut RootDifference) {
         while let Some((part, root)) = self.leaving.pop_front() {
-            // Perhaps it has come back.
+            // The root may have been added again.
             if self.sides[part as usize].retired.contains_key(&root) && !self.remove(part, &root, budget, roots) {
                 return self.leaving.push_front((part, root));
             }
         }
     }
 
-    /// Finds anew what hides those that a root hid, and forgets it. No if those are too many for now.
+    /// Reassigns the roots that `root` hides, and then drops it. Returns `false` if the budget runs out first.
     fn remove(&mut self, part: Part, root: &Arc<Conjunction>, budget: &WorkBudget, roots: &mut RootDifference) -> bool {
         let [this, other] = [part, part.other()].map(|part| part as usize);
-        // If the other forest has the same, that takes its place at the end, and others notice nothing.
+        // An equal root of the other forest takes over last, so that the announced set does not change.
         let mut same = None;
         while let Some(hidden) = self.sides[this].hides.get(root)
             && let Some((&number, covered)) = hidden.iter().find(|(number, _)| Some(**number) != same)
@@ -255,7 +255,7 @@ mod tests {
     use proptest::prelude::*;
     use std::collections::BTreeSet;
 
-    /// Which forest, which conjunction of a pool, and whether it is inserted or removed.
+    /// The forest, an index into the pool, and whether the step is an insertion.
     type Step = (bool, prop::sample::Index, bool);
 
     fn pool_and_steps(tests: Vec<Test>) -> impl Strategy<Value = (Vec<Conjunction>, Vec<Step>)> {
@@ -267,7 +267,7 @@ mod tests {
         roots.into_iter().collect()
     }
 
-    /// Both, one forest over everything, and the roots that others were told of.
+    /// The joined forests, a single reference forest, and the roots announced so far.
     #[derive(Default)]
     struct Harness {
         joined: Joined,
@@ -297,7 +297,7 @@ mod tests {
         }
     }
 
-    /// Takes the steps, then removes all. Now and then `check` sees both beside one forest over everything.
+    /// Runs the steps and then removes everything. At intervals, `check` compares the result with the reference forest.
     fn run(pool: &[Conjunction], steps: &[Step], check: impl Fn(&Joined, &Forest)) {
         let mut it = Harness::default();
         let steps = steps.iter().map(|(is_first, index, is_insert)| (*is_first, index.index(pool.len()), *is_insert));
@@ -342,7 +342,7 @@ mod tests {
             run(&pool, &steps, have_the_same_roots);
         }
 
-        /// What covers what is not decided for all patterns, so that there may be a root more.
+        /// Covering is not decided for all patterns, so there may be redundant roots.
         #[test]
         fn roots_cover_all_with_patterns((pool, steps) in pool_and_steps(pattern_tests())) {
             run(&pool, &steps, |joined, all| {

@@ -1,35 +1,35 @@
-//! The covering forest: conjunctions ordered by covering, its roots being all that anybody else needs to know.
+//! The covering forest: conjunctions ordered by covering. Only its roots need to be announced to other brokers.
 //!
-//! Each distinct conjunction is one node with the set of its owners. A node that another one covers hangs under *one* such
-//! node (any of them: the forest answers what its roots are, not who else covers whom), so that
+//! Each distinct conjunction is one node with a set of owners. A covered node is the child of *one* node that covers
+//! it. Any such node will do, because the forest only has to know its roots. The invariants are:
 //!
 //! 1. a parent covers its children;
 //! 2. no root is covered by any other node;
 //! 3. each node has an owner.
 //!
-//! From these follows that the roots are the maximal conjunctions, whatever was inserted and removed in whatever order.
+//! It follows that the roots are the maximal conjunctions, regardless of the order of insertions and removals.
 //!
-//! **Insert.** If a root covers the new conjunction, it becomes that root's child. Else it is a root, and the roots that it
-//! covers become its children, each keeping its own tree. The [index](crate::index) finds both.
+//! **Insert.** If a root covers the new conjunction, the conjunction becomes its child. Otherwise it becomes a root,
+//! and the roots that it covers become its children, with their subtrees. The [index](crate::index) finds both.
 //!
-//! **Remove.** The children of an inner node go to its parent, which covers them too. The children of a root are inserted
-//! anew, trees and all, each after all that may cover it: first those with few constraints, then those with wide ones. So
-//! none of them covers a root that is there. On the way a *trail* is kept, the last child and its ancestors: most children
-//! hang themselves under one of these, and need not ask the index. What is not on the way to the last child leaves the trail
-//! for good, so that the trail costs as much as there are children. (Of a chain `a >= 1`, `a >= 2`, ... each link thus hangs under
-//! the one before, and a removal of the greatest moves one; where two attributes are bounded, the trees are Cartesian trees,
-//! in which most nodes have few children.)
+//! **Remove.** The children of an inner node move to its parent, which also covers them. The children of a root are
+//! reinserted with their subtrees, each after all that could cover it: those with few constraints first, and among them
+//! the wide ones first. So none of them covers an existing root. Reinsertion keeps a *trail*, a stack of the last child
+//! and its ancestors. Most children can be attached to a node on the trail without an index lookup. A popped node never
+//! returns, so the trail's cost is linear in the number of children. In a chain `a >= 1`, `a >= 2`, ... each link ends
+//! up below the previous one, and removing the root moves one node. With bounds on two attributes the trees are
+//! Cartesian trees, in which most nodes have few children.
 //!
-//! **Equivalents.** Two conjunctions that cover each other without being equal (possible with patterns only) are ordered by
-//! [`Ord`]: the smaller one stands above, so that there is one root whoever came first.
+//! **Equivalent conjunctions.** With patterns, two different conjunctions can cover each other. The smaller one by
+//! [`Ord`] becomes the parent, so the root does not depend on which came first.
 //!
-//! **Very many patterns.** Comparing them one by one is given up after some milliseconds of one change, be it of a single conjunction
-//! or of many together. What was not compared counts as not covered, and is a root more than need be. So does what a look-up has not
-//! reached when it has ruled out thousands of `IN` lists.
+//! **Very many patterns.** One change, whether of a single conjunction or a batch, stops comparing patterns after a few
+//! milliseconds. A conjunction that was not compared counts as not covered, and becomes a redundant root. The same
+//! holds for candidates that a lookup has not reached when it has rejected thousands of `IN` lists.
 //!
-//! **TRUE** covers all, and stands beside the nodes: who comes to want everything, or no longer does, moves none of them.
+//! **TRUE** covers everything and is stored apart from the nodes, so adding or removing it moves none of them.
 //!
-//! **What takes long** is done in pieces: see [`incremental`].
+//! **Long operations** are split into steps: see [`incremental`].
 
 mod incremental;
 pub(crate) mod joined;
@@ -56,20 +56,20 @@ use std::sync::Arc;
 pub struct Forest {
     nodes: Nodes,
     index: RootIndex,
-    /// There as long as others are told of it.
+    /// TRUE, for as long as it is announced.
     everything: Option<Everything>,
-    /// How many roots others are told of.
+    /// The number of announced roots.
     root_count: usize,
     deferred: Deferred,
 }
 
-/// More conjunctions are not looked through for a summary.
+/// Larger forests are not searched for their largest roots.
 const MAX_SUMMARIZED_NODES: usize = 1 << 14;
 
-/// Fewer conjunctions stand in the processor's cache. Few in tests, which otherwise would never see more.
+/// Smaller forests fit in the CPU cache and need no prefetching. It is low in tests, so that they reach it.
 const PREFETCH_THRESHOLD: usize = if cfg!(test) { 1 } else { 8_192 };
 
-/// TRUE, and who wants it: nobody any more if it is about to go.
+/// TRUE and its owners. There are no owners while it is being removed.
 #[derive(Clone, Debug)]
 struct Everything {
     conjunction: Conjunction,
@@ -98,14 +98,14 @@ impl RootChange {
 /// Accumulates several [`RootChange`]s into one. An addition and a removal of the same root cancel out.
 #[derive(Clone, Debug, Default)]
 pub struct RootDifference {
-    /// Each with whether it was added, and its place in the order of the changes.
+    /// For each root, whether it was added, and its sequence number among the changes.
     changes: HashMap<Arc<Conjunction>, (bool, u64), foldhash::fast::RandomState>,
-    /// The only change so far, kept outside `changes`: mostly there is no other.
+    /// The first change, while it is the only one. This common case needs no hashing.
     only: RootChange,
     last: u64,
 }
 
-/// The nodes that a change has made roots, and those that it has hung under others.
+/// The nodes that one change has promoted to roots, and the roots that it has demoted to children.
 struct Moves<'a> {
     promoted: Vec<NodeId>,
     demoted: Vec<NodeId>,
@@ -250,7 +250,7 @@ impl Forest {
         (&self.index, &self.nodes)
     }
 
-    /// A root that covers a conjunction, or equals it, and that `is_wanted`.
+    /// Finds an announced root that covers or equals `conjunction` and satisfies `is_wanted`.
     pub(crate) fn find_root_above(
         &self,
         conjunction: &Conjunction,
@@ -268,7 +268,7 @@ impl Forest {
         found.map(|root| self.nodes.conjunction(root))
     }
 
-    /// Whether others are told of this root.
+    /// Returns whether `conjunction` is an announced root.
     pub(crate) fn announces(&self, conjunction: &Conjunction) -> bool {
         match conjunction.constraints().is_empty() {
             true => self.everything.is_some(),
@@ -276,13 +276,14 @@ impl Forest {
         }
     }
 
-    /// The root that a conjunction equals.
+    /// Finds the root that equals `conjunction`.
     fn find_root(&self, conjunction: &Conjunction) -> Option<NodeId> {
         let found = self.nodes.find(conjunction, self.nodes.hash(conjunction));
         found.filter(|id| self.nodes.is_root(*id))
     }
 
-    /// Roots that a conjunction covers or equals, and that are `wanted`: as many as may be moved, and TRUE is none of them.
+    /// Finds the roots that `conjunction` covers or equals and that satisfy `is_wanted`, as many as the budget allows
+    /// to move. TRUE is never among them.
     pub(crate) fn find_roots_below(
         &self,
         conjunction: &Conjunction,
@@ -313,7 +314,7 @@ impl Forest {
         if self.len() > MAX_SUMMARIZED_NODES {
             return None;
         }
-        // Of those that stand for equally many, any will do: some take long to compare.
+        // Ties are broken by node id, because comparing conjunctions can be slow.
         let mut roots: Vec<(usize, NodeId)> = self.nodes.roots().map(|root| (self.owners_below(root), root)).collect();
         if let Some(Everything { conjunction, owners }) = &self.everything {
             let example = roots.first().map(|(_, root)| self.nodes.conjunction(*root).clone());
@@ -328,7 +329,7 @@ impl Forest {
         Some(roots.into_iter().take(most).map(summary).collect())
     }
 
-    /// How many owners a root stands for.
+    /// Counts the owners of a root and of its descendants.
     fn owners_below(&self, root: NodeId) -> usize {
         let (mut owners, mut rest) = (0, vec![root]);
         while let Some(id) = rest.pop() {
@@ -338,10 +339,9 @@ impl Forest {
         owners
     }
 
-    /// Finds the place of a node that has no parent and is no root; what hangs under it comes along. Returns the root that it
-    /// hangs under now, if it is not one itself.
+    /// Inserts a detached node with its subtree. Returns its new parent, or `None` if it became a root.
     ///
-    /// `may_cover_roots` is whether it is worth looking.
+    /// If `may_cover_roots` is false, the search for covered roots is skipped.
     fn place(&mut self, id: NodeId, may_cover_roots: bool, moves: &mut Moves) -> Option<NodeId> {
         let (nodes, unowned, budget) = (&self.nodes, &self.deferred.unowned, moves.budget);
         let mut query = self.index.analyze_next(nodes.conjunction(id));
@@ -362,18 +362,19 @@ impl Forest {
         None
     }
 
-    /// Hangs roots under another one.
+    /// Attaches roots to a parent that covers them.
     fn demote(&mut self, roots: Vec<NodeId>, parent: NodeId, moves: &mut Moves) {
         for root in roots {
             self.index.remove(root, &self.nodes);
             self.nodes.attach(root, parent);
-            // Its parent covers whatever it covers.
+            // The parent covers everything that this root covers.
             self.deferred.covering.remove(&root);
             moves.demoted.push(root);
         }
     }
 
-    /// Finds the places of what hung under a root that is gone. `may_cover_roots` is whether any of it may, patterns apart.
+    /// Reinserts the children of a removed root. `may_cover_roots` says whether any of them could cover a root for a
+    /// reason other than patterns.
     fn place_orphans(&mut self, orphans: Vec<NodeId>, may_cover_roots: bool, moves: &mut Moves) {
         let width = |id: NodeId| (self.index.analyze(self.nodes.conjunction(id)).width(), id);
         let mut orphans: Vec<(Width, NodeId)> = orphans.into_iter().map(width).collect();
@@ -387,8 +388,8 @@ impl Forest {
             match trail.last() {
                 Some(&parent) => self.nodes.attach(id, parent),
                 None => {
-                    // Of two that are as wide the later one may cover the earlier one. And with patterns covering may be
-                    // known of an orphan and a root, though not of that root and the one that was above the orphan.
+                    // Among orphans of equal width, a later one may cover an earlier one. With patterns covering is not
+                    // transitive: an orphan may be known to cover a root although its former parent was not.
                     let may_cover_roots = may_cover_roots
                         || last_width.as_ref() == Some(&width)
                         || self.nodes.conjunction(id).has_patterns();
@@ -402,9 +403,9 @@ impl Forest {
         }
     }
 
-    /// What others are to know of the moves, and of a root that is about to go.
+    /// Converts the moves, and the removal of the root `leaving`, into the change to announce.
     fn announce(&mut self, mut moves: Moves, leaving: Option<NodeId>) -> RootChange {
-        // What was raised and then lowered was no root before.
+        // A node that was promoted and then demoted was not a root before.
         moves.promoted.order();
         moves.demoted.order();
         moves.demoted.retain(|id| moves.promoted.binary_search(id).is_err());
@@ -430,7 +431,7 @@ fn sorted(mut change: RootChange) -> RootChange {
     change
 }
 
-/// Whether `a` covers `b` and, if each covers the other, comes first.
+/// Returns whether `a` covers `b` and, if each covers the other, sorts first.
 fn dominates(a: &Conjunction, b: &Conjunction, budget: &WorkBudget) -> bool {
     #[cfg(test)]
     tests::COMPARISONS.set(tests::COMPARISONS.get() + 1);
@@ -461,7 +462,7 @@ impl RootDifference {
         sorted(self.in_order_of_change())
     }
 
-    /// All changes as one, not sorted.
+    /// Returns the net change without sorting it.
     pub(crate) fn in_order_of_change(self) -> RootChange {
         if self.changes.is_empty() {
             return self.only;

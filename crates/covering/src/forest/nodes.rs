@@ -4,35 +4,35 @@ use enroute_filter::Conjunction;
 use enroute_tables::{Directory, Pages, prefetch};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A node of a forest. The number of a removed node is used again.
+/// Identifies a node. The id of a removed node is reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NodeId(pub(crate) u32);
 
-/// A root, as the index knows it.
+/// Identifies a root in the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RootId(pub(crate) u32);
 
-/// In place of a node, where there is none.
+/// Marks a missing link.
 const NONE: NodeId = NodeId(u32::MAX);
 
-/// In place of the parent of what is no node at present.
+/// The parent of a vacant node.
 const UNUSED: NodeId = NodeId(u32::MAX - 1);
 
-/// 40 bytes, as there are millions.
+/// A node takes only 40 bytes, because there can be millions.
 #[derive(Clone, Debug)]
 struct Node {
     conjunction: Conjunction,
-    /// One of its owners; the others are in [`Nodes::more_owners`].
+    /// One owner. Any others are in [`Nodes::more_owners`].
     owner: u64,
-    /// [`NONE`] of a root.
+    /// [`NONE`] for a root.
     parent: NodeId,
     first_child: NodeId,
-    /// The next of the parent's children. Of a root, which has no siblings, its number in the index.
+    /// The next sibling. A root has no siblings, and stores its [`RootId`] here.
     next: NodeId,
     previous: NodeId,
 }
 
-/// See the [module page](self).
+/// All nodes of a forest, with a hash index by conjunction.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Nodes {
     nodes: Pages<Node>,
@@ -41,37 +41,33 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// How many there are.
     pub(crate) fn len(&self) -> usize {
         self.nodes.len()
     }
 
-    /// The numbers of all nodes are less than this.
+    /// Returns an exclusive upper bound on node ids.
     pub(crate) fn slots(&self) -> u32 {
         self.nodes.bound() as u32
     }
 
-    /// To be handed to [`find`](Self::find) and [`add`](Self::add).
+    /// Returns the hash that [`find`](Self::find) and [`add`](Self::add) take.
     pub(crate) fn hash(&self, conjunction: &Conjunction) -> u32 {
         self.directory.hash(conjunction)
     }
 
-    /// Asks the processor for what finding a conjunction will need.
     pub(crate) fn prefetch_lookup(&self, conjunction: &Conjunction) {
         self.directory.prefetch(self.hash(conjunction));
     }
 
-    /// Asks the processor for a node.
     pub(crate) fn prefetch(&self, id: NodeId) {
         prefetch(self.node(id));
     }
 
-    /// The node of a conjunction.
     pub(crate) fn find(&self, conjunction: &Conjunction, hash: u32) -> Option<NodeId> {
         self.directory.find(hash, |id| self.conjunction(NodeId(id)) == conjunction).map(NodeId)
     }
 
-    /// A new node, without a place in the forest yet, for a conjunction that has none.
+    /// Adds a detached node for a conjunction that has none.
     pub(crate) fn add(&mut self, conjunction: Conjunction, hash: u32, owner: u64) -> NodeId {
         let node = Node { conjunction, owner, parent: NONE, first_child: NONE, next: NONE, previous: NONE };
         let id = self.nodes.insert(node);
@@ -79,7 +75,7 @@ impl Nodes {
         NodeId(id)
     }
 
-    /// Removes a node without parent and children.
+    /// Removes a node that has neither parent nor children.
     pub(crate) fn remove(&mut self, id: NodeId) {
         self.directory.remove(self.hash(self.conjunction(id)), id.0);
         let node = self.node_mut(id);
@@ -87,7 +83,7 @@ impl Nodes {
         node.conjunction = Conjunction::always();
         self.nodes.vacate(id.0);
         if self.len() == 0 {
-            // Nothing is kept of a forest that was once large.
+            // Frees the memory of a forest that was once large.
             *self = Nodes::default();
         }
     }
@@ -96,7 +92,7 @@ impl Nodes {
         &self.node(id).conjunction
     }
 
-    /// The only owner from now on.
+    /// Replaces the node's only owner.
     pub(crate) fn set_owner(&mut self, id: NodeId, owner: u64) {
         self.node_mut(id).owner = owner;
     }
@@ -107,7 +103,7 @@ impl Nodes {
         }
     }
 
-    /// Removes an owner; says whether that was the last one. Then it stays until the node goes.
+    /// Removes an owner, and returns whether it was the last. The last owner stays recorded until the node is removed.
     pub(crate) fn remove_owner(&mut self, id: NodeId, owner: u64) -> bool {
         let is_first = self.node(id).owner == owner;
         let Some(others) = self.more_owners.get_mut(&id) else { return is_first };
@@ -131,7 +127,6 @@ impl Nodes {
         self.node(id).parent == NONE
     }
 
-    /// All nodes without a parent.
     pub(crate) fn roots(&self) -> impl Iterator<Item = NodeId> {
         (0..self.slots()).map(NodeId).filter(|&id| self.is_root(id))
     }
@@ -149,13 +144,13 @@ impl Nodes {
         Some(self.node(id).parent).filter(|&parent| parent != NONE)
     }
 
-    /// The children, the last one hung first.
+    /// Returns the children, most recently attached first.
     pub(crate) fn children(&self, id: NodeId) -> impl Iterator<Item = NodeId> {
         let some = |id: NodeId| (id != NONE).then_some(id);
         std::iter::successors(some(self.node(id).first_child), move |&child| some(self.node(child).next))
     }
 
-    /// Hangs a node without a parent, and with it what hangs below.
+    /// Attaches a detached node, with its subtree, to a parent.
     pub(crate) fn attach(&mut self, child: NodeId, parent: NodeId) {
         let next = std::mem::replace(&mut self.node_mut(parent).first_child, child);
         if next != NONE {
@@ -165,7 +160,7 @@ impl Nodes {
         (node.parent, node.previous, node.next) = (parent, NONE, next);
     }
 
-    /// Takes a node from its parent.
+    /// Detaches a node from its parent.
     pub(crate) fn take(&mut self, child: NodeId) {
         let Node { parent, previous, next, .. } = *self.node(child);
         if previous == NONE {

@@ -1,4 +1,4 @@
-//! What the predicate forests of a covering forest look like, for whoever watches a broker.
+//! Summaries of a forest's roots and predicates, for monitoring.
 
 use crate::budget::interval_count;
 use crate::index::span::{Code, Span};
@@ -40,17 +40,18 @@ pub struct PredicateShape {
     pub depth: usize,
 }
 
-/// So much of a test counts as one test more when tests are sorted.
+/// For the sorting budget, a test counts once more for every this many bytes.
 const BYTES_PER_WEIGHT: usize = 256;
 
-/// What it takes to compare a test with others; 1 for nearly all.
+/// Returns the cost of sorting a test, which is 1 for nearly all.
 fn weight(test: &Test) -> usize {
     let Test::In(set) = test else { return 1 };
     1 + (size(set.strings()) + 16 * interval_count(set)) / BYTES_PER_WEIGHT
 }
 
 impl PredicateShape {
-    /// Of one test for each root that speaks of the attribute, if their [weight] is left; then it is taken off.
+    /// Computes the shape of one attribute's tests and subtracts their [`weight`] from `left`. Returns `None` if they
+    /// weigh more than that.
     pub(crate) fn within<'a>(left: &mut usize, tests: impl Iterator<Item = &'a Test>) -> Option<PredicateShape> {
         let mut rest = *left;
         let mut weighed = Vec::new();
@@ -69,13 +70,13 @@ impl PredicateShape {
     }
 }
 
-/// The length of the longest chain of different spans, each of which contains the next one.
+/// Returns the length of the longest chain of distinct spans in which each contains the next.
 fn depth(tests: &[&Test]) -> usize {
     let mut spans: Vec<Span> = tests.iter().map(|test| Span::of(test)).collect();
     spans.order_by(Span::wider_first);
     spans.dedup_by(|next, last| next.wider_first(last) == Ordering::Equal);
-    // In this order a span contains exactly those behind it, on its line, that end no later. So the chains are the sequences
-    // of ends that never grow. By its length less one: the end, as late as can be, of a chain.
+    // In this order, a span contains exactly the later spans on its axis that end no later. So chains are the
+    // non-increasing subsequences of the high ends. `ends[n]` is the highest end of any chain of length n + 1.
     let above = usize::from(spans.first().is_some_and(Span::is_mixed));
     let axes = spans[above..].chunk_by(|a, b| a.is_on_axis_of(b));
     let deepest = axes.map(|line| {

@@ -7,23 +7,23 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 thread_local! {
-    /// How often two conjunctions were compared: what a change costs, whatever the machine.
+    /// Counts comparisons of conjunctions, as a measure of cost that does not depend on the machine.
     pub(super) static COMPARISONS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// How many comparisons something takes.
+/// Returns the number of comparisons that `work` makes.
 fn comparisons(work: impl FnOnce()) -> u64 {
     let before = COMPARISONS.get();
     work();
     COMPARISONS.get() - before
 }
 
-/// The truth: who wants what, and nothing else.
+/// The reference model: the owners of each conjunction.
 #[derive(Default)]
 struct Model(BTreeMap<Conjunction, BTreeSet<u64>>);
 
 impl Model {
-    /// Those above which none stands; of equivalent ones the smallest.
+    /// Returns the maximal conjunctions, and the smallest of each set of equivalent ones.
     fn roots(&self) -> BTreeSet<Conjunction> {
         let is_root = |one: &&Conjunction| {
             !self.0.keys().any(|other| other != *one && dominates(other, one, &WorkBudget::default()))
@@ -55,7 +55,7 @@ fn insert_all(forest: &mut Forest, owner: u64, conjunctions: impl IntoIterator<I
     }
 }
 
-/// The difference of two sets of roots, as the forest should have told it.
+/// Returns the change that the forest should report between two sets of roots.
 fn change(before: &BTreeSet<Conjunction>, after: &BTreeSet<Conjunction>) -> RootChange {
     let list = |a: &BTreeSet<Conjunction>, b: &BTreeSet<Conjunction>| a.difference(b).cloned().map(Arc::new).collect();
     RootChange { added: list(after, before), removed: list(before, after) }
@@ -84,7 +84,7 @@ fn assert_is_as_new(forest: &Forest) {
     assert!(forest.is_empty());
 }
 
-/// An owner, a conjunction of the pool, and whether it is inserted or removed.
+/// An owner, an index into the pool, and whether the step is an insertion.
 type Step = (u64, usize, bool);
 
 fn run(pool: &[Conjunction], steps: &[Step]) {
@@ -92,7 +92,7 @@ fn run(pool: &[Conjunction], steps: &[Step]) {
     let finally = model_removals(pool);
     for (number, &(owner, index, is_insert)) in steps.iter().chain(&finally).enumerate() {
         let (conjunction, before) = (&pool[index], roots(&forest));
-        // Much changes between what is expected and its turn.
+        // The forest changes between the prefetch and the insertions that it is for.
         if number % 8 == 0 {
             forest.prefetch(&steps.iter().skip(number).take(6).map(|step| &pool[step.1]).collect::<Vec<_>>());
         }
@@ -113,7 +113,8 @@ fn run(pool: &[Conjunction], steps: &[Step]) {
     assert_is_as_new(&forest);
 }
 
-/// What changes before earlier changes are complete ends in the same roots. Meanwhile there are more of them, but none is missing.
+/// Applies changes while earlier ones are unfinished. The final roots must be the same, and the announced roots must
+/// cover everything at all times.
 fn run_without_settling(pool: &[Conjunction], steps: &[Step]) {
     let (mut forest, mut model, mut announced) = (Forest::new(), Model::default(), BTreeSet::new());
     let mut announce = |forest: &Forest, model: &Model, change: RootChange| {
@@ -146,7 +147,7 @@ fn run_without_settling(pool: &[Conjunction], steps: &[Step]) {
     assert_is_as_new(&forest);
 }
 
-/// Removes everything of everybody.
+/// Returns the steps that remove every conjunction of every owner.
 fn model_removals(pool: &[Conjunction]) -> Vec<Step> {
     (0..3).flat_map(|owner| (0..pool.len()).map(move |index| (owner, index, false))).collect()
 }
@@ -171,7 +172,7 @@ proptest! {
         run_without_settling(&pool, &steps);
     }
 
-    /// Of one more than the index has numbers for.
+    /// Uses one attribute more than the index can number.
     #[test]
     fn roots_are_the_maxima_on_too_many_attributes((pool, steps) in pool_and_steps(number_tests(), 5)) {
         run(&pool, &steps);
@@ -219,7 +220,7 @@ fn removing_a_root_promotes_its_child() {
     assert_eq!(change, RootChange { added: vec![Arc::new(narrow)], removed: vec![Arc::new(wide)] });
 }
 
-/// Neither for long ones nor, when all words are taken, for any.
+/// The index takes no root with too many constraints, and no root at all when its records are full.
 #[test]
 fn unindexed_roots_are_scanned() {
     let bounded = |names: &[&str], least: i64| {
@@ -259,7 +260,7 @@ fn true_covers_all() {
     assert_eq!(forest.remove(1, &Conjunction::always()).added, [Arc::new(constrained)]);
 }
 
-/// Long strings of one beginning have one code; numbers beyond 2^53 share a float.
+/// Long strings with a common prefix share a code, and integers beyond 2^53 share a float.
 #[test]
 fn values_with_equal_codes_stay_distinct() {
     let strings =
@@ -288,12 +289,12 @@ fn predicates_of_the_roots_are_summarised() {
     };
     let both = ["amount 3: Some(\"2 different, 2 deep\")", "topic 3: Some(\"3 different, 1 deep\")"];
     assert_eq!(summaries(&forest), both);
-    // Of one attribute the roots say too much to look through; the others are looked at all the same.
+    // One attribute has too many predicates to examine. The others are still summarised.
     insert_all(&mut forest, 1, (0..20).map(|value| single("name", Test::compare(Comparison::Eq, value))));
     assert_eq!(summaries(&forest), ["name 20: None", both[0], both[1]]);
 }
 
-/// Of long sets fewer are looked through.
+/// Large sets use up the sorting budget sooner.
 #[test]
 fn long_sets_are_not_sorted() {
     let mut forest = Forest::new();
@@ -306,7 +307,7 @@ fn long_sets_are_not_sorted() {
     assert_eq!(forest.predicates()[0].shape, None);
 }
 
-/// What changes together changes as if one by one; what comes and goes again is not told.
+/// A batch has the same result as single changes, but a root that is added and removed again is not reported.
 #[test]
 fn several_conjunctions_change_as_one() {
     let at_least = |least: i64| single("a", Test::compare(Comparison::Ge, least));
@@ -318,7 +319,7 @@ fn several_conjunctions_change_as_one() {
     assert_eq!(change, RootChange { added: vec![Arc::new(three)], removed: vec![Arc::new(one)] });
 }
 
-/// A chain taken down from its top: each removal reveals one root.
+/// Removes a chain from its top. Each removal promotes one root.
 #[test]
 fn a_chain_falls_link_by_link() {
     let links: Vec<Conjunction> = (0..2_000).map(|least| single("a", Test::compare(Comparison::Ge, least))).collect();
@@ -333,7 +334,7 @@ fn a_chain_falls_link_by_link() {
     assert_eq!(forest.len(), 1);
 }
 
-/// Many that have nothing to do with each other, below one that covers them all, which comes and goes.
+/// Adds and removes one conjunction that covers many unrelated ones.
 #[test]
 fn many_unrelated_below_one_cover() {
     let cover = single("kind", Test::compare(Comparison::Eq, "flight"));
@@ -354,7 +355,7 @@ fn many_unrelated_below_one_cover() {
     assert_is_as_new(&forest);
 }
 
-/// Roots over many children that have nothing to do with one another, among many more roots, leave one after the other.
+/// Removes several roots with many unrelated children, in a forest with many more roots.
 #[test]
 fn a_storm_of_removals_compares_each_child_with_few() {
     let topic = |index: i64| single("topic", Test::compare(Comparison::Eq, index));
@@ -374,7 +375,7 @@ fn a_storm_of_removals_compares_each_child_with_few() {
     assert!(compared < 3 * moved, "{compared} comparisons for {moved} children");
 }
 
-/// Boxes of which none covers another, though each overlaps many.
+/// No box covers another, although each overlaps many.
 #[test]
 fn boxes_are_compared_with_few_others() {
     let side = |start: i64| Test::between(start, start + 100);
@@ -390,7 +391,7 @@ fn boxes_are_compared_with_few_others() {
     assert!(compared < 2_000, "{compared} comparisons");
 }
 
-/// None of them covers another one, and each covers all single values but one.
+/// No `<>` covers another, and each covers all single values but one.
 #[test]
 fn inequalities_are_compared_with_few_others() {
     let mut forest = Forest::new();
@@ -402,7 +403,7 @@ fn inequalities_are_compared_with_few_others() {
     assert!(forest.insert(1, &single("a", Test::compare(Comparison::Eq, 500))).is_empty());
 }
 
-/// Patterns that have little in common.
+/// The patterns have few characters in common.
 #[test]
 fn patterns_are_compared_with_few_others() {
     let word =
@@ -430,7 +431,7 @@ fn patterns_that_begin_alike_are_compared_with_few_others() {
     assert_eq!(forest.insert(1, &like("sensors/%/c15%".into())).removed.len(), 100);
 }
 
-/// A look-up ends among very many lists. A filter that covers them all still finds each.
+/// A lookup gives up among very many lists, but a filter that covers them all still finds each one.
 #[test]
 fn a_lookup_limits_only_the_lists_that_it_rejects() {
     let list = |values: &[u32]| {
@@ -450,8 +451,8 @@ fn a_lookup_limits_only_the_lists_that_it_rejects() {
     assert_eq!(forest.root_count(), 1);
 }
 
-/// Of two bounds each, the children of a root that leaves are placed without going through all pairs; nor is there much to do
-/// when those leave that take its place.
+/// The children of a removed root have two bounds each. Reinserting them must not compare all pairs, and removing the
+/// roots that replace it must be cheap too.
 #[test]
 fn children_with_two_bounds_are_compared_with_few() {
     let bounds = |x: i64, y: i64| parsed(&format!("x >= {x} AND y >= {y}"));
@@ -510,7 +511,7 @@ fn lists_of_values_are_compared_with_few_others() {
             }
         });
         assert!(forest.root_count() > 1_990, "{}", forest.root_count());
-        // Of four million pairs.
+        // There are four million pairs.
         assert!(compared < 10_000, "{compared}");
     }
 }

@@ -1,22 +1,21 @@
-//! Finds, among the roots of a forest, those that may cover a conjunction and those it may cover.
+//! Finds the roots of a forest that may cover a conjunction, and those that it may cover.
 //!
-//! The index only narrows down: whatever it names is verified by the caller. For each attribute it has two
-//! [`PredicateForest`]s:
+//! The index only returns candidates, which the caller verifies. It has two [`PredicateForest`]s for each attribute:
 //!
-//! - `posted`: the predicates of the roots that are *posted* here. Each root is posted under one of its attributes;
-//! - `others`: those of all other roots that speak of the attribute.
+//! - `posted` has the predicates of the roots that are *posted* here. Each root is posted under one of its attributes.
+//! - `others` has the predicates of all other roots that constrain the attribute.
 //!
-//! **Who covers g?** A root that covers g has, on each of its attributes, a predicate that covers g's, and so has it where it
-//! is posted. So for each attribute of g those posted predicates are looked up that cover g's.
+//! **Roots that cover g.** Such a root covers the predicate of g on each of its attributes, including the one that it
+//! is posted under. So it is enough to search, for each attribute of g, the posted predicates that cover that of g.
 //!
-//! **Whom does f cover?** A root that f covers has, on each attribute of f, a predicate that f's covers. The attribute with the
-//! fewest of those is chosen, and its users are gone through. When f becomes a root, this is also where it is posted: a predicate
-//! that covers few others is rarely looked up.
+//! **Roots that f covers.** On each attribute of f, such a root has a predicate that f covers. The lookup scans the
+//! attribute with the fewest of those. If f becomes a root it is posted under that attribute, because a predicate that
+//! covers few others is rarely a candidate.
 //!
-//! Of the users so found, most are ruled out by two looks, before `covers` decides: at the signature, which is kept beside the
-//! user's number and tells of the attributes and single values it asks for; and at the outlines of its predicates, which are
-//! kept together. Patterns are ruled out by their [`PatternBits`], too. Nothing orders lists, or patterns that begin alike. So a look-up
-//! ends when it has ruled out very many of these.
+//! Two cheap checks reject most candidates before `covers` runs. The first uses the signature stored in each posting,
+//! which summarises the root's attributes and single values. The second uses the compact spans in the root's record.
+//! Patterns are also checked by their [`PatternBits`]. Lists, and patterns with a common prefix, have no useful order,
+//! so a lookup gives up after rejecting very many of them.
 
 mod pattern_bits;
 mod predicate_forest;
@@ -39,22 +38,22 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
-/// See the [module page](self).
+/// The index of a forest's roots. See the [module documentation](self).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RootIndex {
-    /// The numbers of the attributes that roots speak of.
+    /// The number of each attribute that a root constrains.
     names: HashMap<Arc<str>, u32, foldhash::fast::RandomState>,
     attributes: Vec<Attribute>,
     unused: Vec<u32>,
     credit: SplitCredit,
     records: Records,
-    /// Roots that there is no room for; looked at one by one.
+    /// Roots that do not fit in the index. Every lookup scans them.
     unnumbered: BTreeSet<NodeId>,
-    /// What is [expected](RootIndex::prefetch) next, as it was read. Forgotten when an attribute gets or loses a number.
+    /// The queries that [`RootIndex::prefetch`] prepared. They are dropped when an attribute gains or loses its number.
     prefetched: VecDeque<(Conjunction, Query)>,
 }
 
-/// What the roots say of one attribute.
+/// The predicates of all roots on one attribute.
 #[derive(Clone, Debug, Default)]
 struct Attribute {
     posted: PredicateForest<POSTED_BLOCK>,
@@ -62,61 +61,61 @@ struct Attribute {
 }
 
 impl Attribute {
-    /// How many roots speak of it.
+    /// Returns the number of roots that constrain the attribute.
     fn len(&self) -> usize {
         self.posted.len() + self.others.len()
     }
 
-    /// Where the predicates are that a span may cover.
+    /// Finds the blocks with the predicates that `span` may cover.
     fn find_covered(&self, span: &Span, [posted, others]: Hints) -> [Found; 2] {
         let keys = |group| span.keys_of_covered(group);
         [self.posted.find(keys, posted), self.others.find(keys, others)]
     }
 
-    /// The users of these.
+    /// Returns the postings in the given blocks.
     fn postings<'a>(&'a self, [posted, others]: &[Found; 2]) -> impl Iterator<Item = &'a Postings> {
         self.posted.postings(posted).chain(self.others.postings(others))
     }
 }
 
-/// Small in tests, which otherwise would never see a second block.
+/// The block size of `others`. It is small in tests, so that they see several blocks.
 const OTHERS_BLOCK: usize = if cfg!(test) { 4 } else { 256 };
 
-/// Smaller, as most look-ups are of one block for each attribute.
+/// The block size of `posted`. It is smaller, because most lookups read one such block per attribute.
 const POSTED_BLOCK: usize = if cfg!(test) { 3 } else { 64 };
 
-/// So many constraints are read without an allocation, and looked at [ahead](RootIndex::prefetch).
+/// A query holds this many constraints without allocating, and keeps position hints for as many.
 const INLINE_CONSTRAINTS: usize = 4;
 
-/// One look-up rules out so many roots by their pieces at most.
+/// The most roots that one lookup rejects by their pattern bits before it gives up.
 const MAX_REJECTED: usize = 8_192;
 
-/// Likewise by their lists. Small in tests, which otherwise would never see it reached.
+/// The same limit for roots with lists. It is small in tests, so that they reach it.
 const MAX_REJECTED_LISTS: usize = if cfg!(test) { 200 } else { MAX_REJECTED };
 
-/// So many conjunctions are expected at most.
+/// The most conjunctions that one call prefetches for.
 const MAX_PREFETCHED: usize = 64;
 
-/// So many blocks of one look-up are asked for ahead.
+/// The most blocks that are prefetched for one lookup.
 const PREFETCH_BLOCKS: usize = 4;
 
-/// A conjunction in the terms of the index.
+/// A conjunction, prepared for lookups in the index.
 #[derive(Clone, Debug)]
 pub(crate) struct Query {
-    /// Of each of its constraints.
+    /// One span per constraint.
     spans: SmallVec<[Span; INLINE_CONSTRAINTS]>,
-    /// Likewise.
+    /// One digest per constraint.
     digests: SmallVec<[Digest; INLINE_CONSTRAINTS]>,
-    /// Of the first ones.
+    /// Position hints for the first constraints.
     hint: [Hints; INLINE_CONSTRAINTS],
     signature: u32,
     pattern_bits: Option<PatternBits>,
 }
 
-/// Where a predicate stood among the posted ones and among the others a short while ago. It decides about time only.
+/// The recent positions of a predicate in `posted` and in `others`. Hints affect only speed.
 type Hints = [BlockPosition; 2];
 
-/// A predicate in few bytes.
+/// A compact form of a predicate.
 #[derive(Clone, Copy, Debug)]
 struct Digest {
     /// The number of the attribute, or [`UNKNOWN`].
@@ -124,35 +123,35 @@ struct Digest {
     compact: CompactSpan,
 }
 
-/// Orders conjunctions such that none covers one with a lesser width.
+/// A sort key for conjunctions: none covers a conjunction with a smaller key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Width {
     constraints: usize,
-    /// Of each the attribute, the place of the low end, and the place of the high end, the greatest first.
+    /// For each constraint, its attribute, its low end and its reversed high end.
     ends: Vec<(u32, u32, Reverse<u32>)>,
 }
 
-/// In place of the number of an attribute that no root speaks of.
+/// The number of an attribute that no root constrains.
 const UNKNOWN: u32 = MAX_ATTRIBUTES as u32;
 
-/// Their numbers share a word with a byte. Small in tests, which otherwise would never see it reached.
+/// Attribute numbers have 24 bits. The limit is small in tests, so that they reach it.
 const MAX_ATTRIBUTES: usize = if cfg!(test) { 4 } else { (1 << 24) - 1 };
 
-/// What a root says of its attributes is gone through again and again, so one that speaks of more is not taken in. Small in
-/// tests, as above.
+/// A root's constraints are scanned repeatedly, so roots with more are not indexed. It is small in tests, so that they
+/// reach it.
 const MAX_CONSTRAINTS: usize = if cfg!(test) { 3 } else { 256 };
 
-/// Attributes that are told of.
+/// The most attributes in a summary.
 const MAX_SUMMARIES: usize = 32;
 
-/// Predicates that are sorted for that, of which long ones count as several. Small in tests, which otherwise would never see it
-/// reached.
+/// The most predicates that are sorted for a summary, where large ones count as several. It is small in tests, so that
+/// they reach it.
 const MAX_SORTED: usize = if cfg!(test) { 12 } else { 4_096 };
 
-/// Of the roots that have no record.
+/// The id of every root that has no record.
 const UNNUMBERED: RootId = RootId(u32::MAX);
 
-/// The constraint of a conjunction that covers the fewest predicates, and where these are.
+/// The constraint of a conjunction that covers the fewest indexed predicates, and the blocks that hold them.
 #[derive(Clone, Debug)]
 pub(crate) struct Narrowest {
     constraint: usize,
@@ -160,7 +159,7 @@ pub(crate) struct Narrowest {
 }
 
 impl RootIndex {
-    /// Looks at a conjunction.
+    /// Prepares a conjunction for lookups.
     pub(crate) fn analyze(&self, conjunction: &Conjunction) -> Query {
         let constraints = conjunction.constraints();
         let spans: SmallVec<[Span; INLINE_CONSTRAINTS]> =
@@ -180,7 +179,7 @@ impl RootIndex {
         }
     }
 
-    /// As [`RootIndex::analyze`], and sooner if it was expected.
+    /// Like [`RootIndex::analyze`], but reuses a prefetched query if there is one.
     pub(crate) fn analyze_next(&mut self, conjunction: &Conjunction) -> Query {
         let Some(place) = self.prefetched.iter().position(|(prefetched, _)| prefetched == conjunction) else {
             return self.analyze(conjunction);
@@ -189,7 +188,7 @@ impl RootIndex {
         self.prefetched.pop_front().expect("it was just found").1
     }
 
-    /// The first root found that `covers` confirms, asked about those that may cover what was read.
+    /// Returns the first root that may cover the query and that `covers` confirms.
     pub(crate) fn find_coverer(
         &self,
         query: &Query,
@@ -210,12 +209,12 @@ impl RootIndex {
         posted.or_else(|| self.unnumbered.iter().copied().find(|&root| covers(root)))
     }
 
-    /// The constraint that covers the fewest predicates of the roots; none if what was read has no constraint.
+    /// Returns the constraint that covers the fewest indexed predicates, or `None` if the query has no constraints.
     pub(crate) fn narrowest(&self, query: &Query) -> Option<Narrowest> {
         let mut narrowest: Option<Narrowest> = None;
         let mut fewest = usize::MAX;
         let constraints = || query.spans.iter().zip(&query.digests).enumerate();
-        // Single values are looked up fastest, and when they are rare nothing else need be.
+        // Single values are the fastest to look up, and a rare one makes further lookups unnecessary.
         let points = constraints().filter(|(_, (_, digest))| digest.compact.is_point());
         let others = constraints().filter(|(_, (_, digest))| !digest.compact.is_point());
         for (constraint, (span, digest)) in points.chain(others) {
@@ -223,7 +222,7 @@ impl RootIndex {
                 return Some(Narrowest { constraint, found: Default::default() });
             };
             let found = attribute.find_covered(span, query.hint(constraint));
-            // Single values mostly share their blocks with many others.
+            // A single value usually shares its blocks with many unrelated postings.
             let unrelated = if digest.compact.is_point() { OTHERS_BLOCK + 2 * POSTED_BLOCK } else { 0 };
             let postings =
                 count(attribute.postings(&found), fewest.saturating_add(unrelated)).saturating_sub(unrelated);
@@ -238,7 +237,7 @@ impl RootIndex {
         narrowest
     }
 
-    /// All roots that `is_covered` confirms, asked about those that what was read may cover.
+    /// Returns all roots that the query may cover and that `is_covered` confirms.
     pub(crate) fn find_covered<'a>(
         &'a self,
         query: &'a Query,
@@ -259,8 +258,8 @@ impl RootIndex {
             .filter(move |&root| is_covered(root))
     }
 
-    /// Asks the processor for what placing some conjunctions as roots will need, and keeps what it finds out. Each step is taken for
-    /// all before the next one.
+    /// Prefetches the memory that inserting these conjunctions as roots will touch, and keeps their queries. Each stage
+    /// runs for all conjunctions before the next, so that the cache misses overlap.
     pub(crate) fn prefetch(&mut self, conjunctions: &[&Conjunction]) {
         if self.names.is_empty() {
             return;
@@ -298,7 +297,7 @@ impl RootIndex {
         }
     }
 
-    /// Takes in a root, posted under its narrowest constraint.
+    /// Adds a root, and posts it under its narrowest constraint.
     pub(crate) fn insert(&mut self, node: NodeId, query: &mut Query, posted: &Narrowest, nodes: &Nodes) -> RootId {
         if !self.has_room(query) {
             self.unnumbered.insert(node);
@@ -331,7 +330,7 @@ impl RootIndex {
         RootId(id)
     }
 
-    /// Whether there are numbers for all its attributes, and a place for its record.
+    /// Returns whether all attributes of the query can be numbered and its record fits.
     fn has_room(&self, query: &Query) -> bool {
         let new = query.digests.iter().filter(|digest| digest.attribute == UNKNOWN).count();
         query.digests.len() <= MAX_CONSTRAINTS
@@ -339,7 +338,6 @@ impl RootIndex {
             && self.records.has_room(query)
     }
 
-    /// Forgets a root.
     pub(crate) fn remove(&mut self, root: NodeId, nodes: &Nodes) {
         match nodes.root_id(root) {
             UNNUMBERED => {
@@ -348,18 +346,18 @@ impl RootIndex {
             RootId(id) => self.remove_record(id, nodes.conjunction(root)),
         }
         if self.names.is_empty() && self.unnumbered.is_empty() {
-            // Nothing is kept of an index that was once large.
+            // Frees the memory of an index that was once large.
             *self = RootIndex::default();
         }
     }
 
-    /// Leaves room for no record.
+    /// Makes the index reject all further records.
     #[cfg(test)]
     pub(crate) fn fill(&mut self) {
         self.records.fill();
     }
 
-    /// What the roots say of an attribute. Those that there was no room for do not count.
+    /// Returns the tests of all indexed roots on an attribute.
     fn tests<'a>(&'a self, attribute: &str, nodes: &'a Nodes) -> impl Iterator<Item = &'a Test> {
         let number = self.names.get(attribute).copied();
         number.into_iter().flat_map(move |number| {
@@ -389,7 +387,7 @@ impl RootIndex {
         self.records.remove(id);
     }
 
-    /// The number of an attribute, new if need be and then to be had.
+    /// Returns the number of an attribute, and assigns one if needed. The caller has checked that one is free.
     fn number(&mut self, name: &Arc<str>) -> u32 {
         let (attributes, unused) = (&mut self.attributes, &mut self.unused);
         *self.names.entry(Arc::clone(name)).or_insert_with(|| {
@@ -401,7 +399,7 @@ impl RootIndex {
     }
 }
 
-/// The records whose outlines fit. It ends when too many with lists did not fit.
+/// Keeps the records that satisfy `fits`. Stops after rejecting too many records with lists.
 fn filter_by_spans<'a>(
     records: impl Iterator<Item = Record<'a>>,
     fits: impl Fn(&Record<'a>) -> bool,
@@ -417,7 +415,7 @@ fn filter_by_spans<'a>(
     records.map_while(judge).flatten()
 }
 
-/// The roots of those records whose pieces fit, or that have none. It ends when too many did not fit.
+/// Keeps the roots that have no pattern bits, or bits that satisfy `fits`. Stops after rejecting too many.
 fn filter_by_patterns<'a>(
     records: impl Iterator<Item = Record<'a>>,
     budget: &WorkBudget,
@@ -434,12 +432,12 @@ fn filter_by_patterns<'a>(
     records.map_while(judge).flatten()
 }
 
-/// How many users some blocks hold. No more than `most` are counted.
+/// Counts the postings in the blocks, up to `most`.
 fn count<'a>(mut blocks: impl Iterator<Item = &'a Postings>, most: usize) -> usize {
     blocks.try_fold(0, |count, postings| Some(count + postings.len()).filter(|count| *count < most)).unwrap_or(most)
 }
 
-/// See [`Forest::predicates`](crate::Forest::predicates), of the roots of several forests.
+/// Implements [`Forest::predicates`](crate::Forest::predicates) for the roots of several forests.
 pub(crate) fn predicates(forests: &[(&RootIndex, &Nodes)]) -> Vec<PredicateSummary> {
     let mut postings: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
     for (index, _) in forests {
@@ -468,7 +466,7 @@ impl Query {
         self.hint.get(constraint).copied().unwrap_or([NO_HINT; 2])
     }
 
-    /// See [`Width`]; to be compared with that of others read from the index as it is now.
+    /// Returns the [`Width`]. It is only comparable with those of queries against the same state of the index.
     pub(crate) fn width(&self) -> Width {
         let ends = self.digests.iter().zip(&self.spans).map(|(digest, span)| {
             let (low, high) = span.places(digest.compact);
@@ -478,7 +476,7 @@ impl Query {
     }
 }
 
-/// Whether a conjunction may cover another one, by the glances of both, which are in the order of the attributes' names.
+/// Returns whether one conjunction may cover another, judging by their digests, which are sorted by attribute name.
 fn may_cover(mut outer: impl Iterator<Item = Digest>, mut inner: impl Iterator<Item = Digest>) -> bool {
     outer.all(|outer| {
         let inner = inner.find(|inner| inner.attribute == outer.attribute);
@@ -486,9 +484,9 @@ fn may_cover(mut outer: impl Iterator<Item = Digest>, mut inner: impl Iterator<I
     })
 }
 
-/// What all that is covered has in common with what covers it, as bits: the attributes, the values that are asked for, and the
-/// cells of their lines that they do not leave. The attributes numbered first, mostly the common ones, have a bit of their own; the
-/// other bits stand for several things.
+/// Returns bits that a conjunction shares with everything that it covers: for its attributes, its single values, and
+/// the cells that contain its spans. The first attributes, usually the common ones, have dedicated bits. The other bits
+/// are shared by hashing.
 fn signature(digests: &[Digest]) -> u32 {
     const OWN: u32 = 6;
     let shared = |number: u32| 1 << (OWN + number % (u32::BITS - OWN));

@@ -1,24 +1,24 @@
-//! The characters that patterns name, as bits: they tell at a glance that one pattern does not cover another one.
+//! Bit sets of the literal characters in patterns, which quickly show that one pattern does not cover another.
 //!
-//! If one pattern includes another one, what it names is named by the other one: the other one's strings may have, for
-//! each of its wildcards, a character that nobody names.
+//! If pattern f includes pattern g, every literal of f also occurs in g. Otherwise the wildcards of g could be filled
+//! with a character that neither mentions, giving a string that f rejects.
 
 use enroute_filter::{Conjunction, Pattern, StringSet, Symbol, Test};
 
-/// Of a conjunction that has a pattern.
+/// The bit sets of a conjunction with patterns.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PatternBits {
-    /// What a conjunction names if this one covers it.
+    /// The bits that a conjunction must offer for this one to cover it.
     needs: u128,
-    /// What a conjunction may need that covers this one.
+    /// The bits that a conjunction may need and still cover this one.
     offers: u128,
 }
 
 impl PatternBits {
-    /// So many words hold them.
+    /// The size in a record, in 32-bit words.
     pub(crate) const WORDS: usize = 8;
 
-    /// None if the conjunction has no pattern.
+    /// Returns `None` if the conjunction has no patterns.
     pub(crate) fn of(conjunction: &Conjunction) -> Option<PatternBits> {
         let mut all = conjunction.has_patterns().then_some(PatternBits { needs: 0, offers: 0 })?;
         for constraint in conjunction.constraints() {
@@ -50,7 +50,7 @@ impl PatternBits {
     }
 }
 
-/// The pattern whose strings a set is, all of them and no others.
+/// Returns the pattern that describes exactly this set, if there is one.
 fn plain_pattern(set: &StringSet) -> Option<&Pattern> {
     let [term] = set.terms() else { return None };
     let [pattern] = term.all_of() else { return None };
@@ -67,7 +67,7 @@ fn only_string(set: &StringSet) -> Option<&str> {
     (end?.strip_prefix(first)? == "\0").then_some(first)
 }
 
-/// The characters among some symbols, and those that follow one another, as bits.
+/// Hashes the literal characters, and the pairs of adjacent ones, into a bit set.
 pub(crate) fn char_bits(symbols: impl IntoIterator<Item = Symbol>) -> u128 {
     const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
     let bit = |first: char, second: char| {

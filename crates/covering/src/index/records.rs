@@ -1,4 +1,4 @@
-//! What the index keeps of each root, beside its users.
+//! The record that the index keeps for each root, in addition to its postings.
 
 use super::{Digest, Query, key};
 use crate::forest::nodes::{NodeId, Nodes};
@@ -10,42 +10,41 @@ use enroute_tables::{prefetch, prefetch_all};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
-/// Words of all records: roots are known by 32 bits. Small in tests, which otherwise would never see it reached.
+/// The most words in all records, because a root's id is a 32-bit offset. It is smaller in tests.
 const MAX_WORDS: usize = if cfg!(test) { 1 << 20 } else { u32::MAX as usize };
 
-/// So many words of a record are asked for ahead: those of three constraints.
+/// The words of a record that are prefetched: enough for three constraints.
 const PREFETCH_WORDS: usize = HEADER + 3 * 3;
 
-/// The nodes of roots and the outlines of their predicates, each root's in one piece. Roots are known by where that begins.
+/// An arena with one contiguous record per root. A root's id is the offset of its record.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Records {
-    /// No piece begins on one page and ends on another.
+    /// No record crosses a page boundary.
     pages: Vec<Vec<u32>>,
-    /// By their length: pieces that are free.
+    /// The offsets of free records, by length.
     unused: BTreeMap<usize, Vec<u32>>,
 }
 
-/// A root's piece: its node, a word with the constraint it is posted under and the number of constraints, and three words for each.
-/// Then its [`PatternBits`], if it has any.
+/// The record of a root: its node id, a word with the posted constraint and the number of constraints, three words per
+/// constraint, and its [`PatternBits`] if it has patterns.
 pub(super) struct Record<'a> {
     words: &'a [u32],
 }
 
 const HEADER: usize = 2;
 
-/// Marks the second word of a record that has pieces.
+/// A flag in the second word of a record that ends with pattern bits.
 const HAS_PIECES: u32 = 1 << 31;
 
-/// How many words the record of a root has.
+/// Returns the length of a record in words.
 fn length(constraints: usize, has_pieces: bool) -> usize {
     HEADER + 3 * constraints + usize::from(has_pieces) * PatternBits::WORDS
 }
 
-/// Words of a page.
+/// The length of a page in words.
 const PAGE: usize = 1 << 14;
 
 impl Records {
-    /// Whether a root can be added.
     pub(super) fn has_room(&self, query: &Query) -> bool {
         let length = length(query.digests.len(), query.pattern_bits.is_some());
         self.pages.len() < MAX_WORDS / PAGE
@@ -53,20 +52,20 @@ impl Records {
             || self.unused.get(&length).is_some_and(|free| !free.is_empty())
     }
 
-    /// The last page, if that has so much room.
+    /// Returns the last page if it has room for `length` words.
     fn open(&self, length: usize) -> Option<usize> {
         let last = self.pages.len().checked_sub(1)?;
         (self.pages[last].len() + length <= PAGE).then_some(last)
     }
 
-    /// There must be room.
+    /// Adds a record and returns its offset. The caller has checked [`Records::has_room`].
     pub(super) fn add(&mut self, node: NodeId, posted: usize, Query { digests, pattern_bits, .. }: &Query) -> u32 {
         let length = length(digests.len(), pattern_bits.is_some());
         let begin = match self.unused.get_mut(&length).and_then(Vec::pop) {
             Some(begin) => begin as usize,
             None => {
                 let page = self.open(length).unwrap_or_else(|| {
-                    // The first page grows as it is filled, so that a small index is small.
+                    // The first page grows on demand, so that a small index stays small.
                     self.pages.push(if self.pages.is_empty() { Vec::new() } else { Vec::with_capacity(PAGE) });
                     self.pages.len() - 1
                 });
@@ -95,14 +94,13 @@ impl Records {
         Record { words: &words[..length] }
     }
 
-    /// Asks the processor for a record.
     #[inline]
     fn prefetch(&self, begin: u32) {
         let words = &self.pages[begin as usize / PAGE][begin as usize % PAGE..];
         prefetch_all(&words[..words.len().min(PREFETCH_WORDS)]);
     }
 
-    /// The users whose signatures fit. Asks the processor for their records.
+    /// Returns the ids of the postings whose signatures satisfy `fits`, and prefetches their records.
     pub(super) fn filter_by_signature(&self, postings: &[Posting], fits: impl Fn(u32) -> bool) -> SmallVec<[u32; 16]> {
         let mut ids = SmallVec::new();
         let mut take = |posting: &Posting| {
@@ -111,7 +109,7 @@ impl Records {
         };
         let (eights, rest) = postings.as_chunks::<8>();
         for postings in eights {
-            // A byte for each, so that the compiler makes vector code of it.
+            // One byte per posting lets the compiler vectorise this.
             let mut fitting = u64::from_le_bytes(postings.map(|posting| fits(posting.signature).into()));
             while fitting != 0 {
                 take(&postings[fitting.trailing_zeros() as usize / 8]);
@@ -124,7 +122,7 @@ impl Records {
         ids
     }
 
-    /// Numbers that order some roots as the keys of what they say of an attribute do, but for ties.
+    /// Returns numbers that sort the roots like their keys on `attribute`, except that different keys may tie.
     pub(super) fn ranks(&self, postings: &[Posting], attribute: u32) -> Vec<u64> {
         for posting in postings {
             self.prefetch(posting.id);
@@ -132,7 +130,7 @@ impl Records {
         postings.iter().map(|posting| self.get(posting.id).digest(attribute).1.compact.rank()).collect()
     }
 
-    /// The keys of what some roots say of an attribute. In steps, each of which waits for the memory of all at a time.
+    /// Returns the keys of the roots on `attribute`. It works in stages, so that the cache misses of all roots overlap.
     pub(super) fn keys(&self, postings: &[Posting], attribute: u32, nodes: &Nodes) -> Vec<Key> {
         let records = || postings.iter().map(|posting| self.get(posting.id));
         for record in records() {
@@ -147,7 +145,7 @@ impl Records {
         tests.into_iter().map(|test| key(&Span::of(test))).collect()
     }
 
-    /// Leaves room for no record.
+    /// Makes the arena reject all further records.
     #[cfg(test)]
     pub(super) fn fill(&mut self) {
         self.pages.resize(MAX_WORDS / PAGE, vec![0; PAGE]);
@@ -181,13 +179,13 @@ impl<'a> Record<'a> {
         self.words[HEADER..][..3 * usize::from(self.words[1] as u16)].as_chunks::<3>().0.iter().map(digest)
     }
 
-    /// The outline of what the root says of an attribute that it speaks of, and which of its constraints that is.
+    /// Returns the index and the digest of the root's constraint on `attribute`, which must exist.
     pub(super) fn digest(&self, attribute: u32) -> (usize, Digest) {
         let mut digests = self.digests().enumerate();
         digests.find(|(_, digest)| digest.attribute == attribute).expect("it speaks of the attribute")
     }
 
-    /// What the root says of an attribute that it speaks of.
+    /// Returns the root's test on `attribute`, which must exist.
     pub(super) fn test<'n>(&self, attribute: u32, nodes: &'n Nodes) -> &'n Test {
         let (constraint, _) = self.digest(attribute);
         nodes.conjunction(self.node()).constraints()[constraint].test()

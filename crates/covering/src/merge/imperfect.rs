@@ -1,23 +1,24 @@
-//! Imperfect merging: some of what is wanted is announced as something that covers it, a *hull*, which matches more.
+//! Imperfect merging: announces a broader conjunction, a *hull*, in place of several wanted ones.
 //!
-//! The hull of two conjunctions says what both of them say, attribute by attribute: the union of their values, and nothing of
-//! what only one of them constrains. What a hull matches without need is false interest. How much that is, is estimated from
-//! samples of the events that were seen: the share of them that something announced matches though nobody wants it.
+//! The hull of two conjunctions has the union of their values on each common attribute, and drops all other
+//! constraints. An event that matches a hull but no wanted conjunction is a false positive. Their rate is estimated
+//! from samples of observed events.
 //!
-//! **Making hulls.** When more is announced than the budget allows, all of it is sorted, so that neighbours are much alike, and
-//! neighbours are merged: first those whose hull matches the fewest further events of the sample; among these, those whose
-//! hull says most of what they say. That ends a little below the budget, so that it does not begin anew with each change,
-//! or where there would be more false interest than the budget allows.
+//! **Making hulls.** When more filters are announced than the budget allows, they are sorted, so that neighbours are
+//! similar. Neighbours are then merged: first the pairs whose hull matches the fewest additional sampled events, and
+//! among those the pairs that keep the most constraints. Merging stops at the false-positive limit, or a little below
+//! the filter budget, so that it does not restart with every change.
 //!
-//! **Two samples.** Hulls that are chosen because they match none of some events match all the more of others. So every
-//! other event goes into a second sample, which decides nothing but where merging ends; after that nothing is merged until
-//! this sample has been renewed. The estimate is taken to be one event worse than it is, so that nothing is merged on no
+//! **Two samples.** Hulls that were chosen to avoid one set of events overfit it. So every second event goes into a
+//! validation sample, which only decides when merging stops. After such a stop, nothing is merged until that sample has
+//! been replaced. The estimate assumes one more false positive than was seen, so that nothing is merged without
 //! evidence.
 //!
-//! **Giving hulls up.** A hull is made of parts. When half of them are gone, or when there is more false interest than the
-//! budget allows, because other events come or because what wanted them is gone, the parts stand for themselves again.
+//! **Dissolving hulls.** The conjunctions in a hull are its *parts*. They are announced separately again when more than
+//! half of them have been removed, or when the false-positive rate exceeds the budget because events or subscriptions
+//! have changed.
 //!
-//! So what is announced depends on the order of what happened. It always covers all that is wanted.
+//! The announced set therefore depends on the order of changes, but it always covers all wanted conjunctions.
 
 use super::Budget;
 use super::neighbours::{Excluded, merge_neighbours};
@@ -26,38 +27,38 @@ use crate::{Forest, RootChange, RootDifference};
 use enroute_filter::{Conjunction, Event};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// At most so many are considered at a time, so that no change takes long; the others when their turn comes.
+/// The most filters that one merging pass considers, to keep a change short. Later passes continue with the rest.
 const MAX_NEIGHBOURS: usize = 1_024;
 
-/// The owners in the forest.
+/// The two owner ids in the forest.
 const PARTS: u64 = 0;
 const HULLS: u64 = 1;
 
-/// See the page of the module.
+/// The state of imperfect merging. See the [module documentation](self).
 #[derive(Clone, Debug)]
 pub(crate) struct Hulls {
     budget: Budget,
-    /// What is wanted, and the hull that was made of it, if any.
+    /// Each wanted conjunction, and its hull if it has one.
     parts: BTreeMap<Conjunction, Option<Conjunction>>,
     hulls: BTreeMap<Conjunction, Hull>,
-    /// Parts and hulls; the roots are announced.
+    /// Holds parts and hulls. Its roots are announced.
     forest: Forest,
-    /// What hulls are chosen by.
+    /// The sample by which hulls are chosen.
     training: Sample,
-    /// What tells whether they were chosen well.
+    /// The sample by which the chosen hulls are checked.
     validation: Sample,
-    /// How many checks must have been drawn before anything is merged.
+    /// Merging waits until the validation sample has drawn this many events.
     renewed_at: u64,
-    /// Where in what is announced the next attempt to merge begins.
+    /// The position among the announced filters at which the next merging pass starts.
     cursor: usize,
-    /// How much may be announced before another attempt to merge is worth while; not less than the budget.
+    /// The next merging pass runs when more filters than this are announced. It is at least the budget.
     merge_threshold: usize,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Hull {
     parts: BTreeSet<Conjunction>,
-    /// Of how many parts it was made.
+    /// The number of parts when the hull was made.
     made_of: usize,
 }
 
@@ -76,17 +77,18 @@ impl Hulls {
         }
     }
 
-    /// What is announced, sorted.
+    /// Returns the announced filters in sorted order.
     pub(crate) fn announced(&self) -> impl ExactSizeIterator<Item = &Conjunction> {
         self.forest.roots()
     }
 
-    /// The share of the checks that something announced matches though nobody wants them; `None` without any.
+    /// Returns the false-positive rate on the validation sample, or `None` if that is empty.
     pub(crate) fn false_interest(&self) -> Option<f64> {
         self.validation.false_interest()
     }
 
-    /// Sees an event, which may change the estimate. Says whether to act upon it before the next change.
+    /// Offers an event to the samples. Returns whether the announced filters should be updated without waiting for a
+    /// change.
     pub(crate) fn observe(&mut self, event: &Event) -> bool {
         let (parts, forest, known) = (&self.parts, &self.forest, self.training.len() + self.validation.len());
         let is_training = self.training.seen() == self.validation.seen();
@@ -100,7 +102,7 @@ impl Hulls {
         }
         let evidence = self.training.len() + self.validation.len();
         if evidence > known {
-            // The more evidence, the more may be merged.
+            // More evidence may allow more merging.
             self.merge_threshold = self.budget.filters;
         }
         let may_merge =
@@ -108,7 +110,7 @@ impl Hulls {
         may_merge || self.worst_hull(&self.training).is_some() || self.worst_hull(&self.validation).is_some()
     }
 
-    /// Takes in a change of what is wanted and returns that of what is announced.
+    /// Applies a change to the wanted conjunctions, and returns the change to the announced ones.
     pub(crate) fn apply(&mut self, change: &RootChange) -> RootChange {
         let mut difference = RootDifference::default();
         for part in &change.added {
@@ -157,7 +159,7 @@ impl Hulls {
         (announced + announced.min(MAX_NEIGHBOURS) / 8).max(self.budget.filters)
     }
 
-    /// Takes a part that is gone out of its hull.
+    /// Removes a part that is no longer wanted from its hull.
     fn leave_hull(&mut self, part: &Conjunction, difference: &mut RootDifference) {
         let Some(conjunction) = self.parts.remove(part).flatten() else { return };
         let Some(hull) = self.hulls.get_mut(&conjunction) else { return };
@@ -176,14 +178,14 @@ impl Hulls {
         self.note(change, difference);
     }
 
-    /// Gives up hulls until the estimate is within the budget, the worst ones first.
+    /// Dissolves hulls, worst first, until the estimate is within the budget.
     fn reduce_false_positives(&mut self, difference: &mut RootDifference) {
         while let Some(worst) = self.worst_hull(&self.training).or_else(|| self.worst_hull(&self.validation)).cloned() {
             self.dissolve(&worst, difference);
         }
     }
 
-    /// The hull to blame most for false interest, if there is more of it in a sample than the budget allows.
+    /// Returns the hull with the most false positives, if the sample has more of them than the budget allows.
     fn worst_hull(&self, sample: &Sample) -> Option<&Conjunction> {
         let unwanted: Vec<&Event> = sample.unwanted_announced().collect();
         let matched = |hull: &Conjunction| unwanted.iter().filter(|event| hull.matches(event)).count();
@@ -191,19 +193,19 @@ impl Hulls {
         is_too_much.then(|| self.hulls.keys().max_by_key(|hull| matched(hull)))?
     }
 
-    /// How many events of a sample may be false interest; `None` if there is too little evidence to merge anything.
+    /// Returns how many events of a sample may be false positives, or `None` if it is too small to justify any merging.
     fn allowed(&self, sample: &Sample) -> Option<usize> {
         let allowed = self.budget.false_interest * (sample.len() + 1) as f64;
         (allowed >= 1.0).then(|| allowed as usize - 1)
     }
 
-    /// What a sample asks of further hulls; `None` if there must be none.
+    /// Returns the limits that a sample sets for further hulls, or `None` if it allows none.
     fn excluded<'a>(&self, sample: &'a Sample) -> Option<Excluded<'a>> {
         let allowed = self.allowed(sample)?.checked_sub(sample.unwanted_announced().count())?;
         Some(Excluded { events: sample.unwanted_excluded().collect(), allowed })
     }
 
-    /// Merges until what is announced is within the budget, or false interest would not be.
+    /// Merges until the announced filters are within the budget or the false-positive limit is reached.
     fn make_hulls(&mut self, difference: &mut RootDifference) {
         let samples = self.excluded(&self.training).zip(self.excluded(&self.validation));
         let Some((training, validation)) = samples.filter(|_| self.validation.drawn() >= self.renewed_at) else {
@@ -225,7 +227,7 @@ impl Hulls {
         }
     }
 
-    /// Makes a hull of parts and of other hulls, which it replaces.
+    /// Adds a hull that replaces the parts and older hulls in `merged`.
     fn make_hull(&mut self, conjunction: Conjunction, merged: &[Conjunction], difference: &mut RootDifference) {
         let change = self.forest.insert(HULLS, &conjunction);
         self.note(change, difference);

@@ -1,13 +1,13 @@
-//! Merging: of what a broker's clients want, less is announced than the roots of the covering forest.
+//! Merging: announces fewer filters than the covering forest has roots.
 //!
-//! **Perfect** merging makes one of conjunctions that differ in one attribute only: what matches stays the same. It comes
-//! apart again when one of them leaves, and what is announced depends on the roots alone, not on how they came about.
+//! **Perfect** merging combines conjunctions that differ in only one attribute, which does not change what matches. The
+//! union is split again when a member leaves. The result depends only on the roots, not on their history.
 //!
-//! **Imperfect** merging announces something that matches more, within a budget: so many filters, and so much false interest, as
-//! estimated from the events that were seen. What is announced always covers the roots, but depends on what happened when.
+//! **Imperfect** merging announces broader filters, within a budget for the number of filters and for the
+//! false-positive rate on observed events. The result always covers the roots, but depends on the order of changes.
 //!
-//! Both may be done, one after the other. What came out of the first may cover what was no root's child before, so it goes
-//! through a forest of its own.
+//! Both can be enabled, and then run in that order. A union may cover conjunctions that none of its members did, so the
+//! results of perfect merging pass through a second forest.
 
 mod imperfect;
 mod neighbours;
@@ -58,11 +58,11 @@ pub struct Budget {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Merging {
-    /// Empty without perfect merging.
+    /// `None` without perfect merging.
     groups: Option<Groups>,
-    /// How many groups made the same.
+    /// The number of groups that produced each conjunction.
     counts: BTreeMap<Conjunction, i64>,
-    /// All that the groups made, or that was a root.
+    /// The results of perfect merging, or the roots themselves without it.
     merged: Forest,
     hulls: Option<Hulls>,
 }
@@ -124,7 +124,8 @@ impl Merging {
         self.hulls.as_ref()?.false_interest()
     }
 
-    /// Brings the forest up to date; what comes before what goes, which then has something to hang its children under.
+    /// Updates the forest. Insertions come first, so that the children of a removed root can move below its
+    /// replacement.
     fn count(&mut self, changes: Changes) -> RootChange {
         let mut difference = RootDifference::default();
         let mut gone = Vec::new();

@@ -1,32 +1,32 @@
-//! Which neighbours in a sorted list of conjunctions to merge, the cheapest first.
+//! Greedily merges neighbours in a sorted list of conjunctions, cheapest first.
 
 use super::perfect::{MAX_GROUP, weight};
 use enroute_filter::{Conjunction, Constraint, Event, Test};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// The most that a hull may weigh: far less than what may be told.
+/// The greatest weight of a hull, far below the size limit of an announcement.
 const MAX_HULL: usize = 2 * MAX_GROUP;
 
 /// Events that hulls should not match.
 pub(crate) struct Excluded<'a> {
     pub(crate) events: Vec<&'a Event>,
-    /// How many of them may be matched.
+    /// The number of these events that hulls may still match.
     pub(crate) allowed: usize,
 }
 
-/// What came of merging.
+/// The result of a merging pass.
 pub(crate) struct Merged {
-    /// The hulls, each with what it was made of.
+    /// Each hull with the conjunctions that it replaces.
     pub(crate) hulls: Vec<(Conjunction, Vec<Conjunction>)>,
-    /// Whether it ended because of the checks.
+    /// Whether the validation sample stopped the pass.
     pub(crate) hit_validation_limit: bool,
 }
 
-/// Merges neighbours `surplus` times: first those whose hull matches the fewest of the lessons. Ends where more of the checks
-/// would be matched than is allowed.
+/// Merges up to `surplus` pairs of neighbours, starting with those whose hull matches the fewest training events. Stops
+/// when a hull would match more validation events than allowed.
 ///
-/// Matches each hull of two neighbours, and three for each time, against the lessons.
+/// The cost is one pass over the training events for each pair of neighbours, and three more for each merge.
 pub(crate) fn merge_neighbours(
     sorted: Vec<Conjunction>,
     surplus: usize,
@@ -58,27 +58,27 @@ struct Neighbours<'a> {
     candidates: BinaryHeap<Reverse<Candidate>>,
 }
 
-/// A conjunction between its neighbours, by their indexes.
+/// A conjunction in a doubly linked list.
 struct Item {
     conjunction: Conjunction,
-    /// What was merged into it; nothing, once it is merged into its neighbour.
+    /// The conjunctions that were merged into this item. It is empty once the item is merged into its neighbour.
     made_of: Vec<Conjunction>,
     previous: Option<usize>,
     next: Option<usize>,
     changes: usize,
 }
 
-/// Two neighbours, as they were; the least are merged first.
+/// A pair of neighbours that could be merged. The smallest candidate is merged first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
-    /// How many of the lessons their hull matches.
+    /// The number of training events that their hull matches.
     matched: usize,
-    /// How many of their constraints the hull does not have, and how many it has with other values.
+    /// The number of their constraints that the hull drops. `widened` counts those to which it adds values.
     lost: usize,
     widened: usize,
     left: usize,
     right: usize,
-    /// The changes of both so far.
+    /// The change counts of both items, which reveal a stale candidate.
     as_of: (usize, usize),
 }
 
@@ -87,7 +87,7 @@ impl Excluded<'_> {
         self.events.iter().filter(|event| hull.matches(event)).count()
     }
 
-    /// Takes in that a hull is announced.
+    /// Accounts for the events that a new hull matches.
     fn announce(&mut self, hull: &Conjunction) {
         let before = self.events.len();
         self.events.retain(|event| !hull.matches(event));
@@ -96,7 +96,7 @@ impl Excluded<'_> {
 }
 
 impl Neighbours<'_> {
-    /// Returns whether it ended because of the checks.
+    /// Returns whether the validation sample stopped the merging.
     fn merge(&mut self, mut surplus: usize) -> bool {
         while surplus > 0
             && let Some(Reverse(candidate)) = self.candidates.pop()
@@ -109,7 +109,7 @@ impl Neighbours<'_> {
             if self.training.matched(&hull) > self.training.allowed {
                 continue;
             }
-            // Passing over it and going on would be to learn from the checks, too.
+            // Skipping this hull and continuing would train on the validation sample.
             if self.validation.matched(&hull) > self.validation.allowed {
                 return true;
             }
@@ -125,7 +125,7 @@ impl Neighbours<'_> {
         false
     }
 
-    /// Considers merging a place with the next.
+    /// Queues an item and its successor as a candidate.
     fn propose(&mut self, left: usize) {
         let Some(right) = self.places[left].next else { return };
         let (a, b) = (&self.places[left], &self.places[right]);
@@ -156,7 +156,8 @@ impl Neighbours<'_> {
     }
 }
 
-/// What both conjunctions say of each attribute, where they both say something. What grows too large to be told says less.
+/// Returns the union of the values on each common attribute. A constraint or hull that is too large to announce is
+/// relaxed further.
 fn hull(a: &Conjunction, b: &Conjunction) -> Conjunction {
     let both = a.constraints().iter().filter_map(|of_a| {
         let attribute = of_a.attribute();

@@ -1,7 +1,7 @@
-//! Perfect merging: conjunctions that differ in one attribute become one, whose values there are the union.
+//! Perfect merging: conjunctions that differ in one attribute become one, with the union of their values on it.
 //!
-//! It goes attribute by attribute, in the order of their names. At each, conjunctions that say the same of all other
-//! attributes form a group; what a group becomes goes on to the next attribute, and from the last one out. So
+//! Merging proceeds attribute by attribute, in name order. At each stage, conjunctions that agree on all other
+//! attributes form a group. The group's union is the input of the next stage, or the result after the last one:
 //!
 //! ```text
 //!                               dest                                     origin
@@ -11,40 +11,41 @@
 //! dest = B AND origin = Y   ┴──────  dest IN (A, B) AND origin = Y  ┘
 //! ```
 //!
-//! Each group remembers its members, and how often it got each: a union comes apart when a member leaves. What comes out
-//! depends on what is in, and not on how that came about. A change at one attribute is a few changes at the next, as a rule one
-//! union for another.
+//! Each group keeps its members with a count, so that the union can be split when a member leaves. The output depends
+//! only on the input, not on its history. One change at a stage causes a few at the next, usually one union replacing
+//! another.
 //!
-//! **Large groups.** A union of thousands of values would have to be told anew with each change of one of them. So members that
-//! together take more than [`MAX_GROUP`] bytes are divided by the bits of a hash, as in a trie: into as few parts as are small
-//! enough, each of which becomes a union of its own. That, too, depends on the members alone.
+//! **Large groups.** A union of thousands of values would have to be announced again whenever one of them changes. So a
+//! group larger than [`MAX_GROUP`] bytes is partitioned by the bits of a hash, as in a trie, into the fewest parts that
+//! are small enough. Each part becomes its own union. This too depends only on the members.
 
 use enroute_filter::Conjunction;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-/// How many bytes of conjunctions become one: enough for some fifty that people write, and little enough to be told anew.
+/// The most bytes of conjunctions in one union: about fifty typical ones, and cheap enough to announce again.
 pub(crate) const MAX_GROUP: usize = 4 << 10;
 
-/// Patterns are compared each with each, so fewer of them become one.
+/// Conjunctions with patterns weigh this many times their size, because patterns are compared pairwise.
 const PATTERN_WEIGHT: usize = 8;
 
-/// Conjunctions, counted: how many more there are than before, or fewer.
+/// The change in the count of each conjunction.
 pub(crate) type Changes = BTreeMap<Conjunction, i64>;
 
-/// See the page of the module.
+/// The state of perfect merging. See the [module documentation](self).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Groups {
     members: BTreeMap<MemberKey, Member>,
 }
 
-/// Members are in the order of their groups, within a group in that of their parts.
+/// Sorts members by group, and within a group by part.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct MemberKey {
-    /// The hash of the attribute and of what is said of all others. Two groups may share it: nothing is merged on its word.
+    /// The hash of the attribute and of the constraints on all others. Groups may collide, so merging never relies on
+    /// it.
     group: u64,
-    /// The hash of what is said of the attribute; its first bits are the part.
+    /// The hash of the test on the attribute. Its leading bits select the part.
     part: u64,
     conjunction: Conjunction,
 }
@@ -52,20 +53,20 @@ struct MemberKey {
 #[derive(Clone, Copy, Debug)]
 struct Member {
     count: i64,
-    /// Against [`MAX_GROUP`].
+    /// The weight that counts towards [`MAX_GROUP`].
     weight: usize,
 }
 
-/// Changes on their way through the attributes.
+/// Changes that are passing through the stages.
 #[derive(Default)]
 struct Stages {
-    /// What comes to an attribute from those before it.
+    /// The pending input of each attribute's stage.
     waiting: BTreeMap<Arc<str>, Changes>,
     out: Changes,
 }
 
 impl Groups {
-    /// Takes in changes and returns those of what comes out.
+    /// Applies changes to the input, and returns the changes to the output.
     pub(crate) fn apply(&mut self, changes: Changes) -> Changes {
         let mut stages = Stages::default();
         stages.pass_on(None, changes);
@@ -80,7 +81,7 @@ impl Groups {
         stages.out
     }
 
-    /// Counts a member of a group up or down, and notes how what its group becomes changes.
+    /// Adjusts the count of a member, and records the resulting change to its group's unions in `out`.
     fn change(&mut self, attribute: &str, conjunction: Conjunction, count: i64, out: &mut Changes) {
         let place = MemberKey::of(attribute, conjunction);
         if let Some(member) = self.members.get_mut(&place) {
@@ -97,9 +98,9 @@ impl Groups {
         }
     }
 
-    /// Notes how what its group becomes changes with a member that is not in it, or, if `sign` is -1, without that member.
+    /// Records how a group's unions change when the absent member `new` joins it, or the reverse if `sign` is -1.
     fn record_change(&self, new: &MemberKey, weight: usize, sign: i64, out: &mut Changes) {
-        // The smallest part that needs no division without the new member.
+        // Finds the least depth at which the member's part needs no splitting without it.
         let depth = (0..u64::BITS).find(|&depth| is_small(self.part(new, depth))).unwrap_or(u64::BITS);
         let mut part: Vec<(&MemberKey, usize)> = self.part(new, depth).collect();
         unions(&part, depth, -sign, out);
@@ -107,7 +108,7 @@ impl Groups {
         unions(&part, depth, sign, out);
     }
 
-    /// Those of a member's group whose part begins with the same bits, and their weights.
+    /// Returns the members of a group whose part shares its first `depth` bits with `of`, and their weights.
     fn part(&self, of: &MemberKey, depth: u32) -> impl Iterator<Item = (&MemberKey, usize)> {
         let rest = u64::MAX.checked_shr(depth).unwrap_or(0);
         let first = MemberKey { group: of.group, part: of.part & !rest, conjunction: Conjunction::always() };
@@ -118,7 +119,7 @@ impl Groups {
 }
 
 impl Stages {
-    /// Passes on what comes from an attribute, or from outside.
+    /// Routes the output of the stage `from`, or the initial input, to each conjunction's next stage.
     fn pass_on(&mut self, from: Option<&str>, changes: Changes) {
         for (conjunction, count) in changes {
             let mut attributes = conjunction.constraints().iter().map(|constraint| constraint.attribute());
@@ -146,13 +147,13 @@ impl MemberKey {
     }
 }
 
-/// What a conjunction takes of [`MAX_GROUP`].
+/// Returns how much a conjunction counts towards [`MAX_GROUP`].
 pub(crate) fn weight(conjunction: &Conjunction) -> usize {
     let bytes = conjunction.to_bytes().len();
     if conjunction.has_patterns() { PATTERN_WEIGHT * bytes } else { bytes }
 }
 
-/// Whether these may become one; a single one may be as large as it likes.
+/// Returns whether the members fit in one union. A single member always fits.
 fn is_small<'a>(part: impl Iterator<Item = (&'a MemberKey, usize)>) -> bool {
     let weights = part.map(|(_, weight)| weight).enumerate();
     weights
@@ -163,7 +164,7 @@ fn is_small<'a>(part: impl Iterator<Item = (&'a MemberKey, usize)>) -> bool {
         .all(|is_small| is_small)
 }
 
-/// Notes what a part of a group becomes, times `sign`, dividing it until it is small enough.
+/// Adds the unions of a part to `out` with the count `sign`, splitting the part until it is small enough.
 fn unions(part: &[(&MemberKey, usize)], depth: u32, sign: i64, out: &mut Changes) {
     if depth < u64::BITS && !is_small(part.iter().copied()) {
         let next_bit = 1 << (u64::BITS - 1 - depth);
@@ -178,7 +179,8 @@ fn unions(part: &[(&MemberKey, usize)], depth: u32, sign: i64, out: &mut Changes
     }
 }
 
-/// Merges what can be. Usually that is all; not what is absent with anything but "present", nor what only shares a hash.
+/// Merges as many conjunctions as possible, usually all. An absence test merges only with a presence test, and
+/// conjunctions whose group hashes merely collide stay separate.
 fn merged(conjunctions: &[&Conjunction]) -> Vec<Conjunction> {
     if let Some(union) = Conjunction::union(conjunctions) {
         return vec![union];

@@ -1,15 +1,15 @@
-//! A bounded sample of the events that were seen, and how many of what is wanted and of what is announced match each.
+//! A bounded sample of observed events, with the number of wanted and of announced conjunctions that match each.
 
 use enroute_filter::{Conjunction, Event};
 
-/// How many events are kept. Each conjunction that comes or goes is matched against all of them.
+/// The size of a sample. Every added or removed conjunction is matched against all its events.
 pub(crate) const MAX_EVENTS: usize = 512;
 
-/// A new event takes an old one's place with a probability that falls with the number seen, but no further than to
-/// [`MAX_EVENTS`] in so many: what has not come for long is forgotten.
+/// The probability that a new event replaces an old one never falls below [`MAX_EVENTS`] divided by this, so the sample
+/// forgets old traffic.
 const MEMORY_EVENTS: u64 = 1 << 18;
 
-/// Events drawn from all that were seen, but for those long ago, each as likely as any other.
+/// A reservoir sample that is uniform over all but the oldest events.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sample {
     seen: u64,
@@ -19,15 +19,15 @@ pub(crate) struct Sample {
 
 #[derive(Clone, Debug)]
 struct Sampled {
-    /// Without its payload.
+    /// The event without its payload.
     event: Event,
     wanted: usize,
     announced: usize,
 }
 
 impl Sample {
-    /// Sees an event, and says whether it is drawn; then `count` has to tell by how many of what is wanted and of what is
-    /// announced it is matched.
+    /// Offers an event, and returns whether it was drawn. If so, `count` must return the numbers of wanted and of
+    /// announced conjunctions that match it.
     pub(crate) fn observe(&mut self, event: &Event, count: impl FnOnce(&Event) -> (usize, usize)) -> bool {
         self.seen += 1;
         let place = match self.events.len() {
@@ -37,7 +37,7 @@ impl Sample {
         if place >= MAX_EVENTS as u64 {
             return false;
         }
-        // Built anew, it holds on neither to a payload nor to the message that it came in.
+        // A rebuilt event keeps neither the payload nor the received frame alive.
         let Ok(event) = event.to_builder().payload(Vec::new()).build() else { return false };
         self.drawn += 1;
         let (wanted, announced) = count(&event);
@@ -53,44 +53,40 @@ impl Sample {
         self.events.len()
     }
 
-    /// How many events were seen.
+    /// Returns the number of events offered so far.
     pub(crate) fn seen(&self) -> u64 {
         self.seen
     }
 
-    /// How many events were drawn, those included whose place others have taken since.
+    /// Returns the number of events drawn so far, including those replaced since.
     pub(crate) fn drawn(&self) -> u64 {
         self.drawn
     }
 
-    /// The share of the events that nobody wants and that what is announced matches all the same; `None` without events.
+    /// Returns the share of false positives, or `None` if the sample is empty.
     pub(crate) fn false_interest(&self) -> Option<f64> {
         let unwanted = self.unwanted_announced().count();
         (!self.events.is_empty()).then(|| unwanted as f64 / self.events.len() as f64)
     }
 
-    /// Takes in that something is wanted now.
     pub(crate) fn want(&mut self, conjunction: &Conjunction) {
         for sampled in self.matched_by(conjunction) {
             sampled.wanted += 1;
         }
     }
 
-    /// Takes in that something is no longer wanted.
     pub(crate) fn unwant(&mut self, conjunction: &Conjunction) {
         for sampled in self.matched_by(conjunction) {
             sampled.wanted -= 1;
         }
     }
 
-    /// Takes in that something is announced now.
     pub(crate) fn announce(&mut self, conjunction: &Conjunction) {
         for sampled in self.matched_by(conjunction) {
             sampled.announced += 1;
         }
     }
 
-    /// Takes in that something is no longer announced.
     pub(crate) fn withdraw(&mut self, conjunction: &Conjunction) {
         for sampled in self.matched_by(conjunction) {
             sampled.announced -= 1;
@@ -101,18 +97,18 @@ impl Sample {
         self.events.iter_mut().filter(|sampled| conjunction.matches(&sampled.event))
     }
 
-    /// The events that nobody wants and that what is announced matches all the same.
+    /// Returns the false positives: unwanted events that an announced filter matches.
     pub(crate) fn unwanted_announced(&self) -> impl Iterator<Item = &Event> {
         self.events.iter().filter(|sampled| sampled.wanted == 0 && sampled.announced > 0).map(|sampled| &sampled.event)
     }
 
-    /// The events that nobody wants and that nothing announced matches.
+    /// Returns the unwanted events that no announced filter matches.
     pub(crate) fn unwanted_excluded(&self) -> impl Iterator<Item = &Event> {
         self.events.iter().filter(|sampled| sampled.wanted == 0 && sampled.announced == 0).map(|sampled| &sampled.event)
     }
 }
 
-/// A number that looks random, always the same for the same number (the finaliser of SplitMix64).
+/// A deterministic pseudo-random function: the finaliser of SplitMix64.
 fn scrambled(number: u64) -> u64 {
     let number = (number ^ (number >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     let number = (number ^ (number >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);

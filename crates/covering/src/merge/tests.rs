@@ -13,10 +13,10 @@ static MIXED_EVENTS: LazyLock<Vec<Event>> = LazyLock::new(|| events(&mixed_point
 
 const PERFECT: MergingConfig = MergingConfig { perfect: true, imperfect: None };
 
-/// A conjunction of the pool, and whether it is inserted or removed.
+/// An index into the pool, and whether the step is an insertion.
 type Step = (usize, bool);
 
-/// A forest, what is announced of its roots, and what others know of that by the changes they were told.
+/// A forest, its merging, and the announced set as a receiver would rebuild it from the changes.
 struct Announcing {
     forest: Forest,
     merging: Merging,
@@ -28,7 +28,7 @@ impl Announcing {
         Announcing { forest: Forest::new(), merging: Merging::new(config), announced: BTreeSet::new() }
     }
 
-    /// Returns how many conjunctions had to be told.
+    /// Returns the number of conjunctions that were announced or withdrawn.
     fn change(&mut self, conjunction: &Conjunction, is_insert: bool) -> usize {
         let roots = if is_insert { self.forest.insert(1, conjunction) } else { self.forest.remove(1, conjunction) };
         self.apply(&roots)
@@ -46,7 +46,7 @@ impl Announcing {
         change.added.len() + change.removed.len()
     }
 
-    /// Sees an event, and tells at once what that changes, if anything.
+    /// Observes an event, and immediately applies any resulting change.
     fn observe(&mut self, event: &Event) {
         if self.merging.observe(event) {
             self.apply(&RootChange::default());
@@ -86,7 +86,7 @@ impl Announcing {
         assert_eq!(self.announced, expected);
     }
 
-    /// What is announced if all roots come at once.
+    /// Returns the announced set that results from adding all roots in one change.
     fn afresh(&self, config: MergingConfig) -> BTreeSet<Conjunction> {
         let mut merging = Merging::new(config);
         let added = self.forest.roots().cloned().map(Arc::new).collect();
@@ -112,7 +112,7 @@ fn pool_and_steps(tests: Vec<Test>, names: usize) -> impl Strategy<Value = (Vec<
     })
 }
 
-/// The steps, and then the removal of everything.
+/// Appends the removal of every conjunction to the steps.
 fn and_remove_all(pool: &[Conjunction], steps: Vec<Step>) -> impl Iterator<Item = Step> {
     steps.into_iter().chain((0..pool.len()).map(|index| (index, false)))
 }
@@ -132,13 +132,13 @@ fn run_perfectly(pool: &[Conjunction], steps: Vec<Step>, events: &[Event]) {
     assert!(announcing.merging.counts.is_empty() && announcing.merging.merged.is_empty());
 }
 
-/// Imperfect merging, alone or after perfect merging, while some of the events are seen.
+/// Runs imperfect merging, alone or after perfect merging, and observes `seen` events before each step.
 fn run_imperfectly(pool: &[Conjunction], steps: Vec<Step>, events: &[Event], config: MergingConfig, seen: usize) {
     let budget = config.imperfect.expect("is given");
     let mut announcing = Announcing::new(config);
     let mut observed = Vec::new();
     for (number, (index, is_insert)) in and_remove_all(pool, steps).enumerate() {
-        // Few enough for all to be in the sample.
+        // Few enough events are observed that all of them stay in the samples.
         for offset in 0..seen {
             let event = &events[(37 * number + 101 * offset) % events.len()];
             if observed.len() < 200 {
@@ -236,7 +236,7 @@ fn a_conjunction_covered_by_a_union_is_not_announced() {
     announcing.assert_announces(&["a BETWEEN 1 AND 2 AND b >= 5", hidden]);
 }
 
-/// Thousands that could be one are several, of bounded size; a change of one tells few others anew.
+/// Thousands of mergeable conjunctions form several unions of bounded size, so one change announces little.
 #[test]
 fn large_groups_are_divided() {
     let one = |index: i64| parsed(&format!("flight = {index} AND carrier = 7"));
@@ -258,7 +258,7 @@ fn large_groups_are_divided() {
     assert!(announcing.announced.is_empty());
 }
 
-/// What alone is larger than a group may be passes as it is.
+/// A conjunction that alone exceeds the size of a group passes through unchanged.
 #[test]
 fn large_conjunctions_are_left_alone() {
     let long = |letter: &str| single("a", Test::compare(Comparison::Eq, &*letter.repeat(perfect::MAX_GROUP)));
@@ -273,7 +273,7 @@ fn within(filters: usize, false_interest: f64) -> Announcing {
     Announcing::new(MergingConfig { perfect: false, imperfect: Some(Budget { filters, false_interest }) })
 }
 
-/// Four that nobody would call alike but for two of them.
+/// Four conjunctions, of which only the first two are similar.
 const FOUR: [&str; 4] = ["a = 1 AND b = 1", "a = 2 AND b = 2", "c = 1 AND d = 1", "e = 1"];
 
 #[test]
@@ -293,7 +293,7 @@ fn new_events_trigger_merging_without_a_new_subscription() {
     announcing.insert_all(&FOUR);
     announcing.observe_times(15, &[("e", 1)]);
     announcing.assert_announces(&FOUR);
-    // Ten of those that check are enough for a tenth; that many more are looked at when there are 32 in all.
+    // Ten validation events are enough for a limit of 0.1. The next check comes at 32 events in total.
     announcing.observe_times(32 - 15, &[("e", 1)]);
     announcing.assert_announces(&["a IN (1, 2) AND b IN (1, 2)", "c = 1 AND d = 1", "e = 1"]);
 }
@@ -303,14 +303,14 @@ fn hulls_that_match_unwanted_events_are_not_made() {
     let mut announcing = within(3, 0.1);
     announcing.observe_times(90, &[("a", 1), ("b", 2)]);
     announcing.insert_all(&FOUR);
-    // Not `a` with `b`; what else is merged has nothing in common.
+    // The first two must not be merged, and the other pairs have nothing in common.
     assert!(!announcing.announces(&event(&[("a", 1), ("b", 2)])));
     assert_eq!(announcing.merging.false_interest(), Some(0.0));
     assert_eq!(announcing.announced.len(), 4);
 }
 
-/// Each hull of two matches one of the events that nobody wants, but none twice: those that were seen say which hulls are
-/// bad, and only others, of how many.
+/// Each hull of two neighbours matches a different unwanted event. The training events show which hulls are bad, and
+/// only other events can show how many are.
 #[test]
 fn hulls_are_validated_with_other_events() {
     let mut announcing = within(10, 0.1);
@@ -349,12 +349,12 @@ fn a_hull_ends_when_it_exceeds_the_false_positive_limit() {
     announcing.insert_all(&parts);
     announcing.assert_announces(&["a IN (1, 2) AND b IN (1, 2)"]);
     announcing.observe_times(100, &[("a", 1), ("b", 2)]);
-    // No root has changed since.
+    // No root has changed since the hull was made.
     announcing.assert_announces(&parts);
     assert_eq!(announcing.merging.false_interest(), Some(0.0));
 }
 
-/// A set that grows without end in a hull ends as "present", and a hull of very many sets as TRUE.
+/// An ever-growing set in a hull becomes a presence test, and a hull with very many sets becomes TRUE.
 #[test]
 fn hulls_are_small_enough_to_announce() {
     for (long_attributes, expected) in [(1, Some(&Test::Present)), (3, None)] {

@@ -1,4 +1,5 @@
-//! `covers` and `overlaps`, of conjunctions and of filters. What is decided stands in the page of the crate.
+//! Decides covering and overlap for conjunctions and filters. The [crate documentation](crate) says which cases are
+//! exact.
 
 pub(crate) mod pattern;
 mod remainder;
@@ -36,7 +37,7 @@ pub enum Kind {
     Disjoint,
 }
 
-/// What is known of a question.
+/// A three-valued result.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Answer {
     Yes,
@@ -52,7 +53,7 @@ pub fn covers(f: &Conjunction, g: &Conjunction) -> bool {
     covers_with(f, g, &WorkBudget::for_pair())
 }
 
-/// As [`covers`], with a no once so much has been spent on patterns and long sets.
+/// Like [`covers`], but returns `false` once the budget for patterns and large sets is spent.
 pub(crate) fn covers_with(f: &Conjunction, g: &Conjunction, budget: &WorkBudget) -> bool {
     let mut is_obvious = true;
     let might_cover = all_cover(f, g, |f, g| {
@@ -68,7 +69,7 @@ pub(crate) fn covers_with(f: &Conjunction, g: &Conjunction, budget: &WorkBudget)
     f.formulas_cover(g) && might_cover && (is_obvious || all_cover(f, g, does_cover))
 }
 
-/// Whether `covers` holds between each test of `f` and the one that `g` has on the same attribute.
+/// Returns whether `covers` holds between each test of `f` and the test of `g` on the same attribute.
 fn all_cover(f: &Conjunction, g: &Conjunction, mut covers: impl FnMut(&Test, &Test) -> bool) -> bool {
     let mut of_g = g.constraints().iter();
     f.constraints().len() <= g.constraints().len()
@@ -140,7 +141,8 @@ fn decide_covers(f: &Filter, g: &Filter) -> Answer {
         if f.conjunctions().iter().any(|single| covers(single, conjunction)) {
             continue;
         }
-        // Of a conjunction with formulas all is taken away or nothing, as no box says what a formula leaves.
+        // A region cannot describe what an expression leaves over. So a conjunction with expressions is subtracted only
+        // if `conjunction` implies them.
         let is_whole = |other: &&Conjunction| other.formulas_cover(conjunction);
         let others = match f.conjunctions().iter().all(|other| is_whole(&other)) {
             true => Cow::Borrowed(f.conjunctions()),
@@ -177,7 +179,7 @@ fn decide_overlaps(f: &Filter, g: &Filter) -> Answer {
     answer
 }
 
-/// Whether nothing is said that comparing sets of values leaves undecided.
+/// Returns whether comparing value sets decides the conjunction exactly.
 fn is_plain(conjunction: &Conjunction) -> bool {
     !conjunction.has_patterns() && conjunction.formulas().is_empty()
 }

@@ -1,38 +1,39 @@
-//! What is left of a conjunction once all that other conjunctions match is taken away.
+//! Subtracts conjunctions from a conjunction, to decide whether they cover it together.
 //!
-//! A conjunction is a box: a set of values for each attribute. What a box leaves of another one is at most one box for each
-//! of its attributes: `a < 5 AND b < 5` leaves of TRUE the boxes `a >= 5 or absent` and `a < 5 AND (b >= 5 or absent)`. So
-//! one conjunction after the other is taken away from the boxes that those before it left, until a box has passed them all.
+//! A conjunction is a box: one set of values per attribute. Subtracting one box from another leaves at most one box per
+//! attribute. For example, TRUE minus `a < 5 AND b < 5` leaves `a >= 5 or absent` and `a < 5 AND (b >= 5 or absent)`.
+//! Each conjunction is subtracted in turn from the boxes that the previous ones left, until one box survives them all
+//! or none remains.
 
 use crate::relation::pattern::{Found, find_string};
 use enroute_filter::{Class, Conjunction, Event, Test, Value, ValueSet};
 use std::collections::BTreeMap;
 
-/// What a step costs that has to do with patterns, compared with others.
+/// The cost of a step with patterns, relative to other steps.
 const PATTERN_STEP: usize = 64;
 
-/// Into how many terms the patterns of one attribute may multiply.
+/// The most terms into which the patterns of one attribute may multiply.
 const MAX_TERMS: usize = 64;
 
-/// Takes conjunctions away from others. In the worst case the boxes multiply, so the work is bounded.
+/// Subtracts conjunctions with a bounded number of steps, because the boxes can multiply exponentially.
 pub(crate) struct Subtraction {
     steps_left: usize,
 }
 
-/// What is left.
+/// The result of a subtraction.
 pub(crate) enum Remainder {
     Nothing,
-    /// A box that is part of it.
+    /// One box of the remainder.
     Something(Region),
-    /// It would take too long to say.
+    /// The subtraction ran out of steps.
     Unknown,
 }
 
-/// A box: the values that attributes may take, where not all.
+/// A box: the allowed values of each constrained attribute.
 #[derive(Clone)]
 pub(crate) struct Region(BTreeMap<Box<str>, Slot>);
 
-/// What one attribute may be, absent included.
+/// The allowed values of one attribute, including absence.
 #[derive(Clone)]
 struct Slot {
     absent: bool,
@@ -41,12 +42,12 @@ struct Slot {
 }
 
 impl Subtraction {
-    /// For one question; enough for any filter that a person would write.
+    /// Creates the budget for one decision, which is enough for any hand-written filter.
     pub(crate) fn new() -> Subtraction {
         Subtraction { steps_left: 4_096 }
     }
 
-    /// What `others` leave of `conjunction`; more than that where patterns become too many.
+    /// Subtracts `others` from `conjunction`. The remainder is overestimated if there are too many patterns.
     pub(crate) fn remainder(&mut self, conjunction: &Conjunction, others: &[Conjunction]) -> Remainder {
         let region = Region::of(conjunction);
         if region.is_empty() { Remainder::Nothing } else { self.subtract(region, others) }
@@ -91,7 +92,7 @@ impl Region {
         Region(slots.map(|constraint| (Box::from(&**constraint.attribute()), Slot::of(constraint.test()))).collect())
     }
 
-    /// Whether it holds no event. A yes is always right, a no where patterns are not too complicated.
+    /// Returns whether the box contains no event. `false` may be wrong if the patterns are complex.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.values().any(Slot::is_empty)
     }
@@ -106,7 +107,7 @@ impl Region {
         region
     }
 
-    /// An event of the box, if one is found; patterns may make that too hard.
+    /// Returns an event in the box. With complex patterns the search may fail.
     pub(crate) fn example(&self) -> Option<Event> {
         let mut event = Event::builder();
         for (attribute, slot) in &self.0 {
@@ -135,7 +136,7 @@ impl Slot {
         }
     }
 
-    /// A yes is always right, a no where patterns are not too complicated.
+    /// `true` is always correct. `false` may be wrong if the patterns are complex.
     fn is_empty(&self) -> bool {
         if self.absent || self.nan || !self.set.has_patterns() {
             return !self.absent && !self.nan && self.set.is_empty();
@@ -143,7 +144,7 @@ impl Slot {
         self.set.classes().eq([Class::String]) && matches!(find_string(&[self.set.strings()], &[]), Found::Nothing)
     }
 
-    /// How many terms the [difference](Slot::difference) may take to say.
+    /// Returns an upper bound on the number of terms in the [difference](Slot::difference).
     fn terms_without(&self, other: &Slot) -> usize {
         let of_complement = other
             .set
@@ -167,7 +168,7 @@ impl Slot {
         }
     }
 
-    /// A value that the attribute may be.
+    /// Returns one allowed value.
     fn example(&self) -> Option<Value> {
         let bools = [false, true].into_iter().filter(|&value| self.set.bools().contains(value)).map(Value::Bool);
         let numbers = self.set.numbers().intervals().map(|(first, _)| first.to_value().to_value());

@@ -13,7 +13,7 @@ fn all_tests() -> Vec<Test> {
     [mixed_tests(), pattern_tests()].concat()
 }
 
-/// What the events show of two filters: whether some match both, f only, g only.
+/// Returns whether some event matches both, only `f`, and only `g`.
 fn shown(events: &[Event], f: impl Fn(&Event) -> bool, g: impl Fn(&Event) -> bool) -> (bool, bool, bool) {
     events.iter().fold((false, false, false), |(both, f_only, g_only), event| {
         let (f, g) = (f(event), g(event));
@@ -25,7 +25,7 @@ fn filter_shown(events: &[Event], f: &Filter, g: &Filter) -> (bool, bool, bool) 
     shown(events, |event| f.matches(event), |event| g.matches(event))
 }
 
-/// The relation where the events show everything.
+/// Returns the true relation, given events that distinguish all cases.
 fn true_kind((both, f_only, g_only): (bool, bool, bool)) -> Kind {
     match (f_only, g_only, both) {
         (false, false, _) => Kind::Equal,
@@ -79,7 +79,7 @@ proptest! {
         prop_assert!(covers(&f, &f));
         let below_f = f.and(&g);
         let below_both = below_f.as_ref().and_then(|below| below.and(&h));
-        let chain: Vec<&Conjunction> = [Some(&f), below_f.as_ref(), below_both.as_ref()].into_iter().flatten().collect();
+        let chain: Vec<_> = [Some(&f), below_f.as_ref(), below_both.as_ref()].into_iter().flatten().collect();
         for (index, upper) in chain.iter().enumerate() {
             for lower in &chain[index..] {
                 prop_assert!(covers(upper, lower));
@@ -166,8 +166,8 @@ proptest! {
     }
 }
 
-/// Seven holes for eight pigeons: somebody sits nowhere, or two sit in one hole. Always so, but known to be hard to find out
-/// by cases.
+/// The pigeonhole principle: with eight pigeons and seven holes, one pigeon has no hole or two share one. This is
+/// always true, but famously hard to prove by case analysis.
 #[test]
 fn a_hopeless_search_ends() {
     let sits = |pigeon: usize, hole: usize, yes: bool| {
@@ -190,7 +190,7 @@ fn a_hopeless_search_ends() {
     assert_eq!(relation(&f, &g), Relation { kind: Kind::Overlaps, exact: false });
 }
 
-/// Formulas are compared by how they are written, and what is said of them as sets of values.
+/// Expressions are compared syntactically, and the tests on them as value sets.
 #[test]
 fn formulas_are_compared_by_structure() {
     use Kind::{Covered, Covers, Disjoint, Equal, Overlaps};

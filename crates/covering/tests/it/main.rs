@@ -1,4 +1,4 @@
-//! The table of filters and how they stand to each other.
+//! Checks the table of filter pairs and their relations in `testdata/covers.txt`.
 
 use enroute_covering::{Kind, Relation, filter_covers, filter_overlaps, relation};
 use enroute_filter::Filter;
@@ -7,7 +7,7 @@ use std::fmt::Write;
 
 const TABLE: &str = include_str!("../../testdata/covers.txt");
 
-/// Each line as the two filters' text, the filters and the relation.
+/// Returns each line as the text of the pair, the two filters and the expected relation.
 fn cases() -> impl Iterator<Item = (&'static str, Filter, Filter, &'static str)> {
     let parse = |text: &str| Filter::parse(text).unwrap_or_else(|error| panic!("{}", error.render(text)));
     TABLE.lines().filter(|line| !line.starts_with('#')).map(move |line| {
@@ -69,7 +69,7 @@ fn the_relation_agrees_with_covers_and_overlaps() {
         match kind {
             Kind::Overlaps => assert!(filter_overlaps(&f, &g), "{filters}"),
             Kind::Disjoint => assert!(!filter_overlaps(&f, &g), "{filters}"),
-            // They overlap, unless one of them matches nothing.
+            // These overlap, unless one of the filters matches nothing.
             Kind::Equal | Kind::Covers | Kind::Covered => {}
         }
     }

@@ -1,36 +1,42 @@
-//! The production engine: the Enindex of the paper with its key sharpened, and everything laid out for the processor.
+//! The matching engine: the Enindex of the paper, with more selective keys and a cache-friendly layout.
 //!
 //! # How it works
 //!
-//! - **Entries.** Each conjunction of a filter is an entry, a *row* of 32-bit words ([`rows`]). Equal conjunctions are one entry,
-//!   whoever asks for them ([`subscribers`]). The conjunctions of a disjunction have the paper's one colour: whichever
-//!   matches first reports the subscription, the others find it reported.
-//! - **Predicate lists.** A predicate is about a *slot*, one aspect of an attribute ([`predicates::slots`]), and compares *codes*, which keep
-//!   the order of values in 32 bits ([`predicates::codes`]); where codes are equal, lower bits decide. Strings that operands name have codes
-//!   of their own ([`predicates::dictionary`]). What codes cannot say is a test, stored once ([`predicates::sets`]). Tests of patterns are
-//!   slots, found by the pieces of text they need ([`predicates::patterns`]). [`predicates::translate`] says what becomes what.
-//! - **Statistics.** Each slot has a *lens* that divides its codes into at most 253 *cells* of about equal probability
-//!   ([`statistics`]), at first by what operands say, then by what events have.
-//! - **Keys.** The paper lists an entry under an attribute that each match contains. Here it is listed under a predicate that each
-//!   match satisfies, the one that events seldom do: under its code if it allows one only, else under a cell, or a run of
-//!   cells ([`postings::keys`]). An event looks at the lists of its own codes and cells, and passes over those of which
-//!   all entries say about one view what it fails ([`postings::gates`]).
-//! - **Subscription lists.** A list ([`postings`]) has beside each entry its predicates as words about cells; the first stand in a
-//!   column of their own and are tested first ([`postings::ungrouped`]). Entries of a shape that is frequent there (the same slots; [`postings::shapes`]) stand in columns, 32 of which are
-//!   compared at once ([`postings::columns`], [`postings::blocks`], [`postings::scans`], [`simd`]). An event strictly inside of all ranges matches for sure, and a word says [`subscribers::owner_tag`] the entry is; whatever else is
-//!   left is tested in its row ([`event`]), as is what filters say of [`predicates::formulas`]. Those that differ only in constants there share a
-//!   row, and are tested many at a time ([`subscribers::variants`]).
-//! - **The dense case.** An entry with three predicates or more, all of them likely, is not listed at all, but has its bits in bitmaps of
-//!   what fails ([`dense`]).
-//! - **The sparse case.** An event that has the attributes of hardly any of few entries finds these without keys ([`sparse`]).
-//!   Among many attributes, a [`event::name_filter`] rules out the names that no entry has.
-//! - **No rebuild.** Tables, arenas and lists grow piece by piece ([`enroute_tables`]); removing moves the last entry of a list
-//!   into the gap. When lenses no longer fit what is seen, or a small number of entries has grown by a factor of four, new lenses
-//!   are made and entries placed anew, a few with each insert ([`placement`]).
-//! - **Many at a time.** Who has many filters to insert or events to match says so first, and memory brings what they need side by side ([`prefetch`]).
+//! - **Entries.** Each conjunction of a filter is an entry, stored as a *row* of 32-bit words ([`rows`]). Equal
+//!   conjunctions share one entry ([`subscribers`]). If several conjunctions of a filter match, the first reports the
+//!   subscription and the others find it already marked.
+//! - **Predicates.** A predicate applies to a *slot*, one aspect of an attribute ([`predicates::slots`]). It compares
+//!   *codes*, which preserve the order of values in 32 bits ([`codes`]); lower bits break ties. String operands get
+//!   dictionary codes ([`predicates::dictionary`]). A constraint that codes cannot express is stored once and evaluated
+//!   in full ([`predicates::sets`]). Each pattern has its own slot, and is found through an n-gram index.
+//!   [`predicates::translate`] lists the cases.
+//! - **Statistics.** Each slot has a *histogram* that divides its codes into at most 253 *buckets* of about equal
+//!   probability ([`statistics`]), based first on operands and later on events. A *position* refines a bucket to 16
+//!   bits. Histograms are replaced in generations, and a *view* is one slot's histogram for the even or the odd
+//!   generation.
+//! - **Keys.** The paper lists an entry under an attribute that every match has. Here it is listed under its most
+//!   selective predicate: under the code if it allows only one, and otherwise under a range of buckets ([`keys`]). An
+//!   event looks up the lists for its own codes and buckets, and skips those whose *gate*, a summary of the list, it
+//!   fails.
+//! - **Posting lists.** A list ([`postings`]) stores each entry's predicates as *bucket words*, which are ranges of
+//!   buckets. Entries with a frequent *shape* (the same slots) are stored in columns and compared 32 at a time
+//!   ([`simd`]). An event strictly inside all ranges certainly matches, and an [`OwnerTag`] identifies the subscriber
+//!   without the row. Other candidates are rechecked against their rows ([`event`]), as are expressions
+//!   ([`predicates::formulas`]). Entries that differ only in the constants of their expressions share a row and are
+//!   tested together ([`Variants`]).
+//! - **The dense case.** An entry with three or more predicates, none of them selective, goes into bitmaps instead of a
+//!   list ([`dense`]).
+//! - **The sparse case.** In a small index, an event that has the attributes of very few entries finds them without
+//!   keys ([`sparse`]). If there are many attributes, a [name filter](event::name_filter) rejects the names that no
+//!   entry uses.
+//! - **No rebuilds.** Tables, arenas and lists grow incrementally ([`enroute_tables`]), and removal fills a gap with
+//!   the last entry. When the histograms no longer fit the events, or a small index has grown fourfold, a new
+//!   generation starts. Each insertion then reposts a few entries ([`placement`]).
+//! - **Batches.** A caller with many filters or events can [`prefetch`](mod@prefetch) for them first, so that their
+//!   cache misses overlap.
 //!
-//! Candidates by cells and codes are always more than what matches, never less; so what statistics say decides about time only,
-//! and results are exact.
+//! Buckets and codes can yield too many candidates, but never too few. So statistics affect only speed, and results are
+//! exact.
 
 mod dense;
 mod event;
@@ -68,16 +74,17 @@ use subscribers::owner_tag::OwnerTag;
 use subscribers::variants::{Member, Variants};
 use subscribers::{Group, Location, PREFETCH_GROUPS, Subscribers};
 
-/// Something for each predicate of an entry. Nearly all entries need no allocation for it.
+/// One item per predicate of an entry. Nearly all entries fit without allocation.
 type PerPredicate<T> = smallvec::SmallVec<[T; 10]>;
 
-/// So few rows are all tested sooner than the right ones are looked up. Fewer in unit tests, which are about looking up.
+/// Testing up to this many rows is faster than looking up keys. It is lower in unit tests, so that they exercise the
+/// lookup.
 const MAX_SCANNED_ROWS: usize = if cfg!(test) { 1 } else { 16 };
 
-/// The groups of so many rows are mostly not in the processor's cache. Few in unit tests.
+/// From this many rows on, groups are usually not in the CPU cache. It is lower in unit tests.
 const MEMORY_BOUND_ROWS: usize = if cfg!(test) { 1_024 } else { 262_144 };
 
-/// How many rows ahead the processor is told what will be needed.
+/// The prefetch distance in the list of candidates.
 const PREFETCH_ROWS: usize = 12;
 
 /// The matching index that brokers use. It files each subscription under a predicate that few events satisfy, in a
@@ -91,25 +98,25 @@ pub struct Enindex {
     sets: Sets,
     rows: Rows,
     row_count: usize,
-    /// Room to write a row in.
+    /// A reusable buffer for building a row.
     new_row: Vec<u32>,
-    /// Rows, by a hash of their predicates.
+    /// Finds a row by the hash of its predicates.
     by_predicates: Directory,
     lists: Lists,
     unkeyed: usize,
     guards: Guards,
-    /// By parity of the lenses.
+    /// Indexed by generation parity.
     dense: [Dense; 2],
-    /// Of keys with shapes.
+    /// Estimates how frequent each pair of key and shape is.
     frequencies: FrequencySketch,
     subscribers: Subscribers,
     generations: Generations,
-    /// The subscriptions whose entries are still to be placed anew.
+    /// The subscriptions whose entries have yet to be reposted in this generation.
     sweep: std::ops::Range<u32>,
     drift: placement::Drift,
-    /// Inserts since the generation began.
+    /// The number of insertions since the generation began.
     updates: usize,
-    /// How many rows there were when the generation began.
+    /// The number of rows when the generation began.
     generation_rows: usize,
     observations: Mutex<Observations>,
     secret: u64,
@@ -170,12 +177,12 @@ impl Enindex {
         true
     }
 
-    /// Finds or stores the entry of a conjunction, for one subscription more; says its row.
+    /// Adds a subscription to the entry of a conjunction, creating the entry if needed. Returns its row.
     fn insert_entry(&mut self, subscription: u32, owner: u32, conjunction: &Conjunction, flags: u32) -> u32 {
         let mut translator = Translator { slots: &mut self.slots, sets: &mut self.sets };
         let (predicates, constants) = translator.acquire_all(conjunction);
         let hash = self.hash_predicates(predicates.iter().copied());
-        // Mostly there is no equal entry. So the predicates are weighed in any case, while its place comes from memory.
+        // Usually no equal entry exists, so the predicates are rated while the prefetch completes.
         self.by_predicates.prefetch(hash);
         let rated = self.rate_new(&predicates);
         if let Some(row) = self.by_predicates.find(hash, |row| is_same(self.rows.row(row), &predicates)) {
@@ -192,7 +199,7 @@ impl Enindex {
         row
     }
 
-    /// Adds a subscription to an entry that is there, but for other constants.
+    /// Adds a subscription to an existing entry that differs only in its constants.
     fn share_as_variant(&mut self, row: u32, subscription: u32, flags: u32, constants: &[f64]) {
         self.repost_if_stale(row);
         let [first, .., first_flags, _, _] = *self.rows.header_mut(row);
@@ -216,7 +223,7 @@ impl Enindex {
         self.sets.formulas.variants[variants].add(id, member, constants, flags & ALONE != 0);
     }
 
-    /// A piece of a hash that does not depend on the order of the predicates.
+    /// Returns a hash that does not depend on the order of the predicates.
     fn hash_predicates(&self, predicates: impl Iterator<Item = Predicate>) -> u32 {
         let hash = |predicate: Predicate| {
             let [a, b, c, d] = predicate.words.map(u64::from);
@@ -236,7 +243,7 @@ impl Enindex {
         }
     }
 
-    /// Adds a subscription to an entry that is there.
+    /// Adds a subscription to an existing entry.
     fn share(&mut self, row: u32, subscription: u32, owner: u32, flags: u32) {
         self.repost_if_stale(row);
         let header = self.rows.header_mut(row);
@@ -283,7 +290,7 @@ impl Enindex {
         true
     }
 
-    /// Takes a subscription off an entry, and the entry away if that was the last.
+    /// Removes a subscription from an entry, and removes the entry if that was its last.
     fn remove_entry(&mut self, row: u32, subscription: u32, owner: u32) {
         let [subscriber, _, _, _, _, flags, ..] = *self.rows.header_mut(row);
         if flags & VARIANTS != 0 && subscriber & SHARED != 0 {
@@ -304,7 +311,7 @@ impl Enindex {
             self.subscribers.groups.vacate(number);
         }
         let words = self.rows.row(row);
-        // Each of these is far away in memory: all are asked for before any is needed.
+        // Each of these is likely a cache miss, so all are prefetched before any is used.
         self.lists.prefetch(words);
         let hash = self.hash_predicates(predicates(words));
         self.by_predicates.prefetch(hash);
@@ -372,7 +379,7 @@ impl Enindex {
         }
     }
 
-    /// The variants of a row, if it has some.
+    /// Returns the variants of a row, if it has any.
     #[inline]
     fn variants(&self, row: u32) -> Option<&Variants> {
         let row = self.rows.row(row);
@@ -380,7 +387,7 @@ impl Enindex {
         has_variants.then(|| &self.sets.formulas.variants[row[0] & !SHARED])
     }
 
-    /// Asks the processor for the variants of the first candidates, of which each piece says where the next one is.
+    /// Prefetches the variants of the first candidates, in two passes because the first load yields the next address.
     fn prefetch_first(&self, candidates: &[u32]) {
         let rows = || candidates.iter().map(|candidate| candidate & !CERTAIN);
         rows().filter_map(|row| self.variants(row)).for_each(prefetch);
@@ -444,7 +451,7 @@ impl Enindex {
             Some(rows) => {
                 state.read_words(&self.slots);
                 state.candidates.extend(rows);
-                // Hashes differ from run to run, and what is found should not.
+                // Hash order differs between runs, but the order of results must not.
                 state.candidates.order();
             }
             None if self.find_by_guards(state) => {}
@@ -456,7 +463,7 @@ impl Enindex {
         }
     }
 
-    /// Collects the rows that the event may match by the attributes that it has, if these are few. Says whether they are.
+    /// Collects candidates from the attributes that the event has. Returns `false` if there would be too many.
     #[inline(always)]
     fn find_by_guards(&self, state: &mut EventState) -> bool {
         if self.guards.len() < self.row_count {
@@ -466,13 +473,13 @@ impl Enindex {
         self.guards.find_few(MAX_SCANNED_ROWS, state)
     }
 
-    /// Collects the rows that the event may match, by its keys.
+    /// Collects candidates by looking up the event's keys.
     #[inline(always)]
     fn look_up(&self, state: &mut EventState) {
         if self.unkeyed > 0 {
             self.lists.queue_key(keys::UNKEYED, true, state);
         }
-        // Words, and what is listed under them, come from memory while other slots are seen to.
+        // Dictionary lookups were only prefetched so far. The other slots are processed while those loads complete.
         let words = state.present.len();
         state.has_positions = self.lists.has_groups;
         state.is_memory_bound = self.row_count >= MEMORY_BOUND_ROWS;
@@ -488,13 +495,13 @@ impl Enindex {
         }
         self.lists.scan(state);
         if self.lists.has_groups {
-            // Rows come from memory while groups are visited.
+            // The first rows load while the groups are scanned.
             state.candidates.iter().take(PREFETCH_ROWS).for_each(|candidate| self.rows.prefetch(candidate & !CERTAIN));
             self.lists.scan_groups(state);
         }
     }
 
-    /// Notes the keys that an event has by one of its slots.
+    /// Queues the event's keys for the slot at `index` in its list of present slots.
     #[inline(always)]
     fn queue_keys(&self, index: usize, state: &mut EventState) {
         let number = state.present[index];
@@ -549,7 +556,8 @@ fn random_secrets() -> [u64; 2] {
     [hasher.hash_one(0), hasher.hash_one(1)]
 }
 
-/// Whether a row has these predicates, in whatever order; none occurs twice, as each is on another attribute or formula.
+/// Returns whether a row has exactly these predicates, in any order. None occurs twice, because each is on a different
+/// attribute or formula.
 fn is_same(row: &[u32], others: &[Predicate]) -> bool {
     const MAX_UNSORTED: usize = 32;
     let mut mine: PerPredicate<Predicate> = predicates(row).collect();

@@ -1,9 +1,10 @@
-//! Where entries are posted, and how that follows the statistics.
+//! Chooses where entries are posted, and adapts that to the statistics.
 //!
-//! Lenses are made in generations. When one begins, entries stay where they are; each insert then places a few of them anew, so
-//! that no operation stalls, and each slot gets its lens when an entry first needs it. An entry that gets a further subscription
-//! is placed anew at once, so all entries of a subscription that came after the generation began are of that generation. Until
-//! the last entry has been placed anew, events are seen through the lenses of both generations.
+//! Histograms are built in generations. When a generation starts, entries stay where they are. Each insertion then
+//! reposts a few of them, so that no operation stalls, and a slot gets its new histogram when an entry first needs it.
+//! An entry that gains a subscription is reposted immediately, so all entries of a newer subscription belong to the
+//! current generation. Until the last entry has been reposted, events are matched against the histograms of both
+//! generations.
 
 use super::event::EventState;
 use super::postings::keys::{DENSE, Placement, RatedPredicate, UNKEYED, equality_slot, view};
@@ -15,45 +16,45 @@ use super::{Enindex, PerPredicate};
 use enroute_tables::hash_number;
 use std::sync::PoisonError;
 
-/// How many entries an insert places anew while a generation takes over from the one before (and what else belongs to the last
-/// one's subscription), and how many subscriptions it looks at for that.
+/// During a change of generation, an insertion reposts this many entries, plus the remaining entries of the last
+/// subscription. It examines at most `SWEEP_PER_INSERT` subscriptions.
 const REPOSTS_PER_INSERT: usize = 2;
 const SWEEP_PER_INSERT: usize = 16;
-/// A generation is replaced when there are so many times the entries that it began with, or when the lenses have drifted through
-/// which more than one in so many predicates is seen.
+/// A generation ends when the index has grown by this factor, or when more than one predicate in `DRIFT_RATIO` uses a
+/// histogram that has drifted.
 const GROWTH_FACTOR: usize = 4;
 const DRIFT_RATIO: u64 = 16;
-/// A generation that began with so many entries is replaced for drift only. Few in unit tests.
+/// A generation that began with this many rows ends only because of drift. It is lower in unit tests.
 const MAX_GROWTH_ROWS: usize = if cfg!(test) { 4_096 } else { 16_384 };
-/// A round of looking for drift takes at least one insert for so many entries.
+/// One round of drift detection takes at least one insertion per this many rows.
 const ROWS_PER_DRIFT_STEP: usize = 32;
-/// The first is not replaced before there are so many entries, and none for drift before so many inserts.
+/// The first generation lasts until there are this many rows, and drift ends none before this many insertions.
 const MIN_GENERATION_SIZE: usize = 256;
-/// Keys that events have more often than this are worse than bitmaps.
+/// Bitmaps are faster than a key that a larger share of events has.
 const DENSE_PROBABILITY: f32 = 0.1;
-/// Bitmaps rule out too few of the entries that have fewer predicates. Unit tests of bitmaps have short filters.
+/// Bitmaps rule out too few entries that have fewer predicates. Unit tests use shorter filters.
 const MIN_DENSE_PREDICATES: usize = if cfg!(test) { 1 } else { 3 };
-/// A key cell is chosen before an equality only if events have it so many times less often. An event has one list for a value, and up
-/// to nine short ones for its cells.
+/// A bucket range is preferred to an equality only if it is this many times rarer. An event has one list for its value,
+/// but up to nine short ones for its bucket.
 const RANGE_KEY_PENALTY: f32 = 8.0;
-/// Among fewer entries there are no bitmaps.
+/// A smaller index uses no bitmaps.
 const MIN_DENSE_ROWS: usize = 4096;
-/// Shapes of at least so many entries under one key are frequent.
+/// A shape counts as frequent if this many entries have it under one key.
 const FREQUENT_SHAPE_ROWS: f32 = 128.0;
-/// Drift is looked for once so many events were observed.
+/// Events are checked for drift once this many have been sampled.
 const MIN_DRIFT_EVENTS: f32 = 128.0;
 
-/// How far the search for drift has come.
+/// The progress of one round of drift detection.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Drift {
     next: u32,
-    /// Predicates on the slots that were looked at, and on those that have drifted.
+    /// The number of predicates on the slots examined so far. `drifted` counts those on slots that have drifted.
     examined: u64,
     drifted: u64,
 }
 
 impl Enindex {
-    /// Weighs the predicates of an entry that comes, but for an outline. The least likely is first.
+    /// Rates the predicates of a new entry, except an outline. They are sorted least likely first, with formulas last.
     pub(super) fn rate_new(&mut self, predicates: &[Predicate]) -> PerPredicate<RatedPredicate> {
         let has_outline = predicates.last().is_some_and(|predicate| predicate.kind == Kind::Outline);
         let predicates = &predicates[..predicates.len() - usize::from(has_outline)];
@@ -65,7 +66,7 @@ impl Enindex {
         rated
     }
 
-    /// Stores a new entry and posts it. Its last predicate may be an outline, which has constants.
+    /// Stores and posts a new entry. If its `last` predicate is an outline, `constants` belong to it.
     pub(super) fn store(
         &mut self,
         subscription: u32,
@@ -100,7 +101,8 @@ impl Enindex {
         row
     }
 
-    /// Only those of new entries count. Else one filter that very many have would take all cells of its slots.
+    /// Samples the operands of a new entry. Shared entries count once, or a very popular filter would take all buckets
+    /// of its slots.
     fn sample_operands(&mut self, predicate: &Predicate) {
         let (first, last) = (predicate.first(), predicate.last());
         let operands = &mut self.slots[predicate.slot].operands;
@@ -113,7 +115,7 @@ impl Enindex {
             }
             _ if first == last => operands.add(first),
             _ => {
-                // The ends of the line are no operands.
+                // An unbounded end is not an operand.
                 for code in [first, last].into_iter().filter(|&code| !is_end(code)) {
                     operands.add(code);
                 }
@@ -121,7 +123,7 @@ impl Enindex {
         }
     }
 
-    /// Looks at predicates through the lenses of the current generation, which are made where they are missing.
+    /// Rates predicates with the histograms of the current generation, and builds any that are missing.
     fn rate(&mut self, predicates: &[Predicate]) -> PerPredicate<RatedPredicate> {
         let (current, parity) = (self.generations.current, self.generations.parity());
         let observations = self.observations.get_mut().unwrap_or_else(PoisonError::into_inner);
@@ -146,7 +148,7 @@ impl Enindex {
             .collect()
     }
 
-    /// Chooses the key of a stored entry, and posts it there.
+    /// Chooses the key of a stored entry, and posts the entry there.
     fn post(&mut self, row: u32, rated: &[RatedPredicate]) {
         let parity = self.generations.parity();
         let histogram = |rated: &RatedPredicate| &self.slots[rated.predicate.slot].histograms[parity as usize];
@@ -161,7 +163,7 @@ impl Enindex {
         let keys = keys.inspect(|(.., probability)| least_probability = least_probability.min(*probability));
         let (key_index, placement, key_probability) =
             keys.min_by(|a, b| cost(a).total_cmp(&cost(b))).unwrap_or((usize::MAX, Placement::Unkeyed, 1.0));
-        // What is left to test, with the probability of each, given the key.
+        // These predicates remain to be tested, each with its probability given the key.
         let rest = rated.iter().enumerate().filter_map(|(index, rated)| match placement {
             Placement::Equality(..) if index == key_index => None,
             _ if index == key_index => Some((*rated, rated.probability() / key_probability)),
@@ -197,7 +199,7 @@ impl Enindex {
         }
     }
 
-    /// Posts an entry once more that was displaced.
+    /// Posts an entry again after [`Enindex::unpost`].
     fn repost(&mut self, row: u32) {
         let is_rated = |predicate: &Predicate| predicate.kind != Kind::Outline;
         let predicates: PerPredicate<Predicate> = predicates(self.rows.row(row)).filter(is_rated).collect();
@@ -205,8 +207,8 @@ impl Enindex {
         self.post(row, &rated);
     }
 
-    /// Whether an entry is better off among the bitmaps than under a key that this part of all events has. Where this part of all
-    /// entries has its key and shape, and these are many, they are compared so fast that it never is.
+    /// Returns whether an entry is better stored in bitmaps than under its key. `share` is the share of entries with
+    /// the same key and shape. If there are many, their columns are always faster.
     fn is_dense(&self, rated: &[RatedPredicate], key_probability: f32, share: f32) -> bool {
         key_probability > DENSE_PROBABILITY
             && self.row_count >= MIN_DENSE_ROWS
@@ -215,7 +217,7 @@ impl Enindex {
             && rated.len() >= MIN_DENSE_PREDICATES
     }
 
-    /// Takes an entry from where it is posted.
+    /// Removes an entry from its list or bitmaps.
     pub(super) fn unpost(&mut self, row: u32) {
         let header = self.rows.header_mut(row);
         let key = self.lists.key(header);
@@ -231,7 +233,7 @@ impl Enindex {
         self.lists.remove(row, &mut self.rows);
     }
 
-    /// Does the share of one update in following the statistics.
+    /// Does one insertion's share of adapting to the statistics.
     pub(super) fn adapt(&mut self) {
         self.updates += 1;
         if self.generations.is_mixed {
@@ -249,8 +251,8 @@ impl Enindex {
         self.row_count >= MIN_GENERATION_SIZE.max(GROWTH_FACTOR * self.generation_rows)
     }
 
-    /// Looks at one slot; at the end of a round through all, says whether those of many predicates have drifted. Until enough
-    /// events were seen, an engine that has grown judges by its operands.
+    /// Examines one slot. At the end of a round over all slots, returns whether those of many predicates have drifted.
+    /// Until enough events have been sampled, an index that has grown judges by its operands.
     fn has_drifted(&mut self) -> bool {
         let has_grown = self.has_grown();
         let observations = self.observations.get_mut().unwrap_or_else(PoisonError::into_inner);
@@ -282,7 +284,7 @@ impl Enindex {
         false
     }
 
-    /// Places the entries of a few subscriptions anew that were placed in the generation before.
+    /// Reposts the stale entries of the next few subscriptions.
     fn repost_some(&mut self) {
         let (mut examined, mut placed) = (0, 0);
         while examined < SWEEP_PER_INSERT && placed < REPOSTS_PER_INSERT {
@@ -298,10 +300,10 @@ impl Enindex {
         }
     }
 
-    /// Places an entry anew if that was last done in the generation before; says whether it was.
+    /// Reposts an entry if it was posted in the previous generation, and returns whether it was.
     ///
-    /// Besides the sweep, whoever adds a subscription to an entry has to do this: the sweep may be past the new one's number, and
-    /// the old ones may be removed before it comes to theirs.
+    /// This must also be called when a subscription joins an entry. The sweep may already have passed the new
+    /// subscription's number, and the older subscriptions may be removed before it reaches them.
     pub(super) fn repost_if_stale(&mut self, row: u32) -> bool {
         let parity = if self.generations.parity() == 1 { PARITY } else { 0 };
         if self.rows.row(row)[5] & PARITY == parity {
@@ -312,7 +314,7 @@ impl Enindex {
         true
     }
 
-    /// Adds an event to the statistics, unless another thread is just doing that.
+    /// Adds an event to the statistics, unless another thread holds the lock.
     pub(super) fn observe(&self, state: &EventState) {
         let Ok(mut observations) = self.observations.try_lock() else { return };
         if observations.is_full() {
@@ -325,8 +327,8 @@ impl Enindex {
     }
 }
 
-/// Whether a code is where every range of its kind that has no bound ends.
+/// Returns whether a code is the end of an unbounded range.
 fn is_end(code: u32) -> bool {
-    // Infinity and its negative, and the ends of all codes.
+    // These are the extreme codes, and those of positive and negative infinity.
     matches!(code, 0 | 1 | u32::MAX | 0xFFF0_0000 | 0x000F_FFFF)
 }

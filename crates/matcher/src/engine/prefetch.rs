@@ -1,7 +1,8 @@
-//! Filters that are about to be inserted, and events that are about to be matched. Each waits for memory up to eight times in a row; many of
-//! them can wait together.
+//! Prefetching for batches of insertions and events. Each operation has up to eight dependent cache misses, and a batch
+//! lets them overlap.
 //!
-//! Nothing here changes anything. It follows entries that are posted under a single value, as most are where there are millions.
+//! Prefetching never changes a result. It follows only entries that are posted under a single value, as most are in an
+//! index of millions.
 
 use super::Enindex;
 use super::postings::keys;
@@ -12,14 +13,14 @@ use crate::{Scratch, SubscriptionId};
 use enroute_filter::{Constraint, Event, Filter, RawText, RawValue, Test};
 use smallvec::SmallVec;
 
-/// An engine with fewer entries stands in the processor's cache.
+/// A smaller index fits in the CPU cache.
 const MIN_ROWS_FOR_INSERTS: usize = if cfg!(test) { 1 } else { 8_192 };
-/// Matching waits for less memory than inserting does, and hints pay later.
+/// Matching has fewer cache misses than inserting, so prefetching pays off later.
 const MIN_ROWS_FOR_EVENTS: usize = if cfg!(test) { 1 } else { 262_144 };
-/// An event that has more attributes, or concerns more entries, has enough of its own to wait for together.
+/// An event with more attributes, or more tested rows, already has enough cache misses of its own to overlap.
 const MAX_EVENT_ATTRIBUTES: usize = 24;
 const MAX_TESTED_ROWS: usize = 32;
-/// So many constraints of a filter are looked at.
+/// Only the first constraints of a filter are prefetched for.
 const MAX_CONSTRAINTS: usize = 8;
 
 impl Enindex {
@@ -42,8 +43,8 @@ impl Enindex {
         self.lists.prefetch_inserts(&words.into_iter().filter_map(key).collect::<Vec<_>>());
     }
 
-    /// Returns whether [`Enindex::prefetch_events`] is worthwhile: the index is very large and recent events touched few
-    /// entries.
+    /// Returns whether [`Enindex::prefetch_events`] is worthwhile: the index is very large and recent events touched
+    /// few entries.
     #[inline]
     pub fn should_prefetch_events(&self, scratch: &Scratch) -> bool {
         !cfg!(enroute_small) && self.row_count >= MIN_ROWS_FOR_EVENTS && scratch.tested() <= MAX_TESTED_ROWS
@@ -96,7 +97,7 @@ impl Enindex {
         self.prefetch_events(events, scratch);
     }
 
-    /// The string that a constraint probably asks for, and its slot.
+    /// Returns the slot and the string of a constraint that is probably a string equality.
     fn word_of<'a>(&self, constraint: &'a Constraint) -> Option<(u32, Text<'a>)> {
         let Test::In(set) = constraint.test() else { return None };
         let mut intervals = set.strings().intervals();

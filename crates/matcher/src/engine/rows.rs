@@ -1,16 +1,16 @@
-//! Rows: each entry (a conjunction, and who asks for it) as a run of 32-bit words in an arena of pages.
+//! Stores each entry (a conjunction and its subscriber) as a *row* of 32-bit words in a paged arena.
 //!
-//! | word | what |
+//! | word | content |
 //! | --- | --- |
-//! | 0 | the subscriber: a subscription's number, or with [`SHARED`] that of a group of subscriptions, or of [`VARIANTS`] |
-//! | 1 | the subscriber's owner, unless it is a group |
-//! | 2, 3 | the key under which the entry is posted; with [`LISTED`] the number of the list that has this key, instead |
-//! | 4 | the place in the subscription list of that key |
-//! | 5 | words of the row (24 bits), [`PARITY`], [`ALONE`], [`LISTED`], [`VARIANTS`] |
-//! | 6, 7 | the id of the subscription, unless it is a group |
-//! | 8... | the predicates, the least likely first, but what is said of formulas last, with its constants |
+//! | 0 | the subscription's number; with [`SHARED`], the number of a subscriber group or of its [`VARIANTS`] |
+//! | 1 | the subscription's owner, unless the row is shared |
+//! | 2, 3 | the key under which the entry is posted; with [`LISTED`], the number of that key's list instead |
+//! | 4 | the entry's index in the list or bitmaps |
+//! | 5 | the row's length in words (24 bits), [`PARITY`], [`ALONE`], [`LISTED`], [`VARIANTS`] |
+//! | 6, 7 | the subscription's id, unless the row is shared |
+//! | 8... | the predicates, least likely first; formulas and their constants come last |
 //!
-//! A predicate is `slot << 4 | kind`, a first and a last code, and the words its [`Kind`] adds.
+//! A predicate is `slot << 4 | kind`, a first and a last code, and any extra words of its [`Kind`].
 
 use super::predicates::codes::{implied_key, with_low};
 use super::simd::LINE;
@@ -19,51 +19,52 @@ use enroute_tables::prefetch;
 use std::mem::size_of;
 
 pub(super) const HEADER: usize = 8;
-/// In word 5: marks rows placed by lenses of odd generations.
+/// A flag in word 5: the row was posted in an odd generation.
 pub(super) const PARITY: u32 = 1 << 24;
-/// In word 5: marks rows whose subscriber, if it is a subscription, has no other row.
+/// A flag in word 5: the row's subscription has no other row.
 pub(super) const ALONE: u32 = 1 << 25;
-/// In word 5: marks rows that stand in a list, so that removing them does not begin with looking up the key.
+/// A flag in word 5: the row is in a list, so removing it needs no key lookup.
 pub(super) const LISTED: u32 = 1 << 26;
-/// In word 5: marks rows with an outline. If there are several subscribers, they are [variants](super::subscribers::variants).
+/// A flag in word 5: the row has an outline. If it is shared, its subscribers are
+/// [variants](super::subscribers::variants).
 pub(super) const VARIANTS: u32 = 1 << 27;
-/// Marks a subscriber that is a group.
+/// A flag in word 0: several subscriptions share the row.
 pub(super) const SHARED: u32 = 1 << 31;
 const PAGE: usize = 1 << 14;
-/// The bits of word 5 that are the length.
+/// The bits of word 5 that hold the length.
 const LENGTH: u32 = (1 << 24) - 1;
 const NONE: u32 = u32::MAX;
-/// The most words of a row that the processor is asked for ahead.
+/// The most words of a row that are prefetched.
 const MAX_PREFETCH_WORDS: usize = 4 * LINE;
 
-/// What a predicate's words say. Each but `Absent` asks for a value in the slot.
+/// The meaning of a predicate's words. Every kind except `Absent` requires a value in the slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Kind {
-    /// First to last code; codes decide.
+    /// The code is between the first and the last.
     Codes = 0,
-    /// First to last key; their lows are the implied ones.
+    /// The key is between two keys with implied lows.
     Keys = 1,
-    /// First to last key; two words with their lows.
+    /// The key is between two keys, whose lows are in two extra words.
     KeysWithLows = 2,
-    /// At most the first key, or at least the last; two words with their lows.
+    /// The key is at most the first key or at least the last. Their lows are in two extra words.
     Outside = 3,
-    /// No code from first to last.
+    /// The code is not between the first and the last.
     NotCodes = 4,
-    /// First to last code, and where the code is the first or the last the test must pass; one word with its number.
+    /// The code is in range, and at either end a test must pass. An extra word has the test's number.
     Edges = 5,
-    /// First to last code, and the test must pass; one word with its number.
+    /// The code is in range, and a test must pass. An extra word has the test's number.
     Test = 6,
-    /// The codes 1 to 64 of which the first and last word are the mask.
+    /// The code is in a two-word bit mask of the codes 1 to 64.
     Mask = 7,
-    /// No value.
+    /// The slot has no value.
     Absent = 8,
-    /// The codes 1 to 128 of which the four words are the mask.
+    /// The code is in a four-word bit mask of the codes 1 to 128.
     WideMask = 9,
-    /// First to last code, and the test of a formula must pass; one word with its number.
+    /// The code is in range, and a test on a formula must pass. An extra word has the test's number.
     Formula = 10,
-    /// The tests of formulas with an outline must pass; one word with its number. It has the slot 0 and stands last, and behind it stand the
-    /// constants of the row's only subscription.
+    /// The formulas of an outline must pass. An extra word has the outline's number. This predicate uses slot 0 and
+    /// comes last, followed by the constants of the row's first subscription.
     Outline = 11,
 }
 
@@ -81,7 +82,7 @@ impl Kind {
         Kind::WideMask,
         Kind::Formula,
         Kind::Outline,
-        // Nobody writes these; they are here so that no number of four bits is out of bounds.
+        // These are never written. They pad the table, so that indexing by four bits needs no bounds check.
         Kind::Absent,
         Kind::Absent,
         Kind::Absent,
@@ -98,17 +99,17 @@ impl Kind {
     }
 }
 
-/// A predicate as it stands in a row.
+/// A predicate as it is stored in a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Predicate {
     pub(super) slot: u32,
     pub(super) kind: Kind,
-    /// First code, last code, and what the kind adds; the rest is zero.
+    /// The first code, the last code and the kind's extra words, padded with zeros.
     pub(super) words: [u32; 4],
 }
 
 impl Predicate {
-    /// Reads the predicate at the front of some words, and says how many it takes.
+    /// Reads the predicate at the start of `words`, and returns it with its length.
     #[inline]
     pub(super) fn read(words: &[u32]) -> (Predicate, usize) {
         let kind = Kind::ALL[words[0] as usize & 15];
@@ -126,7 +127,8 @@ impl Predicate {
         self.words[1]
     }
 
-    /// Its first and last key, or what it lies outside of; where a test decides, the ends of what may pass.
+    /// Returns the first and last key. For `Outside` they enclose the excluded range, and for `Test` all values that
+    /// may pass.
     #[inline]
     pub(super) fn keys(&self) -> (u64, u64) {
         let (first, last) = (self.first(), self.last());
@@ -145,19 +147,19 @@ impl Predicate {
         }
     }
 
-    /// The mask of its codes less 1, if it is one.
+    /// Returns the mask of a mask predicate, in which bit n stands for code n + 1.
     #[inline]
     pub(super) fn mask(&self) -> u128 {
         self.words.iter().rev().fold(0, |mask, &word| mask << 32 | u128::from(word))
     }
 
-    /// The codes of its mask.
+    /// Returns the codes in the mask.
     pub(super) fn codes(&self) -> impl Iterator<Item = u32> {
         let mask = self.mask();
         (1..=128).filter(move |code| mask >> (code - 1) & 1 == 1)
     }
 
-    /// The number of its test, if it has one.
+    /// Returns the number of the predicate's test, if it has one.
     pub(super) fn test(&self) -> Option<u32> {
         matches!(self.kind, Kind::Edges | Kind::Test).then_some(self.words[2])
     }
@@ -168,37 +170,36 @@ impl Predicate {
     }
 }
 
-/// The words of a constant in a row.
+/// Encodes a constant for a row.
 pub(super) fn constant_words(constant: f64) -> [u32; 2] {
     [constant.to_bits() as u32, (constant.to_bits() >> 32) as u32]
 }
 
-/// The constants that stand in some words.
+/// Decodes the constants in `words`.
 #[inline]
 pub(super) fn constants(words: &[u32]) -> impl Iterator<Item = f64> + Clone {
     words.as_chunks().0.iter().map(|&[low, high]| f64::from_bits(with_low(high, low)))
 }
 
-/// The id of a row's subscription, if that is its only one.
+/// Returns the subscription id of a row that is not shared.
 #[inline]
 pub(super) fn id(row: &[u32]) -> SubscriptionId {
     SubscriptionId(u64::from(row[6]) << 32 | u64::from(row[7]))
 }
 
-/// The key in a row that is in no list.
+/// Returns the key of a row that is not in a list.
 #[inline]
 pub(super) fn key(header: &[u32]) -> u64 {
     u64::from(header[2]) << 32 | u64::from(header[3])
 }
 
-/// Notes the key of a row that is in no list.
+/// Sets the key of a row, and marks it as not in a list.
 pub(super) fn set_key(header: &mut [u32; HEADER], key: u64) {
     header[2] = (key >> 32) as u32;
     header[3] = key as u32;
     header[5] &= !LISTED;
 }
 
-/// The predicates of a row.
 pub(super) fn predicates(row: &[u32]) -> impl Iterator<Item = Predicate> {
     let mut rest = &row[HEADER..];
     std::iter::from_fn(move || {
@@ -211,17 +212,17 @@ pub(super) fn predicates(row: &[u32]) -> impl Iterator<Item = Predicate> {
     })
 }
 
-/// The arena. A row is named by where it starts; places of removed rows are used again for rows of the same length.
+/// The arena. A row is identified by its offset, and the space of a removed row is reused for one of the same length.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rows {
     pages: Vec<Vec<u32>>,
-    /// By length: the first vacant place, each of which names the next in its first word.
+    /// The head of a free list for each length. The first word of a free row links to the next.
     vacant: Vec<u32>,
     /// The page that is being filled.
     open: Option<usize>,
-    /// Pages that once held a row longer than a page, by itself.
+    /// Pages that once held a single oversized row.
     empty_pages: Vec<usize>,
-    /// The words of the rows that came lately, on average, and at most [`MAX_PREFETCH_WORDS`].
+    /// The moving average of the lengths of new rows, at most [`MAX_PREFETCH_WORDS`].
     usual_length: f32,
 }
 
@@ -232,22 +233,21 @@ impl Rows {
         &words[..(words[5] & LENGTH) as usize]
     }
 
-    /// Asks the processor to have a row at hand soon.
     #[inline]
     pub(super) fn prefetch(&self, row: u32) {
         let words = &self.pages[row as usize / PAGE][row as usize % PAGE..];
-        // Its own length is not known before it has come. As many lines are asked for wherever it begins, which is easy to predict.
+        // The row's length is unknown until it is loaded. Prefetching a fixed number of words keeps the loop
+        // predictable.
         let last = (self.usual_length as usize).min(words.len()) - 1;
         (0..last).step_by(LINE).chain([last]).for_each(|word| prefetch(&words[word]));
     }
 
-    /// The words before the predicates.
     pub(super) fn header_mut(&mut self, row: u32) -> &mut [u32; HEADER] {
         let words = &mut self.pages[row as usize / PAGE][row as usize % PAGE..];
         words.first_chunk_mut().expect("every row has a header")
     }
 
-    /// Keeps a row, whose length is filled in; says where it starts.
+    /// Writes the length into a row, stores it, and returns its offset.
     pub(super) fn insert(&mut self, row: &mut [u32]) -> u32 {
         let length = row.len();
         assert!(length <= LENGTH as usize, "limits keep filters far smaller");
@@ -275,7 +275,7 @@ impl Rows {
         let page = match self.open {
             Some(page) if self.pages[page].len() + length <= PAGE => page,
             _ => {
-                // The first page grows as it is filled, so that a small engine is small.
+                // The first page grows on demand, so that a small index stays small.
                 self.pages.push(if self.pages.is_empty() { Vec::new() } else { Vec::with_capacity(PAGE) });
                 self.pages.len() - 1
             }
@@ -304,7 +304,7 @@ impl Rows {
     }
 }
 
-/// The number of a row that starts here.
+/// Converts an offset to a row number.
 fn number(start: usize) -> u32 {
     u32::try_from(start).ok().filter(|start| start & SHARED == 0).expect("rows take less than 8 GiB")
 }

@@ -1,27 +1,26 @@
-//! The sparse case: few entries over many attributes, of which an event has few.
+//! The sparse case: few entries over many attributes, of which each event has few.
 //!
-//! To find an event's cells and look up its keys would take longer than all else. So each entry also has the paper's key attribute: it
-//! stands with the slot that events have least often. Its *guards* are the next two. Its row is tested if an event has all three.
-//! Where that leaves more than a few rows, the event goes by its keys after all.
+//! Finding the event's buckets and looking up its keys would then dominate the cost. So each entry is also listed under
+//! its rarest slot, like the key attribute of the paper. Its next two rarest slots are its *guards*, and its row is
+//! tested if the event has all three. If that leaves more than a few rows, matching falls back to the keys.
 
 use super::PerPredicate;
 use super::event::EventState;
 use super::postings::keys::RatedPredicate;
 use super::rows::Predicate;
 
-/// With more entries in an engine, keys pay.
+/// In a larger index, looking up keys is faster.
 const MAX_ENTRIES: usize = 4_096;
-/// The most entries of a slot.
 const MAX_SLOT_ENTRIES: usize = 32;
 
-/// An entry, and two more slots in which each of its matches has a value.
+/// An entry's row, and two more slots that every matching event has.
 #[derive(Clone, Copy, Debug)]
 struct Guarded {
     row: u32,
     guards: [u32; 2],
 }
 
-/// All guarded entries.
+/// The entries of a small index, by their rarest slot.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Guards {
     by_slot: Vec<Vec<Guarded>>,
@@ -33,13 +32,13 @@ impl Guards {
         self.count
     }
 
-    /// Takes in one of so many `entries`, if there is room for it and it asks for any value.
+    /// Adds an entry, if it requires some value and its slot has room. `entries` is the size of the index.
     pub(super) fn insert(&mut self, row: u32, rated: &[RatedPredicate], entries: usize) {
         if entries > MAX_ENTRIES {
             *self = Guards::default();
             return;
         }
-        // The three rarest.
+        // Keeps the three rarest slots.
         let mut needed = PerPredicate::<&RatedPredicate>::new();
         for it in rated.iter().filter(|it| !it.is_absence() && it.predicate.slot != 0) {
             needed.insert(needed.partition_point(|other| other.present <= it.present), it);
@@ -55,7 +54,7 @@ impl Guards {
         }
     }
 
-    /// Forgets the entry with these predicates, if it is here.
+    /// Removes the entry with these predicates, if it is present.
     pub(super) fn remove(&mut self, row: u32, predicates: impl Iterator<Item = Predicate>) {
         if self.count == 0 {
             return;
@@ -67,7 +66,8 @@ impl Guards {
         }
     }
 
-    /// Makes candidates of the rows of which the event has all three slots. No, and there are none, if those are more than `most`.
+    /// Collects the rows whose three slots the event has. Returns `false` and leaves no candidates if there are more
+    /// than `most`.
     #[inline(always)]
     pub(super) fn find_few(&self, most: usize, state: &mut EventState) -> bool {
         for entries in state.present.iter().filter_map(|&slot| self.by_slot.get(slot as usize)) {

@@ -17,7 +17,7 @@ fn event<'a>(attributes: impl IntoIterator<Item = (&'a str, i64)>) -> Event {
     builder.build().unwrap()
 }
 
-/// How many entries are posted under an equality of a number.
+/// Returns the number of entries that are posted under a numeric equality on this attribute.
 fn posted(engine: &Enindex, name: &str) -> u32 {
     let attribute = engine.slots.attribute_number(name.into()).unwrap();
     let slot = engine.slots.attribute_at(attribute).slot(slots::Aspect::Number);
@@ -82,7 +82,7 @@ fn the_name_cache_follows_reused_attribute_numbers() {
     let event = event([("a", 1), ("b", 2), (long, 3), ("c", 4)]);
     let filters = [equal("a", 1), equal("b", 2), equal(long, 3), equal("c", 4)].map(|constraint| filter([constraint]));
     let (mut engines, mut scratch, mut found) = ([Enindex::new(), Enindex::new()], Scratch::default(), Vec::new());
-    // Numbers of attributes are used again, and differ between the engines, which share what was seen.
+    // Attribute numbers are reused, and differ between the two indexes, which share one name cache.
     for (round, kept) in [[0, 1], [2, 3], [1, 0], [3, 2], [1, 2], [0, 3]].into_iter().enumerate() {
         for (engine, first) in engines.iter_mut().zip([0, 1]) {
             for place in [first, 1 - first] {
@@ -94,7 +94,7 @@ fn the_name_cache_follows_reused_attribute_numbers() {
             let mut expected = kept.map(|filter| SubscriptionId((10 * round + filter) as u64));
             expected.sort_unstable();
             assert_eq!(found, expected, "round {round}");
-            // One stays until the next round has begun, so that the engine is never empty.
+            // One subscription stays until the next round, so that the index is never empty.
             assert!(engine.insert(SubscriptionId(1_000 + round as u64), Owner(0), &filter([equal("z", 0)])));
             assert!(expected.iter().all(|&id| engine.remove(id)));
             assert!(round == 0 || engine.remove(SubscriptionId(999 + round as u64)));
@@ -105,7 +105,7 @@ fn the_name_cache_follows_reused_attribute_numbers() {
 #[test]
 fn a_refused_insert_leaves_no_trace() {
     let mut engine = Enindex::new();
-    // As many as make the next insert begin a generation.
+    // After this many, the next insertion starts a generation.
     for number in 0..256 {
         assert!(engine.insert(SubscriptionId(number), Owner(0), &filter([equal("a", number as i64)])));
     }
@@ -153,7 +153,7 @@ fn huge_conjunctions_are_rows_of_their_own_pages() {
 #[test]
 fn many_patterns_cost_one_walk() {
     let mut checked = CheckedIndex::default();
-    // Names in base 26 are as different as words are.
+    // Numbers in base 26 are about as diverse as words.
     let word = |number: u64| -> String {
         (0..5).map(|place| char::from(b'a' + (number / 26_u64.pow(place) * 7 % 26) as u8)).collect()
     };
@@ -206,7 +206,8 @@ fn churn_keeps_memory_level() {
 fn groups_of_many_blocks_agree_with_a_scan() {
     let mut checked = CheckedIndex::default();
     let nth = |number: i64| {
-        // A third each from below, from above, and narrow; some bounds are alike, and events lie at some.
+        // A third each are lower bounds, upper bounds and narrow ranges. Some bounds are equal, and some events hit
+        // them.
         let bound = number * 7_919 % 3_001 / 2;
         let price = match number % 3 {
             0 => Constraint::compare("price", Comparison::Ge, bound),
@@ -240,7 +241,8 @@ fn groups_of_many_blocks_agree_with_a_scan() {
     compare(&mut checked);
 }
 
-/// Rare keys have singles, others a loose group, and the most frequent ones tight groups too. Values lie at the ends of ranges, or are missing.
+/// Rare keys have ungrouped entries, others a loose group, and the most frequent also tight groups. Values hit the ends
+/// of ranges, or are missing.
 #[test]
 fn ranges_agree_with_a_scan_in_lists_of_any_length() {
     let draw = |number: u64, what: u64, below: u64| (hash_number(hash_number(number, what), 1) % below) as i64;
@@ -269,7 +271,7 @@ fn ranges_agree_with_a_scan_in_lists_of_any_length() {
     assert!(checked.index.lists.has_groups);
 }
 
-/// An engine in which an equality of `key` is the best key, and all filters have that.
+/// Builds an index in which all the conditions are posted under `key = 7`.
 fn with_one_list(conditions: impl Iterator<Item = String>) -> CheckedIndex {
     let mut checked = CheckedIndex::default();
     let others = (0..600).map(|number| format!("key = {}", 100 + number));
@@ -324,7 +326,7 @@ fn a_late_and_rare_attribute_gets_a_histogram() {
         event(names.zip(0..).map(|(name, place)| (name, (number * 104_729 + place * 31) % 10_000)))
     };
     for number in 0..12_000 {
-        // From the second third on a tenth of the new ones is about another attribute.
+        // After the first third, one new filter in ten uses another attribute.
         let name = if number > 4_000 && number % 10 == 0 { "late" } else { &names[number as usize % 20] };
         let low = number * 7_919 % 10_000;
         let filter = filter([Constraint::new(name, Test::between(low, low + 10))]);
@@ -388,7 +390,7 @@ fn subscribers_of_a_shared_row_can_be_removed_in_any_order() {
 #[test]
 fn prefetching_subscriptions_changes_no_result() {
     let mut checked = CheckedIndex::default();
-    // Short words and long ones, under which there is one entry, a list, a block, or several blocks.
+    // There are short and long strings, whose keys have one entry, a list, one block or several blocks.
     let word = |number: u64| format!("{}{}", "w".repeat(number.trailing_zeros() as usize), number.trailing_zeros());
     let numbered = |number: u64| {
         let text = format!("word = '{}' AND size BETWEEN {} AND {}", word(number), number % 977, number % 977 + 700);
@@ -411,7 +413,7 @@ fn partitioned_bitmaps_agree_with_a_scan() {
     let mut checked = CheckedIndex::default();
     let names: Vec<String> = (0..12).map(|number| format!("d{number}")).collect();
     let drawn = |number: u64, name: u64| (hash_number(number, name << 32) % 1_000) as i64;
-    // Some are too long for a record.
+    // Some ids are too large for an owner tag.
     let id = |number: u64| number | (number % 7 / 6) << 40;
     for number in 0..9_000 {
         let range = |(place, name): (u64, &String)| {
@@ -436,8 +438,8 @@ fn partitioned_bitmaps_agree_with_a_scan() {
     assert!(total > 5_000, "{total}");
 }
 
-/// Events lie at the ends of ranges and right beside them. Some ranges have one end, some numbers share their keys, and some entries have
-/// more ranges than a record has positions for.
+/// Events lie at and next to the ends of ranges. Some ranges are open-ended, some numbers share keys, and some entries
+/// have more ranges than a record has positions for.
 #[test]
 fn dense_records_agree_with_a_scan_at_range_bounds() {
     let mut checked = CheckedIndex::default();
@@ -475,7 +477,8 @@ fn dense_records_agree_with_a_scan_at_range_bounds() {
     assert!(total > 50_000, "{total}");
 }
 
-/// Lists are short and long, under words and numbers. Events have known names, others, and more than 64.
+/// Lists are short and long, under strings and numbers. Events have known and unknown names, and some have more than
+/// 64.
 #[test]
 fn prefetching_events_changes_no_result() {
     let mut checked = CheckedIndex::default();
@@ -500,7 +503,7 @@ fn prefetching_events_changes_no_result() {
     assert!(total > 2_000, "{total}");
 }
 
-/// Numbers of attributes are used again, and no event is like the one before.
+/// Attribute numbers are reused, and no event resembles the previous one.
 #[test]
 fn the_name_filter_follows_added_and_removed_attributes() {
     let names: Vec<String> = (0..40).map(|number| format!("name {number}")).collect();
@@ -518,7 +521,7 @@ fn the_name_filter_follows_added_and_removed_attributes() {
     assert!(engine.slots.has_name_filter());
 }
 
-/// Each filter names few attributes of a wide table, of which events have all.
+/// Each filter uses a few columns of a wide table, and events have all of them.
 #[test]
 fn an_event_with_all_attributes_skips_the_sparse_path() {
     let (mut engine, mut scratch, mut found) = (Enindex::new(), Scratch::default(), Vec::new());
@@ -538,7 +541,7 @@ fn attributes_are_found_wherever_the_last_event_had_them() {
     let (mut engine, mut scratch, mut found) = (Enindex::new(), Scratch::default(), Vec::new());
     let filter = filter([equal("b", 1), equal("d", 1)]);
     engine.insert(SubscriptionId(1), Owner(0), &filter);
-    // Each choice of five attributes behind each other one.
+    // Every subset of five attributes follows every other.
     for choice in (0..32).flat_map(|first| (0..32).flat_map(move |second| [first, second])) {
         let names = ["a", "b", "c", "d", "e"].into_iter().enumerate().filter(|(place, _)| choice >> place & 1 == 1);
         let event = event(names.map(|(_, name)| (name, 1)));

@@ -1,5 +1,5 @@
-//! Values where something ends: integers that are no f64, infinities, zeros, the first and last times, strings that differ only at
-//! their ends. Every operator meets every pair of them.
+//! Boundary values: integers that no `f64` represents, infinities, zeros, the first and last times, and strings that
+//! differ only at the end. Every operator is tested with every pair of them.
 
 use crate::checked::CheckedIndex;
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Test, Timestamp, Value};
@@ -17,7 +17,7 @@ fn numbers() -> Vec<Value> {
         FLOATS + 3,
         -FLOATS - 1,
         -FLOATS,
-        // Between two neighbouring f64 that are 1,024 apart, and those.
+        // These are two neighbouring `f64` values, 1,024 apart, and integers between them.
         i64::MAX - 1_023,
         i64::MAX - 1_022,
         i64::MAX - 511,
@@ -89,7 +89,7 @@ fn strings() -> Vec<Value> {
     short.into_iter().map(Value::from).chain(ends.into_iter().map(Value::String)).collect()
 }
 
-/// Every operator with every operand, every pair of operands, and each test's complement.
+/// Returns every operator with every operand or pair of operands, and the complements.
 fn tests(values: &[Value]) -> Vec<Test> {
     let mut tests = vec![Test::Present, Test::Absent];
     for value in values {
@@ -112,14 +112,14 @@ fn event(value: &Value) -> Event {
     Event::builder().attribute("a", value.clone()).build().expect("short")
 }
 
-/// Puts every test in one engine, and asks about every value.
+/// Inserts every test into one index, and matches every value.
 fn every_test_meets_every_value(values: &[Value]) {
     let tests = tests(values);
     let mut checked = CheckedIndex::default();
     let filter =
         |test: &Test| Conjunction::new([Constraint::new("a", test.clone())]).map_or_else(Filter::never, Filter::from);
     let filters: Vec<Filter> = tests.iter().map(filter).collect();
-    // Inserting twice makes the second half through lenses of what the first half asked for and events had.
+    // The second round uses histograms built from the operands and events of the first.
     for round in 0..2 {
         for (id, filter) in (round * filters.len() as u64..).zip(&filters) {
             assert!(checked.insert(id, 0, filter));
@@ -147,7 +147,8 @@ fn boundary_strings() {
 
 #[test]
 fn boundary_names() {
-    // Of up to 16 bytes the first say all. Names alike but for zeros behind them, or but for what comes behind 8 or 16 bytes.
+    // Names of up to 16 bytes are compared by their head alone. These differ only in trailing zeros, or after 8 or 16
+    // bytes.
     let (eight, sixteen) = ("abcdefgh", "0123456789abcdef");
     let names = ["a".to_owned(), "a\0".into(), "a\0\0".into(), "\0".into(), "\0\0".into(), "é".into(), "éé".into()];
     let longer = [eight, sixteen].into_iter().flat_map(|name| {

@@ -1,13 +1,13 @@
-//! Many formulas that differ in one constant, which the engine keeps in order.
+//! Many formulas that differ in one constant, by which the index sorts them.
 
 use crate::checked::CheckedIndex;
 use enroute_filter::{Event, Filter, Value};
 use enroute_testkit::{Random, seed};
 
-/// More than are tested one by one.
+/// Enough subscriptions that the index uses binary search.
 const SUBSCRIPTIONS: u64 = 300;
 
-/// Whatever the constant does: to be less or more, to be turned round, to divide, to be outside of any order.
+/// The constant appears as a bound, negated, in a division, and in ways that give no order.
 const FORMULAS: [&str; 11] = [
     "a * b > :k",
     "a - b < :k",
@@ -19,7 +19,7 @@ const FORMULAS: [&str; 11] = [
     "ABS(a - :k) < 3",
     "-:k + a > b AND a * 2 < b + 900",
     "a + b BETWEEN 3 AND :k",
-    // In time another one differs, too.
+    // In later rounds, a second constant differs too.
     "a * OTHER > b + :k",
 ];
 
@@ -36,7 +36,7 @@ fn number(random: &mut Random) -> Value {
 
 #[test]
 fn variants_still_match_after_they_lose_their_order() {
-    // Some more than the engine keeps in order.
+    // Slightly more variants than the index keeps sorted.
     const TOO_MANY: u64 = 4_200;
     let (mut checked, mut random) = (CheckedIndex::default(), Random(seed(8)));
     for (before, after) in [(0, TOO_MANY), (TOO_MANY, 100)] {

@@ -1,4 +1,4 @@
-//! Random filters and events on domains so small that they meet.
+//! Random filters and events, on domains small enough that they often match.
 
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Limits, Test, Timestamp, Value};
 use proptest::prelude::*;
@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-/// Values of all classes; more often than not a small number, since those are what ranges are about.
+/// Generates values of all types, mostly small numbers so that ranges match.
 fn value() -> impl Strategy<Value = Value> {
+    let floats = vec![1.0, 1.5, 1.0_f64.next_up(), 1.0_f64.next_down(), -0.0, f64::INFINITY, f64::NEG_INFINITY];
     prop_oneof![
         8 => (0..4_i64).prop_map(Value::Int),
-        2 => select(vec![1.0, 1.5, 1.0_f64.next_up(), 1.0_f64.next_down(), -0.0, f64::INFINITY, f64::NEG_INFINITY]).prop_map(Value::Float),
-        // One number apart, and the same f64.
+        2 => select(floats).prop_map(Value::Float),
+        // The first two differ by one, but round to the same `f64`.
         1 => select(vec![1 << 53, (1 << 53) + 1, i64::MIN, i64::MAX]).prop_map(Value::Int),
         1 => any::<bool>().prop_map(Value::Bool),
         3 => select(vec!["", "a", "ab", "abc", "b", "a\0", "\u{10ffff}", "é"]).prop_map(Value::from),
@@ -49,7 +50,7 @@ fn conjunction(constraints: Vec<Constraint>) -> Filter {
     Conjunction::new(constraints).map_or_else(Filter::never, Filter::from)
 }
 
-/// What is said of formulas, some of which several filters share.
+/// Tests on formulas, some of which share a formula.
 const FORMULAS: [&str; 11] = [
     "a + b < c",
     "a < b",
@@ -64,7 +65,7 @@ const FORMULAS: [&str; 11] = [
     "-a % 3 = -1 AND a + 0 > -b",
 ];
 
-/// The same with parameters, so that many differ in their constants only.
+/// Formulas with parameters, so that many filters differ only in their constants.
 const OUTLINES: [&str; 8] = [
     "a * :k > b + :l",
     "b * :k <= :l",
@@ -83,14 +84,14 @@ fn outline() -> impl Strategy<Value = Filter> {
         .prop_map(|(outline, k, l)| Filter::parse_bound(outline, [("k", k), ("l", l)]).unwrap())
 }
 
-/// Filters without formulas and, now and then, with some.
+/// Generates filters, some of them with formulas.
 pub(crate) fn filter() -> impl Strategy<Value = Filter> {
     let formulas = prop_oneof![select(&FORMULAS[..]).prop_map(|text| Filter::parse(text).unwrap()), outline()];
     let both = |(plain, formula): (Filter, Filter)| plain.and(&formula, &Limits::default()).unwrap();
     prop_oneof![8 => plain_filter(), 1 => formulas.clone(), 3 => (plain_filter(), formulas).prop_map(both)]
 }
 
-/// Conjunctions, disjunctions of them, conjunctions of disjunctions (what can be coloured), and the constants.
+/// Generates conjunctions, disjunctions of conjunctions, conjunctions of disjunctions, TRUE and FALSE.
 fn plain_filter() -> impl Strategy<Value = Filter> {
     let limits = Limits::default();
     let constraints = |most| proptest::collection::vec(constraint(), 1..=most);
@@ -113,7 +114,7 @@ fn plain_filter() -> impl Strategy<Value = Filter> {
     ]
 }
 
-/// Some of the names with a value each; NaN now and then, and a name that no filter knows.
+/// Generates events with some of the names, an occasional NaN, and a name that no filter uses.
 pub(crate) fn event() -> impl Strategy<Value = Event> {
     let value = || prop_oneof![20 => value(), 1 => Just(Value::Float(f64::NAN))];
     let names = subsequence([&NAMES[..], &["unknown"]].concat(), 0..=6);

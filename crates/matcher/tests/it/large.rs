@@ -1,16 +1,16 @@
-//! Thousands of subscriptions against the naive scan.
+//! Compares the index with the naive scan on thousands of subscriptions.
 
 use crate::checked::CheckedIndex;
 use crate::workloads::{BOXES, QUOTES, SPARSE, Workload, ZIPF};
 use enroute_matcher::Enindex;
 use enroute_testkit::Random;
 
-/// Some ids are too long to stand beside columns, and some of these look like what stands there for a group or a row.
+/// Some ids are too large for an owner tag, and some of those look like the tag of a group or a row.
 fn id_of(number: u64) -> u64 {
     number | [1 << 32, 0, 1 << 30, 0, 1 << 31, 0, 1 << 29][number as usize % 7]
 }
 
-/// Inserts, removes and matches on both engines; says how many matches there were.
+/// Inserts, removes and matches on both engines, and returns the number of matches.
 fn compare(workload: Workload, count: u64) -> usize {
     let (mut random, mut checked, mut total) = (Random(count), CheckedIndex::default(), 0);
     for step in 0..3 * count {

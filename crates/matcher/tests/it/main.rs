@@ -1,4 +1,4 @@
-//! All engines against the naive scan, and against a table of named cases; and what they take.
+//! Tests the index against the naive scan and a table of named cases, and measures its memory.
 
 mod boundaries;
 mod cases;

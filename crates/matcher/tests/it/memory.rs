@@ -1,4 +1,4 @@
-//! What an engine takes, as an allocator counts it: next to nothing when it is empty, and no more for having been used long.
+//! Measures the index with a counting allocator. It must be tiny when empty, and must not grow under churn.
 
 use crate::workloads::{BOXES, QUOTES, Workload, ZIPF};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
@@ -8,22 +8,22 @@ use enroute_testkit::{Random, seed};
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator::PER_THREAD;
 
-/// What an empty engine may take, itself included.
+/// The limit for an empty index, including the struct itself.
 const MAX_EMPTY_BYTES: usize = 4096;
 const SUBSCRIPTIONS: usize = 8_000;
-/// The most that one update may ask for. What memory costs when it is touched first is most of what makes an update slow.
+/// The most that one update may allocate. Page faults on fresh memory are the main cause of slow updates.
 const MAX_UPDATE_BYTES: usize = 256 << 10;
-/// In a turn as many subscriptions are replaced as there are. The first turns may still bring the peak.
+/// One turn replaces as many subscriptions as there are. The first turns may still raise the peak.
 const FIRST_TURNS: usize = 4;
 const TURNS: usize = 16;
 
-/// An engine whose subscriptions come and go.
+/// An index whose subscriptions are continually replaced.
 struct Churn {
     workload: Workload,
     random: Random,
     live: Vec<SubscriptionId>,
     next: u64,
-    /// What the thread held before there was an engine. From then on nothing else may be kept, not even output.
+    /// The thread's live bytes before the index existed. From then on the test must keep nothing else, not even output.
     held_before: isize,
     engine: Enindex,
     scratch: Scratch,
@@ -49,15 +49,15 @@ impl Churn {
         assert!(self.engine.remove(id));
     }
 
-    /// What the engine takes by itself and beside what it says that it takes.
+    /// Returns the measured memory of the index, and the amount that it reports.
     fn measured_and_reported(&mut self) -> [usize; 2] {
-        // What matching needs is not the engine's.
+        // The scratch does not count towards the index.
         self.scratch = Scratch::default();
         let taken = usize::try_from(live_bytes() - self.held_before).expect("no more is given back than was taken");
         [taken, self.engine.memory_usage()]
     }
 
-    /// Replaces as many subscriptions as there are; says the most that was taken and said on the way.
+    /// Runs one turn, and returns the peaks of the measured and the reported memory.
     fn turn(&mut self) -> [usize; 2] {
         let mut most = [0, 0];
         for step in 0..SUBSCRIPTIONS {
@@ -76,7 +76,7 @@ impl Churn {
     }
 }
 
-/// Turns an engine over: neither what it takes nor what it says it takes may grow.
+/// Checks that neither the measured nor the reported memory grows under churn.
 fn stays_level(workload: Workload) {
     let seed = seed(3);
     let mut churn = Churn::new(workload, seed);
@@ -101,7 +101,7 @@ fn stays_level(workload: Workload) {
     assert_eq!(left, reported);
 }
 
-/// Builds an engine large enough for all that grows to grow, and takes it down again.
+/// Builds an index that is large enough for every structure to grow, and then empties it.
 fn check_allocation_per_update(workload: Workload) {
     let seed = seed(4);
     let mut churn = Churn::new(workload, seed);

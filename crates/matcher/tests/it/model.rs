@@ -1,8 +1,8 @@
-//! A million inserts, removes and questions against a model that tests each filter by itself.
+//! Runs a million insertions, removals and matches against a model that tests each filter separately.
 //!
-//! Two engines take the same stream, the second under other names of attributes, other ids and other owners. A quarter of the
-//! predicates is taken from earlier ones, so that entries are shared; values drift, so that generations of lenses follow
-//! each other, and entries come and go while one takes over from the one before.
+//! Two indexes receive the same operations, the second with different attribute names, ids and owners. A quarter of the
+//! predicates repeat earlier ones, so that entries are shared. Values drift, so that generations change while entries
+//! are added and removed.
 
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Limits, Test, Timestamp, Value};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
@@ -13,24 +13,24 @@ const STREAMS: u64 = 40;
 const OPERATIONS: usize = 25_000;
 const COMPARISONS: [Comparison; 6] =
     [Comparison::Eq, Comparison::Ne, Comparison::Lt, Comparison::Le, Comparison::Gt, Comparison::Ge];
-/// Predicates are shared with so many earlier ones of their attribute.
+/// The number of earlier predicates per attribute that can be repeated.
 const POOL: usize = 64;
 
-/// Draws filters and events about attributes that are numbers yet.
+/// Generates filters and events whose attributes are still numbers. A [`Naming`] gives them names.
 struct Inputs {
     random: Random,
     attributes: usize,
-    /// How many values an attribute has at a time; few, and all meet, many, and cells matter.
+    /// The number of values that an attribute has at a time. With few, everything matches; with many, buckets matter.
     spread: u64,
-    /// Where the values are now.
+    /// The current least value.
     base: u64,
-    /// The attribute that few events have now.
+    /// The attribute that is currently rare in events.
     rare: usize,
-    /// By attribute: predicates to be shared.
+    /// The predicates that can be repeated, by attribute.
     pools: Vec<Vec<Test>>,
 }
 
-/// Conjunctions of constraints, by attribute.
+/// Conjunctions of constraints, each an attribute number and a test.
 type Disjunction = Vec<Vec<(usize, Test)>>;
 
 impl Inputs {
@@ -41,13 +41,13 @@ impl Inputs {
         Inputs { random, attributes, spread, base: 0, rare: 0, pools: vec![Vec::new(); attributes] }
     }
 
-    /// Moves the values and the frequencies on.
+    /// Shifts the values, and picks another rare attribute.
     fn drift(&mut self) {
         self.base += self.random.below(self.spread + 1);
         self.rare = self.random.below(self.attributes as u64) as usize;
     }
 
-    /// A value of the class that the attribute mostly has, and now and then of another.
+    /// Returns a value of the attribute's usual type, or occasionally of another.
     fn value(&mut self, attribute: usize) -> Value {
         let number = self.base + self.random.below(self.spread);
         let kind = if self.random.below(25) == 0 { self.random.below(6) as usize } else { attribute % 6 };
@@ -55,7 +55,7 @@ impl Inputs {
             0 => Value::Int(number as i64),
             1 => Value::from(format!("{}{}", ["", "SYM-"][number as usize % 2], number / 2).as_str()),
             2 => Value::Float(number as f64 / 4.0),
-            // Neighbours that are one f64.
+            // Neighbouring values round to the same `f64`.
             3 => Value::Int((1 << 53) + number as i64),
             4 => Value::Time(Timestamp(number as i64 * 1_000_000_007)),
             _ => Value::Bool(number.is_multiple_of(2)),
@@ -104,7 +104,7 @@ impl Inputs {
         test
     }
 
-    /// Mostly one conjunction, and often of one predicate.
+    /// Returns a filter that usually has one conjunction, often with one predicate.
     fn filter(&mut self) -> Disjunction {
         let conjunctions = if self.random.below(6) == 0 { self.random.below(4) } else { 1 };
         let one_of = 1 + self.random.below(3);
@@ -132,10 +132,10 @@ impl Inputs {
     }
 }
 
-/// What attributes, subscriptions and owners are called.
+/// Maps numbers to attribute names, subscription ids and owners.
 struct Naming {
     names: [&'static str; 6],
-    /// Odd, so that no two numbers become one.
+    /// The factor is odd, so that the mapping is one-to-one.
     factor: u64,
 }
 
@@ -168,12 +168,12 @@ impl Naming {
     }
 }
 
-/// An engine, as many as there are namings, and what they should hold.
+/// One index per naming, and the model of their contents.
 #[derive(Default)]
 struct Compared {
     engines: [Enindex; NAMINGS.len()],
     scratches: [Scratch; NAMINGS.len()],
-    /// By number: the owner's number and the filter.
+    /// The owner and the filter of each subscription number.
     model: BTreeMap<u64, (u64, Filter)>,
     /// The numbers in the model, in any order.
     live: Vec<u64>,
@@ -203,7 +203,7 @@ impl Compared {
         }
     }
 
-    /// Asks for the subscriptions that an event matches, or for who is interested.
+    /// Checks the matching subscriptions of an event, or its interested owners.
     fn ask(&mut self, attributes: &[(usize, Value)], is_for_owners: bool) {
         let event = NAMINGS[0].event(attributes);
         let matching = self.model.iter().filter(|(_, (_, filter))| filter.matches(&event));
@@ -229,7 +229,7 @@ impl Compared {
     }
 }
 
-/// Says where it was if it is dropped by a panic.
+/// Prints the seed and the operation if the test panics.
 struct Progress {
     seed: u64,
     operation: usize,
@@ -243,7 +243,7 @@ impl Drop for Progress {
     }
 }
 
-/// Lets the number of subscriptions rise and fall, again and again, with questions in between; says what part matched.
+/// Repeatedly grows and shrinks the set of subscriptions while matching events. Returns the share that matched.
 fn stream(seed: u64) -> f64 {
     let mut progress = Progress { seed, operation: 0 };
     let mut inputs = Inputs::new(seed);
@@ -261,7 +261,7 @@ fn stream(seed: u64) -> f64 {
         match inputs.random.below(5) {
             kind @ (0 | 1) => compared.ask(&inputs.event(), kind == 0),
             _ if live == 0 || is_rising != is_against => {
-                // Ids come again, and now and then one that is there.
+                // Ids are reused, and sometimes one is already present.
                 let (number, owner) = (inputs.random.below(4 * most as u64), inputs.random.below(12));
                 compared.insert(number, owner, &inputs.filter());
             }

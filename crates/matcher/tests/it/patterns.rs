@@ -1,4 +1,4 @@
-//! Twelve thousand LIKE filters, most of which something hits.
+//! Twelve thousand `LIKE` filters, most of which some event matches.
 
 use crate::checked::CheckedIndex;
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Test};
@@ -6,19 +6,19 @@ use enroute_testkit::{Random, seed};
 
 const FILTERS: u64 = 12_000;
 const EVENTS: usize = 120;
-/// Letters of one to four bytes, and two that mean something in a pattern.
+/// Characters of one to four bytes, and the two wildcards.
 const LETTERS: [char; 8] = ['a', 'b', 'c', 'é', '京', '🦀', '%', '_'];
 
 fn word(most: u64, random: &mut Random) -> String {
     (0..1 + random.below(most)).map(|_| *random.pick(&LETTERS)).collect()
 }
 
-/// The word as a pattern that only the word fits.
+/// Escapes a word, so that the pattern matches only that word.
 fn literal(word: &str) -> String {
     word.chars().flat_map(|char| ['!'].into_iter().filter(move |_| "%_".contains(char)).chain([char])).collect()
 }
 
-/// A prefix, a suffix, a part, or anything of literals, `%` and `_`.
+/// Returns a prefix, suffix or substring pattern, or any mix of literals, `%` and `_`.
 fn pattern(random: &mut Random) -> String {
     let text = literal(&word(6, random));
     match random.below(6) {
@@ -38,7 +38,7 @@ fn pattern(random: &mut Random) -> String {
     }
 }
 
-/// A string that fits the pattern.
+/// Returns a string that matches the pattern.
 fn hit(pattern: &str, random: &mut Random) -> String {
     let (mut string, mut chars) = (String::new(), pattern.chars());
     while let Some(char) = chars.next() {
@@ -72,7 +72,7 @@ fn filter(pattern: &str, random: &mut Random) -> Filter {
     Conjunction::new(constraints).map_or_else(Filter::never, Filter::from)
 }
 
-/// Twice the same attribute values, so that both attributes with patterns are hit.
+/// Returns an event in which each of the two string attributes matches some pattern.
 fn event(patterns: &[String], random: &mut Random) -> Event {
     let mut text = || {
         let pattern = random.pick(patterns).clone();

@@ -1,4 +1,4 @@
-//! Every engine does what the naive scan does, whatever is inserted and removed.
+//! The index agrees with the naive scan after any sequence of insertions and removals.
 
 use crate::checked::CheckedIndex;
 use crate::inputs;

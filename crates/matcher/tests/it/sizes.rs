@@ -1,4 +1,4 @@
-//! Much of one kind: long strings, long lists of one shape, large sets, wide and deep disjunctions.
+//! Large inputs of one kind: long strings, long lists of one shape, large sets, and wide or deep disjunctions.
 
 use crate::checked::CheckedIndex;
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Limit, Limits, Test, Value};
@@ -41,7 +41,7 @@ fn strings_as_long_as_events_may_be() {
     }
 }
 
-/// One symbol, one shape: more than fit into one block of columns, by and by fewer again.
+/// The entries under one symbol grow beyond one block of columns, and then shrink again.
 #[test]
 fn thousands_of_one_shape_under_one_key() {
     let mut random = Random(5);
@@ -70,7 +70,7 @@ fn thousands_of_one_shape_under_one_key() {
         while live.len() > most {
             assert!(checked.remove(live.swap_remove(random.below(live.len() as u64) as usize)));
         }
-        // Other symbols are far more frequent, so that this one becomes the key, and not a price.
+        // Other symbols are far more frequent, so the symbol becomes the key rather than the price.
         for number in 0..2_000 {
             let event = Event::builder().attribute("symbol", format!("Y{number}")).attribute("price", number);
             let event = event.attribute("lot", 50).build().expect("short");
@@ -81,7 +81,7 @@ fn thousands_of_one_shape_under_one_key() {
     }
 }
 
-/// Entries that come when their list has a group of their shape, each a little beyond all that were there before.
+/// Each entry joins an existing group, and reaches a little beyond all earlier entries.
 #[test]
 fn a_gate_widens_with_its_group() {
     let mut checked = CheckedIndex::default();
@@ -89,12 +89,12 @@ fn a_gate_widens_with_its_group() {
         let constraints = [Constraint::compare("symbol", Comparison::Eq, symbol), Constraint::new("price", price)];
         insert(checked, id, &Conjunction::new(constraints).expect("none is empty").into());
     };
-    // So many symbols that these are the keys, and limits that tell how prices are spread.
+    // Many symbols make the symbol the best key, and the bounds show the distribution of prices.
     for id in 1_000..1_600 {
         quote(&mut checked, id, &format!("Y{id}"), Test::compare(Comparison::Ge, (id * 7_919 % 10_000) as i64));
     }
     for id in 0..200 {
-        // Upwards, then downwards.
+        // The ranges move up, and then down.
         let step = 40 * (id as i64 % 100 + 1);
         let (low, high, newest) = if id < 100 { (step - 300, step, step) } else { (-step, 300 - step, -step) };
         quote(&mut checked, id, "X", Test::between(5_000 + low, 5_000 + high));
@@ -103,14 +103,14 @@ fn a_gate_widens_with_its_group() {
     }
 }
 
-/// Entries of late attributes get the places of early ones, in bitmaps that said nothing about those attributes.
+/// Entries on new attributes reuse the indexes of removed entries, in tiles that had no bitmaps for those attributes.
 #[test]
 fn thousands_in_bitmaps_while_attributes_come_and_go() {
     const SUBSCRIPTIONS: u64 = 9_000;
     const LATE: u64 = 600;
     let mut random = Random(10);
     let mut checked = CheckedIndex::default();
-    // Wide ranges on half of eight attributes: no key is worth while, and no shape frequent.
+    // With wide ranges on half of eight attributes, no key is selective and no shape is frequent.
     let wide = |kind: &str, random: &mut Random| {
         let constraints = (0..8).filter_map(|number| {
             let start = random.below(400) as i64;
@@ -130,7 +130,7 @@ fn thousands_in_bitmaps_while_attributes_come_and_go() {
     for &id in &early {
         insert(&mut checked, id, &wide("early", &mut random));
     }
-    // Some of the late attributes stay, so that it is known that all events have them.
+    // Some filters on the late attributes stay, so that the statistics know that all events have them.
     for id in SUBSCRIPTIONS..SUBSCRIPTIONS + 20 {
         insert(&mut checked, id, &wide("late", &mut random));
     }
@@ -139,7 +139,7 @@ fn thousands_in_bitmaps_while_attributes_come_and_go() {
     }
     let mut next = SUBSCRIPTIONS + 20;
     let mut matches = 0;
-    // In some of the rounds the late ones come after all others have been placed anew.
+    // In some rounds, the late filters arrive after all others have been reposted.
     for _ in 0..16 {
         for id in next..next + LATE {
             insert(&mut checked, id, &wide("late", &mut random));
@@ -168,7 +168,7 @@ fn sets_of_more_words_than_a_mask_has_bits() {
     let word = |number: u64| Value::from(format!("w{number}").as_str());
     let filter = |id: u64, random: &mut Random| {
         let values: Vec<Value> = match id % 3 {
-            // Many of many, so that codes beyond any mask's come into use.
+            // Large sets from a large domain use codes beyond the range of any mask.
             0 => (0..200).map(|_| word(random.below(400))).collect(),
             1 => (0..2 + random.below(8)).map(|_| word(random.below(400))).collect(),
             _ => (0..150).map(|_| Value::Int(random.below(400) as i64)).collect(),
@@ -184,7 +184,7 @@ fn sets_of_more_words_than_a_mask_has_bits() {
     for round in 0..400 {
         matches += checked.matches(&event(&word(random.below(401)))).len();
         matches += checked.matches(&event(&Value::Int(random.below(401) as i64))).len();
-        // Codes become free and are given to other words.
+        // Codes are freed and reassigned to other strings.
         assert!(checked.remove(round));
         if round % 4 > 0 {
             insert(&mut checked, 400 + round, &filter(round, &mut random));
@@ -203,7 +203,7 @@ fn as_many_conjunctions_as_a_filter_may_have() {
         let conjunctions = (0..count).map(|number| {
             let constraints = [
                 Constraint::compare("a", Comparison::Eq, number * 3 + random.below(3) as i64),
-                // Different ones, so that no two conjunctions become one.
+                // This constraint differs between conjunctions, so that none of them merge.
                 Constraint::compare(format!("b{}", number % 30), Comparison::Ge, number),
             ];
             Conjunction::new(constraints).expect("none is empty")
@@ -229,7 +229,7 @@ fn as_many_conjunctions_as_a_filter_may_have() {
 #[test]
 fn disjunctions_as_deep_as_a_filter_may_be() {
     let mut checked = CheckedIndex::default();
-    // One more level each, and-ed and or-ed in turn, so that nothing can be flattened.
+    // The levels alternate between AND and OR, so that nothing can be flattened.
     let deep = |levels: usize| {
         let start = "a = 0".to_owned();
         (1..=levels).fold(start, |text, level| {
@@ -244,7 +244,7 @@ fn disjunctions_as_deep_as_a_filter_may_be() {
             &Filter::parse(&deep(levels)).unwrap_or_else(|error| panic!("{levels} levels: {error}")),
         );
     }
-    // A conjunction of disjunctions: each event has to satisfy each of the factors.
+    // In a conjunction of disjunctions, an event must satisfy every factor.
     let factors = "(a = 1 OR b1 = 1) AND (a = 2 OR b2 = 1) AND (a = 3 OR b3 = 1) AND (a = 4 OR b4 = 1)";
     insert(&mut checked, 100, &Filter::parse(factors).unwrap());
     insert(

@@ -1,4 +1,4 @@
-//! One engine, several threads, a scratch each.
+//! Several threads share one index, each with its own scratch.
 
 use crate::checked::CheckedIndex;
 use crate::workloads::{BOXES, QUOTES, Workload, ZIPF};
@@ -28,7 +28,8 @@ fn answer(engine: &Enindex, event: &Event, scratch: &mut Scratch) -> Answer {
     (ids, owners)
 }
 
-/// All threads ask about all events, each from another one on; between the rounds entries are placed by what they saw.
+/// Every thread matches all events, starting at a different one. Between rounds, entries are posted according to the
+/// statistics that the threads gathered.
 fn threads_find_the_same(workload: Workload) {
     let mut random = Random(9);
     let mut checked = CheckedIndex::default();

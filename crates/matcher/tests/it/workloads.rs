@@ -1,23 +1,23 @@
-//! Kinds of subscriptions and events at a size where lists become long, shapes frequent and bitmaps worth while.
+//! Workloads that are large enough for long lists, frequent shapes and bitmaps.
 
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, EventBuilder, Filter, Test, Value};
 use enroute_testkit::Random;
 
-/// Where filters and events come from.
+/// Generators for filters and events.
 #[derive(Clone, Copy)]
 pub(crate) struct Workload {
     pub(crate) filter: fn(&mut Random) -> Filter,
     pub(crate) event: fn(&mut Random) -> Event,
 }
 
-/// Many attributes of very different frequency.
+/// Many attributes with very different frequencies.
 pub(crate) const ZIPF: Workload = Workload { filter: zipf_filter, event: zipf_event };
-/// Quotes: few symbols and shapes, all kinds of predicates that stand in columns.
+/// Stock quotes: few symbols and shapes, with every kind of predicate that columns can store.
 pub(crate) const QUOTES: Workload = Workload { filter: quote_filter, event: quote };
-/// Boxes: wide ranges over half of some attributes that every event has.
+/// Boxes: wide ranges on half of a dozen attributes that most events have.
 pub(crate) const BOXES: Workload = Workload { filter: box_filter, event: point };
 
-/// Many attributes, of which filters and events have few.
+/// Many attributes, of which each filter and event has few.
 pub(crate) const SPARSE: Workload = Workload { filter: sparse_filter, event: sparse_event };
 
 fn sparse_filter(random: &mut Random) -> Filter {
@@ -43,7 +43,7 @@ fn sparse_event(random: &mut Random) -> Event {
     (0..80).fold(Event::builder(), attribute).build().unwrap()
 }
 
-/// So many different attributes of 300, by Zipf's law: the tenth a tenth as often as the first.
+/// Draws `count` distinct attributes out of 300 by Zipf's law: the tenth is a tenth as frequent as the first.
 fn zipf_attributes(count: u64, random: &mut Random) -> Vec<u64> {
     let mut drawn = Vec::new();
     while drawn.len() < count as usize {

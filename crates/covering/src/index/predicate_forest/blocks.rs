@@ -1,33 +1,32 @@
-//! Blocks in the order of their first keys, as a B-tree of two levels: a new block moves only those of its shelf.
+//! A two-level B-tree of blocks, sorted by their first keys. Inserting a block moves only the blocks of one page.
 
 use super::{Key, Postings};
 use enroute_tables::prefetch_all;
 use std::ops::RangeInclusive;
 
-/// A shelf with more blocks is cut in half. Small in tests, which otherwise would never see a second one.
+/// A page with more blocks is split in half. It is small in tests, so that they see several pages.
 const MAX_PAGE_BLOCKS: usize = if cfg!(test) { 3 } else { 64 };
 
-/// So many blocks are looked at one by one before all are searched.
+/// This many blocks after a hint are checked before a full search.
 const MAX_HINT_DISTANCE: usize = 4;
 
-/// Users whose keys lie together.
+/// Postings with adjacent keys.
 #[derive(Clone, Debug)]
 struct Block {
-    /// Not greater than the key of any user here or in a later block, and greater than those before.
-    /// In a box, as it is seldom needed.
+    /// At most every key in this and later blocks, and greater than every key before. It is boxed because it is rarely
+    /// read.
     first: Box<(Key, u32)>,
     postings: Postings,
-    /// No user has a greater [`rank`].
+    /// An upper bound on the [`rank`] of the postings.
     max_rank: u128,
 }
 
-/// Where a block stands, until one comes or goes: its shelf, and its place there.
+/// A block's page and its index there. It is valid until a block is inserted or removed.
 pub(crate) type BlockPosition = (u32, u32);
 
-/// Nothing is near it.
 pub(crate) const NO_HINT: BlockPosition = (u32::MAX, 0);
 
-/// Things in order, each with the [`rank`] of its first key: most look-ups end at these, in little memory.
+/// Sorted items with the [`rank`] of each one's first key. Most lookups read only the ranks, which are compact.
 #[derive(Clone, Debug)]
 struct Ranked<T> {
     ranks: Vec<u128>,
@@ -41,7 +40,7 @@ impl<T> Default for Ranked<T> {
 }
 
 impl<T> Ranked<T> {
-    /// The last one that begins with a key or before it.
+    /// Returns the index of the last item that starts at or before `key`.
     #[inline]
     fn last_up_to(&self, key: &(Key, u32), first_of: impl Fn(&T) -> &(Key, u32)) -> Option<usize> {
         let rank = rank(key);
@@ -66,7 +65,7 @@ impl<T> Ranked<T> {
     }
 }
 
-/// See the [module page](self). No shelf is empty.
+/// See the [module documentation](self). No page is empty.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Blocks(Ranked<Ranked<Block>>);
 
@@ -75,13 +74,15 @@ impl Blocks {
         self.0.items.is_empty()
     }
 
-    /// The last block that begins with a key or before it. It is found soonest if it is `hint` or a few behind. Any place will do for that.
+    /// Returns the last block that starts at or before `key`. This is fastest if it is at or shortly after `hint`, but
+    /// any hint is safe.
     #[inline]
     pub(super) fn last_up_to(&self, key: &(Key, u32), hint: BlockPosition) -> Option<BlockPosition> {
         self.search_near(hint, rank(key)).or_else(|| self.search(key))
     }
 
-    /// The block for a rank, if it is plain to see that it is this one or one of the next few on its shelf.
+    /// Returns the block for a rank, if the ranks alone show that it is the hinted one or one of the next few on its
+    /// page.
     #[inline]
     fn search_near(&self, (page, at): BlockPosition, rank: u128) -> Option<BlockPosition> {
         let ranks = self.0.items.get(page as usize)?.ranks.get(at as usize..)?;
@@ -116,12 +117,12 @@ impl Blocks {
         &mut self.0.items[page as usize].items[at as usize].postings
     }
 
-    /// No user of a block has a greater [`rank`].
+    /// Returns the upper bound on the [`rank`] of a block's postings.
     pub(super) fn max_rank_mut(&mut self, (page, at): BlockPosition) -> &mut u128 {
         &mut self.0.items[page as usize].items[at as usize].max_rank
     }
 
-    /// The users of some blocks. Nothing of a block is read for this.
+    /// Returns the postings of a run of blocks, without reading the blocks' memory.
     pub(super) fn run(&self, run: &RangeInclusive<BlockPosition>) -> impl Iterator<Item = &Postings> + use<'_> {
         let last = *run.end();
         let after = move |position: &BlockPosition| if *position < last { self.after(*position) } else { None };
@@ -132,7 +133,7 @@ impl Blocks {
         self.0.items.iter().flat_map(|page| &page.items).map(|block| &block.postings)
     }
 
-    /// Lets the first block begin with a key that is before all others. There is a block then.
+    /// Lowers the start of the first block to a key that precedes all others. Creates the block if there is none.
     pub(super) fn begin_with(&mut self, first: (Key, u32)) {
         let rank = rank(&first);
         if self.is_empty() {
@@ -176,14 +177,14 @@ impl Blocks {
     }
 }
 
-/// Orders keys with their users. Only long strings that begin alike are tied.
+/// Maps a key and a posting id to a number in the same order. Only long strings with a common prefix tie.
 #[inline]
 pub(super) fn rank(((group, code), posting): &(Key, u32)) -> u128 {
     let last = if code.is_long() { 1 << 32 } else { u128::from(*posting) };
     u128::from(group.number()) << 97 | u128::from(code.head()) << 33 | last
 }
 
-/// Whether a rank is greater than another one, though both keys begin alike.
+/// Returns whether `rank` is greater than `other` while both keys have the same group and head.
 pub(super) fn is_next_of_its_key(rank: u128, other: u128) -> bool {
     rank > other && rank >> 33 == other >> 33
 }

@@ -1,19 +1,20 @@
 //! The predicates of one attribute, ordered by covering.
 //!
-//! What a conjunction says of the attribute is a predicate, seen as the [`Span`](crate::index::span::Span) of its values. Equal
-//! predicates lie together, and the order is such that both those that may cover a given predicate and those that it may
-//! cover are a few ranges, found by binary search:
+//! A predicate is a conjunction's constraint on the attribute, represented by the [`Span`](crate::index::span::Span) of
+//! its values. The order keeps equal predicates together. The predicates that may cover a given one, and those that it
+//! may cover, each form a few ranges that binary search finds:
 //!
-//! - `>=` (or `<=`) is a chain: each predicate covers all that follow (or precede) it;
-//! - points lie in the order of their values, so that those under a range follow one another;
-//! - intervals are grouped by how many digits their two ends have in common. Those that hold a value begin, in each group, in
-//!   the cell of so many digits that holds the value, and not behind it. A prefix of a string is such an interval: it lies
-//!   with the other prefixes of its length.
+//! - `>=` predicates form a chain in which each covers all that follow. For `<=`, each covers all that precede it.
+//! - Points are sorted by value, so the points inside a range are contiguous.
+//! - Intervals are grouped by the number of leading digits that their two ends share. Within a group, an interval that
+//!   contains a value starts at or before it, in the cell of codes with the same leading digits. A string prefix is
+//!   such an interval, and is grouped with the other prefixes of its length.
 //!
-//! So the forest is kept without nodes and edges: a sorted list is a chain, and a binary search walks it.
+//! The forest therefore needs no nodes or edges: a sorted list is a chain, and binary search walks it.
 //!
-//! The list is cut into blocks. Only the first key of each is kept; a block is not sorted within, so that a user takes eight
-//! bytes, and what is looked up is a few users more than asked for. They are candidates, to be verified in any case.
+//! The list is split into blocks. Only the first key of each block is stored, and a block is not sorted internally, so
+//! a posting takes eight bytes. A lookup returns a few extra postings, which is harmless because the caller verifies
+//! every candidate.
 
 mod blocks;
 
@@ -24,35 +25,35 @@ use enroute_tables::Order;
 use smallvec::SmallVec;
 use std::ops::RangeInclusive;
 
-/// Somebody who has a predicate on the attribute.
+/// A root that has a predicate on the attribute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Posting {
-    /// The number the owner of the forest knows it by.
+    /// The root's id in the index.
     pub(crate) id: u32,
-    /// Tells at a glance that it has nothing to do with another conjunction.
+    /// Bits that quickly show that the root is unrelated to another conjunction.
     pub(crate) signature: u32,
 }
 
-/// The users of one block.
+/// The postings of one block.
 pub(crate) type Postings = Vec<Posting>;
 
-/// The place of a predicate in the order.
+/// The sort key of a predicate.
 pub(crate) type Key = (Group, Code);
 
-/// See the [module page](self). A block with more than `MAX_BLOCK` users is cut in half when [`SplitCredit`] allows.
+/// See the [module documentation](self). A block with more than `MAX_BLOCK` postings is split when [`SplitCredit`]
+/// allows.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PredicateForest<const MAX_BLOCK: usize> {
     blocks: Blocks,
-    /// How many users each group has, sorted; none of them 0.
+    /// The number of postings in each non-empty group, sorted by group.
     groups: Vec<(Group, usize)>,
 }
 
-/// How many users may still be moved to cut blocks. Each that is added earns twice what cutting takes in the long run, so that no
-/// addition has to cut many blocks, though many may become full at once.
+/// The number of postings that block splits may still move. Each insertion earns twice the amortised cost of splitting,
+/// so no single insertion splits many blocks, even if many fill up together.
 #[derive(Clone, Debug)]
 pub(crate) struct SplitCredit(usize);
 
-/// The most that is saved up.
 const MAX_CREDIT: usize = 512;
 
 impl Default for SplitCredit {
@@ -74,25 +75,25 @@ impl SplitCredit {
 }
 
 impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
-    /// Two neighbours with at most so many users in all become one.
+    /// Two neighbouring blocks are merged if they have at most this many postings together.
     const MIN_BLOCK: usize = MAX_BLOCK / 2;
 
     pub(crate) fn is_empty(&self) -> bool {
         self.blocks.is_empty()
     }
 
-    /// How many users there are.
+    /// Returns the number of postings.
     pub(crate) fn len(&self) -> usize {
         self.groups.iter().map(|(_, postings)| postings).sum()
     }
 
-    /// All users, in the order of their blocks.
+    /// Returns all postings in block order.
     pub(crate) fn all_postings(&self) -> impl Iterator<Item = &Posting> {
         self.blocks.all().flatten()
     }
 
-    /// Adds a user of a predicate, soonest if its block is `hint`. `keys_of` says the keys of any users, and `ranks_of`, which is faster, numbers that order users
-    /// as their keys do but for ties.
+    /// Adds a posting, fastest if its block is close to `hint`. For splitting a block, `keys_of` returns the keys of
+    /// postings, and the faster `ranks_of` returns numbers in the same order that may tie.
     pub(crate) fn insert(
         &mut self,
         posting: Posting,
@@ -114,7 +115,8 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         });
         let (rank, is_full) = (rank(&full_key), self.blocks.postings(position).len() >= MAX_BLOCK);
         let max_rank = self.blocks.max_rank_mut(position);
-        // Users of one predicate mostly come in their order. Behind a full block such a one begins the next, and no keys are needed.
+        // Postings of one predicate usually arrive in id order. Such a posting can start a new block after a full one,
+        // without fetching any keys.
         let before = std::mem::replace(max_rank, rank.max(*max_rank));
         if is_full && is_next_of_its_key(rank, before) {
             return self.blocks.insert_after(position, full_key, vec![posting], rank);
@@ -127,7 +129,7 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         }
     }
 
-    /// Removes a user that [`insert`](Self::insert) was told of under the same key.
+    /// Removes a posting that was [inserted](Self::insert) with the same key.
     pub(crate) fn remove(&mut self, id: u32, key: Key) {
         if let Ok(index) = self.groups.binary_search_by_key(&key.0, |(group, _)| *group) {
             self.groups[index].1 -= 1;
@@ -146,7 +148,7 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         }
     }
 
-    /// Cuts a block in half.
+    /// Splits a block in half.
     fn split(
         &mut self,
         position: BlockPosition,
@@ -158,7 +160,7 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         postings.order_by_key(|(rank, _)| *rank);
         let middle = postings.len() / 2;
         let median = postings[middle].0;
-        // Where to cut between those of one rank, their keys decide.
+        // Among postings of the median rank, the exact keys decide the split point.
         let begin = postings.partition_point(|(lesser, _)| *lesser < median);
         let tied = &mut postings[begin..];
         let end = tied.partition_point(|(same, _)| *same == median);
@@ -176,7 +178,7 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         self.blocks.insert_after(position, first, half(&postings[middle..]), max_rank);
     }
 
-    /// Joins a block with a neighbour if both are small, and lets go of memory it does not need.
+    /// Merges a block with a neighbour if both are small, and frees spare capacity.
     fn join(&mut self, mut position: BlockPosition) {
         let blocks = &self.blocks;
         let pairs = [
@@ -197,7 +199,8 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         }
     }
 
-    /// The blocks with what `keys` names, group by group, ascending and apart. The first one is found soonest if it is `hint`.
+    /// Finds the blocks for the key range that `keys` returns for each group, as ascending, disjoint runs. This is
+    /// fastest if the first block is close to `hint`.
     pub(crate) fn find(&self, keys: impl Fn(Group) -> Option<Keys>, hint: BlockPosition) -> Found {
         let mut found = Found::default();
         for &(group, _) in &self.groups {
@@ -213,32 +216,32 @@ impl<const MAX_BLOCK: usize> PredicateForest<MAX_BLOCK> {
         found
     }
 
-    /// The users in some of its blocks, block by block. Nothing of a block is read for this.
+    /// Returns the postings of the found blocks, without reading the blocks' memory.
     pub(crate) fn postings<'a>(&'a self, found: &Found) -> impl Iterator<Item = &'a Postings> {
         found.runs.iter().flat_map(|run| self.blocks.run(run))
     }
 
-    /// The block to which a user with this key would probably be added. Nothing of it is read for this.
+    /// Returns the block that a posting with this key would probably join, without reading its memory.
     pub(crate) fn neighbours(&self, key: Key) -> Option<(BlockPosition, &Postings)> {
         self.blocks.last_up_to(&(key, u32::MAX), NO_HINT).map(|position| (position, self.blocks.postings(position)))
     }
 }
 
-/// Makes room for one more, and not for twice as many: there are millions.
+/// Grows by a quarter instead of doubling, because there are millions of postings.
 fn reserve_little(postings: &mut Vec<Posting>) {
     if postings.len() == postings.capacity() {
         postings.reserve_exact(postings.len() / 4 + 1);
     }
 }
 
-/// Blocks that hold what was looked for.
+/// The blocks that a lookup found.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Found {
     runs: SmallVec<[RangeInclusive<BlockPosition>; 2]>,
 }
 
 impl Found {
-    /// The first of them.
+    /// Returns the first block.
     pub(crate) fn first(&self) -> BlockPosition {
         self.runs.first().map_or(NO_HINT, |run| *run.start())
     }
@@ -251,7 +254,7 @@ mod tests {
     use crate::index::span::Span;
     use enroute_filter::Test;
 
-    /// Users come and go; whoever is left is where the others look for it, and nowhere is anybody else.
+    /// While postings are removed, lookups must find every remaining posting that fits, and no removed one.
     #[test]
     fn covering_and_covered_postings_are_found() {
         let tests: Vec<Test> = [number_tests(), mixed_tests()].concat();
@@ -282,7 +285,7 @@ mod tests {
         assert!(forest.is_empty() && forest.groups.is_empty());
     }
 
-    /// Many blocks become full together; each is cut in its turn.
+    /// Many blocks fill up together, and their splits are spread over later insertions.
     #[test]
     fn an_insertion_splits_few_blocks() {
         const FORESTS: usize = 2 * MAX_CREDIT;
@@ -353,7 +356,7 @@ mod tests {
         let wanted: Vec<u32> = left.iter().copied().filter(|&id| is_wanted(id)).collect();
         assert!(wanted.iter().all(|id| postings.binary_search(id).is_ok()));
         assert!(postings.iter().all(|id| left.contains(id)));
-        // A few more than asked for: at most those that share the first and the last block of a group.
+        // The only extra postings are those that share the first or last block of a group.
         assert!(
             postings.len() - wanted.len()
                 <= 2 * 4 * forest.groups.iter().filter(|(group, _)| keys(*group).is_some()).count()

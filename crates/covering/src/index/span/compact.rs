@@ -1,4 +1,4 @@
-//! Spans in few bytes, to be compared at a glance.
+//! A lossy nine-byte form of a span, for fast containment checks.
 
 use super::{ALL, Axis, Code, HOLE, Kind, LEFT, PATTERN, POINT, Span, only_pattern};
 use crate::budget::interval_count;
@@ -6,32 +6,34 @@ use crate::index::pattern_bits::char_bits;
 use enroute_filter::{Test, ValueSet};
 use std::hash::{BuildHasher, Hash};
 
-/// Where in an outline's ends the line is.
+/// The position of the axis in the ends of a compact span.
 const AXIS_SHIFT: u32 = 29;
 const STRING_AXIS: u32 = Axis::String as u32;
-/// Digits that are alike in a cell, of either size: of numbers, what is between two powers of two is 16 large cells or 256 small ones.
+/// The digits that the codes in a large and a small cell share. The numbers between two powers of two form 16 large
+/// cells or 256 small ones.
 const CELL_DIGITS: [u8; 2] = [4, 5];
-/// Marks the low end of a list of single values, as `IN` gives. With the kind `All` they are the values that `NOT IN` leaves out.
+/// A flag in the low end that marks a list of single values, as from `IN`. With the kind `All`, they are the values
+/// that `NOT IN` excludes.
 const LIST: u32 = 1;
-/// Marks the high end of an interval with patterns. They may leave so few of its values that a list has all.
+/// A flag in the high end that marks an interval with patterns. They may leave so few values that a list covers them.
 const PATTERNS: u32 = 1;
-/// A longer list would have nearly all bits, and counts as an interval.
+/// A longer list would set nearly all bits, so it counts as an interval.
 const MAX_LIST_LEN: usize = 64;
 
-/// See the [module page](self).
+/// See the [module documentation](self).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CompactSpan {
-    /// Of the kind, its [`Kind::number`].
+    /// The [`Kind::number`] of the span.
     pub(crate) kind: u8,
-    /// The line, the first bits of the low code, and perhaps [`LIST`]. Of a pattern, half of its pieces.
+    /// The axis, the first bits of the low code, and the [`LIST`] flag. For a pattern, half of its character bits.
     pub(crate) low: u32,
-    /// Likewise of the high code, and perhaps [`PATTERNS`]. Of a single value, a hash of it. Of a list, a bit for each value.
-    /// Of a pattern, the other half.
+    /// The same for the high code, with the [`PATTERNS`] flag. For a single value it is a hash, for a list one bit per
+    /// value, and for a pattern the other half of its character bits.
     pub(crate) high: u32,
 }
 
 impl Span {
-    /// The outline of the test that has this span.
+    /// Returns the compact form of this span, which must be the span of `test`.
     pub(crate) fn compact(&self, test: &Test) -> CompactSpan {
         let kind = self.group.kind.number();
         if self.is_mixed() {
@@ -63,7 +65,7 @@ impl Span {
         CompactSpan { kind, low, high }
     }
 
-    /// The least and the greatest place of the span that has this outline.
+    /// Returns the low and the high end in compact form, given this span's `compact`.
     pub(crate) fn places(&self, compact: CompactSpan) -> (u32, u32) {
         let (low, high) = compact.ends();
         let is_in = compact.is_list() && compact.kind != ALL;
@@ -83,7 +85,7 @@ fn bit(hash: u32) -> u32 {
     1 << (hash % u32::BITS)
 }
 
-/// A bit for each value of a set of one class, if it is a short list of single values.
+/// Returns one hashed bit per value, if the set of one type is a short list of single values.
 fn bits_of_list(set: &ValueSet) -> Option<u32> {
     let (numbers, times, strings) = (set.numbers().intervals(), set.times().intervals(), set.strings().intervals());
     if !(2..=MAX_LIST_LEN).contains(&(numbers.len() + times.len() + strings.len())) || set.has_patterns() {
@@ -95,7 +97,7 @@ fn bits_of_list(set: &ValueSet) -> Option<u32> {
     numbers.chain(times).chain(strings).try_fold(0, |bits, hash| Some(bits | bit(hash?)))
 }
 
-/// A bit for each value that a set of one class lacks, if these are a short list of single values.
+/// Returns one hashed bit per excluded value, if the set of one type excludes a short list of single values.
 fn bits_of_gaps(set: &ValueSet) -> Option<u32> {
     let intervals = interval_count(set);
     let class = set.classes().next().filter(|_| (3..=MAX_LIST_LEN).contains(&intervals) && !set.has_patterns())?;
@@ -111,7 +113,7 @@ impl CompactSpan {
         self.kind != PATTERN && self.low & LIST != 0
     }
 
-    /// The least and the greatest place, both of the low one's form. Of `IN` only the least is known, which stands for both.
+    /// Returns both ends, encoded like `low`. For an `IN` list only the low end is known, and is returned twice.
     fn ends(self) -> (u32, u32) {
         match self.kind {
             POINT => (self.low, self.low),
@@ -126,8 +128,9 @@ impl CompactSpan {
         }
     }
 
-    /// The cells of its line, a large and a small one, in which the span is as a whole, if it is in one. Whatever a span contains is in
-    /// the same. Strings have none: most are single values, whose cells would take bits of a signature and tell nothing more.
+    /// Returns the large and the small cell that contain the whole span, where they exist. Any span that this one
+    /// contains is in the same cells. Strings have none: most are single values, whose cells would fill a signature
+    /// without adding information.
     pub(crate) fn cells(self) -> impl Iterator<Item = u32> {
         let common = match self.kind {
             _ if self.low >> AXIS_SHIFT == STRING_AXIS => 0,
@@ -140,7 +143,7 @@ impl CompactSpan {
         CELL_DIGITS.into_iter().filter(move |&digits| common >= digits).map(cell)
     }
 
-    /// Whether the span may contain the other one.
+    /// Returns whether this span may contain `other`.
     pub(crate) fn may_contain(self, other: CompactSpan) -> bool {
         match (self.kind, other.kind) {
             (POINT, _) => self == other,
@@ -156,7 +159,7 @@ impl CompactSpan {
         }
     }
 
-    /// Orders outlines as the groups and keys of their spans are, though different ones may share a rank.
+    /// Returns a number that sorts like the span's group and key, except that different spans may tie.
     pub(crate) fn rank(self) -> u64 {
         let (low, high) = self.ends();
         let end = if self.kind == LEFT { high } else { low };

@@ -1,10 +1,11 @@
-//! Where on a line the values lie that a test accepts.
+//! The span of a test: the range of an axis in which its accepted values lie.
 //!
-//! Each class of values has a line of its own. A place on it is a [`Code`], which keeps the order of the values, though not
-//! every difference (of a number, the nearest f64; of a string, the beginning): good enough to narrow down, never to decide.
+//! Each value type has its own axis. A point on it is a [`Code`], which preserves the order of values but may map
+//! several to one: a number is rounded to an `f64`, and a string is cut to a prefix. Codes can narrow down candidates,
+//! but never decide covering.
 //!
-//! What the index relies on: a test that covers another one has a span that contains the other's, and each is among what
-//! the other's [`Span::keys_of_covering`] and [`Span::keys_of_covered`] name.
+//! The index relies on this: if one test covers another, its span contains the other's, and each is within the keys
+//! that the other's [`Span::keys_of_covering`] or [`Span::keys_of_covered`] returns.
 
 mod compact;
 
@@ -13,68 +14,69 @@ use std::cmp::{Ordering, Reverse};
 
 pub(crate) use compact::CompactSpan;
 
-/// How many bytes of a string count: enough for what topics and paths have in common, few enough to bound the work.
+/// The bytes of a string that count: enough to get past the common prefix of topics and paths, and few enough to bound
+/// the work.
 const MAX_STRING: usize = 64;
 
 const POINT: u8 = 0;
 const LEFT: u8 = 1;
 const ALL: u8 = 3;
 const PATTERN: u8 = 4;
-/// Behind all of [`Kind::Inner`].
+/// The first number after those of all [`Kind::Inner`] kinds.
 const HOLE: u8 = PATTERN + 1 + 16 + 2 * (MAX_STRING as u8 - 8) + 1;
 
-/// What the values of a test are.
+/// The type of the values that a test accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Axis {
     Bool,
     Number,
     String,
     Time,
-    /// Its only place is "no value".
+    /// The only point on this axis is "no value".
     Absent,
-    /// Of several classes, or any value at all.
+    /// Values of several types, or any value.
     Mixed,
 }
 
-/// Which part of its line a span takes.
+/// The part of its axis that a span occupies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     /// A single value.
     Point,
-    /// From the line's beginning: `<=`.
+    /// From the start of the axis: `<=`.
     Left,
-    /// To the line's end: `>=`.
+    /// To the end of the axis: `>=`.
     Right,
-    /// All of it, perhaps with several gaps.
+    /// The whole axis, possibly with several gaps.
     All,
-    /// What fits a pattern that may begin with anything.
+    /// The strings that match a pattern without a literal prefix.
     Pattern,
-    /// Something between, whose ends begin with so many equal hexadecimal digits and no more.
+    /// A bounded interval whose ends share exactly this many leading hexadecimal digits.
     Inner(u8),
-    /// All of it but for a hole, `<>`, the ends of which begin with so many equal digits, or more. What contains it has a hole
-    /// that it contains.
+    /// The whole axis except for one hole (`<>`), whose ends share at least this many digits. A span that contains it
+    /// has a hole inside this hole.
     Hole(u8),
 }
 
-/// More equal digits of the ends of a hole are not counted.
+/// The cap on the shared digits of a hole.
 const MAX_HOLE_DIGITS: u8 = u8::MAX - HOLE;
 
-/// The spans of one kind on one line; their order is that of their [keys](Span::key).
+/// The spans of one kind on one axis. They are sorted by their [keys](Span::key).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Group {
     axis: Axis,
     kind: Kind,
 }
 
-/// A place on a line.
+/// A point on an axis.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Code {
     head: u64,
-    /// Of a string, what follows the first eight bytes.
+    /// The bytes of a string after the first eight.
     rest: Box<[u8]>,
 }
 
-/// The least and the greatest code of the values that a test accepts; of those around a hole, of the hole.
+/// The least and greatest code that a test accepts. For [`Kind::Hole`], the ends of the hole.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Span {
     pub(crate) group: Group,
@@ -82,13 +84,13 @@ pub(crate) struct Span {
     high: Code,
 }
 
-/// Of a group, all spans from the first key to the second, both included.
+/// An inclusive range of keys within a group.
 pub(crate) type Keys = (Code, Code);
 
 impl Ord for Code {
     fn cmp(&self, other: &Code) -> Ordering {
         self.head.cmp(&other.head).then_with(|| match self.rest.is_empty() && other.rest.is_empty() {
-            // So it is mostly, and a call for it costs more than all the rest.
+            // This is the common case, and a call to `memcmp` would cost more than the rest of the comparison.
             true => Ordering::Equal,
             false => self.rest.cmp(&other.rest),
         })
@@ -106,7 +108,6 @@ impl Code {
         Code { head, rest: Box::default() }
     }
 
-    /// Behind all others.
     fn greatest() -> Code {
         Code::new(u64::MAX)
     }
@@ -121,7 +122,7 @@ impl Code {
 
     fn of_number(float: f64) -> Code {
         let bits = float.to_bits();
-        // The usual trick: the bits of floats, read as integers, are in order, the negative ones in reverse.
+        // The bits of floats sort like integers, except that negative floats sort in reverse.
         Code::new(if bits >> 63 == 0 { bits | 1 << 63 } else { !bits })
     }
 
@@ -129,17 +130,17 @@ impl Code {
         Code::new(time.0 as u64 ^ 1 << 63)
     }
 
-    /// Keeps the order, though not every difference.
+    /// Returns the first 64 bits, which preserve the order but may tie.
     pub(crate) fn head(&self) -> u64 {
         self.head
     }
 
-    /// Whether its head is not all of it.
+    /// Returns whether the code has more than its head.
     pub(crate) fn is_long(&self) -> bool {
         !self.rest.is_empty()
     }
 
-    /// How many hexadecimal digits two codes begin with alike.
+    /// Returns the number of leading hexadecimal digits that two codes share.
     fn common_digits(&self, other: &Code) -> u8 {
         if self.head != other.head {
             return ((self.head ^ other.head).leading_zeros() / 4) as u8;
@@ -149,7 +150,7 @@ impl Code {
         (16 + 2 * alike as u32 + next) as u8
     }
 
-    /// The least code that begins with the same so many digits.
+    /// Returns the least code with the same first `digits` digits.
     fn cell(&self, digits: u8) -> Code {
         match digits {
             0 => Code::default(),
@@ -169,14 +170,14 @@ impl Code {
 }
 
 impl Group {
-    /// Keeps the order.
+    /// Returns a number that preserves the order of groups.
     pub(crate) fn number(self) -> u16 {
         (self.axis as u16) << 8 | u16::from(self.kind.number())
     }
 }
 
 impl Kind {
-    /// Keeps the order.
+    /// Returns a number that preserves the order of kinds.
     fn number(self) -> u8 {
         match self {
             Kind::Point => POINT,
@@ -191,7 +192,7 @@ impl Kind {
 }
 
 impl Axis {
-    /// The codes of its least and its greatest value.
+    /// Returns the codes of the least and the greatest value.
     fn ends(self) -> (Code, Code) {
         match self {
             Axis::Bool => (Code::new(0), Code::new(1)),
@@ -203,7 +204,7 @@ impl Axis {
 }
 
 impl Span {
-    /// The span of a test. Of patterns it knows the intervals they are kept with.
+    /// Returns the span of a test. For patterns, only their enclosing intervals count.
     pub(crate) fn of(test: &Test) -> Span {
         match test {
             Test::Absent => Span::point(Axis::Absent, Code::default()),
@@ -218,7 +219,7 @@ impl Span {
         }
     }
 
-    /// The span of a set of values of one class.
+    /// Returns the span of a set of values of one type.
     fn of_class(class: Class, set: &ValueSet) -> Span {
         match class {
             Class::Bool => match (set.bools().contains(false), set.bools().contains(true)) {
@@ -244,7 +245,7 @@ impl Span {
         Span::of_intervals(Axis::Time, set.intervals(), Code::of_time, hole)
     }
 
-    /// `hole` says the first and the last value between two values.
+    /// `hole` returns the first and last value strictly between two values.
     fn of_intervals<V: Copy + PartialEq>(
         axis: Axis,
         mut intervals: impl DoubleEndedIterator<Item = (V, V)> + ExactSizeIterator,
@@ -316,7 +317,7 @@ impl Span {
         Span { group: Group { axis, kind }, low, high }
     }
 
-    /// What orders it within its group: the end that is not the line's own, of two the low one.
+    /// Returns the sort key within the group: the bounded end, or the low end if both are bounded.
     pub(crate) fn key(&self) -> Code {
         match self.group.kind {
             Kind::Left => self.high.clone(),
@@ -324,7 +325,7 @@ impl Span {
         }
     }
 
-    /// Which spans of a group may contain this one.
+    /// Returns the keys of the spans in `group` that may contain this span.
     pub(crate) fn keys_of_covering(&self, group: Group) -> Option<Keys> {
         let Group { axis, kind } = self.group;
         if group.axis == Axis::Mixed {
@@ -337,7 +338,7 @@ impl Span {
             (Kind::Point, Kind::Point) => Some((self.low.clone(), self.low.clone())),
             (Kind::Left, Kind::Point | Kind::Left | Kind::Inner(_)) => Some((self.high.clone(), Code::greatest())),
             (Kind::Right, Kind::Point | Kind::Right | Kind::Inner(_)) => Some((Code::default(), self.low.clone())),
-            // It begins in the cell that is common to both its ends, as this span does.
+            // A containing span starts in the cell that its two ends share, and this span lies in the same cell.
             (Kind::Inner(digits), Kind::Point) => Some((self.low.cell(digits), self.low.clone())),
             (Kind::Inner(digits), Kind::Inner(mine)) => {
                 (digits <= mine).then(|| (self.low.cell(digits), self.low.clone()))
@@ -351,7 +352,7 @@ impl Span {
         }
     }
 
-    /// Which spans of a group this one may contain.
+    /// Returns the keys of the spans in `group` that this span may contain.
     pub(crate) fn keys_of_covered(&self, group: Group) -> Option<Keys> {
         let Group { axis, kind } = self.group;
         if axis == Axis::Mixed {
@@ -378,7 +379,7 @@ impl Span {
         }
     }
 
-    /// Whether it may hold values of several classes.
+    /// Returns whether the span may hold values of several types.
     pub(crate) fn is_mixed(&self) -> bool {
         self.group.axis == Axis::Mixed
     }
@@ -387,7 +388,7 @@ impl Span {
         self.group.axis == other.group.axis
     }
 
-    /// The codes of its least and its greatest value.
+    /// Returns the codes of the least and the greatest value.
     pub(crate) fn ends(&self) -> (Code, Code) {
         match self.group.kind {
             Kind::Hole(_) => self.group.axis.ends(),
@@ -397,7 +398,7 @@ impl Span {
         }
     }
 
-    /// Orders spans such that each comes behind those that contain it: the line, the low end, and the high end reversed.
+    /// Orders each span after those that contain it: by axis, low end and reversed high end.
     pub(crate) fn wider_first(&self, other: &Span) -> Ordering {
         let axis = |span: &Span| (Reverse(span.is_mixed()), span.group.axis);
         let ((low, high), (other_low, other_high)) = (self.ends(), other.ends());
@@ -405,7 +406,7 @@ impl Span {
     }
 }
 
-/// Where the first of some ascending intervals starts, and what is behind the last.
+/// Returns the start of the first and the exclusive end of the last of some ascending intervals.
 fn outer_ends<'a>(
     mut intervals: impl DoubleEndedIterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Option<(&'a str, Option<&'a str>)> {
@@ -413,7 +414,7 @@ fn outer_ends<'a>(
     Some((low, intervals.next_back().map_or(end, |(_, end)| end)))
 }
 
-/// The pattern that a set of strings consists of, if it may begin with anything.
+/// Returns the set's only pattern, if it has no literal prefix and the set has nothing else.
 fn only_pattern(set: &StringSet) -> Option<&Pattern> {
     let [term] = set.terms() else { return None };
     let is_alone = set.intervals().len() == 0 && term.within().eq([("", None)]) && term.none_of().is_empty();

@@ -29,7 +29,7 @@ fn a_covering_test_is_within_the_searched_keys() {
         tests.push(Test::none_of((0..count).map(|number| ValueRef::Time(Timestamp(2 * number)))));
         tests.push(Test::one_of((0..count).map(|number| ValueRef::Time(Timestamp(2 * number)))));
     }
-    // Patterns may leave so little of an interval that this covers it.
+    // Patterns may leave so little of an interval that this list covers it.
     tests.push(Test::one_of(["a", "b"].map(ValueRef::String)));
     tests.retain(|test| !test.is_never());
     let contains = |keys: Option<Keys>, key: Code| keys.is_some_and(|(first, last)| first <= key && key <= last);

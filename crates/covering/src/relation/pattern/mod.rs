@@ -1,29 +1,29 @@
-//! Tests with patterns, and sets of strings as languages: whether a string is in some sets and not in others.
+//! Decides covering and overlap for string sets with patterns, by treating the sets as regular languages.
 //!
-//! A set is made of intervals and of patterns with `%` and `_`. Both can be followed along a string that is read one
-//! character after the other: of a bound of an interval, whether what was read is its beginning, less or greater; of a
-//! pattern, the places in it where what was read may end. Characters that nobody names differ only in which named ones they
-//! lie between, so one of each kind is enough, and there are finitely many states. Going through them, breadth first, ends
-//! at the shortest string that is asked for, or shows that there is none.
+//! A set consists of intervals and of patterns with `%` and `_`. An automaton can follow both as it reads a string. For
+//! each interval bound, it tracks whether the input is a prefix of the bound, less or greater. For each pattern, it
+//! tracks the positions at which the input may end. Characters that no set mentions differ only in which mentioned
+//! characters they lie between, so one representative of each gap is enough, and the number of states is finite. A
+//! breadth-first search finds the shortest string that is in some sets and not in others, or shows that there is none.
 //!
-//! The states may be very many (`%a____________` alone has thousands), so the search is bounded.
+//! There can be very many states (`%a____________` alone has thousands), so the search is bounded.
 
 use crate::budget::WorkBudget;
 use crate::index::span::Code;
 use enroute_filter::{Pattern, PatternKind, StringSet, StringTerm, Symbol, Test, ValueSet};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-/// Characters that are followed along bounds and patterns in one search, counted for each of them. Enough for what people
-/// write, and done within a millisecond.
+/// The most transitions in one search, counted per bound and pattern. This is enough for typical filters, and takes
+/// under a millisecond.
 const MAX_STEPS: usize = 1 << 13;
 
-/// Intervals whose first strings are tried.
+/// The most intervals whose first string is tried as a counterexample.
 const MAX_STARTS: usize = 8;
 
-/// Places in a pattern are the bits of a word.
+/// The positions in a pattern must fit in the bits of a `u128`.
 const MAX_SYMBOLS: usize = u128::BITS as usize - 1;
 
-/// The bytes of its patterns and of where its own intervals start, roughly.
+/// Returns the approximate size in bytes of a set's patterns and interval starts.
 pub(crate) fn size(set: &StringSet) -> usize {
     let of_pattern = |pattern: &Pattern| match pattern.kind() {
         PatternKind::Suffix(text) | PatternKind::Contains(text) => text.len(),
@@ -33,16 +33,17 @@ pub(crate) fn size(set: &StringSet) -> usize {
     patterns.map(of_pattern).sum::<usize>() + set.intervals().map(|(start, _)| start.len()).sum::<usize>()
 }
 
-/// Of two tests the first of which does not obviously cover the second: whether patterns may make it do so after all.
+/// Returns whether patterns could make `f` cover `g`, given that it does not obviously do so.
 ///
-/// Only if the strings of the first, as far as intervals tell, reach from the first to the last of the second: what does
-/// not reach as far is not found by the forest's index, which knows no more of patterns than that.
+/// This requires the intervals of `f` to reach from the first string of `g` to the last. The forest's index knows only
+/// those intervals, so it would not find any other coverer.
 pub(crate) fn might_cover(f: &Test, g: &Test) -> bool {
     sets_with_patterns(f, g)
         .is_some_and(|(f, g)| f.covers_apart_from_strings(g) && reaches_as_far(f.strings(), g.strings()))
 }
 
-/// Of tests that [`might_cover`], whether the first does cover the second. Bounded: a no where that is not enough.
+/// Returns whether `f` covers `g`, for tests that pass [`might_cover`]. Returns `false` if the search runs out of
+/// steps.
 pub(crate) fn does_cover(f: &Test, g: &Test, budget: &WorkBudget) -> bool {
     let Some((f, g)) = sets_with_patterns(f, g) else { return false };
     let (f, g) = (f.strings(), g.strings());
@@ -55,18 +56,18 @@ pub(crate) fn does_cover(f: &Test, g: &Test, budget: &WorkBudget) -> bool {
     budget.take_steps(allowed - steps_left) && matches!(found, Found::Nothing)
 }
 
-/// Whether a string that is easily made up is in `g` and not in `f`. So it is of most sets that do not cover each other, and
-/// it takes but a small part of what a search takes.
+/// Returns whether an easily guessed string is in `g` but not in `f`. This refutes most pairs that do not cover, at a
+/// fraction of the cost of a search.
 fn is_refuted(f: &StringSet, g: &StringSet) -> bool {
     let is_counterexample = |guess: &str| g.contains(guess) && !f.contains(guess);
     let fitting =
         |term: &StringTerm, run| term.all_of().iter().fold(String::new(), |guess, it| fill_in(guess, it, run));
     g.terms().iter().any(|term| [0, 3].into_iter().any(|run| is_counterexample(&fitting(term, run))))
-        // The first string of an interval is in the set, or at least where patterns may fit.
+        // The first string of an interval is in the set, or at least in the range that its patterns apply to.
         || intervals(g).take(MAX_STARTS).any(|(start, _)| is_counterexample(start))
 }
 
-/// Appends the symbols of a pattern, with a character that hardly anybody names in place of each `_`, and so many in place of each `%`.
+/// Appends an instance of a pattern, with a rare filler character for each `_` and `run` of them for each `%`.
 fn fill_in(mut text: String, pattern: &Pattern, run: usize) -> String {
     let filler = |count: usize| std::iter::repeat_n('\u{E000}', count);
     match pattern.kind() {
@@ -93,8 +94,8 @@ fn fill_in(mut text: String, pattern: &Pattern, run: usize) -> String {
     text
 }
 
-/// Of two tests that are not obviously disjoint, whether patterns make them so all the same. Bounded: a no where that is not
-/// enough.
+/// Returns whether patterns make two tests disjoint that are not obviously so. Returns `false` if the search runs out
+/// of steps.
 pub(crate) fn are_disjoint(f: &Test, g: &Test) -> bool {
     let Some((f, g)) = sets_with_patterns(f, g) else { return false };
     if f.overlaps_apart_from_strings(g) {
@@ -104,7 +105,7 @@ pub(crate) fn are_disjoint(f: &Test, g: &Test) -> bool {
     !meet(f, g) && matches!(find_string(&[f, g], &[]), Found::Nothing)
 }
 
-/// Whether a string that is easily made up is in both. So it is of most sets that overlap.
+/// Returns whether an easily guessed string is in both sets, which holds for most sets that overlap.
 fn meet(f: &StringSet, g: &StringSet) -> bool {
     let start = |set| intervals(set).map(|(start, _)| start).min().unwrap_or_default();
     let fitting = |set: &StringSet| {
@@ -122,35 +123,35 @@ pub(crate) fn sets_with_patterns<'a>(f: &'a Test, g: &'a Test) -> Option<(&'a Va
     }
 }
 
-/// Whether no string of `g` is less than all of `f`, or greater, going by the intervals in which their terms lie. Of where they
-/// begin it is what the index knows that counts: `s > ''` begins behind `s CONTAINS 'a'`, but not for the index, and covers it.
+/// Returns whether the intervals of `f` reach as low and as high as those of `g`. Lower bounds are compared by their
+/// codes, as the index does: `s > ''` starts after `s CONTAINS 'a'`, but has the same code and covers it.
 fn reaches_as_far(f: &StringSet, g: &StringSet) -> bool {
     let first = |set| intervals(set).map(|(start, _)| start).min().map(Code::of_string);
     let end = |set| intervals(set).map(|(_, end)| (end.is_none(), end)).max();
     first(g).is_none_or(|g| first(f).is_some_and(|f| f <= g)) && end(f) >= end(g)
 }
 
-/// All intervals that a set names: first string, and the first one behind; without that, all that follow.
+/// Returns all intervals of a set and of its terms, each as its start and its exclusive end, if it has one.
 fn intervals(set: &StringSet) -> impl Iterator<Item = (&str, Option<&str>)> {
     set.intervals().chain(set.terms().iter().flat_map(|term| term.within()))
 }
 
-/// What a search found.
+/// The result of a search.
 pub(crate) enum Found {
     /// There is no such string.
     Nothing,
-    /// A shortest one.
+    /// A shortest such string.
     String(String),
-    /// It would take too long to say.
+    /// The search exceeded its limits.
     Undecided,
 }
 
-/// Looks for a string that is in all of some sets and in none of some others.
+/// Searches for a string that is in all sets of `inside` and in none of `outside`.
 pub(crate) fn find_string(inside: &[&StringSet], outside: &[&StringSet]) -> Found {
     search(inside, outside, &mut { MAX_STEPS })
 }
 
-/// As [`find_string`], in so many steps at most; takes off those that it needs.
+/// Like [`find_string`], but takes its steps from `steps_left`.
 fn search(inside: &[&StringSet], outside: &[&StringSet], steps_left: &mut usize) -> Found {
     let Some(automaton) = Automaton::new(inside.iter().chain(outside)) else { return Found::Undecided };
     let is_found = |state: &State| {
@@ -179,12 +180,12 @@ fn search(inside: &[&StringSet], outside: &[&StringSet], steps_left: &mut usize)
     Found::Nothing
 }
 
-/// Where what was read stands: first one word for each bound, then one for each pattern.
+/// A state of the automaton: one word per bound, followed by one word per pattern.
 type State = Box<[u128]>;
 
 struct Visited {
     state: State,
-    /// From which visited state it was reached, and by what character.
+    /// The index of the previous state, and the character that led here.
     last: Option<(usize, char)>,
 }
 
@@ -194,35 +195,35 @@ fn spelled(visited: &[Visited], end: usize) -> String {
     reversed.into_iter().rev().collect()
 }
 
-/// Follows bounds and patterns along a string.
+/// Follows all bounds and patterns of some sets along a string.
 struct Automaton<'a> {
-    /// The index of each bound's word; not of the empty string, which every string reaches.
+    /// The index of each bound's word in a state. The empty bound is omitted, because every string reaches it.
     bounds: BTreeMap<&'a str, usize>,
-    /// The index of each pattern's word.
+    /// The index of each pattern's word in a state.
     patterns: BTreeMap<&'a Pattern, usize>,
-    /// The bounds' characters, then nothing for the patterns.
+    /// The characters of each bound.
     characters: Vec<Vec<char>>,
     masks: Vec<PatternMasks>,
     alphabet: Vec<char>,
 }
 
-/// What was read is less than the bound, and stays so.
+/// The input is less than the bound, whatever follows.
 const LESS: u128 = u128::MAX;
-/// What was read is greater than the bound, and stays so.
+/// The input is greater than the bound, whatever follows.
 const GREATER: u128 = u128::MAX - 1;
 
-/// The places of a pattern, as bits: place n has the first n symbols behind it.
+/// Bit masks over the positions of a pattern. Bit n is the position after the first n symbols.
 struct PatternMasks {
     end: u128,
-    /// Before any one character, and before any run.
+    /// The positions before a `_`. `runs` has those before a `%`.
     ones: u128,
     runs: u128,
-    /// Before each character.
+    /// The positions before each literal character.
     before: BTreeMap<char, u128>,
 }
 
 impl<'a> Automaton<'a> {
-    /// `None` if a pattern is too long.
+    /// Returns `None` if a pattern is too long.
     fn new<'b>(sets: impl Iterator<Item = &'b &'a StringSet>) -> Option<Automaton<'a>>
     where
         'a: 'b,
@@ -259,7 +260,7 @@ impl<'a> Automaton<'a> {
             _ => match bound.get(read as usize) {
                 Some(next) if char < *next => LESS,
                 Some(next) if char == *next => read + 1,
-                // Greater than the bound's next character, or longer than the bound.
+                // The input is greater at this character, or longer than the bound.
                 Some(_) | None => GREATER,
             },
         });
@@ -267,7 +268,7 @@ impl<'a> Automaton<'a> {
         bounds.chain(patterns).collect()
     }
 
-    /// Whether the string read so far, if it ends here, is in a set that the reader was made for.
+    /// Returns whether the input so far is in `set`, which must be one of the automaton's sets.
     fn contains(&self, set: &StringSet, state: &State) -> bool {
         self.is_within(set.intervals(), state)
             || set.terms().iter().any(|term| {
@@ -317,8 +318,8 @@ impl PatternMasks {
         self.closed((at & moving) << 1 | at & self.runs)
     }
 
-    /// Adds the places behind runs that may be empty. What stands before the last run that was reached is left out: all
-    /// that fits from there fits from the run as well.
+    /// Adds the position after each reached `%`, which may match nothing. Positions before the last reached `%` are
+    /// dropped, because whatever matches from them also matches from that `%`.
     fn closed(&self, at: u128) -> u128 {
         let at = at | (at & self.runs) << 1;
         match (at & self.runs).checked_ilog2() {
@@ -328,7 +329,8 @@ impl PatternMasks {
     }
 }
 
-/// The characters of bounds and of patterns, ascending, and of the others one before, between and behind those of bounds.
+/// Returns the characters of bounds and patterns in ascending order, with one other character for each gap around those
+/// of the bounds.
 fn alphabet(in_bounds: &BTreeSet<char>, in_patterns: &BTreeSet<char>) -> Vec<char> {
     let mut alphabet: BTreeSet<char> = in_bounds | in_patterns;
     let mut start = Some(char::MIN);

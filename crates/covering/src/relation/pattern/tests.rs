@@ -4,7 +4,7 @@ use crate::domain::{mixed_tests, parsed, pattern_tests};
 use crate::relation::covers_with;
 use enroute_filter::Comparison;
 
-/// All strings of up to five characters: two that the tests' patterns name, one less than those and one greater.
+/// Returns all strings of up to five characters, over two that the patterns mention, one lower and one higher.
 fn strings() -> Vec<String> {
     let mut strings = vec![String::new()];
     let mut from = 0;
@@ -80,7 +80,7 @@ fn the_shortest_string_is_found() {
     }
 }
 
-/// Both kinds of pattern that take too many states: one too long, and one that has to remember where every `a` stood.
+/// Covers both reasons to give up: a pattern that is too long, and one that must remember the position of every `a`.
 #[test]
 fn hopeless_searches_end() {
     let forgetful = strings_of(&format!("s like '%a{}'", "_".repeat(20)));
@@ -94,7 +94,8 @@ fn hopeless_searches_end() {
     }
 }
 
-/// What does not reach as far is not found out, though it covers: only `a`, `b` and `c` are one character from `a` to `cz`.
+/// Covering is missed if the intervals do not reach as far. Only `a`, `b` and `c` are single characters from `a` to
+/// `cz`.
 #[test]
 fn covering_needs_intervals_that_reach_as_far() {
     let listed = Test::In(strings_of("s in ('a', 'b', 'c')").into());
@@ -104,7 +105,7 @@ fn covering_needs_intervals_that_reach_as_far() {
     assert!(wider.covers(&one_of_three));
 }
 
-/// Patterns that name the same characters take no search each to be told apart.
+/// Patterns with the same characters must not need a search for every pair.
 #[test]
 fn a_guess_refutes_covering_without_a_search() {
     let named = |index: usize| ["%a%b%c%", "%a%c%b%", "%b%a%c%", "_%c_b%a", "%c%a%b", "a%c%b_"][index];
@@ -125,7 +126,7 @@ fn a_guess_proves_overlap_without_a_search() {
     }
 }
 
-/// Nor does one search take more than is left.
+/// A single search also stays within the remaining budget.
 #[test]
 fn without_a_budget_no_pattern_covers_another() {
     let (wide, narrow) = (parsed("s LIKE 'a/%/c%'"), parsed("s LIKE 'a/%/cd%' AND n > 1"));
@@ -142,7 +143,7 @@ fn without_a_budget_no_pattern_covers_another() {
     assert!(!does_cover(&f, &g, &little));
 }
 
-/// What is compared with few long patterns costs as much as what is compared with many short ones.
+/// A few long patterns cost as much as many short ones.
 #[test]
 fn long_patterns_cost_more() {
     let effort_for = |length: usize| {
@@ -157,7 +158,7 @@ fn long_patterns_cost_more() {
     );
 }
 
-/// Though it would take too long to compare each of its patterns with each.
+/// This holds although comparing its patterns pairwise would exceed the budget.
 #[test]
 fn a_set_of_hundreds_of_patterns_covers_itself() {
     let text: Vec<String> = (0..240).map(|number| format!("s CONTAINS 'x{number}y'")).collect();

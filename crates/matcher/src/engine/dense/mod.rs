@@ -1,15 +1,16 @@
-//! The dense case: entries without a key that events seldom have, as bitmaps of failure.
+//! The dense case: entries that have no selective key are matched with bitmaps.
 //!
-//! For each slot and each *bucket* of its cells there is a bitmap of the entries that fail if the event's value lies there; a
-//! further one is for events without a value. The bitmaps that an event selects, one for each slot, are united ([`tile`]). What is in
-//! none of them is compared with its [`Record`], and where that leaves a doubt, tested in its row. The bits of an entry
-//! are 64 for each slot.
+//! Four adjacent histogram buckets form a *band*. For each slot and band, a bitmap marks the entries that fail if the
+//! event's value is in that band. One more bitmap is for events without a value, so an entry takes 64 bits per slot. An
+//! event selects one bitmap per slot, and [`tile`] computes their union. Each entry outside the union is checked
+//! against its [`Record`], and against its row if that is inconclusive.
 //!
-//! The time goes into reading memory, so an event reads as few bitmaps as it can:
+//! The time goes into reading memory, so an event reads as few bitmaps as possible:
 //!
-//! - Very many entries are divided among *shelves*. All entries of a shelf fail outside of the same first or last buckets of one slot. An
-//!   event outside of these passes the shelf by. Shelves for two slots make bitmaps so short that memory brings them more slowly.
-//! - A bitmap is left out if it takes longer to read than the records that it would rule out.
+//! - Large numbers of entries are divided into *partitions*. All entries of a partition fail outside the same first or
+//!   last bands of one slot, so an event outside those bands skips it. Partitioning by two slots would make the bitmaps
+//!   too short to stream efficiently from memory.
+//! - A bitmap is skipped if reading it takes longer than reading the records that it would rule out.
 
 mod record;
 mod tile;
@@ -26,40 +27,42 @@ use record::{BANDS, Buckets, EventBuckets, MAX_VIEWS, Record, band};
 use smallvec::SmallVec;
 use tile::{ScanBuffers, TILE, Tile};
 
-/// So many entries stand on the first shelf, which no event passes by: short bitmaps are not worth dividing. Few in unit tests.
+/// This many entries go into the first partition, which every event reads, because short bitmaps are not worth
+/// dividing. It is lower in unit tests.
 const PARTITION_THRESHOLD: usize = if cfg!(test) { TILE + 64 } else { 4 * TILE };
-/// The rows of fewer entries stay in the cache, where a doubt costs less than the positions of an event. Few in unit tests.
+/// With fewer entries the rows stay in the cache, where rechecking one is cheaper than computing the event's positions.
+/// It is lower in unit tests.
 const POSITIONS_THRESHOLD: usize = if cfg!(test) { 32 } else { 16_384 };
-/// How many first or last buckets a shelf may be for.
+/// The numbers of first or last bands that a partition can be for.
 const WINDOWS: [u32; 4] = [18, 27, 36, 48];
-/// A record takes as long to read as the bits of so many entries in a bitmap.
+/// Reading one record takes as long as reading this many bits of a bitmap.
 const RECORD_COST_BITS: f32 = 1024.0;
-/// The bits of an entry's place that say where it is on its shelf. The others say the shelf.
+/// The low bits of an entry's index give its position in its partition. The high bits select the partition.
 const INDEX_BITS: u32 = 24;
 
-/// The entries without a good key, as seen through the lenses of one parity.
+/// The dense entries of one generation parity.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Dense {
     /// The views that have bitmaps.
     views: Vec<u32>,
-    /// By view and bucket: how many entries fail there.
+    /// The number of entries that fail, by view and band.
     failing: Vec<[u32; BANDS]>,
-    /// At most 256. They keep their numbers, so some may be empty.
+    /// There are at most 256. Partitions keep their numbers, so some may be empty.
     partitions: Vec<Partition>,
     count: usize,
-    /// Whether a record may have positions.
+    /// Whether records may contain positions.
     wants_positions: bool,
 }
 
-/// Entries that fail unless the event lies in a window.
+/// Entries that can match only if the event lies in a window.
 #[derive(Clone, Debug)]
 struct Partition {
     window: Window,
-    /// All but the last are full, and none is empty.
+    /// All tiles but the last are full, and none is empty.
     tiles: Vec<Tile>,
 }
 
-/// Some buckets of a view, as bits.
+/// A bit set of the bands of one view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Window {
     view: usize,
@@ -69,7 +72,7 @@ struct Window {
 const EVERYWHERE: Window = Window { view: 0, bands: u64::MAX };
 
 impl Window {
-    /// The smallest window outside of which an entry fails.
+    /// Returns the smallest window outside which an entry fails.
     fn of(buckets: &Buckets, views: usize) -> Window {
         let ends = |count: u32| [0, BANDS as u32 - 1 - count].map(|first| ((1_u64 << count) - 1) << first);
         let smallest = (0..views).filter_map(|view| {
@@ -96,11 +99,11 @@ impl Dense {
         self.count
     }
 
-    /// Adds an entry, and notes its place in its row.
+    /// Adds an entry, and writes its index into its row.
     pub(super) fn insert(&mut self, row: u32, rated: &[RatedPredicate], rows: &mut Rows) {
         let header = rows.header_mut(row);
         let with_views: PerPredicate<_> = rated.iter().filter_map(|it| Some((self.number(it.view)?, it))).collect();
-        // What it says of formulas is not among the weighed predicates.
+        // A row's parameterised expressions are not among the rated predicates.
         let is_all = with_views.len() == rated.len() && header[5] & VARIANTS == 0;
         self.wants_positions |= !cfg!(enroute_small) && self.count >= POSITIONS_THRESHOLD;
         let record = Record::new(row, OwnerTag::of(row, header), &with_views, is_all, self.wants_positions);
@@ -116,7 +119,7 @@ impl Dense {
         self.update_counts(&buckets, 1);
     }
 
-    /// The number of a view among those with bitmaps, if there is room for it.
+    /// Returns the number of a view among those with bitmaps, adding it if there is room.
     fn number(&mut self, view: u32) -> Option<usize> {
         if !self.views.contains(&view) && self.views.len() < MAX_VIEWS {
             self.views.push(view);
@@ -125,7 +128,7 @@ impl Dense {
         self.views.iter().position(|other| *other == view)
     }
 
-    /// One entry more or less.
+    /// Counts an entry in (`more` is 1) or out (-1).
     fn update_counts(&mut self, buckets: &Buckets, more: i32) {
         self.count = self.count.wrapping_add_signed(more as isize);
         for (view, counts) in self.failing.iter_mut().enumerate() {
@@ -135,7 +138,8 @@ impl Dense {
         }
     }
 
-    /// A shelf of this window that has room. There are 217 windows, and all rows together fill no more than twelve shelves.
+    /// Returns a partition for this window that has room. There are 217 windows, and all rows together can fill at most
+    /// twelve partitions, so the number fits in a byte.
     fn partition_for(&mut self, window: Window) -> usize {
         let found = self
             .partitions
@@ -147,7 +151,7 @@ impl Dense {
         })
     }
 
-    /// Removes the entry at a place; the last one of its shelf takes it.
+    /// Removes an entry by moving the last one of its partition into its place.
     pub(super) fn remove(&mut self, index: usize, rows: &mut Rows) {
         let gone = self.record_mut(index).buckets();
         let (partition, at) = (&mut self.partitions[index >> INDEX_BITS], index % (1 << INDEX_BITS));
@@ -172,8 +176,7 @@ impl Dense {
         partition.tiles[at / TILE].record_mut(at % TILE)
     }
 
-    /// Appends the rows that the event may match, with [`CERTAIN`](super::postings::CERTAIN) if it does. If ids are wanted, they are noted instead where there is
-    /// no doubt.
+    /// Adds the rows that the event may match to its candidates. Certain matches go to [`EventState::add_match`].
     pub(super) fn candidates(&self, state: &mut EventState, slots: &Slots) {
         vectorised(
             #[inline(always)]
@@ -198,7 +201,7 @@ impl Dense {
         state.indexes = indexes;
     }
 
-    /// An event by the views that have bitmaps.
+    /// Returns the event's buckets and positions for the views that have bitmaps.
     #[inline(always)]
     fn event_buckets(&self, state: &EventState, slots: &Slots) -> EventBuckets {
         let mut event = EventBuckets::default();
@@ -212,12 +215,12 @@ impl Dense {
         event
     }
 
-    /// The views and buckets whose bitmaps are to be read for an event with these cells, among so many entries.
+    /// Returns the view and band of each bitmap that is worth reading for an event, in a scan of `entries` entries.
     fn select_bitmaps(&self, buckets: &[u8; 32], entries: usize) -> SmallVec<[(usize, usize); 32]> {
         let failing = |&(view, band): &(usize, usize)| self.failing[view][band];
         let mut bitmaps: SmallVec<[_; 32]> = (0..self.views.len()).zip(buckets.map(band)).collect();
         bitmaps.order_by_key(|bitmap| std::cmp::Reverse(failing(bitmap)));
-        // As if slots had nothing to do with each other.
+        // The estimate assumes that slots are independent.
         let mut left = self.count as f32;
         let pays = |bitmap: &(usize, usize)| {
             let ruled_out = left * failing(bitmap) as f32 / self.count as f32;

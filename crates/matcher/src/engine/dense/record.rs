@@ -1,18 +1,18 @@
-//! What the dense case knows of an entry without its row.
+//! The summary of a dense entry, which decides most candidates without their rows.
 
 use crate::engine::postings::keys::RatedPredicate;
 use crate::engine::subscribers::owner_tag::OwnerTag;
 
-/// Buckets of four cells, and the one of absence, which is the last.
+/// 63 bands of four buckets each, and a last band for an absent value.
 pub(super) const BANDS: usize = 64;
-/// The most views with bitmaps; predicates on others are tested in the row.
+/// The most views with bitmaps. Predicates on further views are tested in the row.
 pub(super) const MAX_VIEWS: usize = 27;
-/// The most ranges that a record has by their positions.
+/// The most ranges that a record can store as positions.
 const MAX_RANGES: usize = 11;
-/// The first cell and the span of what every cell is strictly inside of, absence too; there are no cells 254 and 255.
+/// A first bucket and span that strictly contain every bucket, including absence. Buckets 254 and 255 do not exist.
 const ANY: (u8, u8) = (255, 255);
 
-/// An event by the views that have bitmaps. Behind these it is absent.
+/// An event's buckets and positions for the views that have bitmaps. The remaining elements mean "absent".
 #[derive(Default)]
 pub(super) struct EventBuckets {
     pub(super) buckets: [u8; 32],
@@ -30,16 +30,16 @@ pub(super) struct Record {
 
 #[derive(Clone, Copy, Debug)]
 enum RecordData {
-    /// All that the entry says: for each range its view, its first position and its span. Lanes that are left over repeat the first.
-    /// Positions leave a hundredth of the doubts that cells do.
+    /// The complete entry: the view, first position and span of each range. Unused lanes repeat the first. Positions
+    /// need a hundred times fewer rechecks than buckets.
     Positions { views: [u8; MAX_RANGES], firsts: [u16; MAX_RANGES], spans: [u16; MAX_RANGES] },
-    /// Of any other entry. If it is not whole, only the row says everything.
+    /// Any other entry. Unless it is complete, only its row can confirm a match.
     Buckets { buckets: Buckets, is_complete: bool },
 }
 
 const _: () = assert!(size_of::<Record>() == 64);
 
-/// By view: the first cell and the span of those in which an entry may be true.
+/// For each view, the first bucket and the span of buckets in which an entry may match.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Buckets {
     firsts: [u8; MAX_VIEWS],
@@ -47,12 +47,12 @@ pub(super) struct Buckets {
 }
 
 impl Record {
-    /// Of a place that no entry has had. It fails nowhere.
+    /// The record of an index that was never used. It fails in no band.
     pub(super) const NONE: Record =
         Record { data: RecordData::Buckets { buckets: Buckets::ANY, is_complete: false }, row: 0, tag: OwnerTag(0) };
 
-    /// Of an entry with these predicates, each with the number of its view. If `is_all`, the entry says nothing else. Only a `allow_positions` record
-    /// may need the positions of an event.
+    /// Takes the entry's predicates, each with the number of its view. `is_all` says that the entry has no other tests.
+    /// The record uses positions only if `allow_positions` is set.
     pub(super) fn new(
         row: u32,
         tag: OwnerTag,
@@ -75,7 +75,7 @@ impl Record {
         Record { data, row, tag }
     }
 
-    /// Whether an event may match, and whether it does for sure.
+    /// Returns whether the event may match, and whether it certainly does.
     #[inline(always)]
     pub(super) fn evaluate(&self, event: &EventBuckets) -> (bool, bool) {
         let (mut fails, mut recheck) = (false, false);
@@ -99,7 +99,7 @@ impl Record {
         (!fails, !(fails | recheck))
     }
 
-    /// What its bits in the bitmaps follow from.
+    /// Returns the bucket ranges that determine the entry's bits in the bitmaps.
     pub(super) fn buckets(&self) -> Buckets {
         match self.data {
             RecordData::Buckets { buckets, .. } => buckets,
@@ -123,7 +123,7 @@ impl Buckets {
         (self.firsts[view], self.spans[view]) = buckets;
     }
 
-    /// The buckets in which the predicate on a view may be true, as bits.
+    /// Returns the bands in which the predicate on a view may hold, as bits.
     pub(super) fn passing(&self, view: usize) -> u64 {
         let (first, span) = (self.firsts[view], self.spans[view]);
         if (first, span) == ANY {
@@ -138,13 +138,13 @@ impl Buckets {
             (u64::MAX >> (63 - (last - first))) << first
         };
         if last > 255 {
-            // Around the end, through absence, which this never allows.
+            // The range wraps around through bucket 0, but never accepts absence.
             return run(first, 255) | if last > 256 { run(1, last - 256) } else { 0 };
         }
         run(first, last)
     }
 
-    /// The buckets in which the predicate on a view fails, as bits.
+    /// Returns the bands in which the predicate on a view fails, as bits.
     pub(super) fn failing(&self, view: usize) -> u64 {
         !self.passing(view)
     }

@@ -1,4 +1,4 @@
-//! Tiles: some thousand entries with their bitmaps.
+//! A tile holds several thousand dense entries with their bitmaps.
 
 use super::record::{BANDS, EventBuckets, MAX_VIEWS, Record};
 use crate::engine::event::EventState;
@@ -6,34 +6,34 @@ use crate::engine::simd::{STRIP, set_bits, union_into};
 use crate::engine::subscribers::owner_tag::OwnerTag;
 use enroute_tables::{Pages, prefetch};
 
-/// The entries of a tile. Its bitmaps are long enough to be read in long runs, and few enough that an update touches few pages.
-/// Few in unit tests.
+/// The entries per tile: enough for long sequential reads, and few enough that an update touches few memory pages. It
+/// is lower in unit tests.
 pub(super) const TILE: usize = if cfg!(test) { 1_536 } else { 24_576 };
-/// Bitmaps have at first so many words, and are widened by and by.
+/// The initial length of a bitmap. Bitmaps grow gradually.
 const MIN_BITMAP_WORDS: usize = STRIP;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tile {
     count: usize,
-    /// Those behind the last entry are of removed entries: the bitmaps still say that.
+    /// Records beyond `count` belong to removed entries, and still describe the bits in the bitmaps.
     records: Pages<Record>,
-    /// Two for each view, as far as the tile has entries that say something about it: see [`part_of`].
+    /// Two parts per view, up to the last view that an entry of this tile constrains. See [`part_of`].
     failing: Vec<Bitmaps>,
 }
 
-/// The bitmaps of half the buckets of a view, one behind the other. Those of all would take a millisecond to widen.
+/// The concatenated bitmaps for half of a view's bands. Growing those of all bands together would take a millisecond.
 #[derive(Clone, Debug)]
 struct Bitmaps {
     bits: Box<[u64]>,
-    /// Of each bitmap.
+    /// The length of each bitmap.
     words: usize,
 }
 
-/// What is written while the survivors of a tile are found.
+/// Buffers for finding the survivors of a tile.
 pub(super) struct ScanBuffers {
     /// The union of the bitmaps.
     failing: [u64; TILE / 64],
-    /// The numbers of its words that have survivors left.
+    /// The indexes of the words in `failing` that still have survivors.
     open: [u16; TILE / 64],
 }
 
@@ -46,7 +46,7 @@ impl ScanBuffers {
 
 const HALF: usize = BANDS / 2;
 
-/// Which [`Bitmaps`] of a tile have a bucket of a view.
+/// Returns the index of the [`Bitmaps`] that hold a band of a view.
 #[inline]
 fn part_of(view: usize, band: usize) -> usize {
     2 * view + band / HALF
@@ -62,7 +62,7 @@ impl Bitmaps {
         &self.bits[band % HALF * self.words..][..self.words]
     }
 
-    /// The bucket is counted within its half.
+    /// `band` is relative to this half.
     fn flip(&mut self, band: usize, index: usize) {
         self.bits[band * self.words + index / 64] ^= 1 << (index % 64);
     }
@@ -77,8 +77,8 @@ impl Bitmaps {
 }
 
 impl Tile {
-    /// The words that bitmaps have when there are so many entries: room for a third more, so that they can be widened one part at a
-    /// time.
+    /// Returns the bitmap length for this many entries. It leaves room for a third more, so that the parts can grow one
+    /// at a time.
     fn words(entries: usize) -> usize {
         (entries / 48).next_power_of_two().clamp(MIN_BITMAP_WORDS, TILE / 64)
     }
@@ -91,18 +91,19 @@ impl Tile {
         &mut self.records[index as u32]
     }
 
-    /// Takes the last entry away.
+    /// Removes the last entry.
     pub(super) fn pop(&mut self) -> Option<Record> {
         self.count = self.count.checked_sub(1)?;
         Some(self.records[self.count as u32])
     }
 
-    /// Puts an entry behind the last one.
+    /// Appends an entry.
     pub(super) fn push(&mut self, record: Record, views: usize) {
         let index = self.len();
         self.count += 1;
         let words = Tile::words(index);
-        // One insertion may move several entries. Long bitmaps are widened seldom, so that it meets one part at most.
+        // One insertion may move several entries. Long bitmaps grow at wide intervals, so that it pays for one part at
+        // most.
         if index.is_multiple_of(words / STRIP)
             && let Some(narrow) = self.failing.iter_mut().find(|bitmaps| bitmaps.words < words)
         {
@@ -114,7 +115,7 @@ impl Tile {
         self.set_record(index, record, views);
     }
 
-    /// Puts another record in a place, and flips its bits wherever they differ; `views` is how many views there are.
+    /// Replaces a record, and flips the bits that differ in the first `views` views.
     pub(super) fn set_record(&mut self, index: usize, record: Record, views: usize) {
         let (old, new) = (std::mem::replace(&mut self.records[index as u32], record).buckets(), record.buckets());
         for view in 0..views {
@@ -132,13 +133,13 @@ impl Tile {
         }
     }
 
-    /// Appends those of some entries that an event may match, as [`super::Dense::candidates`] does.
+    /// Checks the records at `indexes`, and reports the results as [`super::Dense::candidates`] does.
     #[inline(always)]
     pub(super) fn evaluate(&self, indexes: &[u32], event: &EventBuckets, state: &mut EventState) {
-        // The processor drops some of the hints. A short loop of reads waits for many records at a time.
+        // The CPU drops some prefetch hints. A tight loop of loads makes the cache misses of many records overlap.
         std::hint::black_box(indexes.iter().fold(0, |rows, &index| rows ^ self.records[index].row));
         for indexes in indexes.chunks(64) {
-            // Nobody could predict the verdicts, so they are noted without a branch.
+            // The results are unpredictable, so they are collected without branches.
             let (mut sure, mut uncertain) = (0_u64, 0_u64);
             let (mut rows, mut tag) = ([0; 64], [0; 64]);
             for (at, &index) in indexes.iter().enumerate() {
@@ -154,7 +155,7 @@ impl Tile {
         }
     }
 
-    /// Appends the places of entries that are in none of the bitmaps of some views and buckets, and asks the processor for their records.
+    /// Appends the indexes of the entries that are in none of the chosen bitmaps, and prefetches their records.
     #[inline(always)]
     pub(super) fn survivors(
         &self,
@@ -169,7 +170,8 @@ impl Tile {
         let count = bitmaps.iter_mut().zip(own).map(|(bitmap, own)| *bitmap = own).count();
         union_into(&mut failing[..words.next_multiple_of(STRIP)], &bitmaps[..count]);
         failing[words - 1] |= !(u64::MAX >> (words * 64 - self.len()));
-        // Few words have a survivor, and nobody could predict which or how many: each round takes one of each word that has any left.
+        // Few words have survivors, and their numbers are unpredictable. So each round takes one from every word that
+        // has any left.
         let mut count = 0;
         for (part, failing) in failing[..words].chunks(64).enumerate() {
             let some = failing.iter().enumerate().fold(0, |some, (at, &word)| some | u64::from(word != u64::MAX) << at);

@@ -1,4 +1,4 @@
-//! Reading an event into slots, and testing rows against it.
+//! Reads an event into slots, and tests rows against it.
 
 pub(super) mod name_cache;
 pub(super) mod name_filter;
@@ -18,61 +18,63 @@ use enroute_tables::{prefetch, prefetch_all};
 use name_cache::NameCache;
 use name_filter::NameHit;
 
-/// The processor is asked for so much of an event at once. Most have all their attributes there.
+/// The length of the prefix of an event that is prefetched. It holds all attributes of most events.
 const PREFETCH_BYTES: usize = 1024;
 
-/// An event as slots see it. All that the event says nothing about is zero, but what slot 0 has.
+/// The slot values of the event being matched, and the buffers of the lookup. Slots without a value hold zero, and slot
+/// 0 always has one.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EventState {
-    /// By slot: the key of the value (where that is a code, above a low of 0), 0 for none.
+    /// The key of each slot's value, or 0. A value that has only a code has a low of 0.
     pub(super) keys: Vec<u64>,
-    /// By view: the cell of the value, 0 for none. Three more.
+    /// The bucket of each view's value, or 0. Three bytes of padding follow.
     pub(super) buckets: Vec<u8>,
-    /// By view: the position of the value, 0 for none and for slot 0.
+    /// The position of each view's value. It is 0 for no value and for slot 0.
     pub(super) positions: Vec<u16>,
-    /// Whether the `positions` are filled in.
+    /// Whether `positions` is filled in.
     pub(super) has_positions: bool,
     /// The slots that have a value.
     pub(super) present: Vec<u32>,
-    /// Whether some value shares its key with others.
+    /// Whether any value shares its key with other values.
     pub(super) has_inexact: bool,
     /// Rows that the event may match.
     pub(super) candidates: Vec<u32>,
-    /// Keys to be looked up: hash, key, and whether it leaves no doubt.
+    /// The keys to look up, each as its hash, the key, and whether it is exact.
     pub(super) pending_keys: Vec<(u64, u64, bool)>,
-    /// Lists to be scanned, and whether their keys leave no doubt.
+    /// The lists to scan, each with whether its key is exact.
     pub(super) lists: Vec<(u32, bool)>,
-    /// Whether groups have to come from memory. To ask for those that are in the processor's cache costs more than it saves.
+    /// Whether groups are probably outside the CPU cache. Prefetching cached groups costs more than it saves.
     pub(super) is_memory_bound: bool,
-    /// Whether ids of subscriptions are wanted, rather than owners.
+    /// Whether the caller wants subscription ids rather than owners.
     pub(super) wants_ids: bool,
-    /// [`OwnerTag`] the entries are that the event matches for sure, found without looking at their rows. After [`EventState::resolve_tags`], only
-    /// groups of subscriptions are left.
+    /// The [`OwnerTag`]s of the entries that certainly match, found without reading their rows. After
+    /// [`EventState::resolve_tags`], only numbers of subscriber groups remain.
     pub(super) tags: Vec<u32>,
-    /// The ids in the briefs of these groups.
+    /// A buffer for the ids in those groups.
     pub(super) compact_ids: Vec<u32>,
-    /// Places in the lists that are being scanned.
+    /// Indexes into the lists or tiles that are being scanned.
     pub(super) indexes: Vec<u32>,
-    /// Lists with singles that may match: number, whether the key leaves no doubt, and which of the `indexes` are theirs.
+    /// The lists whose ungrouped entries may match: the list's number, whether its key is exact, and its range in
+    /// `indexes`.
     pub(super) ungrouped: Vec<(u32, bool, std::ops::Range<usize>)>,
     pub(super) names: NameCache,
-    /// Words to be looked up: slot, text, and hash.
+    /// Pending dictionary lookups, each as slot, text and hash.
     words: Vec<(u32, u64, u64)>,
-    /// Tests of patterns that a string may pass, and the grams that say so.
+    /// The pattern tests that a string may pass. `grams` holds the grams that led to them.
     patterns: Vec<u32>,
     grams: Vec<u64>,
-    /// The values of formulas that are attributes, by their numbers.
+    /// The values of computed attributes, with their attribute numbers.
     computed_values: Vec<(u32, Value)>,
-    /// By attribute: its number, if formulas want it; and which attributes have one.
+    /// The numeric value of each attribute that formulas use. `numbered` lists the attributes that are set.
     pub(super) numbers: Vec<Option<Number>>,
     numbered: Vec<u32>,
 }
 
-/// Which parities have entries, and the generations of their lenses.
+/// The current generation of histograms.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Generations {
     pub(super) current: u32,
-    /// Whether entries of the generation before are left.
+    /// Whether entries of the previous generation remain.
     pub(super) is_mixed: bool,
 }
 
@@ -81,7 +83,7 @@ impl Generations {
         self.current & 1
     }
 
-    /// The parities of lenses that entries may have been placed by.
+    /// Returns the parities of the generations that may have entries.
     #[inline]
     pub(super) fn live(self) -> std::ops::Range<u32> {
         if self.is_mixed { 0..2 } else { self.parity()..self.parity() + 1 }
@@ -89,8 +91,9 @@ impl Generations {
 }
 
 impl EventState {
-    /// Fills in the slots of an event's attributes, in place of those of the event before, except for words: those are noted, to be
-    /// looked up when what that needs has come from memory. With `in_any_order` it starts where the last event had its first known attribute.
+    /// Replaces the slot values with those of `event`. Dictionary lookups of short strings are only prefetched:
+    /// [`EventState::read_words`] completes them. With `in_any_order`, reading starts where the previous event had its
+    /// first indexed attribute.
     #[inline(always)]
     pub(super) fn read(&mut self, event: &Event, slots: &Slots, sets: &Sets, in_any_order: bool) {
         prefetch_all(&event.as_bytes()[..event.as_bytes().len().min(PREFETCH_BYTES)]);
@@ -98,7 +101,7 @@ impl EventState {
         let bound = slots.bound().max(1);
         if self.keys.len() < bound {
             self.keys.resize(bound, 0);
-            // Three more, as vector code reads four at once.
+            // Vector code reads four bytes at a time, so it needs three bytes of padding.
             self.buckets.resize(2 * bound + 3, 0);
             self.positions.resize(2 * bound, 0);
             self.keys[0] = 1 << 32;
@@ -115,7 +118,7 @@ impl EventState {
         }
     }
 
-    /// Goes once round the attributes, from a place on, until all of the engine's are found.
+    /// Reads the attributes cyclically from `start`, and stops early once all indexed attributes are found.
     #[inline(always)]
     fn read_attributes(&mut self, event: &Event, start: usize, slots: &Slots, sets: &Sets) {
         let attributes = event.raw_attributes();
@@ -138,7 +141,7 @@ impl EventState {
         }
     }
 
-    /// Reads an event whose names may be any. Nobody could predict which are known, so most others are sifted out without a branch.
+    /// Reads an event with unpredictable names. The name filter rejects most unknown ones without a branch.
     #[inline(never)]
     fn read_filtered(&mut self, event: &Event, slots: &Slots, sets: &Sets) {
         let attributes = event.raw_attributes();
@@ -158,7 +161,7 @@ impl EventState {
         }
     }
 
-    /// Fills in the slots of formulas that are attributes.
+    /// Fills in the slots of computed attributes.
     #[inline(never)]
     fn read_formulas(&mut self, event: &Event, slots: &Slots, sets: &Sets) {
         for computed in sets.formulas.attributes() {
@@ -168,7 +171,7 @@ impl EventState {
         }
     }
 
-    /// Fills in the slots of an attribute.
+    /// Fills in the slots of one attribute.
     #[inline(always)]
     fn read_value(&mut self, number: u32, value: RawValue<'_>, slots: &Slots, sets: &Sets) {
         let attribute = slots.attribute_at(number);
@@ -199,7 +202,7 @@ impl EventState {
         }
     }
 
-    /// Keeps the number of an attribute that formulas want.
+    /// Stores the numeric value of an attribute that formulas use.
     fn keep_number(&mut self, attribute: u32, value: RawValue<'_>, slots: &Slots) {
         if self.numbers.len() < slots.attribute_bound() {
             self.numbers.resize(slots.attribute_bound(), None);
@@ -212,13 +215,13 @@ impl EventState {
         self.numbered.push(attribute);
     }
 
-    /// The value of an attribute, which may be a formula.
+    /// Returns the value of an attribute, which may be computed.
     fn value<'a>(&'a self, attribute: u32, name: &str, event: &'a Event) -> Option<ValueRef<'a>> {
         let computed_values = self.computed_values.iter().find(|(number, _)| *number == attribute);
         computed_values.map(|(_, value)| value.as_ref()).or_else(|| event.get(name))
     }
 
-    /// Looks up the words that were noted.
+    /// Completes the pending dictionary lookups.
     #[inline(always)]
     pub(super) fn read_words(&mut self, slots: &Slots) {
         for index in 0..self.words.len() {
@@ -228,10 +231,10 @@ impl EventState {
         self.words.clear();
     }
 
-    /// Fills in the cells of slots that have a value, from one of them on.
+    /// Fills in the buckets and positions for a range of the present slots.
     #[inline(always)]
     pub(super) fn view(&mut self, indexes: std::ops::Range<usize>, slots: &Slots, generations: Generations) {
-        // All that lies far away is asked for before any of it is needed.
+        // All likely cache misses are prefetched before any result is needed.
         for &number in &self.present[indexes.clone()] {
             prefetch(&slots[number].histograms[generations.parity() as usize]);
             prefetch(&slots[number].equalities);
@@ -282,7 +285,7 @@ impl EventState {
         if slot != NO_SLOT
             && let Some(key) = Key::of_value(value)
         {
-            // A number that shares its key with others is none of those in the dictionary.
+            // A number with an inexact key is never in the dictionary.
             let code = if key.is_exact { slots.word(slot, Text::of(&key.bits.to_le_bytes())) } else { UNKNOWN };
             self.set(slot, u64::from(code) << 32);
         }
@@ -300,7 +303,7 @@ impl EventState {
         self.patterns = patterns;
     }
 
-    /// Notes an entry that the event matches for sure.
+    /// Records an entry that certainly matches.
     #[inline(always)]
     pub(super) fn add_match(&mut self, row: u32, tag: OwnerTag) {
         if !self.wants_ids {
@@ -309,7 +312,7 @@ impl EventState {
         self.tags.push(tag.0);
     }
 
-    /// Moves the ids among `tags` to `out`, and the rows to the candidates. It leaves the numbers of groups.
+    /// Moves the subscription ids in `tags` to `out`, and the rows to the candidates. The numbers of groups remain.
     #[inline(always)]
     pub(super) fn resolve_tags(&mut self, out: &mut Vec<SubscriptionId>) {
         take_ids(&mut self.tags, OwnerTag::GROUP, out);
@@ -321,7 +324,7 @@ impl EventState {
         }
     }
 
-    /// Makes all zero again.
+    /// Resets everything that the previous event set.
     #[inline]
     fn clear(&mut self) {
         for &slot in &self.present {
@@ -344,7 +347,7 @@ impl EventState {
         self.has_inexact = false;
     }
 
-    /// Whether equality of the code alone is equality with an operand of implied low.
+    /// Returns whether an equal code proves that the value equals an operand with the implied low.
     #[inline]
     pub(super) fn is_short(&self, aspect: Aspect, key: u64) -> bool {
         match aspect {
@@ -355,14 +358,14 @@ impl EventState {
         }
     }
 
-    /// Whether the event satisfies all predicates of a row.
+    /// Returns whether the event satisfies all predicates of a row.
     #[inline]
     pub(super) fn satisfies(&self, row: &[u32], event: &Event, slots: &Slots, sets: &Sets) -> bool {
         let mut rest = &row[HEADER..];
         while let [head, first, last, ref later @ ..] = *rest {
             let (slot, key) = (head >> 4, self.keys[head as usize >> 4]);
             let code = code_of(key);
-            // Most predicates are plain ranges with the value well inside.
+            // Most predicates are plain ranges with the value strictly inside.
             if (head & 15 <= Kind::Keys as u32) & (first < code) & (code < last) {
                 rest = later;
                 continue;
@@ -393,7 +396,7 @@ impl EventState {
                 Kind::Edges => is_within && ((code != first && code != last) || self.passes_test(rest[3], event, sets)),
                 Kind::Test => is_within && self.passes_test(rest[3], event, sets),
                 Kind::Formula => is_within && sets.formulas.passes(rest[3], event),
-                // The last of all; if there are variants, they say it.
+                // An outline is always last. In a shared row, the variants evaluate it.
                 Kind::Outline => {
                     return is_within
                         && (row[0] & SHARED != 0 || sets.formulas.passes_outline(rest[3], &rest[4..], &self.numbers));
@@ -413,7 +416,7 @@ impl EventState {
         true
     }
 
-    /// Whether the slot's value lies between those of two keys. The keys say it, unless the value shares its with others.
+    /// Returns whether the slot's value lies between two keys. The keys decide, unless the value's key is inexact.
     #[inline]
     fn is_between(&self, slot: u32, key: u64, (first, last): (u64, u64), event: &Event, slots: &Slots) -> bool {
         if self.has_inexact && (key == first || key == last) {
@@ -442,7 +445,7 @@ fn raw(value: &Value) -> RawValue<'_> {
 
 #[cold]
 fn is_between_exactly(value: Option<ValueRef<'_>>, (first, last): (u64, u64)) -> bool {
-    // Keys beyond those of all values are no bounds.
+    // The keys 0 and `u64::MAX` mean "unbounded".
     let number = match value {
         Some(ValueRef::Int(int)) => Number::from(int),
         Some(ValueRef::Float(float)) => match Number::from_f64(float) {

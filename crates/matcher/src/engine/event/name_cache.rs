@@ -1,13 +1,13 @@
-//! The names that the last events had: most events have the same attributes as the one before, in the same order, so that their names
-//! need not be looked up again.
+//! Caches the attribute names of recent events. Most events have the same attributes in the same order as the previous
+//! one, so their names need no lookup.
 
 use crate::engine::predicates::slots::Slots;
 use enroute_filter::{Event, RawText};
 
-/// What was found out about a name.
+/// The result of looking up a name.
 #[derive(Clone, Copy, Debug)]
 struct CachedName {
-    /// The whole name: see [`RawText::head`].
+    /// The whole name, as a [`RawText::head`].
     head: u128,
     length: usize,
     attribute: Option<u32>,
@@ -16,20 +16,20 @@ struct CachedName {
 /// No name has this length.
 const EMPTY: CachedName = CachedName { head: 0, length: usize::MAX, attribute: None };
 
-/// By place in an event: the name that stood there last, and its attribute. Of short names only.
+/// For each index in an event, the last name seen there and its attribute. Only short names are cached.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NameCache {
     known: Vec<CachedName>,
-    /// The first place at which the last event had an attribute of the engine.
+    /// The first index at which the previous event had an indexed attribute.
     pub(crate) first: usize,
-    /// Which names of which engine this is about: see [`Slots::version`].
+    /// The [`Slots::version`] for which the cache is valid.
     version: u64,
-    /// How many attributes the last event had, and how the name in their middle began.
+    /// The previous event's number of attributes, and the start of its middle name.
     last: (usize, u128),
 }
 
 impl NameCache {
-    /// Forgets all names if they may have other attributes by now.
+    /// Clears the cache if attribute numbers may have changed.
     #[inline]
     pub(crate) fn begin(&mut self, slots: &Slots) {
         if self.version != slots.version() {
@@ -38,7 +38,7 @@ impl NameCache {
         }
     }
 
-    /// Whether an event seems to have the names of the last one that this was asked of.
+    /// Guesses whether an event has the same names as the one in the previous call.
     #[inline(always)]
     pub(crate) fn resembles_previous(&mut self, event: &Event) -> bool {
         let attributes = event.raw_attributes();
@@ -47,7 +47,7 @@ impl NameCache {
         std::mem::replace(&mut self.last, fingerprint) == fingerprint
     }
 
-    /// The number of the attribute of the name at this place of an event, if there is a predicate on it.
+    /// Returns the attribute number for the name at `index` in an event, if a predicate uses it.
     #[inline(always)]
     pub(crate) fn attribute_number(&mut self, index: usize, name: RawText<'_>, slots: &Slots) -> Option<u32> {
         let (head, length) = (name.head(), name.length());

@@ -1,16 +1,15 @@
-//! The attributes of an engine that has many, by a piece of the hash of their names. One look rules out most other names, and says
-//! which attribute most of its own may be.
+//! A lossy table from name hashes to attributes, for an index with many attributes. One read rejects most unknown
+//! names, and identifies the only possible attribute for most known ones.
 
-/// Places of the table.
 const TABLE_LEN: usize = if cfg!(test) { 16 } else { 4_096 };
 const NONE: u16 = u16::MAX;
 const SEVERAL: u16 = NONE - 1;
 
-/// See the [module's page](self).
+/// See the [module documentation](self).
 #[derive(Clone, Debug)]
 pub(crate) struct NameFilter(Box<[u16; TABLE_LEN]>);
 
-/// Which attributes a name may be.
+/// The attributes that a name may refer to: none, one or several.
 #[derive(Clone, Copy)]
 pub(crate) struct NameHit(u16);
 
@@ -22,7 +21,7 @@ impl NameHit {
         self.0 != NONE
     }
 
-    /// The number of the attribute, if it can be only one.
+    /// Returns the attribute number, if only one is possible.
     #[inline(always)]
     pub(crate) fn only(self) -> Option<u32> {
         (self.0 < SEVERAL).then_some(self.0.into())
@@ -46,7 +45,7 @@ impl NameFilter {
         *known = if *known == NONE { attribute.min(SEVERAL.into()) as u16 } else { SEVERAL };
     }
 
-    /// A place that has had several stays so.
+    /// An element that has had several attributes stays ambiguous.
     pub(crate) fn remove(&mut self, hash: u64) {
         let known = &mut self.0[table_index(hash)];
         if *known != SEVERAL {

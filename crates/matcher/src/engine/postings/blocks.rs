@@ -1,27 +1,26 @@
-//! Blocks: up to [`BLOCK`] entries of a group, column by column.
+//! A block stores up to [`BLOCK`] entries of a group in columns.
 
 use crate::engine::simd::{Entries, LANES};
 use crate::engine::subscribers::owner_tag::OwnerTag;
 use enroute_tables::{prefetch, prefetch_all};
 use std::mem::size_of;
 
-/// The most entries of a block, a power of two.
+/// The most entries in a block, a power of two.
 pub(crate) const BLOCK: usize = 1024;
 
-/// Some entries of a group.
 #[derive(Clone, Debug)]
 pub(crate) struct Block {
-    /// Two parts in one piece of memory: [`OwnerTag`] entries are, and their rows.
+    /// One allocation with two halves: the entries' [`OwnerTag`]s, and then their rows.
     numbers: Box<[u32]>,
-    /// Column by column.
+    /// The columns, one after another.
     pub(crate) words: Box<[u16]>,
     length: u16,
     capacity: u16,
-    /// Entries before this place in the group's order stand in other blocks, if there are any.
+    /// The least order key that belongs in this block. Entries with lower keys go to other blocks.
     pub(crate) from: u16,
-    /// The least and the greatest place in the group's order of entries that were here since it was empty.
+    /// The least and greatest order key of any entry since the block was last empty.
     pub(crate) order_range: [u16; 2],
-    /// The greatest last position of such.
+    /// The greatest upper position of any such entry.
     pub(crate) reach: u16,
 }
 
@@ -46,12 +45,12 @@ impl Block {
         self.length.into()
     }
 
-    /// The entries that there is room for, a multiple of [`LANES`].
+    /// Returns the capacity in entries, a multiple of [`LANES`].
     pub(crate) fn capacity(&self) -> usize {
         self.capacity.into()
     }
 
-    /// The place of an entry's row in `numbers`.
+    /// Returns the index of an entry's row in `numbers`.
     fn row_at(&self, lane: usize) -> usize {
         self.capacity() + lane
     }
@@ -73,7 +72,7 @@ impl Block {
             Block { length: self.length, from: self.from, order_range: self.order_range, reach: self.reach, ..other };
     }
 
-    /// Appends an entry to a block that is not full; says where. Its words are still to be written.
+    /// Appends an entry to a block that is not full, and returns its lane. The caller writes its columns.
     pub(crate) fn push(&mut self, row: u32, tag: OwnerTag, columns: usize) -> usize {
         if self.len() == self.capacity() {
             let more = (self.capacity() / 4).max(1).next_multiple_of(LANES);
@@ -85,7 +84,7 @@ impl Block {
         self.len() - 1
     }
 
-    /// Removes an entry; the last one takes its place. Says the row of that one, unless it was the last itself.
+    /// Removes an entry by moving the last one into its lane. Returns the row that moved, if any.
     pub(crate) fn swap_remove(&mut self, lane: usize, columns: usize) -> Option<u32> {
         let last = self.len() - 1;
         self.numbers[lane] = self.numbers[last];
@@ -113,7 +112,7 @@ impl Block {
         OwnerTag(self.numbers[lane])
     }
 
-    /// Asks the processor for what adding an entry will need.
+    /// Prefetches the memory that appending an entry will write.
     pub(crate) fn prefetch_end(&self) {
         let lane = self.len().min(self.capacity() - 1);
         prefetch(&self.numbers[lane]);
@@ -123,14 +122,14 @@ impl Block {
         }
     }
 
-    /// Asks the processor for its first columns.
+    /// Prefetches the first columns.
     pub(crate) fn prefetch_columns(&self) {
         for column in self.words.chunks(self.capacity()).take(4) {
             prefetch_all(&column[..self.len()]);
         }
     }
 
-    /// Its entries, with [`OwnerTag`] they are or else with their rows.
+    /// Returns the entries, each identified by its [`OwnerTag`] or by its row.
     #[inline(always)]
     pub(crate) fn entries(&self, with_tags: bool) -> Entries<'_> {
         let (stride, parts) = (self.capacity() / LANES, self.len().div_ceil(LANES));

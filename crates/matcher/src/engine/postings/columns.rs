@@ -1,13 +1,13 @@
-//! Groups: entries of one list with predicates on the same slots, laid out in columns of 16-bit words.
+//! A group stores the entries of one list that constrain the same slots, in columns of 16-bit words.
 //!
-//! What a predicate takes is told in [`super::shapes`]. Where the event's position lies strictly inside of what all of them
-//! allow, and nothing else was to be tested, the entry matches, and its row is not needed to know.
+//! [`super::shapes`] defines the columns of each predicate. If the event's positions are strictly inside all ranges of
+//! an entry, and the entry has no other tests, it matches without a look at its row.
 //!
-//! A group's blocks divide its entries by the order of one predicate's positions, as the leaves of a B-tree would. So most
-//! blocks are passed over as a whole, or need no look at this predicate.
+//! A group's blocks partition its entries by the positions of one predicate, like the leaves of a B-tree. So most
+//! blocks are either skipped entirely or need no test of that predicate.
 //!
-//! A visit to a group costs as much as to compare some hundred entries. So the first entries on the same slots share one group, whichever
-//! ends their ranges have: see [`Form`].
+//! Starting to scan a group costs as much as comparing a few hundred entries. So the first entries on the same slots
+//! share one group, whichever ends of their ranges are bounded: see [`Form`].
 
 use super::blocks::{BLOCK, Block};
 use super::scans::BlockScans;
@@ -20,23 +20,22 @@ use enroute_tables::{Order, prefetch_all};
 use smallvec::SmallVec;
 use std::mem::size_of;
 
-/// The most blocks of a group.
 const MAX_BLOCKS: usize = 1024;
-/// A group in the loose form takes entries until it has so many words. Few in unit tests.
+/// A loose group accepts entries until it has this many words. It is lower in unit tests.
 const MAX_LOOSE_WORDS: usize = if cfg!(test) { 128 } else { 3_072 };
 
 /// Entries of one shape.
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
-    /// The first one is that by which entries are ordered, if any can be.
+    /// The view and layout of each predicate. The first orders the entries, if any predicate can.
     predicates: SmallVec<[(u32, ColumnLayout); MAX_COLUMNS]>,
     is_complete: bool,
-    /// Some may be empty.
+    /// Some blocks may be empty.
     blocks: Vec<Block>,
     count: usize,
 }
 
-/// Where an entry has its place in the order of its group, and its last position.
+/// Returns an entry's order key within its group, and its upper position.
 fn order_key_and_reach(layout: ColumnLayout, words: &[u16]) -> (u16, u16) {
     match layout {
         ColumnLayout::AtLeast | ColumnLayout::AtMost => (words[0], words[0]),
@@ -55,7 +54,7 @@ impl Group {
         Group { predicates, is_complete: shape.is_complete, blocks: Vec::new(), count: 0 }
     }
 
-    /// Whether entries of this shape stand here in this form.
+    /// Returns whether this group stores entries of `shape` in `form`.
     pub(crate) fn is_of(&self, shape: &Shape, form: Form) -> bool {
         self.is_complete == shape.is_complete
             && self.predicates.len() == shape.encoded.len()
@@ -66,12 +65,12 @@ impl Group {
         self.count
     }
 
-    /// Whether one more entry finds a place for sure.
+    /// Returns whether one more entry is certain to fit.
     pub(crate) fn has_room(&self) -> bool {
         self.blocks.len() < MAX_BLOCKS
     }
 
-    /// Whether it is so large that further entries are better off in the tight form.
+    /// Returns whether the group is so large that further entries are better stored in the tight form.
     pub(crate) fn is_large(&self) -> bool {
         self.count * self.columns() >= MAX_LOOSE_WORDS
     }
@@ -80,7 +79,7 @@ impl Group {
         self.predicates.iter().map(|(_, layout)| layout.columns()).sum()
     }
 
-    /// Adds an entry. Tells `moved` of it, and of others that got another place, the row and the place.
+    /// Adds an entry. Calls `moved` with the row and new index of this entry, and of every other that moves.
     pub(crate) fn push(&mut self, row: u32, tag: OwnerTag, shape: &Shape, mut moved: impl FnMut(u32, usize)) {
         let mut words = [0; 8 * MAX_COLUMNS];
         let mut columns = 0;
@@ -111,7 +110,7 @@ impl Group {
         moved(row, number * BLOCK + lane);
     }
 
-    /// The block for an entry with this place in the order; it is not full.
+    /// Returns a block with room for an entry with this order key, splitting a full one if necessary.
     fn block_for(&mut self, order_key: u16, moved: &mut impl FnMut(u32, usize)) -> usize {
         let in_order = |(_, block): &(usize, &Block)| (block.from, !block.is_full());
         let found = self.blocks.iter().enumerate().filter(|(_, block)| block.from <= order_key).max_by_key(in_order);
@@ -123,7 +122,7 @@ impl Group {
         let mut sorted = order_keys.to_vec();
         sorted.order();
         let Some(&middle) = sorted.get(BLOCK / 2).filter(|&&middle| middle > sorted[0]) else {
-            // They are all about the same.
+            // The order keys are too similar to split the block.
             return self.new_block(order_key);
         };
         let other = self.new_block(middle);
@@ -145,7 +144,7 @@ impl Group {
         if order_key < middle { number } else { other }
     }
 
-    /// An empty block, for entries from this place on.
+    /// Returns an empty block for order keys from `from` upwards.
     fn new_block(&mut self, from: u16) -> usize {
         let block = Block::new(self.columns(), from);
         if let Some(empty) = self.blocks.iter().position(|block| block.len() == 0) {
@@ -156,7 +155,7 @@ impl Group {
         self.blocks.len() - 1
     }
 
-    /// Removes an entry; another takes its place. Says the row of that one, if there is one.
+    /// Removes an entry by moving another into its place. Returns the row that moved, if any.
     pub(crate) fn swap_remove(&mut self, index: usize) -> Option<u32> {
         let columns = self.columns();
         self.count -= 1;
@@ -171,35 +170,35 @@ impl Group {
         self.blocks[index / BLOCK].set_tag(index % BLOCK, tag);
     }
 
-    /// No if the first predicate wants a value that the event lacks, or none where it has one.
+    /// Returns `false` if the first predicate needs a value that the event lacks, or forbids one that it has.
     #[inline(always)]
     pub(crate) fn may_match(&self, state: &EventState) -> bool {
         let (view, layout) = self.predicates[0];
         (state.positions[view as usize] == 0) == (layout == ColumnLayout::Absence)
     }
 
-    /// Asks the processor for what a look at its blocks begins with.
+    /// Prefetches the block headers.
     #[inline]
     pub(crate) fn prefetch(&self) {
         prefetch_all(&self.blocks);
     }
 
-    /// Asks the processor for what adding an entry will need, if it is known in which block.
+    /// Prefetches the memory that adding an entry will write, if there is only one block.
     pub(crate) fn prefetch_end(&self) {
         if let [only] = &self.blocks[..] {
             only.prefetch_end();
         }
     }
 
-    /// Asks the processor for what a visit will need, if it is known in which block.
+    /// Prefetches the memory that a scan will read, if there is only one block.
     pub(crate) fn prefetch_columns(&self) {
         if let [only] = &self.blocks[..] {
             only.prefetch_columns();
         }
     }
 
-    /// Fills in what the event has for each predicate, and says the count. None if the event has no value where all entries want
-    /// one.
+    /// Fills in the event's probe for each predicate, and returns their number. Returns `None` if a missing or
+    /// unexpected value rules out all entries.
     #[inline(always)]
     fn probes(&self, state: &EventState, probes: &mut [Probe; MAX_COLUMNS]) -> Option<usize> {
         let (mut column, mut count) = (0, 0);
@@ -227,7 +226,7 @@ impl Group {
         Some(count)
     }
 
-    /// Tells `scans` of the blocks in which the event may match something.
+    /// Adds the blocks that may contain a match to `scans`.
     #[inline(always)]
     pub(crate) fn scan<'a>(&'a self, is_key_exact: bool, scans: &mut BlockScans<'a>, state: &mut EventState) {
         if !self.may_match(state) {
@@ -240,7 +239,7 @@ impl Group {
         let position = state.positions[view as usize];
         for block in self.blocks.iter().filter(|block| block.len() > 0) {
             let [least, greatest] = block.order_range;
-            // Whether none of the block can match for this predicate, and whether all of it surely do.
+            // The first predicate may reject the whole block, or certainly hold for all of it.
             let (is_none, is_all) = match layout {
                 ColumnLayout::AtLeast => (position < least, position > greatest),
                 ColumnLayout::AtMost => (position > greatest, position < least),

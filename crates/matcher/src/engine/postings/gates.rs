@@ -1,13 +1,14 @@
-//! Gates: one word about cells for a whole list, so that most events need not look into it.
+//! A gate is one bucket word that summarises a whole list, so that most events can skip the list.
 //!
-//! Where all entries of a list have a predicate on one view, the list's gate is the hull of what these predicates say: an event that
-//! it is not true of matches none of them. It stands beside the key, where the first word of an only entry stands otherwise. New
-//! entries widen it; now and then the best one is chosen anew, so that it follows what has become of the list.
+//! If all entries of a list have a predicate on the same view, the gate is the hull of those predicates. An event that
+//! fails it matches none of the entries. The gate is stored beside the list's key, where a lone entry would store its
+//! first word. New entries widen the gate, and it is periodically chosen again to follow changes to the list.
 
 use super::keys::ALWAYS;
 use super::ungrouped::WORDS;
 
-/// The least word that is true wherever one of two is. None if they are about different views, or one goes around the end.
+/// Returns the narrowest word that holds wherever `a` or `b` does. Returns `None` if their views differ or one wraps
+/// around.
 #[inline]
 fn hull(a: u32, b: u32) -> Option<u32> {
     let first = |word: u32| word >> 8 & 255;
@@ -16,28 +17,28 @@ fn hull(a: u32, b: u32) -> Option<u32> {
     (a >> 16 == b >> 16 && end <= 255).then(|| a >> 16 << 16 | start << 8 | (end - start))
 }
 
-/// A gate that an entry passes as well; none if the entry says nothing about the gate's view.
+/// Widens a gate to admit an entry. Returns `None` if the entry has no word on the gate's view.
 #[inline]
 fn hull_with(gate: u32, words: &[u32; WORDS]) -> Option<u32> {
     words.iter().find_map(|&word| hull(gate, word))
 }
 
-/// The gate of a list with one entry more.
+/// Returns the gate of a list after an entry is added.
 pub(crate) fn widened(gate: u32, words: &[u32; WORDS]) -> u32 {
     hull_with(gate, words).unwrap_or(ALWAYS)
 }
 
-/// The best gate of some entries. Mostly the first few tell that there is none, if there is none.
+/// Returns the most selective gate for the entries. If there is none, the first few entries usually show that.
 pub(crate) fn around(mut entries: impl Iterator<Item = [u32; WORDS]> + Clone) -> u32 {
     let Some(candidates) = entries.next() else { return ALWAYS };
-    // Slot 0, which every event has, tells nothing.
+    // Every event has slot 0, so it cannot serve as a gate.
     let candidates = candidates.into_iter().filter(|word| word >> 17 != 0);
     let gates = candidates.filter_map(|word| entries.clone().try_fold(word, |gate, words| hull_with(gate, &words)));
     gates.min_by_key(|&gate| weight(gate)).unwrap_or(ALWAYS)
 }
 
-/// How many events may pass, roughly. Cells are often those of operands, as no events were seen yet; then a range without an end above or
-/// below is likely to begin where most events do not lie, and a band to lie where most do.
+/// Estimates how many events pass a gate. Before events are seen, buckets come from operands. An open-ended range then
+/// probably starts beyond most events, while a bounded range probably lies among them.
 fn weight(gate: u32) -> u32 {
     let (first, span) = (gate >> 8 & 255, gate & 255);
     let is_open = first == 1 || first + span == 255;
@@ -55,7 +56,7 @@ mod tests {
         let mut next = |bound| random.below(bound) as u32;
         let mut useful = 0;
         for _ in 0..20_000 {
-            // Ranges of few views, now and then one around the end.
+            // The ranges use few views, and some wrap around.
             let mut entries = vec![[ALWAYS_INSIDE; WORDS]; 1 + next(5) as usize];
             for words in &mut entries {
                 for (view, word) in (2..5).zip(&mut *words) {

@@ -1,53 +1,55 @@
-//! Keys: what an entry is posted under, chosen by how seldom an event has it.
+//! Keys: each entry is posted under the key that the fewest events have.
 //!
-//! The paper's key attribute, sharpened: not an attribute that each match contains, but a predicate on it. An entry whose
-//! predicate allows a single code is posted under this code. One that allows a range is posted under the smallest *key cell* that
-//! holds the range: a run of 4^s cells of the slot's lens, on one of two grids, the second of which is shifted by half a run. So a
-//! range has a key cell of at most about eight times its own probability, and a value lies in nine key cells at most. Runs of 2^s cells
-//! would fit better, but twice as many lists cost an event more than longer ones.
+//! The paper keys an entry by an attribute that every match has. Here the key is a predicate on that attribute. An
+//! entry whose predicate allows a single code is posted under that code. For a range, the key is the smallest *bucket
+//! range* that contains it: a run of 4^s histogram buckets on one of two grids, the second shifted by half a run. A
+//! range's key is thus at most about eight times as probable as the range, and a value lies in at most nine bucket
+//! ranges. Runs of 2^s buckets would fit more tightly, but looking up twice as many lists costs more than scanning
+//! longer ones.
 
 use crate::engine::predicates::slots::Aspect;
 use crate::engine::rows::{Kind, Predicate};
 use crate::engine::simd::set_bits;
 use crate::engine::statistics::{Histogram, is_sharp};
 
-/// The largest s.
+/// The largest s, at which one run has all buckets.
 const MAX_LEVEL: u32 = 4;
 
-/// The key of entries without any other.
+/// The key of entries that have no usable predicate.
 pub(crate) const UNKEYED: u64 = 2 << 32;
 
-/// The key of entries in the bitmaps of a parity.
+/// The key of dense entries. Its lowest bit is the generation's parity.
 pub(crate) const DENSE: u64 = 3 << 32;
 
-/// Entries under one code of a slot.
+/// Returns the key for one code of a slot.
 #[inline]
 pub(crate) fn equality(slot: u32, code: u32) -> u64 {
     u64::from(slot << 2) << 32 | u64::from(code)
 }
 
-/// The slot of a key that is an equality's.
+/// Returns the slot of an equality key, or `None` for other keys.
 pub(crate) fn equality_slot(key: u64) -> Option<u32> {
     let tag = (key >> 32) as u32;
     (tag & 3 == 0).then_some(tag >> 2)
 }
 
-/// Entries under a key cell; `view` is a slot's lens, see [`view`].
+/// Returns the key for a bucket range of a [`view`].
 #[inline]
 fn bucket(view: u32, kind: u32, index: u32) -> u64 {
     u64::from(view << 2 | 1) << 32 | u64::from(kind << 9 | index)
 }
 
-/// The number of a slot's lens of this parity.
+/// Returns the number of a *view*: the histogram of one slot for one generation parity.
 #[inline]
 pub(crate) fn view(slot: u32, parity: u32) -> u32 {
     slot << 1 | parity
 }
 
-/// Kinds of key cells: 2 s, less 1 on the second grid, of which there is none with s = 0.
+/// The number of kinds of bucket range. A kind is 2s on the plain grid and 2s - 1 on the shifted one, which does not
+/// exist for s = 0.
 const KINDS: u32 = 2 * MAX_LEVEL + 1;
 
-/// The key cell of one kind that a cell lies in.
+/// Returns the index of the bucket range of this kind that contains `bucket`.
 #[inline]
 fn index(kind: u32, bucket: u8) -> u32 {
     let size = 2 * kind.div_ceil(2);
@@ -55,7 +57,7 @@ fn index(kind: u32, bucket: u8) -> u32 {
     (u32::from(bucket) + shift) >> size
 }
 
-/// A key cell: its kind and place in its grid.
+/// A run of buckets, identified by its kind and its index in that kind's grid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BucketRange {
     kind: u32,
@@ -63,16 +65,17 @@ pub(crate) struct BucketRange {
 }
 
 impl BucketRange {
-    /// The smallest that holds a range of cells. Kind 0 is single cells; then per size the shifted grid and the plain one.
+    /// Returns the smallest bucket range that contains `first..=last`. Kind 0 is single buckets, and then each size has
+    /// a shifted and a plain grid.
     pub(crate) fn around(first: u8, last: u8) -> BucketRange {
-        // Smaller ones are too small for the width.
+        // Lower kinds are too narrow.
         let least = (u8::BITS - (last - first).leading_zeros()).div_ceil(2) * 2;
         let kinds = least.saturating_sub(1).min(KINDS - 1)..KINDS;
         let kind = kinds.into_iter().find(|&kind| index(kind, first) == index(kind, last)).unwrap_or(KINDS - 1);
         BucketRange { kind, index: index(kind, first) }
     }
 
-    /// Its first and last cell.
+    /// Returns the first and the last bucket.
     pub(crate) fn buckets(self) -> (u8, u8) {
         let size = 2 * self.kind.div_ceil(2);
         let shift = if self.kind & 1 == 1 { (1_u32 << size) >> 1 } else { 0 };
@@ -85,7 +88,7 @@ impl BucketRange {
         bucket(view, self.kind, self.index)
     }
 
-    /// Notes in the lens that entries are posted here.
+    /// Records in the histogram that entries are posted under this range.
     pub(crate) fn post(self, histogram: &mut Histogram) {
         let posted = histogram.posted.get_or_insert_with(|| Box::new([0; 256]));
         let (first, last) = self.buckets();
@@ -97,26 +100,27 @@ impl BucketRange {
     }
 }
 
-/// The keys of the key cells that hold a cell and under which entries were posted.
+/// Returns the keys of the bucket ranges that contain a bucket and have had entries posted.
 #[inline]
 pub(crate) fn keys_of(histogram: &Histogram, view: u32, value_bucket: u8) -> impl Iterator<Item = u64> {
     let kinds = histogram.posted.as_ref().map_or(0, |posted| posted[usize::from(value_bucket)]);
     set_bits(kinds).map(move |kind| bucket(view, kind as u32, index(kind as u32, value_bucket)))
 }
 
-/// A predicate seen through its slot's lens.
+/// A predicate with its buckets, positions and probability according to its slot's histogram.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RatedPredicate {
     pub(crate) predicate: Predicate,
     pub(crate) view: u32,
-    /// The cells it may be true in, from the first on and `span` more, cyclically; cell 0 is absence.
+    /// The predicate may hold in this bucket and the next `span`, wrapping around. Bucket 0 is absence.
     pub(crate) first: u8,
     pub(crate) span: u8,
-    /// The positions it may be true at, as the cells; strictly inside it surely is true, unless by a test or a mask.
+    /// The first position and the span of positions at which it may hold. Strictly inside them it certainly holds,
+    /// unless it has a test or a mask.
     pub(crate) positions: [u16; 2],
-    /// How probably an event has a value in the slot.
+    /// The probability that an event has a value in the slot.
     pub(crate) present: f32,
-    /// How probably the predicate is true, if so.
+    /// The probability that the predicate holds, given such a value.
     pub(crate) truth: f32,
 }
 
@@ -132,7 +136,7 @@ impl RatedPredicate {
         let from = histogram.position(keys.0.max(1 << 32));
         let to = if keys.1 == keys.0 { from } else { histogram.position(keys.1.max(1 << 32)) };
         let positions = positions(&predicate, aspect, [from, to]);
-        // Those of the first and the last code.
+        // The buckets of the first and the last code.
         let (start, end) = ((from >> 8) as u8, (to >> 8) as u8);
         let (first, span, truth) = match predicate.kind {
             Kind::Codes
@@ -158,7 +162,7 @@ impl RatedPredicate {
                 let (below, above) = (start, end);
                 let inside = if above > below + 1 { histogram.probability(below + 1, above - 1) } else { 0.0 };
                 let span = if above > below { below.wrapping_sub(above) } else { 255 };
-                // Cyclically from above to below takes in absence, which pays only where much else is excluded.
+                // A range that wraps around includes absence, so it pays off only if it excludes many values.
                 if inside > 0.5 { (above, span, 1.0 - inside) } else { (1, 254, 1.0 - inside) }
             }
             Kind::NotCodes => (1, 254, 1.0),
@@ -171,12 +175,12 @@ impl RatedPredicate {
         self.predicate.kind == Kind::Absent
     }
 
-    /// How probably it is true of an event.
+    /// Returns the probability that the predicate holds for an event.
     pub(crate) fn probability(&self) -> f32 {
         if self.is_absence() { self.truth } else { self.present * self.truth }
     }
 
-    /// Whether the predicate allows a single code.
+    /// Returns whether the predicate allows a single code.
     fn is_equality(&self) -> bool {
         let first_and_last = (self.predicate.first(), self.predicate.last());
         match self.predicate.kind {
@@ -191,13 +195,13 @@ impl RatedPredicate {
         }
     }
 
-    /// The key cell of its range; the whole of the slot if it has none that could be smaller.
+    /// Returns the bucket range that contains the predicate, which is the whole slot if it wraps around.
     fn bucket_range(&self) -> BucketRange {
         let last = u16::from(self.first) + u16::from(self.span);
         if last > 255 { BucketRange::around(1, 255) } else { BucketRange::around(self.first, last as u8) }
     }
 
-    /// The key that it gives, if it can, and how probably an event has that.
+    /// Returns the key that this predicate offers, if any, and the probability that an event has that key.
     pub(crate) fn key(&self, histogram: &Histogram) -> Option<(Placement, f32)> {
         if self.is_absence() {
             return None;
@@ -210,20 +214,22 @@ impl RatedPredicate {
         Some((Placement::Range(self.view, bucket_range), self.present * histogram.probability(first, last)))
     }
 
-    /// The first of its cells and the span. Where there is no end above, as far as can be, so that no value is at it.
+    /// Returns the first bucket and the span. A range without an upper bound extends to 255, so that no value falls on
+    /// its edge.
     pub(crate) fn buckets(&self) -> (u8, u8) {
         let [first, span] = self.positions;
         let is_open = self.is_range() && first + span == u16::MAX;
         (self.first, if is_open { u8::MAX - self.first } else { self.span })
     }
 
-    /// The test of its cells as one word: view (16 bits), first cell, span. What does not fit is always true.
+    /// Returns the predicate's *bucket word*: the view (16 bits), the first bucket and the span. If the view does not
+    /// fit, the word always passes.
     pub(crate) fn word(&self) -> u32 {
         let (first, span) = self.buckets();
         if self.view < 1 << 16 { self.view << 16 | u32::from(first) << 8 | u32::from(span) } else { ALWAYS }
     }
 
-    /// Whether what lies strictly inside of its cells or positions surely satisfies it.
+    /// Returns whether every value strictly inside its buckets or positions satisfies the predicate.
     pub(crate) fn is_range(&self) -> bool {
         match self.predicate.kind {
             Kind::Codes | Kind::Keys | Kind::KeysWithLows | Kind::Edges => true,
@@ -239,8 +245,8 @@ impl RatedPredicate {
     }
 }
 
-/// Where a predicate may be true, whose keys have these positions: the first position, and how many more follow, cyclically. Both
-/// ends are odd, so that no event has them, where an event beside them leaves no doubt.
+/// Returns the first position and the wrapping span at which a predicate may hold, given the positions of its keys.
+/// Events have even positions. An end is made odd if it is exact, so that an event next to it needs no recheck.
 fn positions(predicate: &Predicate, aspect: Aspect, [from, to]: [u16; 2]) -> [u16; 2] {
     const BEFORE_ALL: u16 = 255;
     const AFTER_ALL: u16 = u16::MAX;
@@ -258,7 +264,7 @@ fn positions(predicate: &Predicate, aspect: Aspect, [from, to]: [u16; 2]) -> [u1
             let (below, above) = (from, to);
             match above > below {
                 true => (sharpen(above, above - 1), sharpen(below, below + 1)),
-                // Only there is a doubt.
+                // The range covers everything, and only this position needs a recheck.
                 false => (above, above - 1),
             }
         }
@@ -269,30 +275,30 @@ fn positions(predicate: &Predicate, aspect: Aspect, [from, to]: [u16; 2]) -> [u1
     [from, to.wrapping_sub(from)]
 }
 
-/// The word that is true of every event: slot 0 always has the cell 1.
+/// A bucket word that every event passes, but never strictly: slot 0 always has bucket 1.
 pub(crate) const ALWAYS: u32 = 1 << 8;
 
-/// Whether a word is true of the event with these cells by view.
+/// Returns whether an event passes a bucket word. `buckets` is indexed by view.
 #[inline]
 pub(crate) fn passes(word: u32, buckets: &[u8]) -> bool {
     buckets[(word >> 16) as usize].wrapping_sub((word >> 8) as u8) <= word as u8
 }
 
-/// The word that is surely true of every event.
+/// A bucket word that every event is strictly inside.
 pub(crate) const ALWAYS_INSIDE: u32 = 2;
 
-/// Whether the event's cell lies strictly inside of those of a word.
+/// Returns whether the event's bucket is strictly inside the range of a bucket word.
 #[inline]
 pub(crate) fn is_strictly_inside(word: u32, buckets: &[u8]) -> bool {
     let distance = buckets[(word >> 16) as usize].wrapping_sub((word >> 8) as u8);
     (distance > 0) & (distance < word as u8)
 }
 
-/// What an entry is posted under.
+/// Where an entry is posted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Placement {
     Unkeyed,
-    /// In the bitmaps of this parity.
+    /// In the dense bitmaps of this parity.
     Dense(u32),
     Equality(u32, u32),
     Range(u32, BucketRange),

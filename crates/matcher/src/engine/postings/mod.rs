@@ -1,7 +1,7 @@
-//! Subscription lists: the entries under each key.
+//! Posting lists: the entries under each key.
 //!
-//! A key with one entry has no list: the entry stands in the table of keys itself. In longer lists, entries of a shape that is
-//! frequent there stand in groups of their own: see [`columns`]. For the others see [`ungrouped`].
+//! A key with one entry has no list, and stores the entry in the key table itself. In longer lists, entries with a
+//! frequent shape form groups (see [`columns`]). The rest are [`ungrouped`].
 
 mod blocks;
 mod columns;
@@ -22,20 +22,20 @@ use shapes::{Form, Shape};
 use std::mem::size_of;
 use ungrouped::{UNKNOWN_SHAPE, Ungrouped, UngroupedEntry};
 
-/// Marks an entry that stands in the table of keys.
+/// A flag for an entry that is stored in the key table.
 const INLINE: u32 = 1 << 31;
 
-/// Marks candidates that match without further test.
+/// A flag for a candidate row that is known to match.
 pub(super) const CERTAIN: u32 = 1 << 31;
-/// Marks places in groups: 11 bits for the group, 20 for the place in it.
+/// A flag for an index into a group: 11 bits select the group, and 20 the entry in it.
 const GROUPED: u32 = 1 << 31;
 const GROUP_BITS: u32 = 11;
 const INDEX_BITS: u32 = 20;
-/// Of lists of this length all is known that a gate is chosen by.
+/// From this length on, all words of a list's entries are known, so a gate can be chosen.
 const MIN_GATED_LEN: usize = 4;
-/// In longer lists no gate is chosen anew, for which all entries would have to be walked through.
+/// Longer lists keep their gate, because choosing one walks all entries.
 const MAX_GATED_LEN: usize = 4_096;
-/// Lists have groups from this length on.
+/// Shorter lists have no groups.
 const MIN_GROUPED_LEN: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -43,7 +43,7 @@ struct Posting {
     key: u64,
     /// A row with [`INLINE`], or the number of a list.
     list: u32,
-    /// The first word of the row that stands here, or the list's gate: see [`gates`].
+    /// The first bucket word of the inline row, or the list's gate. See [`gates`].
     word: u32,
 }
 
@@ -51,7 +51,7 @@ impl Item for Posting {
     const VACANT: Posting = Posting { key: u64::MAX, list: u32::MAX, word: 0 };
 }
 
-/// The entries under one key; in one cache line.
+/// The entries under one key. The struct fits in one cache line.
 #[derive(Clone, Debug, Default)]
 #[repr(align(64))]
 struct List {
@@ -59,7 +59,6 @@ struct List {
     ungrouped: Ungrouped,
     groups: Vec<Group>,
     grouped: u32,
-    /// Entries that came since the gate was chosen.
     inserts_since_gate: u32,
 }
 
@@ -68,7 +67,7 @@ impl List {
         self.ungrouped.len() + self.grouped as usize
     }
 
-    /// The list's gate when an entry has come: chosen anew now and then, else widened.
+    /// Returns the list's gate after an insertion. It is chosen again periodically, and otherwise widened.
     fn gate(&mut self, gate: u32, entry: &UngroupedEntry) -> u32 {
         self.inserts_since_gate += 1;
         let due = if gate == ALWAYS { self.len() / 16 } else { self.len() };
@@ -77,12 +76,12 @@ impl List {
             return gates::widened(gate, &entry.words);
         }
         self.inserts_since_gate = 0;
-        // From the last one on: in the middle of a generation those before may have been placed in the one before.
+        // Starts from the newest entry, because older ones may use the views of the previous generation.
         gates::around((0..self.ungrouped.len()).rev().map(|index| self.ungrouped.words(index)))
     }
 
-    /// The group for an entry; or else the form of the group that it waits for, among the singles. The first entries on the same slots
-    /// share a loose group.
+    /// Returns the group for an entry, or else the form of the group that it waits for while ungrouped. The first
+    /// entries on the same slots share a loose group.
     fn group_for(&self, shape: &Shape) -> Result<usize, Form> {
         let group_of = |form| self.groups.iter().position(|group| group.is_of(shape, form) && group.has_room());
         match group_of(Form::Tight).ok_or_else(|| group_of(Form::Loose)) {
@@ -93,7 +92,7 @@ impl List {
         }
     }
 
-    /// Adds a group, if there may be one more. Says its place.
+    /// Adds a group and returns its index, unless the list has the maximum number.
     fn add(&mut self, group: Group) -> Option<usize> {
         if let Some(empty) = self.groups.iter().position(|group| group.len() == 0) {
             self.groups[empty] = group;
@@ -107,12 +106,12 @@ impl List {
     }
 }
 
-/// All subscription lists.
+/// All posting lists.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lists {
     postings: Flat<Posting>,
     lists: Pages<List>,
-    /// Whether some list has or had a group.
+    /// Whether any list has ever had a group.
     pub(super) has_groups: bool,
     secret: u64,
 }
@@ -127,8 +126,8 @@ impl Lists {
         hash_number(key, self.secret)
     }
 
-    /// Posts an entry under the key that stands in its row, and writes its place there. Says the rows that are to be posted once more,
-    /// as there is a group for them now, or as more is to be known of them.
+    /// Posts an entry under `key`, and writes its index into its row. Returns the rows that the caller must repost,
+    /// because they now have a group or because their words are incomplete.
     pub(super) fn insert(&mut self, key: u64, row: u32, shape: &Shape, rows: &mut Rows, row_count: usize) -> Vec<u32> {
         let (hash, secret) = (self.hash(key), self.secret);
         let tag = OwnerTag::of(row, rows.header_mut(row));
@@ -146,7 +145,7 @@ impl Lists {
             return Vec::new();
         };
         if posting.list & INLINE != 0 {
-            // The rest of its words stays unknown until there are enough entries to choose a gate for.
+            // The inline entry's other words stay unknown until the list is long enough for a gate.
             let words = std::array::from_fn(|index| if index == 0 { posting.word } else { ALWAYS });
             let row = posting.list & !INLINE;
             let first =
@@ -186,12 +185,12 @@ impl Lists {
         others
     }
 
-    /// The key under which a row with this header is posted.
+    /// Returns the key under which the row with this header is posted.
     pub(super) fn key(&self, header: &[u32; HEADER]) -> u64 {
         if header[5] & LISTED != 0 { self.lists[header[2]].key } else { rows::key(header) }
     }
 
-    /// Notes whose the entry with this header is.
+    /// Updates the owner tag of the entry with this header.
     pub(super) fn set_tag(&mut self, header: &[u32; HEADER], tag: OwnerTag) {
         if header[5] & LISTED == 0 {
             return;
@@ -205,7 +204,7 @@ impl Lists {
         }
     }
 
-    /// Takes an entry out of its list: the last of the list, or of its group, takes its place.
+    /// Removes an entry from its list. Another entry of the list or group moves into its place.
     pub(super) fn remove(&mut self, row: u32, rows: &mut Rows) {
         let header = *rows.header_mut(row);
         if header[5] & LISTED == 0 {
@@ -247,7 +246,7 @@ impl Lists {
         self.postings.remove(hash, |posting| posting.key == key, |posting| hash_number(posting.key, secret));
     }
 
-    /// Notes a key of the event, to be looked up with all others ([`Lists::scan`]), when what that needs has come from memory.
+    /// Prefetches one of the event's keys, and queues it for [`Lists::scan`].
     #[inline]
     pub(super) fn queue_key(&self, key: u64, is_key_exact: bool, state: &mut EventState) {
         let hash = self.hash(key);
@@ -255,7 +254,8 @@ impl Lists {
         state.pending_keys.push((hash, key, is_key_exact));
     }
 
-    /// Notes the entries under the noted keys that the event may match, but for those in groups: see [`Lists::scan_groups`].
+    /// Looks up the queued keys, and collects the ungrouped entries that the event may match. [`Lists::scan_groups`]
+    /// handles the rest.
     #[inline(always)]
     pub(super) fn scan(&self, state: &mut EventState) {
         for index in 0..state.pending_keys.len() {
@@ -281,7 +281,7 @@ impl Lists {
         self.scan_ungrouped(state);
     }
 
-    /// Each step is taken in all lists before the next one, for which it asks the memory.
+    /// Each stage runs over all lists and prefetches for the next, so that the cache misses overlap.
     #[inline(always)]
     fn scan_ungrouped(&self, state: &mut EventState) {
         let (mut indexes, mut ungrouped) = (std::mem::take(&mut state.indexes), std::mem::take(&mut state.ungrouped));
@@ -308,7 +308,7 @@ impl Lists {
         (state.indexes, state.ungrouped) = (indexes, ungrouped);
     }
 
-    /// Notes the entries that the event may match in the groups of the lists that were [scanned](Lists::scan).
+    /// Collects the grouped entries that the event may match, in the lists that [`Lists::scan`] found.
     #[inline(always)]
     pub(super) fn scan_groups(&self, state: &mut EventState) {
         let mut scans = BlockScans::new();
@@ -321,7 +321,7 @@ impl Lists {
         scans.finish(state);
     }
 
-    /// Asks the processor for what posting under these keys will need. Each step is taken for all keys before the next one.
+    /// Prefetches the memory that posting under these keys will touch. Each stage runs for all keys before the next.
     pub(super) fn prefetch_inserts(&self, keys: &[u64]) {
         let lists = self.prefetch_lists(keys);
         for list in lists.iter().filter(|list| list.grouped == 0) {
@@ -330,7 +330,7 @@ impl Lists {
         prefetch_groups(&lists).for_each(Group::prefetch_end);
     }
 
-    /// As [`Lists::prefetch_inserts`], for scanning the lists.
+    /// Like [`Lists::prefetch_inserts`], but for scanning the lists.
     pub(super) fn prefetch_scans(&self, keys: &[u64]) {
         let lists = self.prefetch_lists(keys);
         for list in &lists {
@@ -339,7 +339,7 @@ impl Lists {
         prefetch_groups(&lists).for_each(Group::prefetch_columns);
     }
 
-    /// The lists under some keys, which the processor is asked for.
+    /// Finds and prefetches the lists under the keys.
     fn prefetch_lists(&self, keys: &[u64]) -> Vec<&List> {
         for &key in keys {
             self.postings.prefetch(self.hash(key));
@@ -353,7 +353,7 @@ impl Lists {
         lists
     }
 
-    /// Asks the processor for what removing the entry with this header will need.
+    /// Prefetches the list or key of the entry with this header, before its removal.
     pub(super) fn prefetch(&self, header: &[u32]) {
         if header[5] & LISTED != 0 {
             prefetch(&self.lists[header[2]]);
@@ -362,7 +362,7 @@ impl Lists {
         }
     }
 
-    /// Asks the processor for what stands in the list of the entry with this header, once the list itself is at hand.
+    /// Prefetches the entry itself within its list. Call this some time after [`Lists::prefetch`].
     pub(super) fn prefetch_entry(&self, header: &[u32]) {
         if header[5] & LISTED != 0 && header[4] & GROUPED == 0 {
             self.lists[header[2]].ungrouped.prefetch_entry(header[4] as usize);
@@ -384,7 +384,8 @@ impl Lists {
     }
 }
 
-/// The groups of those lists that have few: of many, nobody knows yet which will be needed. The processor is asked for them and their blocks.
+/// Prefetches and returns the groups of the lists that have few. With many groups, it is not yet known which will be
+/// needed.
 fn prefetch_groups<'a>(lists: &[&'a List]) -> impl Iterator<Item = &'a Group> {
     let groups = || lists.iter().filter(|list| list.groups.len() <= 2).map(|list| &list.groups);
     for groups in groups() {
@@ -394,12 +395,13 @@ fn prefetch_groups<'a>(lists: &[&'a List]) -> impl Iterator<Item = &'a Group> {
     groups().flatten()
 }
 
-/// So many entries of a shape make a group. In a large engine a visit waits for memory several times, which pays only for more of them.
+/// Returns how many entries of one shape make a group. In a large index, scanning a group has several cache misses, so
+/// it takes more entries to pay off.
 fn min_group_len(row_count: usize) -> usize {
     (row_count / 1_024).clamp(12, 32)
 }
 
-/// Notes the list of a row in its header.
+/// Writes the number of a row's list into its header.
 fn set_list(header: &mut [u32; HEADER], list: u32) {
     header[2] = list;
     header[5] |= LISTED;

@@ -1,4 +1,5 @@
-//! Visits of an event to blocks. In a large engine they are made some at a time: memory brings what all of them need side by side.
+//! Scans blocks for an event. In a large index, blocks are prefetched and scanned in batches, so that their cache
+//! misses overlap.
 
 use super::CERTAIN;
 use super::blocks::Block;
@@ -8,16 +9,15 @@ use crate::engine::simd::{LANES, Probe, RecheckMask, select, set_bits};
 use smallvec::SmallVec;
 use std::ops::Range;
 
-/// Blocks that are visited together.
 const BATCH_BLOCKS: usize = 8;
 
-/// A block, and what an event has for its columns.
+/// A block, and the event's probes for its columns.
 struct BlockScan<'a> {
     block: &'a Block,
     probes: [Probe; MAX_COLUMNS],
-    /// The probes that decide something in this block.
+    /// The probes that can reject entries of this block.
     deciding: Range<u8>,
-    /// Whether the columns say all that is to be tested.
+    /// Whether passing the columns proves a match.
     is_certain: bool,
 }
 
@@ -27,7 +27,7 @@ impl BlockScan<'_> {
         &self.probes[self.deciding.start.into()..self.deciding.end.into()]
     }
 
-    /// Notes whose the entries are that match for sure. The entries that need their rows become candidates.
+    /// Records the entries that certainly match. Those that need a recheck become candidates.
     #[inline(always)]
     fn run(&self, recheck: &mut RecheckMask, state: &mut EventState) {
         let (reports_tags, before) = (self.is_certain && state.wants_ids, state.candidates.len());
@@ -47,7 +47,7 @@ impl BlockScan<'_> {
     }
 }
 
-/// The visits that are still to be made.
+/// The pending batch of block scans.
 pub(crate) struct BlockScans<'a> {
     waiting: SmallVec<[BlockScan<'a>; BATCH_BLOCKS]>,
     recheck: RecheckMask,
@@ -59,7 +59,7 @@ impl<'a> BlockScans<'a> {
         BlockScans { waiting: SmallVec::new(), recheck: [0; _] }
     }
 
-    /// One more, which is made by [`BlockScans::finish`] at the latest. Only some of the probes decide something in this block.
+    /// Adds a scan, which runs in [`BlockScans::finish`] at the latest. Only the `deciding` probes are evaluated.
     #[inline(always)]
     pub(crate) fn add(
         &mut self,
@@ -80,7 +80,7 @@ impl<'a> BlockScans<'a> {
         }
     }
 
-    /// Notes what the event may match in the blocks that wait.
+    /// Runs the pending scans.
     pub(crate) fn finish(&mut self, state: &mut EventState) {
         for scan in &self.waiting {
             scan.run(&mut self.recheck, state);

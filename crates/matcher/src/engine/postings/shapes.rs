@@ -1,4 +1,5 @@
-//! Shapes: what the predicates of an entry are about, and the words that say the rest of them.
+//! The *shape* of an entry is the set of views and column layouts of its predicates. This module also encodes the
+//! predicates for lists and columns.
 
 use super::keys::{ALWAYS, ALWAYS_INSIDE, RatedPredicate};
 use super::ungrouped::{UNKNOWN_SHAPE, WORDS};
@@ -6,26 +7,26 @@ use crate::engine::PerPredicate;
 use crate::engine::rows::Kind;
 use enroute_tables::hash_number;
 
-/// The most predicates that stand in columns; those beyond are tested in the row.
+/// The most predicates of an entry that are stored in columns. The rest are tested in the row.
 pub(crate) const MAX_COLUMNS: usize = 6;
 
-/// The positions of the word [`ALWAYS_INSIDE`]. It is about slot 0, whose position is always zero.
+/// The positions for the word [`ALWAYS_INSIDE`]. It uses slot 0, whose position is always zero.
 const AROUND_ZERO: u32 = (u16::MAX as u32) << 16 | 2;
 
-/// What a predicate in columns is about, and so how many columns it takes.
+/// How a predicate is stored in columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ColumnLayout {
-    /// Positions from one on.
+    /// A lower bound on the position.
     AtLeast,
-    /// Positions up to one.
+    /// An upper bound on the position.
     AtMost,
-    /// Positions from one to another, as the first one and how many follow.
+    /// A range of positions, as its start and span.
     Range,
-    /// Likewise, but they may go on through the greatest and the least. Any range can be said so.
+    /// A range that may wrap around. Any range can be stored this way.
     Cyclic,
-    /// That there is no value.
+    /// The value must be absent, which takes no columns.
     Absence,
-    /// A value's code, up to 16 times so many.
+    /// A bit mask of codes in this many columns, with 16 codes each.
     Codes(u8),
 }
 
@@ -39,7 +40,7 @@ impl ColumnLayout {
         }
     }
 
-    /// Whether entries can be put in the order of their positions.
+    /// Returns whether entries can be sorted by their positions.
     pub(crate) fn has_order(self) -> bool {
         match self {
             ColumnLayout::AtLeast | ColumnLayout::AtMost | ColumnLayout::Range => true,
@@ -47,7 +48,7 @@ impl ColumnLayout {
         }
     }
 
-    /// What its columns are about in a group of this form.
+    /// Returns the layout in a group of this form.
     pub(crate) fn in_form(self, form: Form) -> ColumnLayout {
         if form == Form::Loose && self.has_order() { ColumnLayout::Cyclic } else { self }
     }
@@ -64,25 +65,25 @@ impl ColumnLayout {
     }
 }
 
-/// How ranges stand in the columns of a group.
+/// How a group stores ranges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// Each in as few columns as its ends need, and in order. That is fastest for many entries.
+    /// Each range takes as few columns as its bounds need, and entries are ordered. This is fastest for many entries.
     Tight,
-    /// All as [`ColumnLayout::Cyclic`]. So one group takes what would be many small ones.
+    /// Every range is [`ColumnLayout::Cyclic`], so one group replaces many small ones.
     Loose,
 }
 
-/// One predicate of an entry as columns take it.
+/// One predicate, encoded for lists and columns.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EncodedPredicate {
     pub(crate) view: u32,
     pub(crate) layout: ColumnLayout,
-    /// As many as it takes columns in the tight form.
+    /// The column values in the tight form.
     words: [u16; 8],
-    /// Its first position and the span.
+    /// The first position and the span.
     positions: [u16; 2],
-    /// What it says about cells, and whether it surely is true of those strictly inside.
+    /// The bucket word. `is_range` says whether the predicate certainly holds strictly inside it.
     word: u32,
     is_range: bool,
     probability: f32,
@@ -125,27 +126,27 @@ impl EncodedPredicate {
         EncodedPredicate { view: rated.view, layout, words, positions: rated.positions, word, is_range, probability }
     }
 
-    /// What it says in columns that are about this.
+    /// Returns the column values for a layout.
     pub(crate) fn words(&self, layout: ColumnLayout) -> &[u16] {
         if layout == ColumnLayout::Cyclic { &self.positions } else { &self.words[..layout.columns()] }
     }
 }
 
-/// The predicates of an entry as columns take them, the least likely first.
+/// The encoded predicates of an entry, least likely first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Shape {
     pub(crate) encoded: PerPredicate<EncodedPredicate>,
-    /// Whether there is nothing else to test but the key.
+    /// Whether these predicates and the key are all that the entry tests.
     pub(crate) is_complete: bool,
 }
 
 impl Shape {
-    /// Of predicates with the probability of each, given the key.
+    /// Takes predicates with their probabilities given the key.
     pub(crate) fn new(rated: impl Iterator<Item = (RatedPredicate, f32)>) -> Shape {
         let mut shape = Shape { encoded: PerPredicate::new(), is_complete: true };
         for (rated, probability) in rated {
             shape.is_complete &= !matches!(rated.predicate.kind, Kind::Test | Kind::Formula | Kind::Outline);
-            // Formulas share the slot of their first attribute. Groups tell predicates apart by their views.
+            // A formula shares the slot of its first attribute, but a group can hold only one predicate per view.
             if shape.encoded.iter().any(|other| other.view == rated.view) {
                 shape.is_complete = false;
                 continue;
@@ -158,12 +159,11 @@ impl Shape {
         shape
     }
 
-    /// Whether there are columns at all.
     pub(crate) fn is_empty(&self) -> bool {
         self.encoded.is_empty()
     }
 
-    /// What is said about cells. The words leave a doubt unless they say it all.
+    /// Returns the bucket words. Unless they describe the entry completely, the last one forces a recheck.
     pub(crate) fn words(&self) -> [u32; WORDS] {
         let mut words =
             std::array::from_fn(|index| self.encoded.get(index).map_or(ALWAYS_INSIDE, |encoded| encoded.word));
@@ -173,20 +173,21 @@ impl Shape {
         words
     }
 
-    /// The positions of the first two [words](Shape::words), each as the first one above the span, if they say all that is to be tested.
+    /// Returns the position ranges of the first two [words](Shape::words), if they describe the entry completely. Each
+    /// has the start in its upper half and the span in its lower.
     pub(crate) fn positions(&self) -> Option<[u32; 2]> {
         let mut all = [AROUND_ZERO; 2];
         for (positions, EncodedPredicate { positions: [first, span], .. }) in all.iter_mut().zip(&self.encoded) {
             *positions = u32::from(*first) << 16 | u32::from(*span);
         }
-        // A cyclic range may take in the position of absence.
+        // A cyclic range may include the position of absence.
         let is_exact = |it: &EncodedPredicate| {
             it.word != ALWAYS && !matches!(it.layout, ColumnLayout::Codes(_) | ColumnLayout::Cyclic)
         };
         (self.is_complete && self.encoded.len() <= 2 && self.encoded.iter().all(is_exact)).then_some(all)
     }
 
-    /// A hash of what the columns are about in a form, in whatever order; never [`UNKNOWN_SHAPE`].
+    /// Returns an order-independent hash of the views and their layouts in `form`. It is never [`UNKNOWN_SHAPE`].
     pub(crate) fn hash(&self, form: Form) -> u32 {
         let hash = |it: &EncodedPredicate| hash_number(u64::from(it.view) << 4 | it.layout.in_form(form).number(), 1);
         let sum = self.encoded.iter().map(hash).fold(u64::from(self.is_complete), u64::wrapping_add);

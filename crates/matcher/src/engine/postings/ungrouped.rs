@@ -1,12 +1,13 @@
-//! Singles: the entries of a list that are in no group.
+//! The entries of a posting list that are in no group.
 //!
-//! Of each entry one predicate, the one least likely to be true of an event that has the key, stands as a word about cells
-//! ([`super::keys::RatedPredicate::word`]) in a column of all entries' first words, which is all that most of a scan reads. Then follow a
-//! column of second words, and the details: further words, the row, and [`OwnerTag`] it is. An event strictly inside of all ranges
-//! matches for sure, and then the row is not needed; where that cannot be said by words, one of them is [`super::keys::ALWAYS`], which nothing is
-//! strictly inside of.
+//! Each predicate is stored as a bucket word ([`super::keys::RatedPredicate::word`]). The first column has each entry's
+//! least likely predicate, given the key, and most of a scan reads nothing else. A column of second words follows, and
+//! then the details: further words, the row and the [`OwnerTag`]. An event strictly inside all ranges certainly
+//! matches, so the row is not read. If words cannot describe an entry completely, one of them is
+//! [`super::keys::ALWAYS`], which no event is strictly inside.
 //!
-//! An entry with two predicates at most has room for their positions in its details. These leave far fewer doubts than cells.
+//! An entry with at most two predicates stores their positions in its details. Positions need far fewer rechecks than
+//! buckets.
 
 use super::keys::{ALWAYS_INSIDE, is_strictly_inside, passes};
 use crate::engine::event::EventState;
@@ -14,20 +15,20 @@ use crate::engine::simd::find_passing;
 use crate::engine::subscribers::owner_tag::OwnerTag;
 use enroute_tables::{prefetch, prefetch_all};
 
-/// The columns of one word for each entry: two of its predicates, and the shape.
+/// There are three columns with one word per entry: the first two predicates and the shape.
 const COLUMNS: usize = 3;
 const FIRST: usize = 0;
 const SECOND: usize = 1;
 const SHAPE: usize = 2;
-/// The words of an entry's details: whose it is, its row, and more predicates.
+/// The length of an entry's details: the owner tag, the row and four more predicates.
 const DETAILS: usize = 6;
-/// The number of words about cells.
+/// The number of bucket words per entry.
 pub(crate) const WORDS: usize = 6;
-/// Stands for the third word of an entry if two positions follow. No predicate has this word.
+/// Replaces an entry's third word if two position ranges follow. No predicate has this word.
 const POSITIONS: u32 = 0;
-/// One in so many new entries looks for others of its shape.
+/// One new entry in this many searches for others of its shape.
 const GROUP_CHECK_INTERVAL: usize = 2;
-/// It looks among so many of the last entries.
+/// That search covers this many of the newest entries.
 const GROUP_CHECK_WINDOW: usize = 1024;
 
 /// The shape of an entry of which only the first word is known.
@@ -37,19 +38,19 @@ pub(crate) const UNKNOWN_SHAPE: u32 = 0;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UngroupedEntry {
     pub(crate) row: u32,
-    /// What its predicates say about cells, the least likely first.
+    /// The bucket words, least likely first.
     pub(crate) words: [u32; WORDS],
     /// See [`Shape::positions`](super::shapes::Shape::positions).
     pub(crate) positions: Option<[u32; 2]>,
     pub(crate) tag: OwnerTag,
-    /// The hash of its shape.
+    /// The hash of the entry's shape.
     pub(crate) shape: u32,
 }
 
-/// See the [module's page](self).
+/// See the [module documentation](self).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ungrouped {
-    /// Column by column a word for each entry that there is room for, then for each its details.
+    /// The columns, each `capacity` words long, followed by the details of each entry.
     words: Box<[u32]>,
     count: u32,
     capacity: u32,
@@ -60,7 +61,7 @@ impl Ungrouped {
         self.count as usize
     }
 
-    /// Where a word of a column stands.
+    /// Returns the offset of an entry's word in a column.
     fn at(&self, column: usize, index: usize) -> usize {
         column * self.capacity as usize + index
     }
@@ -74,16 +75,15 @@ impl Ungrouped {
         self.words[self.details(index).start + 1]
     }
 
-    /// The first word about the cells of an entry.
     pub(crate) fn first_word(&self, index: usize) -> u32 {
         self.words[self.at(FIRST, index)]
     }
 
-    /// What is said about the cells of an entry.
+    /// Returns the bucket words of an entry.
     #[inline(always)]
     pub(crate) fn words(&self, index: usize) -> [u32; WORDS] {
         let [first, second] = [FIRST, SECOND].map(|column| self.words[self.at(column, index)]);
-        let [_, _, a, b, c, d] = *self.words[self.details(index)].first_chunk().expect("details are so many words");
+        let [_, _, a, b, c, d] = *self.words[self.details(index)].first_chunk().expect("details have a fixed length");
         if a == POSITIONS {
             [first, second, ALWAYS_INSIDE, ALWAYS_INSIDE, ALWAYS_INSIDE, d]
         } else {
@@ -91,7 +91,7 @@ impl Ungrouped {
         }
     }
 
-    /// The row of the first entry, if only its first word was known when it was posted.
+    /// Returns the row of the first entry, if only its first word was known when it was posted.
     pub(crate) fn incomplete_row(&self) -> Option<u32> {
         (self.len() > 0 && self.words[self.at(SHAPE, 0)] == UNKNOWN_SHAPE).then(|| self.row(0))
     }
@@ -123,7 +123,7 @@ impl Ungrouped {
         }
     }
 
-    /// Removes an entry; the last one takes its place. Says the row of that one, unless it was the last itself.
+    /// Removes an entry by moving the last one into its place. Returns the row that moved, if any.
     pub(crate) fn swap_remove(&mut self, index: usize) -> Option<u32> {
         self.count -= 1;
         let last = self.len();
@@ -142,7 +142,7 @@ impl Ungrouped {
         self.words[self.details(index).start] = tag.0;
     }
 
-    /// The rows of late entries of this shape, if there are at least so many.
+    /// Returns the rows of recent entries with this shape, if there are at least `least`.
     pub(crate) fn rows_of_shape(&self, shape: u32, least: usize) -> Option<Vec<u32>> {
         let shapes = &self.words[self.at(SHAPE, 0)..][..self.len()];
         if !shapes.len().is_multiple_of(GROUP_CHECK_INTERVAL) {
@@ -150,25 +150,25 @@ impl Ungrouped {
         }
         let from = shapes.len().saturating_sub(GROUP_CHECK_WINDOW);
         let has_shape = |index: &usize| shapes[*index] == shape;
-        // Counted in 32 bits, so that the compiler makes vector code of it.
+        // Counting in 32 bits lets the compiler vectorise this.
         let count = shapes[from..].iter().map(|&other| u32::from(other == shape)).sum::<u32>() as usize;
         (count >= least).then(|| (from..shapes.len()).filter(has_shape).map(|index| self.row(index)).collect())
     }
 
-    /// Asks the processor for what a scan begins with.
+    /// Prefetches the start of the first column.
     #[inline]
     pub(crate) fn prefetch(&self) {
         prefetch_all(&self.words[..self.len().min(256)]);
     }
 
-    /// Asks the processor for what adding an entry will need.
+    /// Prefetches the memory that appending an entry will write.
     pub(crate) fn prefetch_end(&self) {
         if self.count > 0 {
             self.prefetch_entry(self.len() - 1);
         }
     }
 
-    /// Asks the processor for what removing an entry will need.
+    /// Prefetches the memory that removing an entry will touch.
     pub(crate) fn prefetch_entry(&self, index: usize) {
         for index in [index, self.len() - 1] {
             for column in 0..COLUMNS {
@@ -182,7 +182,7 @@ impl Ungrouped {
         &self.words[self.at(column, 0)..][..self.len()]
     }
 
-    /// Appends the places of the entries whose first words pass, and asks the processor for their second ones.
+    /// Appends the indexes of the entries whose first words pass, and prefetches their second words.
     #[inline(always)]
     pub(crate) fn filter_first(&self, buckets: &[u8], indexes: &mut Vec<u32>) {
         let (before, seconds) = (indexes.len(), self.column(SECOND));
@@ -192,13 +192,13 @@ impl Ungrouped {
         }
     }
 
-    /// Moves the places whose second words pass to the front, says how many they are, and asks the processor for their details.
+    /// Moves the indexes whose second words pass to the front, prefetches their details, and returns their number.
     #[inline(always)]
     pub(crate) fn filter_second(&self, buckets: &[u8], indexes: &mut [u32]) -> usize {
         let seconds = self.column(SECOND);
         let count = keep(indexes, |index| passes(seconds[index], buckets));
         for &index in &indexes[..count] {
-            // They may lie in two lines.
+            // The details may span two cache lines.
             let details = &self.words[self.details(index as usize)];
             prefetch(&details[0]);
             prefetch(&details[DETAILS - 1]);
@@ -206,7 +206,8 @@ impl Ungrouped {
         count
     }
 
-    /// Notes the entries at those of the places that the event may match. None is sure unless the key is.
+    /// Evaluates the details of the entries at `indexes`, and records matches and candidates. No match is certain
+    /// unless the key is exact.
     #[inline(always)]
     pub(crate) fn evaluate(&self, indexes: &[u32], is_key_exact: bool, state: &mut EventState) {
         let details = self.words[self.at(COLUMNS, 0)..].as_chunks::<DETAILS>().0;
@@ -249,7 +250,8 @@ impl Ungrouped {
     }
 }
 
-/// Moves the places that pass to the front, and says how many they are. Without a branch, as nobody could predict it.
+/// Moves the indexes that pass to the front, and returns their number. It avoids a branch, which would be
+/// unpredictable.
 #[inline(always)]
 fn keep(indexes: &mut [u32], passes: impl Fn(usize) -> bool) -> usize {
     let mut count = 0;

@@ -1,24 +1,24 @@
-//! Keys of 64 bits, in the order of the values, and codes: their upper 32 bits.
+//! Order-preserving encodings of values: 64-bit *keys*, and *codes*, which are their upper 32 bits.
 //!
-//! Numbers are the bits of the nearest f64, times their nanoseconds, each made unsigned so that order is kept. A key of 0 is no
-//! value's: it says that there is none. Codes are what is laid out in rows and compared first; the lower 32 bits (the *low*)
-//! are stored only where they are not what [`implied_low`] says, and compared only where the codes are equal.
+//! A number's key comes from the bits of the nearest `f64`, and a time's from its nanoseconds, both mapped to unsigned
+//! integers in order. The key 0 means "no value". Rows store codes, and matching compares them first. The lower 32 bits
+//! (the *low*) are stored only if they differ from [`implied_low`], and compared only if the codes are equal.
 //!
-//! Some values share a key with another one: integers beyond 2^53 that are no f64, and times in the first seconds of 1677.
-//! Operands of that kind are tested by their whole set; for values of an event that are ([`Key::is_exact`]), equal keys are
-//! compared once more by value.
+//! Some values share a key: integers beyond 2^53 that no `f64` represents, and the earliest few seconds of the time
+//! range, in 1677. A constraint with such an operand is evaluated in full. If an event has such a value (see
+//! [`Key::is_exact`]), equal keys are compared again by value.
 
 use enroute_filter::{Number, RawText, RawValue, Timestamp};
 
-/// The place of a value on its class's line.
+/// The key of a number or a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Key {
     pub(crate) bits: u64,
-    /// Whether no other value has the same key.
+    /// Whether the key represents the value exactly.
     pub(crate) is_exact: bool,
 }
 
-/// The least key of a value.
+/// The least key of any value.
 const MIN_KEY: u64 = 1 << 32;
 const SIGN: u64 = 1 << 63;
 
@@ -33,7 +33,7 @@ impl Key {
         Key { bits: ordered.max(MIN_KEY), is_exact: ordered >= MIN_KEY }
     }
 
-    /// The key of an event's number or time; none for NaN and other classes.
+    /// Returns the key of an event's number or time, or `None` for NaN and other types.
     #[inline]
     pub(crate) fn of_value(value: RawValue<'_>) -> Option<Key> {
         match value {
@@ -49,20 +49,20 @@ impl Key {
     }
 }
 
-/// The bits of a number, made unsigned so that order is kept; both zeros have the same.
+/// Maps a float to an unsigned integer in the same order. Both zeros get the same result.
 #[inline]
 fn ordered(float: f64) -> u64 {
     let bits = (float + 0.0).to_bits();
     if bits & SIGN == 0 { bits | SIGN } else { !bits }
 }
 
-/// The number with this key; only for keys of numbers.
+/// Converts the key of a number back to the number.
 pub(crate) fn number_of(key: u64) -> Number {
     let bits = if key & SIGN == 0 { !key } else { key ^ SIGN };
     Number::from_f64(f64::from_bits(bits)).unwrap_or(Number::MIN)
 }
 
-/// The time with this key.
+/// Converts the key of a time back to the time.
 pub(crate) fn time_of(key: u64) -> Timestamp {
     Timestamp((key ^ SIGN) as i64)
 }
@@ -72,37 +72,37 @@ pub(crate) fn code_of(key: u64) -> u32 {
     (key >> 32) as u32
 }
 
-/// The low of a key that has this code and whose value is a short one, such as a small integer.
+/// Returns the low of a value with this code and few significant bits, such as a small integer.
 #[inline]
 pub(crate) fn implied_low(code: u32) -> u32 {
     if code >> 31 == 1 { 0 } else { u32::MAX }
 }
 
-/// The key of a code and a low.
+/// Builds a key from a code and a low.
 #[inline]
 pub(crate) fn with_low(code: u32, low: u32) -> u64 {
     u64::from(code) << 32 | u64::from(low)
 }
 
-/// The key of a code with the low that it implies.
+/// Builds a key from a code and its implied low.
 #[inline]
 pub(crate) fn implied_key(code: u32) -> u64 {
     with_low(code, implied_low(code))
 }
 
-/// The code of a string in the order of strings: its first four bytes.
+/// Returns a string's order-preserving code, which is its first four bytes.
 #[inline]
 pub(crate) fn string_code(string: &str) -> u32 {
     head_code(RawText::from(string).head())
 }
 
-/// The code of a string with this head: see [`RawText::head`].
+/// Returns the code of a string with this [`RawText::head`].
 #[inline]
 pub(crate) fn head_code(head: u128) -> u32 {
     (head as u32).swap_bytes().max(1)
 }
 
-/// Whether no string with the same code is less.
+/// Returns whether this is the least string with its code.
 pub(crate) fn is_least_of_code(string: &str) -> bool {
     string.is_empty() || (string.len() <= 4 && !string.ends_with('\0') && string_code(string) > 1)
 }

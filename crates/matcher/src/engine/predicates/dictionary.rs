@@ -1,6 +1,7 @@
-//! Codes for the strings that operands of equality and sets name, and for the numbers of sets, slot by slot from 1 on.
+//! Assigns codes to the strings in equality and `IN` tests, and to the numbers in `IN` tests. Each slot's codes start
+//! at 1.
 //!
-//! Most such strings are short: they stand in the hash table itself, so that a string is looked up by one access to memory.
+//! Most such strings are short and are stored in the hash table itself, so a lookup takes one memory access.
 
 use crate::engine::random_secrets;
 use enroute_filter::RawText;
@@ -8,20 +9,19 @@ use enroute_tables::{Flat, Item, Pages, fold, prefetch};
 use std::hash::BuildHasher;
 use std::mem::size_of;
 
-/// The code of what no operand of the slot names.
+/// The code of a value that no operand of the slot mentions.
 pub(crate) const UNKNOWN: u32 = u32::MAX;
 
-/// The most bytes of a short string.
 const MAX_SHORT_BYTES: usize = size_of::<u64>();
-/// Marks the slot of a word that is not short.
+/// A flag in [`Word::slot`] for a string that is not short.
 const LONG: u32 = 1 << 31;
 
-/// A string with a code, in its slot.
+/// An entry of the hash table: a string of one slot, and its code.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Word {
-    /// The string itself if it is short, else its hash.
+    /// The string itself if it is short, otherwise its hash.
     text: u64,
-    /// With [`LONG`] if it is not short.
+    /// Includes [`LONG`] if the string is not short.
     slot: u32,
     code: u32,
 }
@@ -30,16 +30,16 @@ impl Item for Word {
     const VACANT: Word = Word { text: 0, slot: u32::MAX, code: 0 };
 }
 
-/// A string that may have a code.
+/// A string to look up.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Text<'a> {
-    /// At most [`MAX_SHORT_BYTES`] bytes, the last of which is not zero, as a little-endian number.
+    /// At most [`MAX_SHORT_BYTES`] bytes as a little-endian number. The last byte is not zero.
     Short(u64),
     Long(&'a [u8]),
 }
 
 impl<'a> Text<'a> {
-    /// Of a string whose first bytes are this number.
+    /// `head` holds the first bytes of the string.
     #[inline]
     fn new(head: u64, length: usize, bytes: impl FnOnce() -> &'a [u8]) -> Text<'a> {
         let is_short = length <= MAX_SHORT_BYTES && (length == 0 || head >> (8 * (length - 1)) != 0);
@@ -54,14 +54,14 @@ impl<'a> Text<'a> {
         Text::new(u64::from_le_bytes(head), bytes.len(), || bytes)
     }
 
-    /// As [`Text::of`] its bytes.
+    /// Equivalent to [`Text::of`] on the string's bytes.
     #[inline]
     pub(crate) fn of_raw(text: RawText<'a>) -> Text<'a> {
         Text::new(text.head() as u64, text.length(), || text.as_bytes())
     }
 }
 
-/// Interned strings of all slots.
+/// The interned strings of all slots.
 #[derive(Clone, Debug)]
 pub(crate) struct Dictionary {
     words: Flat<Word>,
@@ -72,23 +72,23 @@ pub(crate) struct Dictionary {
 /// The codes of one slot that are in use.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Codes {
-    /// By code, less 1.
+    /// Indexed by code minus 1.
     known: Pages<CodeEntry>,
 }
 
-/// What has a code.
+/// The string that has a code, and its reference count.
 #[derive(Clone, Debug)]
 struct CodeEntry {
-    /// As in its [`Word`].
+    /// The same as [`Word::text`].
     text: u64,
     users: u32,
     is_long: bool,
-    /// Only if it is not short.
+    /// Empty for a short string.
     bytes: Box<[u8]>,
 }
 
 impl Codes {
-    /// Asks the processor for the count of a code's uses.
+    /// Prefetches the reference count of a code.
     pub(crate) fn prefetch(&self, code: u32) {
         prefetch(&self.known[code - 1].users);
     }
@@ -105,7 +105,7 @@ impl Default for Dictionary {
 }
 
 impl Dictionary {
-    /// What stands in the table for a string of a slot: text and slot of its [`Word`].
+    /// Returns the `text` and `slot` fields of the [`Word`] for a string.
     #[inline]
     fn key(&self, slot: u32, text: Text<'_>) -> (u64, u32) {
         match text {
@@ -127,7 +127,7 @@ impl Dictionary {
         self.words.find(hash((text, slot), self.secrets), is_it).map(|word| word.code)
     }
 
-    /// Asks the processor for what looking up a short string will need; says its hash.
+    /// Prefetches the lookup of a short string, and returns its hash.
     #[inline]
     pub(crate) fn prefetch_short(&self, slot: u32, text: u64) -> u64 {
         let hash = hash((text, slot), self.secrets);
@@ -135,25 +135,25 @@ impl Dictionary {
         hash
     }
 
-    /// Asks the processor for what looking up any string will need.
+    /// Prefetches the lookup of any string.
     pub(crate) fn prefetch(&self, slot: u32, text: Text<'_>) {
         self.words.prefetch(hash(self.key(slot, text), self.secrets));
     }
 
-    /// The code of a short string with this hash, [`UNKNOWN`] if it has none.
+    /// Returns the code of a short string with this hash, or [`UNKNOWN`].
     #[inline]
     pub(crate) fn short_code(&self, slot: u32, text: u64, hash: u64) -> u32 {
         let found = self.words.find(hash, |word| word.text == text && word.slot == slot);
         found.map_or(UNKNOWN, |word| word.code)
     }
 
-    /// The code of a string, [`UNKNOWN`] if it has none; `codes` are those of the slot.
+    /// Returns the code of a string, or [`UNKNOWN`]. `codes` must belong to the slot.
     #[inline]
     pub(crate) fn code(&self, slot: u32, text: Text<'_>, codes: Option<&Codes>) -> u32 {
         self.find(self.key(slot, text), codes, text).unwrap_or(UNKNOWN)
     }
 
-    /// One use more of a string; says its code.
+    /// Adds a reference to a string, and returns its code.
     pub(crate) fn acquire(&mut self, slot: u32, text: Text<'_>, codes: &mut Codes) -> u32 {
         let key = self.key(slot, text);
         if let Some(code) = self.find(key, Some(codes), text) {
@@ -169,7 +169,7 @@ impl Dictionary {
         code
     }
 
-    /// One use less of the string with this code.
+    /// Drops a reference to the string with this code.
     pub(crate) fn release(&mut self, slot: u32, code: u32, codes: &mut Codes) {
         let known = &mut codes.known[code - 1];
         known.users -= 1;
@@ -189,7 +189,7 @@ impl Dictionary {
     }
 }
 
-/// The hash of text and slot of a [`Word`].
+/// Hashes the `text` and `slot` fields of a [`Word`].
 #[inline]
 fn hash((text, slot): (u64, u32), secrets: [u64; 2]) -> u64 {
     fold(text ^ secrets[0], u64::from(slot) ^ secrets[1])
@@ -226,7 +226,7 @@ mod tests {
             assert_eq!(dictionary.acquire(1, Text::of(text.as_bytes()), &mut codes), code);
         }
         for (text, code) in texts.iter().zip(1..) {
-            // What follows a string in an event is no part of it.
+            // The bytes after a string in an event must not count as part of it.
             let event =
                 enroute_filter::Event::builder().attribute("n", *text).payload(&b"payload"[..]).build().unwrap();
             let Some((_, enroute_filter::RawValue::String(raw))) = event.raw_attributes().next() else { panic!() };

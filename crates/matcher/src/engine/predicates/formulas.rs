@@ -1,13 +1,14 @@
-//! What filters say of formulas.
+//! Tests on expressions, which the code calls formulas. There are three ways to evaluate them:
 //!
-//! | what is said | how it is found out |
+//! | test | evaluation |
 //! | --- | --- |
-//! | of numbers | with all that is said beside, and differs in its constants only, at once: see [`crate::engine::subscribers::variants`] |
-//! | of a formula that many entries have, such as `LOWER(kind)` | the formula is reckoned once for each event, and then is an attribute |
-//! | anything else | entry by entry, where the index says that all else matches |
+//! | on numbers | together with all entries that differ only in their constants: see [`Variants`] |
+//! | on a formula that many entries share, such as `LOWER(kind)` | once per event, as a computed attribute |
+//! | any other | per entry, after its other predicates have matched |
 //!
-//! A formula that is an attribute has slots, codes and keys like those that the event has. Its name is longer than any event's may be. So
-//! are formulas of numbers without constants, such as `price * quantity`, where there is nothing else to find an entry by.
+//! A computed attribute has slots, codes and keys like an event's own attributes. Its name is longer than any name that
+//! an event may have. A numeric formula without constants, such as `price * quantity`, can also become one, if the
+//! entry has nothing else to be found by.
 
 use super::interner::Interner;
 use super::slots::Slots;
@@ -19,55 +20,55 @@ use enroute_tables::Pages;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// From so many uses on a formula is an attribute.
+/// A formula with this many uses becomes a computed attribute.
 const PROMOTION_THRESHOLD: u32 = 32;
-/// So many are attributes at a time, as each event has to be reckoned for all of them.
+/// The limit on computed attributes, because each is evaluated for every event.
 const MAX_COMPUTED: usize = 16;
-/// So many tests, or fewer, are all made, ordered or not.
+/// Up to this many variants are all tested, even if they are sorted.
 const MAX_LINEAR_TESTS: usize = 64;
-/// Bytes of their names.
+/// The length of a computed attribute's name.
 const NAME_BYTES: usize = 256;
 
-/// All formulas in use, and the tests of those that are no attributes.
+/// All formulas in use, and the tests on those that are not computed attributes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Formulas {
     formulas: Interner<Formula>,
     tests: Interner<FormulaTest>,
     outlines: Interner<Outline>,
-    /// By outline: the numbers of its attributes.
+    /// The attribute numbers of each outline.
     outline_attributes: Pages<Box<[u32]>>,
-    /// Who asks for the rows that have an outline.
+    /// The subscribers of the shared rows that have an outline.
     pub(crate) variants: Pages<Variants>,
     attributes: Vec<ComputedAttribute>,
 }
 
-/// A formula that is an attribute.
+/// A formula that is evaluated once per event and indexed like an attribute.
 #[derive(Clone, Debug)]
 pub(crate) struct ComputedAttribute {
     pub(crate) formula: Formula,
-    /// The number of the formula, and of the attribute among [`Slots`].
+    /// The formula's number. `attribute` is its number in [`Slots`].
     number: u32,
     pub(crate) attribute: u32,
     name: Arc<str>,
 }
 
-/// Some tests that an event passes, by their places.
+/// The indexes of some variants that an event passes.
 pub(crate) enum Passing {
     Range(Range<usize>),
-    /// Of up to 64 tests from a place on, those whose bits are set.
+    /// A first index, and one bit for each of up to 64 variants from there.
     Bits(usize, u64),
 }
 
-/// How what is said of a formula is found out.
+/// How a test on a formula is evaluated.
 pub(crate) enum Evaluation {
-    /// By the test of this number.
+    /// Per entry, by the test with this number.
     Test(u32),
-    /// As what is said of the attribute of this name.
+    /// As a constraint on the computed attribute with this name.
     Attribute(Arc<str>),
 }
 
 impl Formulas {
-    /// One use more of a formula.
+    /// Adds a reference to a test's formula, and decides how the test is evaluated.
     pub(crate) fn acquire(&mut self, test: &FormulaTest, slots: &mut Slots) -> Evaluation {
         let number = self.formulas.acquire(test.formula());
         if let Some(computed) = self.attributes.iter().find(|computed| computed.number == number) {
@@ -83,7 +84,7 @@ impl Formulas {
         Evaluation::Attribute(name)
     }
 
-    /// One use more of an outline; says its number.
+    /// Adds a reference to an outline, and returns its number.
     pub(crate) fn acquire_outline(&mut self, outline: &Outline, slots: &mut Slots) -> u32 {
         let number = self.outlines.acquire(outline);
         if self.outlines.references(number) == 1 {
@@ -102,7 +103,7 @@ impl Formulas {
         number
     }
 
-    /// One use less of an outline.
+    /// Drops a reference to an outline.
     pub(crate) fn release_outline(&mut self, number: u32, slots: &mut Slots) {
         if self.outlines.release(number) {
             for &attribute in &self.outline_attributes[number] {
@@ -111,14 +112,14 @@ impl Formulas {
         }
     }
 
-    /// One use less of a formula by a test.
+    /// Drops a reference to a test and to its formula.
     pub(crate) fn release_test(&mut self, test: u32, slots: &mut Slots) {
         let number = self.formulas.find(self.tests[test].formula()).expect("the formula of a test in use is in use");
         self.tests.release(test);
         self.release(number, slots);
     }
 
-    /// One use less of an attribute, after its slot was released: it may be that of a formula.
+    /// Drops a reference to the formula of `attribute`, if it is computed. Call this after releasing the slot.
     #[inline]
     pub(crate) fn release_attribute(&mut self, attribute: u32, slots: &mut Slots) {
         if let Some(computed) = self.attributes.iter().find(|computed| computed.attribute == attribute) {
@@ -134,19 +135,19 @@ impl Formulas {
         }
     }
 
-    /// The formulas that are attributes.
+    /// Returns the computed attributes.
     #[inline]
     pub(crate) fn attributes(&self) -> &[ComputedAttribute] {
         &self.attributes
     }
 
-    /// Whether the event passes a test.
     #[cold]
     pub(crate) fn passes(&self, test: u32, event: &Event) -> bool {
         self.tests[test].matches(event)
     }
 
-    /// Whether the event passes the tests with an outline and these constants, as they stand in a row. `numbers` are the event's, by attribute.
+    /// Returns whether the event passes an outline with the constants from a row. `numbers` has the event's numbers by
+    /// attribute.
     #[inline]
     pub(crate) fn passes_outline(&self, outline: u32, constants: &[u32], numbers: &[Option<Number>]) -> bool {
         let attributes = &self.outline_attributes[outline];
@@ -154,7 +155,8 @@ impl Formulas {
         self.outlines[outline].passes(number_of, rows::constants(constants))
     }
 
-    /// Says which tests with an outline the event passes. They may be [ordered](Outline::ordering).
+    /// Reports the variants of an outline that the event passes. `is_ordered` says whether they are
+    /// [sorted](Outline::ordering).
     #[inline]
     pub(crate) fn passing(
         &self,

@@ -1,9 +1,10 @@
-//! Which tests of patterns a string may pass: those one of whose grams it contains.
+//! An n-gram index that finds the pattern tests that a string may pass.
 //!
-//! A gram is a run of at most [`MAX_GRAM_BYTES`] bytes that a string cannot lack if it passes: part of a literal of SUFFIX, CONTAINS or
-//! LIKE. Each test is listed under one gram for each of its terms, the one that is rarest so far: in the fewest tests, and with the
-//! fewest listed. So long patterns are told apart that share most of their text. An event's string is walked once for each length of grams, whatever
-//! the number of patterns; and unlike an automaton over all of them, grams come and go one by one.
+//! A gram is a run of at most [`MAX_GRAM_BYTES`] bytes from a literal of `SUFFIX`, `CONTAINS` or `LIKE`, so every
+//! matching string contains it. A test is listed under one gram per term, the rarest so far: it occurs in the fewest
+//! tests and has the fewest listed. This separates long patterns that share most of their text. An event's string is
+//! scanned once per gram length, however many patterns there are. Unlike with an automaton over all patterns, tests can
+//! be added and removed individually.
 
 use enroute_filter::{Pattern, PatternKind, StringSet, Symbol};
 use enroute_tables::{Flat, Item, Order, Pages, hash_number};
@@ -11,27 +12,27 @@ use std::mem::size_of;
 
 const MAX_GRAM_BYTES: usize = 4;
 
-/// Tests of one gram for which no shorter gram is looked for.
+/// If a gram has fewer tests than this, shorter grams are not considered.
 const RARE_GRAM_TESTS: usize = 16;
 
-/// Grams of one literal that are looked at: those at both ends, and as many in between.
+/// For a long literal, this many grams are considered at each end, and as many in between as at both ends together.
 const EDGE_WINDOWS: usize = 16;
 
-/// A power of two; there are none before the first pattern.
+/// The size of the `seen` sketch, a power of two. It is allocated with the first pattern.
 const COUNTERS: usize = 1 << 12;
 
-/// Grams of one term that are looked at.
+/// The most grams of one term that are considered for each length.
 const MAX_WINDOWS: usize = 1_024;
 
-/// Tests by gram.
+/// The pattern tests, indexed by gram.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Grams {
     grams: Flat<Gram>,
     /// The tests that are listed under each gram.
     lists: Pages<Vec<u32>>,
-    /// How many grams there are of each length, less one.
+    /// The number of grams of each length, indexed by length minus 1.
     lengths: [usize; MAX_GRAM_BYTES],
-    /// Roughly, in how many tests grams have been seen: each by some bits of its hash, which others share.
+    /// A hashed, approximate count of the tests in which each gram has occurred.
     seen: Vec<u16>,
     secret: u64,
 }
@@ -60,7 +61,7 @@ fn sort_and_dedup<T: Ord>(items: &mut Vec<T>) {
     items.dedup();
 }
 
-/// What strings contain that fit the pattern.
+/// Returns the literals that every match of the pattern contains.
 fn literals_of(pattern: &Pattern) -> Vec<String> {
     match pattern.kind() {
         PatternKind::Suffix(text) | PatternKind::Contains(text) => vec![text.to_owned()],
@@ -72,8 +73,8 @@ fn literals_of(pattern: &Pattern) -> Vec<String> {
     }
 }
 
-/// For each term of a set of strings the literals that all its strings contain; none if some term has no literal, or if there are
-/// strings in the set that need no pattern.
+/// Returns, for each term of a string set, the literals that all its strings contain. Returns `None` if a term has no
+/// literal, or if the set has strings outside its patterns.
 pub(crate) fn literals(strings: &StringSet) -> Option<Vec<Vec<String>>> {
     if strings.intervals().len() > 0 || strings.terms().is_empty() {
         return None;
@@ -85,7 +86,7 @@ pub(crate) fn literals(strings: &StringSet) -> Option<Vec<Vec<String>>> {
     strings.terms().iter().map(of_term).collect()
 }
 
-/// Runs of so many bytes, of a long literal only some.
+/// Returns the substrings of `length` bytes, or a sample of them for a long literal.
 fn sample_windows(literal: &str, length: usize) -> impl Iterator<Item = &[u8]> {
     let windows = (literal.len() + 1).saturating_sub(length);
     let inner = windows.saturating_sub(2 * EDGE_WINDOWS);
@@ -99,8 +100,8 @@ impl Grams {
         Grams { secret, ..Grams::default() }
     }
 
-    /// The gram of some literals that has the fewest tests. A shorter one only where that is far fewer, as strings are walked once more for
-    /// it.
+    /// Returns the gram of the literals that has the fewest tests. A shorter gram must be far rarer to win, because it
+    /// adds a scan of each string.
     fn rarest(&self, attribute: u32, literals: &[String]) -> u64 {
         let mut rarest: Option<(usize, u64)> = None;
         for length in (1..=MAX_GRAM_BYTES).rev() {
@@ -117,7 +118,7 @@ impl Grams {
         rarest.expect("no literal is empty").1
     }
 
-    /// Lists a test under a gram of the literals; says which.
+    /// Lists a test under one gram of the literals, and returns that gram's key.
     pub(crate) fn add(&mut self, attribute: u32, literals: &[String], test: u32) -> u64 {
         self.seen.resize(COUNTERS, 0);
         let key = self.rarest(attribute, literals);
@@ -163,7 +164,7 @@ impl Grams {
         self.list(key).map_or(&[], |list| &self.lists[list])
     }
 
-    /// The tests of an attribute that its string may pass, each once, in place of what `out` held. `found` is room for grams.
+    /// Replaces `out` with the distinct tests on an attribute that `string` may pass. `found` is a scratch buffer.
     pub(crate) fn candidates(&self, attribute: u32, string: &str, found: &mut Vec<u64>, out: &mut Vec<u32>) {
         found.clear();
         out.clear();
@@ -171,7 +172,7 @@ impl Grams {
             let keys = string.as_bytes().windows(length).map(|window| key(attribute, window));
             found.extend(keys.filter(|&key| self.list(key).is_some()));
         }
-        // A long string may have the same gram everywhere, and a gram very many tests.
+        // A long string may repeat a gram many times, and a gram may have very many tests.
         sort_and_dedup(found);
         for &key in &*found {
             out.extend_from_slice(self.tests(key));
@@ -192,7 +193,7 @@ mod tests {
     use super::*;
     use enroute_filter::Test;
 
-    /// Of a hundred long patterns that differ at one place, an event that fits one is compared with hardly any other.
+    /// Among a hundred long patterns that differ in one place, a string that matches one has few other candidates.
     #[test]
     fn similar_patterns_get_different_grams() {
         let shared = "lorem ipsum dolor sit amet ".repeat(20);

@@ -1,5 +1,5 @@
-//! Tests that codes do not decide, each stored once: sets of several intervals or classes, strings alike in their first bytes,
-//! patterns.
+//! Interns the constraints that codes cannot decide: sets of several intervals or types, strings with equal first
+//! bytes, and patterns.
 
 use super::formulas::Formulas;
 use super::patterns::{Grams, literals};
@@ -12,11 +12,11 @@ use std::mem::size_of;
 #[derive(Clone, Debug)]
 pub(crate) struct SetTest {
     pub(crate) constraint: Constraint,
-    /// Kept, as a constraint may be long.
+    /// The hash is stored because a constraint can be large.
     hash: u32,
     pub(crate) attribute: u32,
     users: u32,
-    /// The slot that says whether a string passes; [`NO_SLOT`] if the test is made entry by entry.
+    /// The slot that says whether a string passes, or [`NO_SLOT`] if the test is evaluated per entry.
     pub(crate) slot: u32,
     grams: Box<[u64]>,
 }
@@ -31,12 +31,12 @@ pub(crate) struct Sets {
 }
 
 impl Sets {
-    /// With a secret that keeps others from making grams collide.
+    /// `secret` keeps clients from provoking hash collisions between grams.
     pub(crate) fn new(secret: u64) -> Sets {
         Sets { grams: Grams::new(secret), ..Sets::default() }
     }
 
-    /// One use more of a test; says its number.
+    /// Adds a reference to a test, and returns its number.
     pub(crate) fn acquire(&mut self, constraint: &Constraint, slots: &mut Slots) -> u32 {
         let hash = self.by_constraint.hash(constraint);
         if let Some(number) = self.by_constraint.find(hash, |number| self.tests[number].constraint == *constraint) {
@@ -51,7 +51,8 @@ impl Sets {
         number
     }
 
-    /// One use more of a test as a pattern: it gets a slot of its own. None, and nothing changes, if it has no literals.
+    /// Adds a reference to a pattern test, which gets its own slot. Returns `None` and changes nothing if it has no
+    /// literals.
     pub(crate) fn acquire_pattern(
         &mut self,
         constraint: &Constraint,
@@ -75,7 +76,7 @@ impl Sets {
         Some(number)
     }
 
-    /// One use less of a test, after its slot, if it has one, was released.
+    /// Drops a reference to a test. If it has a slot, release that first.
     pub(crate) fn release(&mut self, number: u32, slots: &mut Slots) {
         let test = &mut self.tests[number];
         test.users -= 1;
@@ -90,7 +91,7 @@ impl Sets {
             self.grams.remove(gram, number);
         }
         self.by_constraint.remove(hash, number);
-        // What stays in the vacant place is small.
+        // Frees the constraint's memory while the number is vacant.
         self.tests[number].constraint = Constraint::new("", Test::Absent);
         self.tests.vacate(number);
         slots.release_attribute(attribute);

@@ -1,8 +1,8 @@
 //! Attributes, and the slots into which their values are read.
 //!
-//! A slot is one aspect of an attribute that predicates ask about: that it is there, its value as a bool, a number or a time,
-//! its string in the order of strings, which of the strings that operands name it is, whether it passes some test of
-//! patterns. Slots exist while a predicate uses them. Slot 0 belongs to no attribute and always has the code 1.
+//! A slot is one aspect of an attribute that predicates test: its presence, its value as a bool, number or time, the
+//! sort order or dictionary code of its string, or whether it passes a pattern. A slot exists while a predicate uses
+//! it. Slot 0 belongs to no attribute, and always has the code 1.
 
 use super::codes::{Key, code_of, implied_key};
 use super::dictionary::{Codes, Dictionary, Text, UNKNOWN};
@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 pub(crate) const NO_SLOT: u32 = u32::MAX;
 
-/// Which aspect of its attribute a slot holds.
+/// The aspect of its attribute that a slot holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Aspect {
     /// 1 if there is a value.
@@ -29,21 +29,21 @@ pub(crate) enum Aspect {
     Number,
     /// The key of a time.
     Time,
-    /// The code of a string in the order of strings.
+    /// The order-preserving code of a string.
     Order,
-    /// The code of a string in the dictionary.
+    /// The dictionary code of a string.
     Word,
-    /// The code of a number in the dictionary.
+    /// The dictionary code of a number.
     Numeral,
-    /// 1 if the test of this number passes, which only strings can.
+    /// 1 if the value is a string that passes the test with this number.
     Pattern(u32),
 }
 
-/// How many aspects an attribute has one slot for each of; patterns have as many slots as there are tests.
+/// The number of aspects with at most one slot per attribute. Patterns have one slot per test.
 const ASPECTS: usize = 7;
 
 impl Aspect {
-    /// The least and the greatest key that it may have.
+    /// Returns the least and the greatest possible key.
     pub(crate) fn ends(self) -> (u64, u64) {
         match self {
             Aspect::Number => (Key::of_number(Number::MIN).bits, Key::of_number(Number::MAX).bits),
@@ -54,7 +54,7 @@ impl Aspect {
         }
     }
 
-    /// The key that stands for what a slot's key says: codes alone have the low that they imply.
+    /// Completes a slot's key: an aspect that has only codes gets the implied low.
     #[inline]
     pub(crate) fn full_key(self, key: u64) -> u64 {
         match self {
@@ -79,48 +79,49 @@ impl Aspect {
     }
 }
 
-/// An attribute that some predicate names.
+/// An attribute that a predicate uses.
 #[derive(Clone, Debug)]
 pub(crate) struct Attribute {
     pub(crate) name: Arc<str>,
-    /// The first bytes of the name: see [`RawText::head`].
+    /// The first bytes of the name, as a [`RawText::head`].
     head: u128,
-    /// Uses by slots and tests.
+    /// The number of slots and tests that refer to it.
     users: u32,
-    /// By aspect; [`NO_SLOT`] where there is none.
+    /// The slot of each aspect, or [`NO_SLOT`].
     slots: [u32; ASPECTS],
-    /// Its tests of patterns, if there are any: see [`super::patterns`].
+    /// Whether the attribute has had pattern tests. See [`super::patterns`].
     pub(crate) has_patterns: bool,
-    /// Whether its number is wanted for formulas.
+    /// Whether formulas need the attribute's numeric value.
     pub(crate) is_formula_input: bool,
 }
 
-/// A slot. See the [module's page](self).
+/// See the [module documentation](self).
 #[derive(Clone, Debug)]
 pub(crate) struct Slot {
     pub(crate) attribute: u32,
     pub(crate) aspect: Aspect,
-    /// How many predicates use it.
+    /// The number of predicates that use the slot.
     pub(crate) users: u32,
-    /// How many entries are posted under an equality of this slot.
+    /// The number of entries that are posted under an equality on this slot.
     pub(crate) equalities: u32,
-    /// Operands, which tell something of values as long as no event was seen.
+    /// A sample of operands, which serves as the distribution of values until events are seen.
     pub(crate) operands: Sample,
-    /// By parity of the generation.
+    /// Indexed by generation parity.
     pub(crate) histograms: [Histogram; 2],
     words: Option<Box<Codes>>,
 }
 
-/// An engine that knows more names may get events with any of them. Few in unit tests.
+/// With more attributes than this, event names are assumed to vary, and a name filter is built. It is lower in unit
+/// tests.
 const NAME_FILTER_THRESHOLD: usize = if cfg!(test) { 4 } else { 24 };
 
 /// All attributes and slots.
 #[derive(Clone, Debug)]
 pub(crate) struct Slots {
     attributes: Pages<Attribute>,
-    /// A piece of the hash of a name, and its attribute.
+    /// Pairs of a name's hash tag and its attribute number.
     by_name: Flat<(u32, u32)>,
-    /// The [`initial`] of each name that is or was there.
+    /// The union of the [`initial`] bits of all names ever added.
     initials: u64,
     name_filter: Option<NameFilter>,
     slots: Vec<Slot>,
@@ -128,13 +129,13 @@ pub(crate) struct Slots {
     dictionary: Dictionary,
     hasher: foldhash::fast::RandomState,
     secrets: [u64; 2],
-    /// Differs from that of any other engine, and from any at a time when a name had another number.
+    /// Changes whenever attribute numbers do, and is unique across all indexes.
     version: u64,
-    /// How many attributes are in use.
+    /// The number of attributes in use.
     pub(crate) attribute_count: usize,
 }
 
-/// Counts the editions of all engines.
+/// The source of versions for all indexes.
 static VERSIONS: AtomicU64 = AtomicU64::new(1);
 
 fn next_version() -> u64 {
@@ -160,7 +161,7 @@ impl Default for Slots {
 }
 
 impl Slots {
-    /// The number of the attribute of this name, if there is a predicate on it.
+    /// Returns the number of the attribute with this name, if a predicate uses it.
     #[inline(always)]
     pub(crate) fn attribute_number(&self, name: RawText<'_>) -> Option<u32> {
         let (head, hash) = (name.head(), self.hash(name));
@@ -170,25 +171,25 @@ impl Slots {
         found.map(|&(_, number)| number)
     }
 
-    /// No for most names on which there is no predicate, as long as there are predicates on few.
+    /// A quick check that rejects most unknown names, as long as few names are known.
     #[inline]
     pub(crate) fn may_know(&self, name: RawText<'_>) -> bool {
         self.initials & initial(name) != 0
     }
 
-    /// Whether there are or were so many attributes that names can be [sifted](Slots::filter_name).
+    /// Returns whether there have been enough attributes for [`Slots::filter_name`] to work.
     #[inline]
     pub(crate) fn has_name_filter(&self) -> bool {
         !cfg!(enroute_small) && self.name_filter.is_some()
     }
 
-    /// Which attributes a name may be, if there is a sieve.
+    /// Returns the attributes that a name may refer to. This needs the name filter.
     #[inline(always)]
     pub(crate) fn filter_name(&self, name: RawText<'_>) -> NameHit {
         self.name_filter.as_ref().map_or(NameHit::NONE, |name_filter| name_filter.get(self.hash(name)))
     }
 
-    /// As [`Slots::attribute_number`], of a name that was sifted.
+    /// Like [`Slots::attribute_number`], but starts from the result of the name filter.
     #[inline(always)]
     pub(crate) fn resolve_hit(&self, name: RawText<'_>, hit: NameHit) -> Option<u32> {
         match hit.only() {
@@ -197,7 +198,7 @@ impl Slots {
         }
     }
 
-    /// Puts a new attribute into the sieve. Makes the sieve when there are many.
+    /// Adds a new attribute to the name filter, and builds the filter once there are many.
     fn add_to_filter(&mut self, hash: u64, number: u32) {
         if let Some(name_filter) = &mut self.name_filter {
             name_filter.insert(hash, number);
@@ -210,7 +211,7 @@ impl Slots {
         }
     }
 
-    /// Which names have which numbers: see [`crate::engine::event::name_cache`].
+    /// Identifies the current mapping of names to numbers, for the [name cache](crate::engine::event::name_cache).
     #[inline]
     pub(crate) fn version(&self) -> u64 {
         self.version
@@ -225,30 +226,30 @@ impl Slots {
         self.hasher.hash_one(name.as_bytes())
     }
 
-    /// Asks the processor for what looking up a short word will need; says its hash.
+    /// Prefetches the lookup of a short string, and returns its hash.
     #[inline]
     pub(crate) fn prefetch_short_word(&self, slot: u32, text: u64) -> u64 {
         self.dictionary.prefetch_short(slot, text)
     }
 
-    /// The code of a short word with this hash.
+    /// Returns the dictionary code of a short string with this hash.
     #[inline]
     pub(crate) fn short_word(&self, slot: u32, text: u64, hash: u64) -> u32 {
         self.dictionary.short_code(slot, text, hash)
     }
 
-    /// The code of a string in a slot of words.
+    /// Returns the dictionary code of a string.
     #[inline]
     pub(crate) fn word(&self, slot: u32, text: Text<'_>) -> u32 {
         self.dictionary.code(slot, text, self.slots[slot as usize].words.as_deref())
     }
 
-    /// Asks the processor for what looking up a word will need.
+    /// Prefetches the dictionary lookup of a string.
     pub(crate) fn prefetch_word(&self, slot: u32, text: Text<'_>) {
         self.dictionary.prefetch(slot, text);
     }
 
-    /// The code of a word, if it has one. Asks the processor for what one use more will need.
+    /// Returns the dictionary code of a string, if it has one, and prefetches its reference count.
     pub(crate) fn prefetch_word_count(&self, slot: u32, text: Text<'_>) -> Option<u32> {
         let code = Some(self.word(slot, text)).filter(|code| *code != UNKNOWN)?;
         self.slots[slot as usize].words.as_ref()?.prefetch(code);
@@ -260,12 +261,11 @@ impl Slots {
         &self.attributes[number]
     }
 
-    /// The attribute of a slot.
     pub(crate) fn attribute_of(&self, slot: u32) -> &Attribute {
         &self.attributes[self.slots[slot as usize].attribute]
     }
 
-    /// One use more of an attribute.
+    /// Adds a reference to an attribute, and returns its number.
     pub(crate) fn acquire_attribute(&mut self, name: &Arc<str>) -> u32 {
         let raw = RawText::from(&**name);
         if let Some(number) = self.attribute_number(raw) {
@@ -293,7 +293,7 @@ impl Slots {
         number
     }
 
-    /// One use less of an attribute.
+    /// Drops a reference to an attribute.
     pub(crate) fn release_attribute(&mut self, number: u32) {
         self.attributes[number].users -= 1;
         if self.attributes[number].users == 0 {
@@ -316,7 +316,7 @@ impl Slots {
         &mut self.attributes[number]
     }
 
-    /// One use more of an aspect of an attribute; says its slot.
+    /// Adds a reference to an aspect of an attribute, and returns its slot.
     pub(crate) fn acquire(&mut self, name: &Arc<str>, aspect: Aspect) -> u32 {
         let known = aspect.index().and_then(|index| {
             self.attribute_number(RawText::from(&**name)).map(|number| self.attributes[number].slots[index])
@@ -346,12 +346,12 @@ impl Slots {
         slot
     }
 
-    /// One more use of a slot that is in use.
+    /// Adds a reference to a slot that is already in use.
     pub(crate) fn use_again(&mut self, slot: u32) {
         self.slots[slot as usize].users += 1;
     }
 
-    /// One use less of a slot; whether that was the last.
+    /// Drops a reference to a slot, and returns whether it was the last.
     pub(crate) fn release(&mut self, slot: u32) -> bool {
         let place = &mut self.slots[slot as usize];
         place.users -= 1;
@@ -369,24 +369,24 @@ impl Slots {
         true
     }
 
-    /// One use more of a string as an operand in a slot of words; says its code.
+    /// Adds a reference to a string operand of a dictionary slot, and returns its code.
     pub(crate) fn acquire_word(&mut self, slot: u32, text: &[u8]) -> u32 {
         let codes = self.slots[slot as usize].words.get_or_insert_default();
         self.dictionary.acquire(slot, Text::of(text), codes)
     }
 
-    /// One use less of the string with this code.
+    /// Drops a reference to the string with this code.
     pub(crate) fn release_word(&mut self, slot: u32, code: u32) {
         let codes = self.slots[slot as usize].words.as_mut().expect("a slot with words in use");
         self.dictionary.release(slot, code, codes);
     }
 
-    /// Every attribute's number is smaller.
+    /// Returns an exclusive upper bound on attribute numbers.
     pub(crate) fn attribute_bound(&self) -> usize {
         self.attributes.bound()
     }
 
-    /// Every slot's number is smaller.
+    /// Returns an exclusive upper bound on slot numbers.
     pub(crate) fn bound(&self) -> usize {
         self.slots.len()
     }
@@ -408,24 +408,24 @@ impl Slots {
     }
 }
 
-/// The most bytes of a name that its head says all of.
+/// A name of up to this length fits entirely in its head.
 const HEAD_BYTES: usize = size_of::<u128>();
 
-/// The first byte and the length of a name, as one bit.
+/// Hashes the first byte and the length of a name to one bit.
 #[inline]
 fn initial(name: RawText<'_>) -> u64 {
     let first = name.as_bytes().first().map_or(0, |first| usize::from(*first));
     1 << ((first + 27 * name.length()) % 64)
 }
 
-/// What stands of a hash in the table of names.
+/// Returns the part of a hash that the name table stores.
 #[inline]
 fn hash_tag_of(hash: u64) -> u32 {
     (hash >> 32) as u32
 }
 
 impl Attribute {
-    /// Whether this is its name, which has this head.
+    /// Returns whether the attribute has this name, whose head is `head`.
     #[inline]
     fn has_name(&self, name: RawText<'_>, head: u128) -> bool {
         self.head == head

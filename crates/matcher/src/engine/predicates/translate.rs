@@ -1,19 +1,19 @@
-//! From constraints to predicates of rows.
+//! Translates constraints into the predicates of rows.
 //!
-//! | the constraint allows | becomes |
+//! | the constraint allows | predicate |
 //! | --- | --- |
-//! | absence, presence | `Absent`, the code 1, of the attribute's presence |
-//! | bools | codes of the bool |
-//! | one interval of numbers or times | keys |
-//! | all numbers or times but an interval | keys outside |
-//! | one string | the code of the word |
-//! | a few of the first 128 strings or numbers that sets of the attribute name | the mask of codes of the word or numeral |
-//! | all strings but one | not this code of the word |
-//! | one interval of strings | codes of the order, with a test at the edges where four bytes do not decide |
-//! | patterns with literals | the code 1 of the pattern's slot |
-//! | anything else | codes that may pass, and a test |
+//! | absence, presence | `Absent`, or the code 1 in the presence slot |
+//! | bools | a range of bool codes |
+//! | one interval of numbers or times | a range of keys |
+//! | all numbers or times except an interval | `Outside` a range of keys |
+//! | one string | its dictionary code |
+//! | several strings or numbers with dictionary codes up to 128 | a mask of those codes |
+//! | all strings except one | `NotCodes` with its dictionary code |
+//! | one interval of strings | a range of order codes, with a test at the edges if four bytes do not decide |
+//! | patterns with literals | the code 1 in the pattern's slot |
+//! | anything else | the range of codes that may pass, and a test |
 //!
-//! What becomes of formulas stands in [`super::formulas`].
+//! [`super::formulas`] describes the translation of formulas.
 
 use super::codes::{Key, code_of, implied_low, is_least_of_code, string_code};
 use super::formulas::Evaluation;
@@ -24,17 +24,17 @@ use crate::engine::rows::{Kind, Predicate};
 use enroute_filter::{Class, Conjunction, Constraint, Outline, Test, ValueSet};
 use smallvec::SmallVec;
 
-/// Most strings of a set that become a mask.
+/// The most values in a set that becomes a mask.
 const MAX_MASK_VALUES: usize = 128;
 
-/// Turns constraints into predicates, and gives back what predicates use.
+/// Creates predicates from constraints, and releases the slots, codes and tests that they use.
 pub(crate) struct Translator<'a> {
     pub(crate) slots: &'a mut Slots,
     pub(crate) sets: &'a mut Sets,
 }
 
 impl Translator<'_> {
-    /// The predicate of a constraint; everything it names is in use once more.
+    /// Returns the predicate for a constraint, and adds a reference to everything that it uses.
     pub(crate) fn acquire(&mut self, constraint: &Constraint) -> Predicate {
         let set = match constraint.test() {
             Test::Absent => return self.codes(constraint, Aspect::Present, Kind::Absent, 0, 0),
@@ -64,8 +64,8 @@ impl Translator<'_> {
         predicate.unwrap_or_else(|| self.tested(constraint, Aspect::Present, 1, 1))
     }
 
-    /// The predicates of a conjunction, and the constants in which others may differ that have the same. What only its formulas ask for is
-    /// left to them, unless there is nothing else to find it by.
+    /// Returns the predicates of a conjunction, and the constants of its outline. Constraints that only its formulas
+    /// imply are omitted, unless the entry would have nothing else to be found by.
     pub(crate) fn acquire_all(&mut self, conjunction: &Conjunction) -> (PerPredicate<Predicate>, Vec<f64>) {
         if conjunction.formulas().is_empty() {
             return (conjunction.constraints().iter().map(|constraint| self.acquire(constraint)).collect(), Vec::new());
@@ -108,7 +108,7 @@ impl Translator<'_> {
         Predicate { slot, kind, words: [first, last, 0, 0] }
     }
 
-    /// What codes alone do not decide.
+    /// Returns a predicate that needs a full test, because codes alone cannot decide it.
     fn tested(&mut self, constraint: &Constraint, aspect: Aspect, first: u32, last: u32) -> Predicate {
         let slot = self.slots.acquire(constraint.attribute(), aspect);
         let test = self.sets.acquire(constraint, self.slots);
@@ -123,7 +123,7 @@ impl Translator<'_> {
     ) -> Option<Predicate> {
         let intervals: SmallVec<[(Key, Key); 2]> = intervals.collect();
         let (least, greatest) = (intervals[0].0, intervals[intervals.len() - 1].1);
-        // The least of all times has no key of its own, but as a first one it is no bound at all.
+        // The earliest time has no exact key, but as a lower bound it excludes nothing.
         let starts_exactly = least.is_exact || is_least_time(constraint);
         let is_exact =
             |&(first, last): &(Key, Key)| (first.is_exact || first == least && starts_exactly) && last.is_exact;
@@ -203,7 +203,8 @@ impl Translator<'_> {
         Predicate { kind: Kind::Edges, ..self.tested(constraint, Aspect::Order, first_code, last_code) }
     }
 
-    /// One of some words of the dictionary; none, and nothing changes, if their codes do not fit a mask.
+    /// Returns a predicate for a set of dictionary values. Returns `None` and changes nothing if their codes do not fit
+    /// in a mask.
     fn words(
         &mut self,
         constraint: &Constraint,
@@ -231,7 +232,7 @@ impl Translator<'_> {
         None
     }
 
-    /// Gives back what a predicate uses. Says the slot if nobody uses it any more.
+    /// Drops the references that a predicate holds. Returns its slot if that is now unused.
     pub(crate) fn release(&mut self, predicate: &Predicate) -> Option<u32> {
         if predicate.kind == Kind::Outline {
             self.sets.formulas.release_outline(predicate.words[2], self.slots);
@@ -273,7 +274,7 @@ impl Translator<'_> {
     }
 }
 
-/// Whether a set of times starts with the least of all.
+/// Returns whether a set of times starts at the earliest possible time.
 fn is_least_time(constraint: &Constraint) -> bool {
     match constraint.test() {
         Test::Absent | Test::Present => false,
@@ -281,7 +282,7 @@ fn is_least_time(constraint: &Constraint) -> bool {
     }
 }
 
-/// Whether a set of numbers or times reaches from the least to the greatest of its class.
+/// Returns whether a set of numbers or times includes both the least and the greatest value of its type.
 fn is_whole_line(constraint: &Constraint) -> bool {
     let Test::In(set) = constraint.test() else { return false };
     let mut numbers = set.numbers().intervals();

@@ -1,13 +1,13 @@
-//! The loops for processors with AVX2.
+//! Hand-written loops for AVX2.
 
 use super::{Entries, LANES, Probe, RecheckMask, passes};
 use crate::SubscriptionId;
 use std::arch::x86_64::*;
 
-/// Words of 32 bits in a vector.
+/// The number of 32-bit words in a vector.
 const EIGHT: usize = 8;
 
-/// By a byte: the places of its ones, a byte each, the lowest first.
+/// For each byte value, the indexes of its set bits, one per byte and lowest first.
 static ONES: [u64; 256] = {
     let (mut ones, mut byte) = ([0; 256], 1_usize);
     while byte < 256 {
@@ -17,14 +17,14 @@ static ONES: [u64; 256] = {
     ones
 };
 
-/// The places of the ones of a byte, a word each.
+/// Returns the indexes of a byte's set bits, one per word.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn set_bit_indexes(bits: u8) -> __m256i {
     _mm256_cvtepu8_epi32(_mm_cvtsi64_si128(ONES[usize::from(bits)] as i64))
 }
 
-/// As [`super::select_lanes`]. AVX2 compares no unsigned numbers, so this subtracts them, down to zero at most.
+/// Like [`super::select_lanes`]. AVX2 has no unsigned comparison, so this uses saturating subtraction.
 #[target_feature(enable = "avx2,popcnt")]
 pub(super) fn select<const N: usize>(
     probes: [Probe; N],
@@ -33,7 +33,7 @@ pub(super) fn select<const N: usize>(
     recheck: &mut RecheckMask,
 ) -> bool {
     let (zero, all) = (_mm256_setzero_si256(), |word: u16| _mm256_set1_epi16(word as i16));
-    // SAFETY: each half of the lanes is as many bytes as are loaded, wherever it lies.
+    // SAFETY: each half of the lanes has exactly the 32 bytes that are loaded, and the load needs no alignment.
     let load =
         |lanes: &[u16; LANES], half: usize| unsafe { _mm256_loadu_si256(lanes[half * LANES / 2..].as_ptr().cast()) };
     let zeros = |[low, high]: [__m256i; 2]| {
@@ -44,7 +44,7 @@ pub(super) fn select<const N: usize>(
     into.reserve(entries.numbers.len() * LANES);
     let (room, mut count, mut any) = (into.spare_capacity_mut().as_mut_ptr(), 0, 0);
     for (part, (numbers, recheck)) in entries.numbers.iter().zip(recheck).enumerate() {
-        // Not zero where the event is outside of a range; and how far it is inside of all.
+        // `outside` is non-zero where the event fails a range. `inside` is its least margin within all ranges.
         let (mut outside, mut inside) = ([zero; 2], [all(u16::MAX); 2]);
         for (probe, [words, spans]) in probes.iter().zip(&columns) {
             for half in 0..2 {
@@ -65,7 +65,8 @@ pub(super) fn select<const N: usize>(
             continue;
         }
         for (eight, bits) in numbers.as_chunks::<EIGHT>().0.iter().zip(certain.to_le_bytes()) {
-            // SAFETY: eight numbers are read. Eight are written behind at most as many as stand before these: there is room for all.
+            // SAFETY: eight numbers are read. Eight are written at `count`, which is at most the number of lanes before
+            // these, so they fit in the reserved capacity.
             unsafe {
                 let chosen =
                     _mm256_permutevar8x32_epi32(_mm256_loadu_si256(eight.as_ptr().cast()), set_bit_indexes(bits));
@@ -74,23 +75,24 @@ pub(super) fn select<const N: usize>(
             count += bits.count_ones() as usize;
         }
     }
-    // SAFETY: so many of the room were written.
+    // SAFETY: the first `count` elements of the spare capacity were written.
     unsafe { into.set_len(into.len() + count) };
     any != 0
 }
 
-/// As [`super::take_each_id`], eight at a time without a branch.
+/// Like [`super::take_each_id`], but eight at a time and without branches.
 #[target_feature(enable = "avx2,popcnt")]
 pub(super) fn take_ids(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<SubscriptionId>) {
-    // The padding is kept, as it is not below the limit, and then cut off.
+    // The padding is not below the limit, so it is kept and then truncated.
     let parts = numbers.len().div_ceil(EIGHT);
     let padding = parts * EIGHT - numbers.len();
     numbers.extend_from_slice(&[u32::MAX; EIGHT]);
     ids.reserve(parts * EIGHT);
     let (start, room, mut taken, mut kept) = (numbers.as_mut_ptr(), ids.spare_capacity_mut().as_mut_ptr(), 0, 0);
     for part in 0..parts {
-        // SAFETY: the eight numbers of a part are read. Eight ids, which are u64, and eight numbers are written, each behind at most as
-        // many as stand before the part. So there is room for the ids, and later parts stay as they are.
+        // SAFETY: the eight numbers of a part are read. Eight ids, which are `u64`, and eight numbers are written, at
+        // offsets no greater than the part's own. So the ids fit in the reserved capacity, and later parts are not
+        // overwritten.
         unsafe {
             let eight = _mm256_loadu_si256(start.add(part * EIGHT).cast());
             let others = _mm256_cmpeq_epi32(_mm256_max_epu32(eight, _mm256_set1_epi32(limit as i32)), eight);
@@ -105,22 +107,22 @@ pub(super) fn take_ids(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<Subscri
         }
     }
     numbers.truncate(kept - padding);
-    // SAFETY: so many of the room were written.
+    // SAFETY: the first `taken` elements of the spare capacity were written.
     unsafe { ids.set_len(ids.len() + taken) };
 }
 
-/// As [`super::find_passing_each`], eight at a time without a branch.
+/// Like [`super::find_passing_each`], but eight at a time and without branches.
 #[target_feature(enable = "avx2,popcnt")]
 pub(super) fn find_passing(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
-    // What is gathered are four bytes from a cell on, of which the first is meant.
+    // The gather reads four bytes at each bucket, of which only the first is used.
     let bound = _mm256_set1_epi32(buckets.len().saturating_sub(3).min(1 << 16) as i32);
     let low_byte = _mm256_set1_epi32(0xFF);
     into.reserve(words.len());
     let (room, mut count) = (into.spare_capacity_mut(), 0);
     let (parts, rest) = words.as_chunks::<EIGHT>();
     for (number, part) in parts.iter().enumerate() {
-        // SAFETY: the eight words of the part are read. All views are less than `bound`, from where on the cells have four bytes.
-        // Eight places are written to as many of the room.
+        // SAFETY: the eight words of the part are read. All views are checked to be below `bound`, so `buckets` has
+        // four bytes at each. Eight indexes are written to a slice of eight.
         unsafe {
             let words = _mm256_loadu_si256(part.as_ptr().cast());
             let views = _mm256_srli_epi32::<16>(words);
@@ -139,6 +141,6 @@ pub(super) fn find_passing(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
         room[count].write(index as u32);
         count += usize::from(passes(word, buckets));
     }
-    // SAFETY: so many of the room were written.
+    // SAFETY: the first `count` elements of the spare capacity were written.
     unsafe { into.set_len(into.len() + count) };
 }

@@ -1,12 +1,13 @@
-//! Loops that the compiler turns into vector code, once for each instruction set; the best one is chosen while the program runs.
+//! Vectorised loops, compiled once per instruction set and selected at run time.
 //!
-//! Most variants are one source. For AVX2 and AVX-512 three are written out; tests hold each variant against a plain one. This module is the only
-//! place with `unsafe`: a function compiled for an instruction set may be called only where the processor has it, and each call
-//! stands behind the question whether it does; inside of some, vectors are loaded from memory and stored there.
+//! Most variants come from the same source. Some loops are hand-written for AVX2 and AVX-512, and tests compare each
+//! variant with a scalar one. This is the crate's only `unsafe` code. A function compiled for an instruction set may
+//! run only on a CPU that has it, so each call follows a feature check. Some of those functions also load and store
+//! vectors through pointers.
 
 #![allow(unsafe_code, reason = "functions compiled for an instruction set, and their loads and stores")]
 
-/// Whether the processor has some instructions. A program that is built with `--cfg enroute_small` has the plain variants alone.
+/// Checks for CPU features. A build with `--cfg enroute_small` has only the portable variants.
 #[cfg(target_arch = "x86_64")]
 macro_rules! has {
     ($($instructions:tt),+) => {
@@ -14,7 +15,7 @@ macro_rules! has {
     };
 }
 
-/// Calls a function with some probes as an array. So it is compiled for each number of them, and keeps them in registers.
+/// Passes the probes as an array, so that the function is compiled for each count and keeps them in registers.
 #[cfg(target_arch = "x86_64")]
 macro_rules! with_array {
     ($function:path, $probes:expr, $($more:expr),+) => {
@@ -42,77 +43,77 @@ use super::postings::keys::passes;
 use crate::SubscriptionId;
 use enroute_tables::prefetch;
 
-/// Entries that are compared at once. Columns are padded to a multiple.
+/// The number of entries that are compared together. Columns are padded to a multiple of it.
 pub(super) const LANES: usize = 32;
 
-/// What an event has for one column or two. All tests have one form, so that no loop asks which it makes: an entry's *distance* must not be
-/// above its *bound*.
+/// The event's side of a test on one or two columns. All tests have the same form, so that the loops need no branch: an
+/// entry's *distance* must not exceed its *bound*.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Probe {
-    /// The (first) column.
+    /// The first column.
     column: u16,
-    /// The distance is this less the entry's word, cyclically, as far as it has the `bits`.
+    /// The distance is `base` minus the entry's word, wrapping, and masked with `bits`.
     base: u16,
     bits: u16,
-    /// The bound, unless the next column has one for each entry. Then it is zero, and `spans` has all ones.
+    /// The bound. If the next column has a bound for each entry, this is zero and `spans` is all ones.
     bound: u16,
     spans: u16,
-    /// Not zero if a distance of zero, or at the bound, leaves no doubt either.
+    /// Non-zero if a distance of zero or at the bound also needs no recheck.
     exact: u16,
 }
 
 impl Probe {
-    /// This position is at least that in the column.
+    /// Tests that `position` is at least the column's value.
     #[inline(always)]
     pub(super) fn at_least(column: u16, position: u16) -> Probe {
         Probe { column, base: position, bits: u16::MAX, bound: position, spans: 0, exact: 0 }
     }
 
-    /// This position is at most that in the column.
+    /// Tests that `position` is at most the column's value.
     #[inline(always)]
     pub(super) fn at_most(column: u16, position: u16) -> Probe {
         Probe { column, base: u16::MAX, bits: u16::MAX, bound: !position, spans: 0, exact: 0 }
     }
 
-    /// This position lies in the range of first position and span, which stand in two columns.
+    /// Tests that `position` is in the range whose start and span are in two columns.
     #[inline(always)]
     pub(super) fn range(column: u16, position: u16) -> Probe {
         Probe { column, base: position, bits: u16::MAX, bound: 0, spans: u16::MAX, exact: 0 }
     }
 
-    /// This bit is in the mask that stands in the column.
+    /// Tests that `bit` is set in the column's mask.
     #[inline(always)]
     pub(super) fn mask(column: u16, bit: u16) -> Probe {
         Probe { column, base: u16::MAX, bits: bit, bound: 0, spans: 0, exact: 1 }
     }
 
-    /// Its first and last column.
+    /// Returns the first and the last column.
     #[inline(always)]
     fn columns(self) -> [usize; 2] {
         [self.column, self.column + (self.spans & 1)].map(usize::from)
     }
 }
 
-/// At most 32 times [`LANES`] entries, column by column.
+/// At most 32 times [`LANES`] entries, stored in columns.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entries<'a> {
     pub(super) count: usize,
     pub(super) words: &'a [[u16; LANES]],
-    /// How many of the `words` a column takes.
+    /// The number of elements of `words` per column.
     pub(super) stride: usize,
-    /// A number for each entry, padded like a column.
+    /// One number per entry, padded like a column.
     pub(super) numbers: &'a [[u32; LANES]],
 }
 
 impl<'a> Entries<'a> {
-    /// The first and the last column of a probe, as long as the numbers.
+    /// Returns the first and the last column of a probe, cut to the length of `numbers`.
     #[inline(always)]
     fn columns(self, probe: Probe) -> [&'a [[u16; LANES]]; 2] {
         let ([first, last], parts) = (probe.columns(), self.numbers.len());
         [&self.words[first * self.stride..][..parts], &self.words[last * self.stride..][..parts]]
     }
 
-    /// Asks the processor for what selecting among them will need.
+    /// Prefetches the memory that [`select`] will read.
     #[inline(always)]
     pub(super) fn prefetch(self, probes: &[Probe]) {
         for probe in probes {
@@ -124,22 +125,22 @@ impl<'a> Entries<'a> {
         self.numbers.as_flattened().iter().step_by(LINE).for_each(prefetch);
     }
 
-    /// A bit for each lane of a part that has an entry.
+    /// Returns one bit for each occupied lane of a part.
     #[inline(always)]
     fn used(self, part: usize) -> u32 {
         u32::MAX >> ((part + 1) * LANES).saturating_sub(self.count)
     }
 }
 
-/// A bit for each entry.
+/// One bit for each entry that must be rechecked against its row.
 pub(super) type RecheckMask = [u32; 32];
 
-/// Does some work, compiled for the best instruction set as far as it is inlined.
+/// Runs `work`. As far as it is inlined, it is compiled for AVX2 if the CPU has that.
 #[inline]
 pub(super) fn vectorised<T>(work: impl FnOnce() -> T) -> T {
     #[cfg(target_arch = "x86_64")]
     if has!("avx2", "bmi1", "bmi2", "popcnt") {
-        // SAFETY: the processor has the instructions, as was just asked.
+        // SAFETY: the CPU features were just checked.
         return unsafe { with_avx2(work) };
     }
     work()
@@ -151,12 +152,13 @@ fn with_avx2<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Appends the numbers of the entries that pass all probes without a doubt. Marks those that pass with one, and says whether there are any.
+/// Appends the numbers of the entries that certainly pass all probes. Marks those that need a recheck, and returns
+/// whether there are any.
 #[inline]
 pub(super) fn select(probes: &[Probe], entries: Entries<'_>, into: &mut Vec<u32>, recheck: &mut RecheckMask) -> bool {
     #[cfg(target_arch = "x86_64")]
     if has!("avx512bw", "popcnt") {
-        // SAFETY: the processor has the instructions, as was just asked.
+        // SAFETY: the CPU features were just checked.
         return unsafe { with_array!(avx512::select, probes, entries, into, recheck) };
     }
     select_without_avx512(probes, entries, into, recheck)
@@ -171,7 +173,7 @@ fn select_without_avx512(
 ) -> bool {
     #[cfg(target_arch = "x86_64")]
     if has!("avx2", "popcnt") {
-        // SAFETY: the processor has the instructions, as was just asked.
+        // SAFETY: the CPU features were just checked.
         return unsafe { with_array!(avx2::select, probes, entries, into, recheck) };
     }
     select_lanes(probes, entries, into, recheck)
@@ -198,25 +200,25 @@ fn select_lanes(probes: &[Probe], entries: Entries<'_>, into: &mut Vec<u32>, rec
     recheck[..entries.numbers.len()].iter().any(|&recheck| recheck != 0)
 }
 
-/// One bit of each lane, which is all ones or all zeros.
+/// Packs lanes that are all ones or all zeros into one bit each.
 #[inline(always)]
 fn bits(lanes: &[u16; LANES]) -> u32 {
     let bytes = lanes.map(|lane| lane as u8);
     let mut bits = 0;
     for (index, eight) in bytes.as_chunks::<8>().0.iter().enumerate() {
-        // Multiplying moves bit 0 of byte k to bit 56 + k, with nothing carried in between.
+        // The multiplication moves bit 0 of byte k to bit 56 + k, without carries.
         let eight = (u64::from_le_bytes(*eight) & 0x0101_0101_0101_0101).wrapping_mul(0x0102_0408_1020_4080) >> 56;
         bits |= (eight as u32) << (8 * index);
     }
     bits
 }
 
-/// Appends the numbers below a limit to some ids, and keeps the others.
+/// Moves the numbers below `limit` to `ids`, and keeps the others.
 #[inline]
 pub(super) fn take_ids(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<SubscriptionId>) {
     #[cfg(target_arch = "x86_64")]
     if has!("avx512f", "popcnt") {
-        // SAFETY: the processor has the instructions, as was just asked.
+        // SAFETY: the CPU features were just checked.
         return unsafe { avx512::take_ids(numbers, limit, ids) };
     }
     take_ids_without_avx512(numbers, limit, ids);
@@ -226,7 +228,7 @@ pub(super) fn take_ids(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<Subscri
 fn take_ids_without_avx512(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<SubscriptionId>) {
     #[cfg(target_arch = "x86_64")]
     if has!("avx2", "popcnt") {
-        // SAFETY: the processor has the instructions, as was just asked.
+        // SAFETY: the CPU features were just checked.
         return unsafe { avx2::take_ids(numbers, limit, ids) };
     }
     take_each_id(numbers, limit, ids);
@@ -237,15 +239,16 @@ fn take_each_id(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<SubscriptionId
     numbers.retain(|&number| number >= limit);
 }
 
-/// Appends the places of those words that are true of an event with these cells: see [`passes`].
+/// Appends the indexes of the bucket words that an event with these buckets [`passes`].
 ///
 /// # Panics
-/// A word is about a view that has no cell, or, as cells are followed by three more, perhaps about one of those.
+///
+/// If a word's view is out of bounds. It may also panic if the view is in the last three bytes, which are padding.
 #[inline]
 pub(super) fn find_passing(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
     #[cfg(target_arch = "x86_64")]
     if has!("avx512f", "popcnt") {
-        // SAFETY: the processor has the instructions, as was just asked.
+        // SAFETY: the CPU features were just checked.
         return unsafe { avx512::find_passing(words, buckets, into) };
     }
     find_passing_without_avx512(words, buckets, into);
@@ -255,7 +258,7 @@ pub(super) fn find_passing(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
 fn find_passing_without_avx512(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
     #[cfg(target_arch = "x86_64")]
     if has!("avx2", "popcnt") {
-        // SAFETY: the processor has the instructions, as was just asked.
+        // SAFETY: the CPU features were just checked.
         return unsafe { avx2::find_passing(words, buckets, into) };
     }
     find_passing_each(words, buckets, into);
@@ -265,24 +268,24 @@ fn find_passing_each(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
     let (start, mut count) = (into.len(), 0);
     into.resize(start + words.len(), 0);
     for (index, &word) in words.iter().enumerate() {
-        // Without a branch, as nobody could predict it.
+        // This avoids a branch, which would be unpredictable.
         into[start + count] = index as u32;
         count += usize::from(passes(word, buckets));
     }
     into.truncate(start + count);
 }
 
-/// Numbers that are compared at once with one.
+/// The number of 32-bit words in a cache line.
 pub(super) const LINE: usize = 16;
 
-/// How many numbers of a line are at most this one.
+/// Counts the numbers in a line that are at most `number`.
 #[inline(always)]
 pub(super) fn count_up_to(line: &[u32; LINE], number: u32) -> usize {
-    // Counted in 32 bits, so that the compiler makes vector code of it.
+    // Counting in 32 bits lets the compiler vectorise this.
     line.iter().map(|&other| u32::from(other <= number)).sum::<u32>() as usize
 }
 
-/// The places of the ones.
+/// Returns the indexes of the set bits, lowest first.
 #[inline]
 pub(super) fn set_bits(bits: impl Into<u64>) -> impl Iterator<Item = usize> {
     let mut bits = bits.into();
@@ -296,22 +299,22 @@ pub(super) fn set_bits(bits: impl Into<u64>) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Bitmaps are padded to a multiple of so many words, a cache line.
+/// Bitmaps are padded to a multiple of this many words, which is one cache line.
 pub(super) const STRIP: usize = 8;
-/// Words that are united at once where there are so many.
+/// The number of words that are combined together in long bitmaps.
 const WIDE_STRIP: usize = 32;
 
-/// The union of some bitmaps, as far as `into` goes.
+/// Fills `into` with the union of the bitmaps.
 #[inline]
 pub(super) fn union_into(into: &mut [u64], bitmaps: &[&[u64]]) {
     #[cfg(target_arch = "x86_64")]
     {
         if has!("avx512f") {
-            // SAFETY: the processor has the instructions, as was just asked.
+            // SAFETY: the CPU features were just checked.
             return unsafe { union_avx512(into, bitmaps) };
         }
         if has!("avx2") {
-            // SAFETY: as above.
+            // SAFETY: the CPU features were just checked.
             return unsafe { union_avx2(into, bitmaps) };
         }
     }

@@ -1,6 +1,7 @@
 use super::*;
 
-/// A probe, and its plain meaning: of an entry's two words, whether it may match and whether it surely does.
+/// Returns a probe and its reference implementation, which maps an entry's two words to whether it may match and
+/// whether it certainly does.
 fn probe_and_meaning(kind: u16, column: u16, position: u16) -> (Probe, impl Fn([u16; 2]) -> (bool, bool)) {
     let bit = 1 << (position & 1);
     let probes = [Probe::at_least, Probe::at_most, Probe::range].map(|probe| probe(column, position));
@@ -16,7 +17,7 @@ fn probe_and_meaning(kind: u16, column: u16, position: u16) -> (Probe, impl Fn([
 #[test]
 fn all_variants_select_the_same_entries() {
     let mut random = enroute_testkit::Random(1);
-    // Few different positions, so that some stand at the ends of ranges.
+    // There are few distinct positions, so that some fall on the ends of ranges.
     let mut position = || *random.pick(&[0, 1, 2, 3, 0x8000, 0x8002, u16::MAX - 1, u16::MAX]);
     let (stride, mut selected) = (4, 0);
     let numbers: Vec<u32> = (100..).take(stride * LANES).collect();
@@ -67,7 +68,7 @@ fn all_variants_find_the_same_words() {
     let mut next = |bound| random.below(bound) as u32;
     let buckets: Vec<u8> = (0..40).map(|_| next(4) as u8 * 85).collect();
     for length in 0..200 {
-        // The last three cells are there for what reads four at once.
+        // The last three buckets are padding for four-byte reads.
         let words: Vec<u32> = (0..length).map(|_| next(37) << 16 | (next(4) * 85) << 8 | next(256)).collect();
         let plainly = words.iter().zip(0..).filter(|(word, _)| passes(**word, &buckets)).map(|(_, index)| index);
         let expected: Vec<u32> = std::iter::once(7).chain(plainly).collect();
@@ -115,11 +116,11 @@ fn all_variants_compute_the_same_union() {
         #[cfg(target_arch = "x86_64")]
         {
             if is_x86_feature_detected!("avx2") {
-                // SAFETY: the processor has the instructions, as was just asked.
+                // SAFETY: the CPU features were just checked.
                 check(&|into| unsafe { union_avx2(into, &bitmaps) });
             }
             if is_x86_feature_detected!("avx512f") {
-                // SAFETY: as above.
+                // SAFETY: the CPU features were just checked.
                 check(&|into| unsafe { union_avx512(into, &bitmaps) });
             }
         }

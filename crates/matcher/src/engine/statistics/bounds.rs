@@ -1,12 +1,12 @@
-//! The codes that cells start with, so that a code's place among them is found by looking at two cache lines.
+//! The bucket boundaries of a histogram, laid out so that a search reads only two cache lines.
 
 use crate::engine::simd::{LINE, count_up_to};
 use enroute_tables::prefetch;
 
-/// The most codes: as many as the lines that one line can be about have.
+/// The most boundaries that one index line and its leaf lines can hold.
 const MAX_BOUNDS: usize = LINE * LINE;
 
-/// The codes in a cache line.
+/// One cache line of codes.
 #[derive(Clone, Copy, Debug)]
 #[repr(align(64))]
 struct Line([u32; LINE]);
@@ -15,12 +15,13 @@ struct Line([u32; LINE]);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bounds {
     count: usize,
-    /// First the last code of each of the others, if there are several, then these. Behind the last code it is filled up with the greatest.
+    /// An index line with the last code of each leaf line, if there are several, and then the leaf lines. Unused
+    /// entries hold `u32::MAX`.
     lines: Box<[Line]>,
 }
 
 impl Line {
-    /// How many of its codes are at most this one.
+    /// Counts the codes that are at most `code`.
     #[inline(always)]
     fn up_to(&self, code: u32) -> usize {
         count_up_to(&self.0, code)
@@ -28,7 +29,7 @@ impl Line {
 }
 
 impl Bounds {
-    /// Of codes that are in ascending order, 256 at most.
+    /// Takes at most 256 codes in ascending order.
     pub(crate) fn new(codes: &[u32]) -> Bounds {
         assert!(codes.len() <= MAX_BOUNDS, "more codes than two lines can tell apart");
         let lines = codes.chunks(LINE).map(|codes| {
@@ -48,7 +49,7 @@ impl Bounds {
         self.count
     }
 
-    /// How many of the codes are at most this one.
+    /// Counts the codes that are at most `code`.
     #[inline(always)]
     pub(crate) fn up_to(&self, code: u32) -> usize {
         let before = match &*self.lines {
@@ -67,7 +68,7 @@ impl Bounds {
         (index < self.count).then(|| self.lines[line].0[index % LINE])
     }
 
-    /// Asks the processor for what finding a place begins with.
+    /// Prefetches the line that a search reads first.
     #[inline]
     pub(crate) fn prefetch(&self) {
         if let Some(line) = self.lines.first() {

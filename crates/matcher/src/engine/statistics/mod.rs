@@ -1,4 +1,4 @@
-//! Running statistics: what values look like, and the lenses that divide them into cells.
+//! Running statistics: samples of values, and the histograms that divide them into buckets.
 
 mod bounds;
 
@@ -8,14 +8,13 @@ use enroute_tables::{Order, hash_number, prefetch};
 use std::cmp::Ordering;
 use std::mem::size_of;
 
-/// Fewer observed values than this say less than the operands do.
+/// With fewer observed values than this, the operands are a better guide.
 pub(super) const MIN_SAMPLE: usize = 64;
-/// The most codes that a sample keeps.
 const SAMPLE_SIZE: usize = 256;
-/// The most cells of a lens; cell 0 is absence, and two more are left free.
+/// The most buckets in a histogram. Bucket 0 is absence, and two more numbers stay unused.
 pub(super) const MAX_BUCKETS: usize = 253;
 
-/// Codes seen lately: the first [`SAMPLE_SIZE`] as they come, later ones in place of others.
+/// A sample of recent codes. It keeps the first [`SAMPLE_SIZE`], and later codes replace earlier ones.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sample {
     codes: Vec<u32>,
@@ -29,7 +28,8 @@ impl Sample {
             self.codes.push(code);
             return;
         }
-        // Late values replace one in four times: the sample turns over in about a thousand values, and follows a drift.
+        // One later value in four replaces an earlier one. The sample turns over in about a thousand values, so it
+        // follows drift.
         let mixed = self.seen.wrapping_mul(0x9E37_79B9);
         if mixed >> 30 == 0 {
             self.codes[(mixed >> 16) as usize % SAMPLE_SIZE] = code;
@@ -45,38 +45,40 @@ impl Sample {
     }
 }
 
-/// For each cell some bits.
+/// One bit set per bucket.
 pub(super) type Posted = [u32; 256];
 
-/// Divides the codes of a slot into cells of about equal probability, numbered from 1 in their order.
+/// An equi-depth histogram: it divides a slot's codes into buckets of about equal probability, numbered from 1 in
+/// order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Histogram {
-    /// The generation it was made for; 0 if it never was.
+    /// The generation that it was built for, or 0 if it was never built.
     pub(super) generation: u32,
-    /// How probably an event had a value in the slot when it was made.
+    /// The probability that an event had a value in the slot, at the time of building.
     pub(super) present: f32,
-    /// Whether that was before it was known what values look like.
+    /// Whether it was built from too few values.
     is_early: bool,
     /// The least and the greatest code of the sample.
     least: u32,
     greatest: u32,
-    /// The first codes of the cells 2, 3, ...
+    /// The first code of each bucket after the first.
     bounds: Bounds,
-    /// The probability, in 1/65535, of all cells up to this one.
+    /// The cumulative probability up to and including each bucket, in units of 1/65535.
     cumulative: Box<[u16]>,
-    /// The probability of a value that is not frequent.
+    /// The probability of one infrequent value.
     one: f32,
-    /// What a cell has in a sample by which the value it starts with is frequent.
+    /// If a bucket is more probable than this, its first value counts as frequent.
     frequent: f32,
-    /// The numbers from one cell to the next: few cells lie far apart, so that they are told apart by the upper bits of their numbers
-    /// too.
+    /// The distance between consecutive bucket numbers. A few buckets are spread out, so that the upper bits of their
+    /// numbers differ too.
     step: u8,
-    /// By cell: the kinds of the key cells that hold it and under which entries were posted, as bits. See [`super::postings::keys`].
+    /// For each bucket, one bit per kind of bucket range that contains it and has had entries posted. See
+    /// [`super::postings::keys`].
     pub(super) posted: Option<Box<Posted>>,
 }
 
 impl Histogram {
-    /// From samples of codes, in any order.
+    /// Builds a histogram from sampled codes in any order.
     pub(super) fn new(generation: u32, present: f32, mut codes: Vec<u32>) -> Histogram {
         codes.order();
         let codes = smoothed(&codes);
@@ -109,19 +111,19 @@ impl Histogram {
         }
     }
 
-    /// The cell of a code that is not absence's.
+    /// Returns the bucket of a non-zero code.
     #[inline(always)]
     pub(super) fn bucket(&self, code: u32) -> u8 {
         self.number(self.index(code))
     }
 
-    /// Asks the processor for what finding a code's cell begins with.
+    /// Prefetches the line that a bucket search reads first.
     #[inline]
     pub(super) fn prefetch(&self) {
         self.bounds.prefetch();
     }
 
-    /// Asks the processor for what stands about a cell.
+    /// Prefetches a bucket's element of `posted`.
     #[inline]
     pub(super) fn prefetch_posted(&self, bucket: u8) {
         if let Some(posted) = &self.posted {
@@ -129,7 +131,7 @@ impl Histogram {
         }
     }
 
-    /// How many cells lie before the one of a code.
+    /// Returns the number of buckets before that of `code`.
     #[inline(always)]
     fn index(&self, code: u32) -> usize {
         self.bounds.up_to(code)
@@ -140,15 +142,15 @@ impl Histogram {
         1 + index as u8 * self.step
     }
 
-    /// The code that a cell starts with.
+    /// Returns the first code of the bucket at `index`.
     fn start(&self, index: usize) -> u32 {
         index.checked_sub(1).and_then(|before| self.bounds.get(before)).unwrap_or(self.least)
     }
 
-    /// The position of a key that is not absence's: its cell in the upper byte, and below where it lies inside of that. Positions
-    /// are even and keep the order of keys; absence has 0.
+    /// Returns the *position* of a non-zero key: its bucket in the upper byte, and its offset within the bucket in the
+    /// lower. Positions are even and preserve the order of keys. Absence has position 0.
     ///
-    /// The value that a cell starts with, which a frequent value does, has a position of its own: see [`is_sharp`].
+    /// The first value of a bucket has a position to itself, and a frequent value is always first: see [`is_sharp`].
     #[inline(always)]
     pub(super) fn position(&self, key: u64) -> u16 {
         let code = code_of(key);
@@ -167,7 +169,7 @@ impl Histogram {
         u16::from(self.number(index)) << 8 | inside << 1
     }
 
-    /// The probability of the cells from `first` to `last`, given that there is a value.
+    /// Returns the probability of the buckets `first..=last`, given that there is a value.
     pub(super) fn probability(&self, first: u8, last: u8) -> f32 {
         let up_to = |bucket: u8| match bucket {
             0 => 0,
@@ -177,20 +179,20 @@ impl Histogram {
         share as f32 / 65_535.0 + 0.001
     }
 
-    /// The probability of one code.
+    /// Returns the probability of one code.
     pub(super) fn probability_of(&self, code: u32) -> f32 {
         self.probability_in(code, self.bucket(code))
     }
 
-    /// The probability of one code that lies in this cell.
+    /// Returns the probability of one code in a known bucket.
     pub(super) fn probability_in(&self, code: u32, bucket: u8) -> f32 {
         let whole = self.probability(bucket, bucket);
-        // What is frequent has a cell that starts with it.
+        // A frequent code is the first of its bucket.
         let is_start = self.start(usize::from((bucket - 1) / self.step)) == code;
         if is_start && whole > self.frequent { whole } else { self.one.min(whole) }
     }
 
-    /// Whether events that look like this would have given quite another lens.
+    /// Returns whether these observations would give a substantially different histogram.
     pub(super) fn has_drifted(&self, present: f32, sample: &Sample) -> bool {
         if (present - self.present).abs() > 0.05 + 0.5 * present.min(self.present) {
             return true;
@@ -211,8 +213,8 @@ impl Histogram {
         if (1..4).map(|quarter| buckets * quarter / 4).filter(|&count| count > 0).any(|count| is_off(count - 1)) {
             return true;
         }
-        // What was frequent has cells that start with it. If most of what is seen now is something else, there are more different
-        // values than the few that gave these cells.
+        // Frequent values start their buckets. If most values now start none, there are more distinct values than the
+        // few that the histogram was built from.
         let between = sample.codes.iter().zip(&indexes).filter(|&(&code, &index)| self.start(index) != code).count();
         buckets < MAX_BUCKETS / 2 && 2 * between > total
     }
@@ -223,8 +225,9 @@ impl Histogram {
     }
 }
 
-/// Replaces each code of a sorted sample by the mean of the nine around it, if these all differ. The gaps of a sample differ by chance.
-/// Most values would lie in the wide ones, and share their cell with the ends of many ranges.
+/// Replaces each code of a sorted sample with the mean of the nine around it, if those are distinct. The gaps in a
+/// sample vary by chance. Without smoothing, most values would fall into the wide gaps and share their bucket with the
+/// ends of many ranges.
 fn smoothed(codes: &[u32]) -> Vec<u32> {
     const NEIGHBOURS: usize = 9;
     let mut smoothed = codes.to_vec();
@@ -237,11 +240,11 @@ fn smoothed(codes: &[u32]) -> Vec<u32> {
     smoothed
 }
 
-/// How often a value stands in a sample at most that is not frequent there.
+/// A value that occurs more often than this in a sample is frequent.
 const MAX_RARE_COUNT: usize = 2;
 
-/// How probable one value is of those that are not frequent in a sorted sample: the fewer of them are in it twice, the more there are
-/// elsewhere.
+/// Estimates the probability of one infrequent value from a sorted sample. The fewer such values occur twice, the more
+/// distinct ones exist.
 fn rare_probability(codes: &[u32]) -> f32 {
     let (mut once, mut twice) = (0, 0);
     for equal in codes.chunk_by(|a, b| a == b) {
@@ -252,29 +255,29 @@ fn rare_probability(codes: &[u32]) -> f32 {
         }
     }
     let rare = once + MAX_RARE_COUNT * twice;
-    // Pairs are what a square of as many has of equal ones; less than a half says no more than a half.
+    // This is a birthday estimate from the number of equal pairs. A sample without any counts as half a pair.
     (twice as f32).max(0.5) * 2.0 / (rare.max(1) * codes.len().max(1)) as f32
 }
 
-/// Where inside of its cell the value lies that the cell starts with.
+/// The offset of a bucket's first value within the bucket.
 const START: u16 = 1;
 
-/// Whether no other key has this position.
+/// Returns whether exactly one key has this position.
 pub(super) fn is_sharp(position: u16) -> bool {
     position & 255 == START << 1
 }
 
-/// The weight of what subscriptions say of the frequency of an attribute, in events.
+/// The weight, in events, of the prior that subscriptions give for an attribute's frequency.
 const PRIOR_WEIGHT: f32 = 16.0;
 
-/// What matching has seen of one slot.
+/// The observed values of one slot.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SlotStatistics {
     pub(super) present: f32,
     pub(super) sample: Sample,
 }
 
-/// What matching has seen: one event in [`Observations::SAMPLING_INTERVAL`].
+/// The statistics of matched events, from a sample of one in [`Observations::SAMPLING_INTERVAL`].
 #[derive(Clone, Debug, Default)]
 pub(super) struct Observations {
     pub(super) events: f32,
@@ -282,12 +285,13 @@ pub(super) struct Observations {
 }
 
 impl Observations {
-    /// How many events pass by for one that is looked at, on average.
+    /// On average, one event in this many is sampled.
     pub(super) const SAMPLING_INTERVAL: u32 = 8;
-    /// After so many, all counts are halved, so that old ones fade.
+    /// At this many events all counts are halved, so that old events lose weight.
     const DECAY_EVENTS: f32 = 8192.0;
 
-    /// Whether the event of this number is to be looked at. Which ones are has no period, as that might be one of the events.
+    /// Returns whether to sample the event with this number. The choice is hashed, so that it cannot lock onto a period
+    /// in the events.
     #[inline]
     pub(super) fn wants(number: u32) -> bool {
         hash_number(number.into(), 0).is_multiple_of(Self::SAMPLING_INTERVAL.into())
@@ -297,7 +301,7 @@ impl Observations {
         self.events += 1.0;
     }
 
-    /// How probably an event has a value in a slot; `prior` is what subscriptions say of it.
+    /// Returns the probability that an event has a value in a slot. `prior` is the estimate from subscriptions.
     pub(super) fn present(&self, slot: u32, prior: f32) -> f32 {
         let seen = self.slots.get(slot as usize).map_or(0.0, |seen| seen.present);
         (seen + PRIOR_WEIGHT * prior.min(1.0)) / (self.events + PRIOR_WEIGHT)
@@ -335,7 +339,7 @@ impl Observations {
     }
 }
 
-/// How frequent hashes are, roughly.
+/// Approximate frequencies of hashes, in a fixed array of counters.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FrequencySketch {
     counts: Vec<u32>,
@@ -344,12 +348,12 @@ pub(super) struct FrequencySketch {
 
 impl FrequencySketch {
     const COUNTERS: usize = 4096;
-    /// Fewer have no counts yet.
+    /// Counting starts after this many hashes.
     const MIN_TOTAL: u32 = 256;
-    /// All counts are halved when they sum up to so many.
+    /// At this total, all counts are halved.
     const DECAY_TOTAL: u32 = 1 << 20;
 
-    /// Counts a hash in; says its share of all, about.
+    /// Counts a hash, and returns its approximate share of the total.
     pub(super) fn share(&mut self, hash: u32) -> f32 {
         self.total += 1;
         if self.total < Self::MIN_TOTAL {
@@ -366,7 +370,7 @@ impl FrequencySketch {
         }
         let count = &mut self.counts[hash as usize % Self::COUNTERS];
         *count += 1;
-        // What shares the place by chance is subtracted: twice the average, as some places get far more.
+        // Subtracts the expected collisions. It uses twice the average, because some counters get far more.
         (*count as f32 - 2.0 * self.total as f32 / Self::COUNTERS as f32).max(0.0) / self.total as f32
     }
 
@@ -381,7 +385,7 @@ mod tests {
 
     #[test]
     fn buckets_are_ordered_and_about_equally_probable() {
-        // Values as skewed as can be: powers.
+        // Cubes give a strongly skewed distribution.
         let codes: Vec<u32> = (0..1_000).map(|number| 10 + number * number * number).collect();
         let histogram = Histogram::new(1, 1.0, codes.clone());
         assert!(codes.windows(2).all(|pair| histogram.bucket(pair[0]) <= histogram.bucket(pair[1])));
@@ -399,7 +403,7 @@ mod tests {
         let shared = (1_000..101_000)
             .filter(|&number| histogram.bucket(code(number)) == histogram.bucket(code(!number)))
             .count();
-        // Cells of the very same width would give 395, the sample's own gaps twice as many.
+        // Buckets of exactly equal width would give 395, and the sample's raw gaps twice as many.
         assert!((350..550).contains(&shared), "{shared}");
     }
 
@@ -431,7 +435,7 @@ mod tests {
     fn a_small_histogram_has_drifted_once_there_are_more_values() {
         let sample = |values: u32| {
             let mut sample = Sample::default();
-            // In no order that the sample could be caught by.
+            // The order is scrambled, so that it does not correlate with the sample's replacement.
             for number in 0..10_000_u32 {
                 sample.add(number.wrapping_mul(2_654_435_761) >> 8 & (values - 1));
             }

@@ -1,4 +1,4 @@
-//! Who asks for an entry: subscriptions, their owners, and groups of subscriptions that ask for the same.
+//! The subscribers of entries: subscriptions, their owners, and groups of subscriptions that share an entry.
 
 pub(super) mod owner_tag;
 mod position_index;
@@ -14,54 +14,54 @@ use position_index::PositionIndex;
 use std::collections::BTreeMap;
 use std::mem::size_of;
 
-/// Marks rows that are a list of several.
+/// A flag in [`Subscription::rows`] for the number of a list of several rows.
 const SEVERAL: u32 = 1 << 31;
-/// The rows of FALSE.
+/// The rows of the filter FALSE, which has none.
 const NO_ROWS: u32 = u32::MAX;
-/// Marks the number of a subscription where others have the number of their only row.
+/// A flag in [`Subscribers::by_id`] for a subscription number, as opposed to a row.
 const NUMBER: u32 = 1 << 31;
 
-/// Marks the number of a group among the ids of a [`CompactGroup`].
+/// A flag for a group number among the ids of a [`CompactGroup`].
 const SPILLED: u32 = 1 << 31;
-/// The most subscriptions of a [`CompactGroup`].
+/// The most subscriptions in a [`CompactGroup`].
 const COMPACT_IDS: usize = 7;
 
-/// For so many groups at a time the processor is told what will be needed.
+/// Groups are prefetched in batches of this size.
 pub(super) const PREFETCH_GROUPS: usize = 32;
 
-/// A subscription.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Subscription {
     pub(super) id: SubscriptionId,
     pub(super) owner: u32,
-    /// Its row; with [`SEVERAL`] the number of a list of rows; or [`NO_ROWS`], which vacant places have too.
+    /// The only row, the number of a list of rows with [`SEVERAL`], or [`NO_ROWS`]. Vacant subscriptions also have
+    /// `NO_ROWS`.
     rows: u32,
 }
 
-/// How a subscription is found.
+/// The result of looking up a subscription id.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Location {
-    /// By its only row, which no other subscription has.
+    /// The subscription's only row, which it does not share.
     Row(u32),
-    /// By its number.
+    /// The subscription's number.
     Subscription(u32),
 }
 
-/// Subscriptions that ask for the same entry.
+/// The subscriptions that share one entry.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Group {
-    /// Those that have no other entry.
+    /// The ids of the subscriptions that have no other entry.
     pub(super) alone: Vec<SubscriptionId>,
-    /// The numbers of the others.
+    /// The numbers of the other subscriptions.
     pub(super) others: Vec<u32>,
-    /// How many there are of each owner.
+    /// The number of subscriptions of each owner.
     pub(super) owners: BTreeMap<u32, u32>,
     alone_positions: PositionIndex,
     other_positions: PositionIndex,
 }
 
 impl Group {
-    /// Adds a subscription, by its id if it has no other entry.
+    /// Adds a subscription. `only` is its id if it has no other entry.
     pub(super) fn add(&mut self, number: u32, only: Option<SubscriptionId>, owner: u32) {
         match only {
             Some(id) => {
@@ -76,7 +76,7 @@ impl Group {
         *self.owners.entry(owner).or_default() += 1;
     }
 
-    /// Removes a subscription; whether it was the last.
+    /// Removes a subscription, and returns whether it was the last.
     pub(super) fn remove(&mut self, number: u32, only: Option<SubscriptionId>, owner: u32) -> bool {
         let is_in = "every subscription is in its group";
         match only {
@@ -107,8 +107,9 @@ impl Group {
     }
 }
 
-/// A group in half a cache line: most groups are small, and an event may match thousands. First stand the ids, last their count.
-/// A group that is large, or has a long id or a subscription with other entries, has its number with [`SPILLED`] for its only id.
+/// A group in half a cache line, because most groups are small and an event may match thousands. The ids come first,
+/// and their count is last. If a group is large, has a long id, or has a subscription with other entries, its only id
+/// is its number with [`SPILLED`].
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(align(32))]
 struct CompactGroup([u32; COMPACT_IDS + 1]);
@@ -137,21 +138,21 @@ struct OwnerUse {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Subscribers {
     subscriptions: Pages<Subscription>,
-    /// By the id: the row of a subscription that has it to itself and no other, since that row names the
-    /// subscription; else the subscription's [`NUMBER`].
+    /// Maps an id to the subscription's row, if it has only one and does not share it, because that row names the
+    /// subscription. Otherwise it maps to the subscription's number with [`NUMBER`].
     by_id: Directory,
     lists: Pages<Box<[u32]>>,
     owners: Pages<OwnerUse>,
     by_owner: Directory,
     pub(super) groups: Pages<Group>,
-    /// By group.
+    /// Indexed by group number.
     compact_groups: Pages<CompactGroup>,
     count: usize,
     owner_count: usize,
 }
 
 impl Subscribers {
-    /// Asks the processor for what finding an id will need.
+    /// Prefetches the lookup of an id.
     pub(super) fn prefetch_id(&self, id: SubscriptionId) {
         self.by_id.prefetch(self.by_id.hash(id));
     }
@@ -168,7 +169,8 @@ impl Subscribers {
         Some(if target & NUMBER == 0 { Location::Row(target) } else { Location::Subscription(target & !NUMBER) })
     }
 
-    /// Adds a subscription that is not there, without rows; says its number and its owner's. It is found once it has rows.
+    /// Adds a new subscription, and returns its number and its owner's number. It can be found only after
+    /// [`Subscribers::set_rows`].
     pub(super) fn insert(&mut self, id: SubscriptionId, owner: Owner) -> (u32, u32) {
         let hash = self.by_owner.hash(owner);
         let known = self.by_owner.find(hash, |number| self.owners[number].owner == owner);
@@ -184,7 +186,7 @@ impl Subscribers {
         (number, owner)
     }
 
-    /// Notes the rows of a subscription that had none. If it is the only one's, the row names it.
+    /// Sets the rows of a new subscription. `is_exclusive` says that it has one row and does not share it.
     pub(super) fn set_rows(&mut self, number: u32, rows: &[u32], is_exclusive: bool) {
         let (rows, target) = match rows {
             [] => (NO_ROWS, number | NUMBER),
@@ -195,7 +197,7 @@ impl Subscribers {
         self.by_id.insert(self.by_id.hash(self.subscriptions[number].id), target);
     }
 
-    /// Notes that a row of this subscription is no longer its own.
+    /// Records that a row of this subscription has become shared.
     pub(super) fn share_row(&mut self, number: u32) {
         let Subscription { id, rows, .. } = self.subscriptions[number];
         let hash = self.by_id.hash(id);
@@ -204,7 +206,6 @@ impl Subscribers {
         }
     }
 
-    /// The rows of a subscription.
     pub(super) fn rows(&self, number: u32) -> &[u32] {
         let rows = &self.subscriptions[number].rows;
         match *rows {
@@ -214,7 +215,7 @@ impl Subscribers {
         }
     }
 
-    /// Removes a subscription whose rows no longer name it.
+    /// Removes a subscription that no row refers to any more.
     pub(super) fn remove(&mut self, number: u32) {
         let Subscription { id, owner, rows } = self.subscriptions[number];
         let hash = self.by_id.hash(id);
@@ -236,12 +237,11 @@ impl Subscribers {
         }
     }
 
-    /// Asks the processor for a subscription.
     pub(super) fn prefetch_subscription(&self, number: u32) {
         prefetch(&self.subscriptions[number]);
     }
 
-    /// Adds a subscription to a group, or removes one.
+    /// Applies `change` to a group, and updates its compact form.
     pub(super) fn change_group<T>(&mut self, number: u32, change: impl FnOnce(&mut Group) -> T) -> T {
         let changed = change(&mut self.groups[number]);
         while self.compact_groups.bound() <= number as usize {
@@ -251,20 +251,20 @@ impl Subscribers {
         changed
     }
 
-    /// Asks the processor for what reporting a group begins with.
+    /// Prefetches the compact form of a group.
     #[inline]
     pub(super) fn prefetch_group(&self, group: u32) {
         prefetch(&self.compact_groups[group]);
     }
 
-    /// Appends the subscriptions of the groups in a reading.
+    /// Appends the subscriptions of the groups in [`EventState::tags`] to `out`.
     #[inline(always)]
     pub(super) fn report(&self, state: &mut EventState, marks: &mut Marks, out: &mut Vec<SubscriptionId>) {
         let EventState { tags: groups, compact_ids: words, .. } = state;
         words.clear();
         words.resize(groups.len() * COMPACT_IDS + 1, 0);
         let mut count = 0;
-        // Without a branch, as nobody could predict it. So the processor also waits for many briefs at a time.
+        // This avoids an unpredictable branch, which also lets the cache misses of many groups overlap.
         for &group in groups.iter() {
             let compact = &self.compact_groups[group].0;
             words[count..][..COMPACT_IDS + 1].copy_from_slice(compact);
@@ -307,12 +307,12 @@ impl Subscribers {
         self.owner_count
     }
 
-    /// Every subscription's number is smaller.
+    /// Returns an exclusive upper bound on subscription numbers.
     pub(super) fn bound(&self) -> usize {
         self.subscriptions.bound()
     }
 
-    /// Every owner's number is smaller.
+    /// Returns an exclusive upper bound on owner numbers.
     pub(super) fn owner_bound(&self) -> usize {
         self.owners.bound()
     }

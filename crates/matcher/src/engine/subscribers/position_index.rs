@@ -1,28 +1,28 @@
-//! Where members stand in a long list, so that nobody has to search it to remove one.
+//! Finds the position of a member in a long list, so that removing it needs no linear search.
 
 use crate::engine::random_secrets;
 use enroute_tables::{Flat, hash_number};
 use std::mem::size_of;
 
-/// Shorter lists are searched.
+/// Shorter lists are searched linearly.
 const MIN_INDEXED_LEN: usize = 64;
 
-/// Finds members of a list that somebody else keeps, by a key that each of them has. Several may have the same.
+/// Indexes a list that the caller stores, by a key of each member. Keys need not be unique.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PositionIndex {
-    /// None if the list is short.
+    /// `None` while the list is short.
     table: Option<Box<Table>>,
 }
 
 #[derive(Clone, Debug)]
 struct Table {
-    /// Of all members, by their keys.
+    /// The indexes of all members, hashed by their keys.
     indexes: Flat<u32>,
     secret: u64,
 }
 
 impl PositionIndex {
-    /// Notes that a member was appended, and that there are `count` now. `key_at` says the key at a place.
+    /// Records that a member was appended, making `count` in total. `key_at` returns the key at an index.
     pub(crate) fn append(&mut self, count: usize, key_at: impl Fn(usize) -> u64) {
         let first_new = match self.table {
             Some(_) => count - 1,
@@ -37,7 +37,8 @@ impl PositionIndex {
         }
     }
 
-    /// The place of a member with this key, to be removed from there; the last of the `count` members has to take its place.
+    /// Unregisters a member with this key, and returns its index. The caller must move the last of the `count` members
+    /// there.
     pub(crate) fn take(&mut self, key: u64, count: usize, key_at: impl Fn(usize) -> u64) -> Option<usize> {
         let Some(table) = &mut self.table else { return (0..count).find(|&index| key_at(index) == key) };
         let Table { indexes, secret } = &mut **table;
@@ -64,7 +65,7 @@ mod tests {
     use super::*;
     use std::cell::Cell;
 
-    /// Fills a list with these keys, then removes them in this order; says how many keys one removal looked at, at most.
+    /// Fills a list with `keys`, removes them in `order`, and returns the most keys that one removal read.
     fn max_lookups(mut keys: Vec<u64>, order: impl IntoIterator<Item = u64>) -> usize {
         let mut indexes = PositionIndex::default();
         for count in 1..=keys.len() {
@@ -107,7 +108,7 @@ mod tests {
                 let key = keys[next as usize % keys.len()];
                 let index = indexes.take(key, keys.len(), |index| keys[index]).expect("it is there");
                 assert_eq!(keys.swap_remove(index), key);
-                // One comes for every third that goes.
+                // One member is added for every third removal.
                 next += 1;
                 if next % 3 == 0 {
                     keys.push(next);

@@ -1,5 +1,5 @@
-//! Entries that differ in the constants of their formulas only, such as `kind = 'k' AND price * 3 > qty + 17`: they are one row, which has
-//! all that they have in common, and these variants of it.
+//! Entries that differ only in the constants of their formulas, such as `kind = 'k' AND price * 3 > qty + 17`, share
+//! one row. The row has their common part, and each subscription's constants are a *variant*.
 
 use super::position_index::PositionIndex;
 use crate::SubscriptionId;
@@ -10,35 +10,35 @@ use enroute_filter::{Constants, Number, Room};
 use enroute_tables::prefetch;
 use std::mem::size_of;
 
-/// Members that may stand in order: one that comes moves all that stand behind it.
+/// The most members that are kept sorted, because an insertion shifts all later ones.
 const MAX_ORDERED: usize = 4096;
 
-/// Who asks for a row, with the constants of each.
+/// The subscribers of one row, each with its constants.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Variants {
     ids: Vec<SubscriptionId>,
     members: Vec<Member>,
-    /// Of members, by their numbers. Those that stand in order are searched.
+    /// Finds members by subscription number. While they are sorted, they are searched linearly instead.
     indexes: PositionIndex,
-    /// Whether some subscription has other rows, too.
+    /// Whether any subscription also has other rows.
     has_others: bool,
-    /// Whether members stand in the order of the only constant in which they differ, if there is one: then those whose formulas say yes stand
-    /// together. They do as long as there were never more than [`MAX_ORDERED`].
+    /// Whether the members are sorted by the only constant in which they differ, so that the matching ones are
+    /// contiguous. Sorting ends for good once there are more than [`MAX_ORDERED`].
     is_ordered: bool,
-    /// By bits: the constants for which that is so.
+    /// One bit for each constant by which sorting makes the matches contiguous.
     ordering: u64,
-    /// The first constants of all members, then the second ones, and so on, each with room for some more.
+    /// One column per constant, each `room` values long.
     constants: Vec<f64>,
     room: u32,
-    /// No constant was larger, whatever its sign, but for infinity.
+    /// An upper bound on the magnitude of the finite constants.
     largest: f64,
-    /// By bits: which of the first columns have had one constant only.
+    /// One bit for each of the first 64 columns that has only ever held one value.
     alike: u64,
-    /// The [`Outline`](enroute_filter::Outline) as the row names it.
+    /// The number of the row's [`Outline`](enroute_filter::Outline).
     outline: u32,
 }
 
-/// A subscription that asks for one variant, and its owner, by their numbers.
+/// The numbers of a variant's subscription and of its owner.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Member {
     pub(crate) number: u32,
@@ -46,7 +46,7 @@ pub(crate) struct Member {
 }
 
 impl Variants {
-    /// For an outline that has this [ordering](enroute_filter::Outline::ordering).
+    /// `ordering` is the outline's [ordering](enroute_filter::Outline::ordering).
     pub(crate) fn new(outline: u32, ordering: u64) -> Variants {
         Variants { outline, ordering, is_ordered: ordering != 0, alike: u64::MAX, ..Variants::default() }
     }
@@ -69,7 +69,7 @@ impl Variants {
         }
     }
 
-    /// Where a member with these constants belongs.
+    /// Updates the column summaries for a new member, and returns the index at which it belongs.
     fn index_for(&mut self, constants: &[f64]) -> usize {
         let last = self.members.len();
         for (number, (column, constant)) in self.constants.chunks(self.room as usize).zip(constants).enumerate() {
@@ -90,13 +90,13 @@ impl Variants {
         column.partition_point(|other| *other <= constants[differing.trailing_zeros() as usize])
     }
 
-    /// Removes one variant of a subscription; whether it was the last.
+    /// Removes one variant of a subscription, and returns whether it was the row's last.
     pub(crate) fn remove(&mut self, number: u32) -> bool {
         let key_at = |index: usize| u64::from(self.members[index].number);
         let index = self.indexes.take(number.into(), self.members.len(), key_at);
         let index = index.expect("every subscription is among the variants of its rows");
         let last = self.members.len() - 1;
-        // What comes in its place: the next ones, or the last.
+        // The gap is filled by the following members if they are sorted, and otherwise by the last.
         let moved = if self.is_ordered { index + 1..last + 1 } else { last..last + 1 };
         self.ids.copy_within(moved.clone(), index);
         self.ids.truncate(last);
@@ -112,7 +112,7 @@ impl Variants {
         last == 0
     }
 
-    /// Gives each of so many columns this room.
+    /// Reallocates the columns with `room` values each.
     fn resize(&mut self, columns: usize, room: usize) {
         let mut constants = vec![0.0; columns * room];
         let kept = self.members.len();
@@ -126,7 +126,7 @@ impl Variants {
         self.members.shrink_to(room);
     }
 
-    /// Asks the processor for what [`Variants::matches`] will read first.
+    /// Prefetches the memory that [`Variants::matches`] reads first.
     #[inline]
     pub(crate) fn prefetch(&self) {
         if let Some(id) = self.ids.first() {
@@ -135,7 +135,8 @@ impl Variants {
         self.constants.iter().step_by(self.room.max(1) as usize).for_each(prefetch);
     }
 
-    /// Appends the ids of those whose formulas say yes to an event that has all else, and these numbers, by attribute; each subscription once.
+    /// Appends the ids of the subscriptions whose formulas hold, each once. The event must satisfy the rest of the row,
+    /// and `numbers` has its numbers by attribute.
     #[inline]
     pub(crate) fn matches(
         &self,
@@ -158,7 +159,7 @@ impl Variants {
         });
     }
 
-    /// Hands out the owners of those whose formulas say yes, each as often as that is so.
+    /// Calls `found` with the owner of each variant whose formulas hold.
     pub(crate) fn interested(
         &self,
         formulas: &Formulas,
@@ -185,13 +186,13 @@ impl Variants {
     }
 }
 
-/// Appends those of the first ids whose bits are set.
+/// Appends the ids whose bits are set in `chosen`.
 #[inline]
 fn choose(ids: &[SubscriptionId], mut chosen: u64, into: &mut Vec<SubscriptionId>) {
     if chosen & chosen.wrapping_add(1) == 0 {
         return into.extend_from_slice(&ids[..chosen.count_ones() as usize]);
     }
-    // As it is known how many there are, room is made once.
+    // The count is known, so the vector grows only once.
     into.extend((0..chosen.count_ones()).map(|_| {
         let index = chosen.trailing_zeros();
         chosen &= chosen.wrapping_sub(1);
