@@ -126,6 +126,25 @@ pub(crate) fn conjunction(tests: Vec<Test>, names: usize) -> impl Strategy<Value
     })
 }
 
+/// An owner, an index into a pool of conjunctions, and whether the step is an insertion.
+pub(crate) type Step = (u64, usize, bool);
+
+/// Generates a pool of conjunctions, and random insertions and removals that end with the removal of everything.
+pub(crate) fn workload(
+    tests: Vec<Test>,
+    names: usize,
+    owners: u64,
+) -> impl Strategy<Value = (Vec<Conjunction>, Vec<Step>)> {
+    let pool = proptest::collection::vec(conjunction(tests, names), 1..24);
+    let step = (0..owners, any::<prop::sample::Index>(), proptest::bool::weighted(0.6));
+    (pool, proptest::collection::vec(step, 0..80)).prop_map(move |(pool, steps)| {
+        let len = pool.len();
+        let steps = steps.into_iter().map(|(owner, index, is_insert)| (owner, index.index(len), is_insert));
+        let removals = (0..owners).flat_map(|owner| (0..len).map(move |index| (owner, index, false)));
+        (pool, steps.chain(removals).collect())
+    })
+}
+
 /// Generates disjunctions of up to three such conjunctions.
 pub(crate) fn filter(tests: Vec<Test>, names: usize) -> impl Strategy<Value = Filter> {
     proptest::collection::vec(conjunction(tests, names), 0..=3)

@@ -250,18 +250,9 @@ impl Joined {
 mod tests {
     use super::*;
     use crate::covers;
-    use crate::domain::{conjunction, mixed_tests, number_tests, pattern_tests};
-    use enroute_filter::Test;
+    use crate::domain::{Step, mixed_tests, number_tests, pattern_tests, workload};
     use proptest::prelude::*;
     use std::collections::BTreeSet;
-
-    /// The forest, an index into the pool, and whether the step is an insertion.
-    type Step = (bool, prop::sample::Index, bool);
-
-    fn pool_and_steps(tests: Vec<Test>) -> impl Strategy<Value = (Vec<Conjunction>, Vec<Step>)> {
-        let pool = proptest::collection::vec(conjunction(tests, 2), 1..16);
-        (pool, proptest::collection::vec((any::<bool>(), any::<prop::sample::Index>(), any::<bool>()), 0..80))
-    }
 
     fn set(roots: impl IntoIterator<Item = Arc<Conjunction>>) -> BTreeSet<Arc<Conjunction>> {
         roots.into_iter().collect()
@@ -297,13 +288,11 @@ mod tests {
         }
     }
 
-    /// Runs the steps and then removes everything. At intervals, `check` compares the result with the reference forest.
+    /// Runs the steps. At intervals, `check` compares the result with the reference forest.
     fn run(pool: &[Conjunction], steps: &[Step], check: impl Fn(&Joined, &Forest)) {
         let mut it = Harness::default();
-        let steps = steps.iter().map(|(is_first, index, is_insert)| (*is_first, index.index(pool.len()), *is_insert));
-        let removals = (0..pool.len()).flat_map(|index| [(true, index, false), (false, index, false)]);
-        for (number, (is_first, index, is_insert)) in steps.chain(removals).enumerate() {
-            let part = if is_first { Part::First } else { Part::Second };
+        for (number, &(owner, index, is_insert)) in steps.iter().enumerate() {
+            let part = [Part::First, Part::Second][owner as usize];
             let one = [(part as u64, &pool[index])];
             let (wanted, unwanted) = one.split_at(usize::from(is_insert));
             let change = it.joined.forest_mut(part).change(wanted.iter().copied(), unwanted.iter().copied());
@@ -333,18 +322,18 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn roots_are_those_of_one_forest_with_numbers((pool, steps) in pool_and_steps(number_tests())) {
+        fn roots_are_those_of_one_forest_with_numbers((pool, steps) in workload(number_tests(), 2, 2)) {
             run(&pool, &steps, have_the_same_roots);
         }
 
         #[test]
-        fn roots_are_those_of_one_forest_with_all_classes((pool, steps) in pool_and_steps(mixed_tests())) {
+        fn roots_are_those_of_one_forest_with_all_classes((pool, steps) in workload(mixed_tests(), 2, 2)) {
             run(&pool, &steps, have_the_same_roots);
         }
 
         /// Covering is not decided for all patterns, so there may be redundant roots.
         #[test]
-        fn roots_cover_all_with_patterns((pool, steps) in pool_and_steps(pattern_tests())) {
+        fn roots_cover_all_with_patterns((pool, steps) in workload(pattern_tests(), 2, 2)) {
             run(&pool, &steps, |joined, all| {
                 assert!(all.roots().all(|root| joined.roots().any(|shown| covers(shown, root))));
             });

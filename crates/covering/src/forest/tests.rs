@@ -1,5 +1,5 @@
 use super::*;
-use crate::domain::{conjunction, mixed_tests, number_tests, parsed, pattern_tests, single};
+use crate::domain::{Step, mixed_tests, number_tests, parsed, pattern_tests, single, workload};
 use crate::{PredicateShape, PredicateSummary};
 use enroute_filter::{Comparison, Constraint, Test};
 use proptest::prelude::*;
@@ -84,13 +84,9 @@ fn assert_is_as_new(forest: &Forest) {
     assert!(forest.is_empty());
 }
 
-/// An owner, an index into the pool, and whether the step is an insertion.
-type Step = (u64, usize, bool);
-
 fn run(pool: &[Conjunction], steps: &[Step]) {
     let (mut forest, mut model) = (Forest::new(), Model::default());
-    let finally = model_removals(pool);
-    for (number, &(owner, index, is_insert)) in steps.iter().chain(&finally).enumerate() {
+    for (number, &(owner, index, is_insert)) in steps.iter().enumerate() {
         let (conjunction, before) = (&pool[index], roots(&forest));
         // The forest changes between the prefetch and the insertions that it is for.
         if number % 8 == 0 {
@@ -123,7 +119,7 @@ fn run_without_settling(pool: &[Conjunction], steps: &[Step]) {
         assert_eq!((roots(forest), forest.root_count()), (announced.clone(), announced.len()));
         assert!(model.0.keys().all(|one| announced.iter().any(|root| crate::covers(root, one))));
     };
-    for (number, &(owner, index, is_insert)) in steps.iter().chain(&model_removals(pool)).enumerate() {
+    for (number, &(owner, index, is_insert)) in steps.iter().enumerate() {
         let one = [(owner, &pool[index])];
         match is_insert {
             true => model.insert(owner, &pool[index]),
@@ -147,47 +143,31 @@ fn run_without_settling(pool: &[Conjunction], steps: &[Step]) {
     assert_is_as_new(&forest);
 }
 
-/// Returns the steps that remove every conjunction of every owner.
-fn model_removals(pool: &[Conjunction]) -> Vec<Step> {
-    (0..3).flat_map(|owner| (0..pool.len()).map(move |index| (owner, index, false))).collect()
-}
-
-fn pool_and_steps(tests: Vec<Test>, names: usize) -> impl Strategy<Value = (Vec<Conjunction>, Vec<Step>)> {
-    let pool = proptest::collection::vec(conjunction(tests, names), 1..24);
-    let steps =
-        proptest::collection::vec((0..3u64, any::<prop::sample::Index>(), proptest::bool::weighted(0.6)), 0..80);
-    (pool, steps).prop_map(|(pool, steps)| {
-        let steps = steps.into_iter().map(|(owner, index, is_insert)| (owner, index.index(pool.len()), is_insert));
-        let steps = steps.collect();
-        (pool, steps)
-    })
-}
-
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn roots_are_the_maxima_of_numbers((pool, steps) in pool_and_steps(number_tests(), 3)) {
+    fn roots_are_the_maxima_of_numbers((pool, steps) in workload(number_tests(), 3, 3)) {
         run(&pool, &steps);
         run_without_settling(&pool, &steps);
     }
 
     /// Uses one attribute more than the index can number.
     #[test]
-    fn roots_are_the_maxima_on_too_many_attributes((pool, steps) in pool_and_steps(number_tests(), 5)) {
+    fn roots_are_the_maxima_on_too_many_attributes((pool, steps) in workload(number_tests(), 5, 3)) {
         run(&pool, &steps);
         run_without_settling(&pool, &steps);
     }
 
     #[test]
-    fn roots_are_the_maxima_of_all_classes((pool, steps) in pool_and_steps(mixed_tests(), 2)) {
+    fn roots_are_the_maxima_of_all_classes((pool, steps) in workload(mixed_tests(), 2, 3)) {
         run(&pool, &steps);
         run_without_settling(&pool, &steps);
     }
 
     #[test]
     fn roots_are_the_maxima_of_strings_and_patterns(
-        (pool, steps) in pool_and_steps([mixed_tests(), pattern_tests()].concat(), 1),
+        (pool, steps) in workload([mixed_tests(), pattern_tests()].concat(), 1, 3),
     ) {
         run(&pool, &steps);
         run_without_settling(&pool, &steps);

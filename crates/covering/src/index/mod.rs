@@ -25,15 +25,13 @@ pub(crate) mod span;
 use crate::budget::WorkBudget;
 use crate::forest::nodes::{NodeId, Nodes, RootId};
 use crate::forest::summary::{PredicateShape, PredicateSummary};
-use crate::index::pattern_bits::PatternBits;
-use crate::index::predicate_forest::{
-    BlockPosition, Found, Key, NO_HINT, Posting, Postings, PredicateForest, SplitCredit,
-};
-use crate::index::span::{CompactSpan, Span};
 use enroute_filter::{Conjunction, Constraint, Test};
 use enroute_tables::{Order, prefetch, prefetch_all};
+use pattern_bits::PatternBits;
+use predicate_forest::{BlockPosition, Found, Key, NO_HINT, Posting, Postings, PredicateForest, SplitCredit};
 use records::{Record, Records};
 use smallvec::SmallVec;
+use span::{CompactSpan, Span};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -170,13 +168,8 @@ impl RootIndex {
         };
         let digests: SmallVec<[Digest; INLINE_CONSTRAINTS]> = constraints.iter().zip(&spans).map(digest).collect();
         let signature = signature(&digests);
-        Query {
-            spans,
-            digests,
-            hint: [[NO_HINT; 2]; INLINE_CONSTRAINTS],
-            signature,
-            pattern_bits: PatternBits::of(conjunction),
-        }
+        let hint = [[NO_HINT; 2]; INLINE_CONSTRAINTS];
+        Query { spans, digests, hint, signature, pattern_bits: PatternBits::of(conjunction) }
     }
 
     /// Like [`RootIndex::analyze`], but reuses a prefetched query if there is one.
@@ -198,10 +191,9 @@ impl RootIndex {
         let posted = query.spans.iter().zip(&query.digests).enumerate().find_map(|(constraint, (span, digest))| {
             let posted = &self.attributes.get(digest.attribute as usize)?.posted;
             let found = posted.find(|group| span.keys_of_covering(group), query.hint(constraint)[0]);
-            let filter_by_signature = |postings: &Postings| {
-                self.records.filter_by_signature(postings, |signature| signature & !query.signature == 0)
-            };
-            let records = posted.postings(&found).flat_map(filter_by_signature).map(|id| self.records.get(id));
+            let candidates =
+                |block: &Postings| self.records.filter_by_signature(block, |theirs| theirs & !query.signature == 0);
+            let records = posted.postings(&found).flat_map(candidates).map(|id| self.records.get(id));
             let records = filter_by_spans(records, |record| may_cover(record.digests(), query.digests.iter().copied()));
             let fits = |theirs: PatternBits| query.pattern_bits.is_none_or(|mine| theirs.may_cover(mine));
             filter_by_patterns(records, budget, fits).find(|root| covers(*root))
@@ -246,16 +238,14 @@ impl RootIndex {
         is_covered: impl Fn(NodeId) -> bool + Copy + 'a,
     ) -> impl Iterator<Item = NodeId> + 'a {
         let attribute = self.attributes.get(query.digests[narrowest.constraint].attribute as usize);
-        let filter_by_signature = |postings: &Postings| {
-            self.records.filter_by_signature(postings, |signature| query.signature & !signature == 0)
-        };
+        let candidates =
+            |block: &Postings| self.records.filter_by_signature(block, |theirs| query.signature & !theirs == 0);
         let postings = attribute.into_iter().flat_map(|attribute| attribute.postings(&narrowest.found));
-        let records = postings.flat_map(filter_by_signature).map(|id| self.records.get(id));
+        let records = postings.flat_map(candidates).map(|id| self.records.get(id));
         let records = filter_by_spans(records, |record| may_cover(query.digests.iter().copied(), record.digests()));
         let fits = |theirs| query.pattern_bits.is_none_or(|mine| mine.may_cover(theirs));
-        filter_by_patterns(records, budget, fits)
-            .chain(self.unnumbered.iter().copied())
-            .filter(move |&root| is_covered(root))
+        let indexed = filter_by_patterns(records, budget, fits);
+        indexed.chain(self.unnumbered.iter().copied()).filter(move |&root| is_covered(root))
     }
 
     /// Prefetches the memory that inserting these conjunctions as roots will touch, and keeps their queries. Each stage
@@ -267,9 +257,8 @@ impl RootIndex {
         self.prefetched.clear();
         let room = INLINE_CONSTRAINTS * conjunctions.len();
         let (mut searched, mut joined) = (Vec::with_capacity(room), Vec::with_capacity(room));
-        for &conjunction in
-            conjunctions.iter().filter(|it| it.constraints().len() <= 2 * INLINE_CONSTRAINTS).take(MAX_PREFETCHED)
-        {
+        let small = conjunctions.iter().filter(|it| it.constraints().len() <= 2 * INLINE_CONSTRAINTS);
+        for &conjunction in small.take(MAX_PREFETCHED) {
             let mut query = self.analyze(conjunction);
             for (constraint, (span, digest)) in query.spans.iter().zip(&query.digests).enumerate() {
                 let Some(Attribute { posted, others }) = self.attributes.get(digest.attribute as usize) else {

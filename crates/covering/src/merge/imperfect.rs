@@ -22,7 +22,7 @@
 
 use super::Budget;
 use super::neighbours::{Excluded, merge_neighbours};
-use super::sample::{MAX_EVENTS, Sample};
+use super::sample::{MAX_EVENTS, Role, Sample};
 use crate::{Forest, RootChange, RootDifference};
 use enroute_filter::{Conjunction, Event};
 use std::collections::{BTreeMap, BTreeSet};
@@ -114,17 +114,13 @@ impl Hulls {
     pub(crate) fn apply(&mut self, change: &RootChange) -> RootChange {
         let mut difference = RootDifference::default();
         for part in &change.added {
-            for sample in self.samples() {
-                sample.want(part);
-            }
+            self.count(Role::Wanted, part, 1);
             self.parts.insert(Conjunction::clone(part), None);
             let change = self.forest.insert(PARTS, part);
             self.note(change, &mut difference);
         }
         for part in &change.removed {
-            for sample in self.samples() {
-                sample.unwant(part);
-            }
+            self.count(Role::Wanted, part, -1);
             let change = self.forest.remove(PARTS, part);
             self.note(change, &mut difference);
             self.leave_hull(part, &mut difference);
@@ -139,19 +135,18 @@ impl Hulls {
     }
 
     fn note(&mut self, change: RootChange, difference: &mut RootDifference) {
-        for sample in self.samples() {
-            for root in &change.added {
-                sample.announce(root);
-            }
-            for root in &change.removed {
-                sample.withdraw(root);
-            }
+        for root in &change.added {
+            self.count(Role::Announced, root, 1);
+        }
+        for root in &change.removed {
+            self.count(Role::Announced, root, -1);
         }
         difference.apply(change);
     }
 
-    fn samples(&mut self) -> impl Iterator<Item = &mut Sample> {
-        [&mut self.training, &mut self.validation].into_iter()
+    fn count(&mut self, role: Role, conjunction: &Conjunction, change: isize) {
+        self.training.count(role, conjunction, change);
+        self.validation.count(role, conjunction, change);
     }
 
     fn next_merge_threshold(&self) -> usize {
@@ -208,7 +203,8 @@ impl Hulls {
     /// Merges until the announced filters are within the budget or the false-positive limit is reached.
     fn make_hulls(&mut self, difference: &mut RootDifference) {
         let samples = self.excluded(&self.training).zip(self.excluded(&self.validation));
-        let Some((training, validation)) = samples.filter(|_| self.validation.drawn() >= self.renewed_at) else {
+        let is_renewed = self.validation.drawn() >= self.renewed_at;
+        let Some((training, validation)) = samples.filter(|_| is_renewed) else {
             return;
         };
         let aim = self.budget.filters - self.budget.filters.min(MAX_NEIGHBOURS) / 8;

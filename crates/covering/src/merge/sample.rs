@@ -25,6 +25,13 @@ struct Sampled {
     announced: usize,
 }
 
+/// The two sets of conjunctions whose matches a sample counts.
+#[derive(Clone, Copy)]
+pub(crate) enum Role {
+    Wanted,
+    Announced,
+}
+
 impl Sample {
     /// Offers an event, and returns whether it was drawn. If so, `count` must return the numbers of wanted and of
     /// announced conjunctions that match it.
@@ -69,32 +76,15 @@ impl Sample {
         (!self.events.is_empty()).then(|| unwanted as f64 / self.events.len() as f64)
     }
 
-    pub(crate) fn want(&mut self, conjunction: &Conjunction) {
-        for sampled in self.matched_by(conjunction) {
-            sampled.wanted += 1;
+    /// Counts a conjunction in (`change` is 1) or out (-1) for the events that it matches.
+    pub(crate) fn count(&mut self, role: Role, conjunction: &Conjunction, change: isize) {
+        for sampled in self.events.iter_mut().filter(|sampled| conjunction.matches(&sampled.event)) {
+            let count = match role {
+                Role::Wanted => &mut sampled.wanted,
+                Role::Announced => &mut sampled.announced,
+            };
+            *count = count.wrapping_add_signed(change);
         }
-    }
-
-    pub(crate) fn unwant(&mut self, conjunction: &Conjunction) {
-        for sampled in self.matched_by(conjunction) {
-            sampled.wanted -= 1;
-        }
-    }
-
-    pub(crate) fn announce(&mut self, conjunction: &Conjunction) {
-        for sampled in self.matched_by(conjunction) {
-            sampled.announced += 1;
-        }
-    }
-
-    pub(crate) fn withdraw(&mut self, conjunction: &Conjunction) {
-        for sampled in self.matched_by(conjunction) {
-            sampled.announced -= 1;
-        }
-    }
-
-    fn matched_by(&mut self, conjunction: &Conjunction) -> impl Iterator<Item = &mut Sampled> {
-        self.events.iter_mut().filter(|sampled| conjunction.matches(&sampled.event))
     }
 
     /// Returns the false positives: unwanted events that an announced filter matches.

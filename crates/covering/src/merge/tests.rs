@@ -1,6 +1,6 @@
 use super::*;
 use crate::domain::{
-    conjunction, events, mixed_points, mixed_tests, number_points, number_tests, parsed, pattern_tests, single,
+    Step, events, mixed_points, mixed_tests, number_points, number_tests, parsed, pattern_tests, single, workload,
 };
 use crate::filter_covers;
 use enroute_filter::{Comparison, Event, Filter, Limits, Test};
@@ -12,9 +12,6 @@ static NUMBER_EVENTS: LazyLock<Vec<Event>> = LazyLock::new(|| events(&number_poi
 static MIXED_EVENTS: LazyLock<Vec<Event>> = LazyLock::new(|| events(&mixed_points(), 2));
 
 const PERFECT: MergingConfig = MergingConfig { perfect: true, imperfect: None };
-
-/// An index into the pool, and whether the step is an insertion.
-type Step = (usize, bool);
 
 /// A forest, its merging, and the announced set as a receiver would rebuild it from the changes.
 struct Announcing {
@@ -103,23 +100,9 @@ fn event(attributes: &[(&str, i64)]) -> Event {
         .expect("is small")
 }
 
-fn pool_and_steps(tests: Vec<Test>, names: usize) -> impl Strategy<Value = (Vec<Conjunction>, Vec<Step>)> {
-    let pool = proptest::collection::vec(conjunction(tests, names), 1..24);
-    let steps = proptest::collection::vec((any::<prop::sample::Index>(), proptest::bool::weighted(0.6)), 0..60);
-    (pool, steps).prop_map(|(pool, steps)| {
-        let steps = steps.into_iter().map(|(index, is_insert)| (index.index(pool.len()), is_insert)).collect();
-        (pool, steps)
-    })
-}
-
-/// Appends the removal of every conjunction to the steps.
-fn and_remove_all(pool: &[Conjunction], steps: Vec<Step>) -> impl Iterator<Item = Step> {
-    steps.into_iter().chain((0..pool.len()).map(|index| (index, false)))
-}
-
 fn run_perfectly(pool: &[Conjunction], steps: Vec<Step>, events: &[Event]) {
     let mut announcing = Announcing::new(PERFECT);
-    for (index, is_insert) in and_remove_all(pool, steps) {
+    for (_, index, is_insert) in steps {
         announcing.change(&pool[index], is_insert);
         for event in events {
             assert_eq!(announcing.announces(event), announcing.wants(event), "{event:?}");
@@ -137,7 +120,7 @@ fn run_imperfectly(pool: &[Conjunction], steps: Vec<Step>, events: &[Event], con
     let budget = config.imperfect.expect("is given");
     let mut announcing = Announcing::new(config);
     let mut observed = Vec::new();
-    for (number, (index, is_insert)) in and_remove_all(pool, steps).enumerate() {
+    for (number, (_, index, is_insert)) in steps.into_iter().enumerate() {
         // Few enough events are observed that all of them stay in the samples.
         for offset in 0..seen {
             let event = &events[(37 * number + 101 * offset) % events.len()];
@@ -164,20 +147,20 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn perfect_merging_of_numbers_changes_nothing_of_what_matches((pool, steps) in pool_and_steps(number_tests(), 2)) {
+    fn perfect_merging_of_numbers_changes_nothing_of_what_matches((pool, steps) in workload(number_tests(), 2, 1)) {
         run_perfectly(&pool, steps, &NUMBER_EVENTS);
     }
 
     #[test]
     fn perfect_merging_of_all_classes_changes_nothing_of_what_matches(
-        (pool, steps) in pool_and_steps([mixed_tests(), pattern_tests()].concat(), 2),
+        (pool, steps) in workload([mixed_tests(), pattern_tests()].concat(), 2, 1),
     ) {
         run_perfectly(&pool, steps, &MIXED_EVENTS);
     }
 
     #[test]
     fn imperfect_merging_covers_what_is_wanted_within_its_budget(
-        (pool, steps) in pool_and_steps([number_tests(), mixed_tests()].concat(), 2),
+        (pool, steps) in workload([number_tests(), mixed_tests()].concat(), 2, 1),
         perfect: bool, filters in 0..6_usize, false_interest in 0.0..0.5, seen in 0..8_usize,
     ) {
         let config = MergingConfig { perfect, imperfect: Some(Budget { filters, false_interest }) };

@@ -319,12 +319,7 @@ impl Enindex {
         self.guards.remove(row, predicates(words));
         self.by_predicates.remove(hash, row);
         self.unpost(row);
-        let mut translator = Translator { slots: &mut self.slots, sets: &mut self.sets };
-        for predicate in predicates(self.rows.row(row)) {
-            if let Some(slot) = translator.release(&predicate) {
-                self.observations.get_mut().unwrap_or_else(PoisonError::into_inner).forget(slot);
-            }
-        }
+        self.release(&predicates(self.rows.row(row)).collect::<PerPredicate<_>>());
         self.rows.remove(row);
         self.row_count -= 1;
     }

@@ -53,7 +53,7 @@ impl Churn {
     fn measured_and_reported(&mut self) -> [usize; 2] {
         // The scratch does not count towards the index.
         self.scratch = Scratch::default();
-        let taken = usize::try_from(live_bytes() - self.held_before).expect("no more is given back than was taken");
+        let taken = usize::try_from(live_bytes() - self.held_before).expect("no more is freed than was allocated");
         [taken, self.engine.memory_usage()]
     }
 
@@ -91,7 +91,7 @@ fn stays_level(workload: Workload) {
         }
         let is_level = now[0] <= most[0] * 11 / 10 && now[1] <= most[1] * 11 / 10;
         assert!(is_level, "seed {seed}, turn {turn}: {now:?} bytes after at most {most:?}");
-        assert!(now[0].abs_diff(now[1]) < now[0] / 10, "what an engine says is about what it takes: {now:?}");
+        assert!(now[0].abs_diff(now[1]) < now[0] / 10, "the reported memory is close to the measured: {now:?}");
     }
     while !churn.live.is_empty() {
         churn.remove();
@@ -109,20 +109,14 @@ fn check_allocation_per_update(workload: Workload) {
         let (id, filter) = (SubscriptionId(number as u64), (churn.workload.filter)(&mut churn.random));
         let before = total_bytes();
         assert!(churn.engine.insert(id, Owner(0), &filter));
-        assert!(
-            total_bytes() - before <= MAX_UPDATE_BYTES,
-            "seed {seed}: insert {number} asks for {}",
-            total_bytes() - before
-        );
+        let bytes = total_bytes() - before;
+        assert!(bytes <= MAX_UPDATE_BYTES, "seed {seed}: insert {number} allocates {bytes}");
     }
     for number in 0..5 * SUBSCRIPTIONS {
         let before = total_bytes();
         assert!(churn.engine.remove(SubscriptionId(number as u64)));
-        assert!(
-            total_bytes() - before <= MAX_UPDATE_BYTES,
-            "seed {seed}: removal {number} asks for {}",
-            total_bytes() - before
-        );
+        let bytes = total_bytes() - before;
+        assert!(bytes <= MAX_UPDATE_BYTES, "seed {seed}: removal {number} allocates {bytes}");
     }
 }
 

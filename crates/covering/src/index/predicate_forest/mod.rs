@@ -306,10 +306,7 @@ mod tests {
         };
         let split: Vec<usize> = (0..24).rev().map(&mut add).collect();
         assert!(split[7] == 0 && split[8] > 0 && split[8] < FORESTS, "{split:?}");
-        assert!(
-            forests.iter().flat_map(|forest| forest.blocks.all()).all(|postings| postings.len() <= 11),
-            "{split:?}"
-        );
+        assert!(forests.iter().flat_map(|forest| forest.blocks.all()).all(|block| block.len() <= 11), "{split:?}");
     }
 
     #[test]

@@ -141,11 +141,8 @@ impl Dense {
     /// Returns a partition for this window that has room. There are 217 windows, and all rows together can fill at most
     /// twelve partitions, so the number fits in a byte.
     fn partition_for(&mut self, window: Window) -> usize {
-        let found = self
-            .partitions
-            .iter()
-            .position(|partition| partition.window == window && partition.len() < 1 << INDEX_BITS);
-        found.unwrap_or_else(|| {
+        let fits = |partition: &Partition| partition.window == window && partition.len() < 1 << INDEX_BITS;
+        self.partitions.iter().position(fits).unwrap_or_else(|| {
             self.partitions.push(Partition { window, tiles: Vec::new() });
             self.partitions.len() - 1
         })

@@ -88,14 +88,8 @@ mod tests {
         };
         let mut entries = vec![entry([(10, 5), (200, 9)]), entry([(90, 5), (205, 9)])];
         assert_eq!(around(entries.iter().copied()), 4 << 16 | 200 << 8 | 14);
-        entries.push([
-            2 << 16 | 95 << 8 | 5,
-            ALWAYS_INSIDE,
-            ALWAYS_INSIDE,
-            ALWAYS_INSIDE,
-            ALWAYS_INSIDE,
-            ALWAYS_INSIDE,
-        ]);
+        entries.push([ALWAYS_INSIDE; WORDS]);
+        entries[2][0] = 2 << 16 | 95 << 8 | 5;
         assert_eq!(around(entries.iter().copied()), 2 << 16 | 10 << 8 | 90);
         entries.push([ALWAYS; WORDS]);
         assert_eq!(around(entries.iter().copied()), ALWAYS);

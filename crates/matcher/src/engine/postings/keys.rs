@@ -125,13 +125,7 @@ pub(crate) struct RatedPredicate {
 }
 
 impl RatedPredicate {
-    pub(crate) fn new(
-        predicate: Predicate,
-        aspect: Aspect,
-        view: u32,
-        histogram: &Histogram,
-        present: f32,
-    ) -> RatedPredicate {
+    pub(crate) fn new(predicate: Predicate, aspect: Aspect, view: u32, histogram: &Histogram, present: f32) -> Self {
         let keys = predicate.keys();
         let from = histogram.position(keys.0.max(1 << 32));
         let to = if keys.1 == keys.0 { from } else { histogram.position(keys.1.max(1 << 32)) };

@@ -131,13 +131,8 @@ impl Lists {
     pub(super) fn insert(&mut self, key: u64, row: u32, shape: &Shape, rows: &mut Rows, row_count: usize) -> Vec<u32> {
         let (hash, secret) = (self.hash(key), self.secret);
         let tag = OwnerTag::of(row, rows.header_mut(row));
-        let mut entry = UngroupedEntry {
-            row,
-            words: shape.words(),
-            positions: shape.positions(),
-            tag,
-            shape: shape.hash(Form::Loose),
-        };
+        let (words, positions) = (shape.words(), shape.positions());
+        let mut entry = UngroupedEntry { row, words, positions, tag, shape: shape.hash(Form::Loose) };
         let Some(posting) = self.postings.find_mut(hash, |posting| posting.key == key) else {
             rows.header_mut(row)[4] = 0;
             let posting = Posting { key, list: row | INLINE, word: entry.words[0] };
@@ -170,11 +165,7 @@ impl Lists {
             rows.header_mut(row)[4] = list.ungrouped.len() as u32;
             list.ungrouped.push(&entry);
             posting.word = list.gate(posting.word, &entry);
-            return if list.len() == MIN_GATED_LEN {
-                list.ungrouped.incomplete_row().into_iter().collect()
-            } else {
-                Vec::new()
-            };
+            return Vec::from_iter(list.ungrouped.incomplete_row().filter(|_| list.len() == MIN_GATED_LEN));
         };
         let group_bits = GROUPED | (group as u32) << INDEX_BITS;
         list.groups[group].push(row, tag, shape, |row, index| {

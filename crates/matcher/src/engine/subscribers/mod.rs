@@ -147,7 +147,6 @@ pub(super) struct Subscribers {
     pub(super) groups: Pages<Group>,
     /// Indexed by group number.
     compact_groups: Pages<CompactGroup>,
-    count: usize,
     owner_count: usize,
 }
 
@@ -182,7 +181,6 @@ impl Subscribers {
         });
         self.owners[owner].subscriptions += 1;
         let number = self.subscriptions.insert(Subscription { id, owner, rows: NO_ROWS });
-        self.count += 1;
         (number, owner)
     }
 
@@ -228,7 +226,6 @@ impl Subscribers {
         }
         self.subscriptions[number].rows = NO_ROWS;
         self.subscriptions.vacate(number);
-        self.count -= 1;
         self.owners[owner].subscriptions -= 1;
         if self.owners[owner].subscriptions == 0 {
             self.by_owner.remove(self.by_owner.hash(self.owners[owner].owner), owner);
@@ -300,7 +297,7 @@ impl Subscribers {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.count
+        self.subscriptions.len()
     }
 
     pub(super) fn owner_count(&self) -> usize {
