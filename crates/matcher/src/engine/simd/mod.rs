@@ -1,5 +1,8 @@
 //! Vectorised loops, compiled once per instruction set and selected at run time.
 //!
+//! [`take_ids`] and [`find_passing`] have no AVX-512 variant, because it gained under 2 % over AVX2 with a million
+//! subscriptions.
+//!
 //! Most variants come from the same source. Some loops are hand-written for AVX2 and AVX-512, and tests compare each
 //! variant with a scalar one. This is the crate's only `unsafe` code. A function compiled for an instruction set may
 //! run only on a CPU that has it, so each call follows a feature check. Some of those functions also load and store
@@ -217,16 +220,6 @@ fn bits(lanes: &[u16; LANES]) -> u32 {
 #[inline]
 pub(super) fn take_ids(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<SubscriptionId>) {
     #[cfg(target_arch = "x86_64")]
-    if has!("avx512f", "popcnt") {
-        // SAFETY: the CPU features were just checked.
-        return unsafe { avx512::take_ids(numbers, limit, ids) };
-    }
-    take_ids_without_avx512(numbers, limit, ids);
-}
-
-#[inline]
-fn take_ids_without_avx512(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<SubscriptionId>) {
-    #[cfg(target_arch = "x86_64")]
     if has!("avx2", "popcnt") {
         // SAFETY: the CPU features were just checked.
         return unsafe { avx2::take_ids(numbers, limit, ids) };
@@ -246,16 +239,6 @@ fn take_each_id(numbers: &mut Vec<u32>, limit: u32, ids: &mut Vec<SubscriptionId
 /// If a word's view is out of bounds. It may also panic if the view is in the last three bytes, which are padding.
 #[inline]
 pub(super) fn find_passing(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
-    #[cfg(target_arch = "x86_64")]
-    if has!("avx512f", "popcnt") {
-        // SAFETY: the CPU features were just checked.
-        return unsafe { avx512::find_passing(words, buckets, into) };
-    }
-    find_passing_without_avx512(words, buckets, into);
-}
-
-#[inline]
-fn find_passing_without_avx512(words: &[u32], buckets: &[u8], into: &mut Vec<u32>) {
     #[cfg(target_arch = "x86_64")]
     if has!("avx2", "popcnt") {
         // SAFETY: the CPU features were just checked.

@@ -53,7 +53,7 @@ fn all_variants_take_the_same_ids() {
         for limit in [0, 1, 1 << 30, 1 << 31, u32::MAX] {
             let (short, others): (Vec<u32>, Vec<u32>) = numbers.iter().partition(|&&number| number < limit);
             let ids: Vec<SubscriptionId> = [5].iter().chain(&short).map(|&id| SubscriptionId(id.into())).collect();
-            for take in [take_ids, take_ids_without_avx512, take_each_id] {
+            for take in [take_ids, take_each_id] {
                 let mut found = (numbers.clone(), vec![SubscriptionId(5)]);
                 take(&mut found.0, limit, &mut found.1);
                 assert_eq!((&found.0, &found.1), (&others, &ids));
@@ -72,7 +72,7 @@ fn all_variants_find_the_same_words() {
         let words: Vec<u32> = (0..length).map(|_| next(37) << 16 | (next(4) * 85) << 8 | next(256)).collect();
         let plainly = words.iter().zip(0..).filter(|(word, _)| passes(**word, &buckets)).map(|(_, index)| index);
         let expected: Vec<u32> = std::iter::once(7).chain(plainly).collect();
-        for find in [find_passing, find_passing_without_avx512, find_passing_each] {
+        for find in [find_passing, find_passing_each] {
             let mut into = vec![7];
             find(&words, &buckets, &mut into);
             assert_eq!(into, expected);
