@@ -8,7 +8,7 @@ use libp2p::identity::Keypair;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// A group of tasks that has no effect on scheduling: tokio runs each member as a plain task. Use `tokio::spawn` and
+/// A group of tasks whose members tokio schedules like any other task. Use `tokio::spawn` and
 /// [`transport`](crate::transport) directly.
 #[derive(Clone, Debug, Default)]
 pub struct Bundle {
@@ -27,8 +27,13 @@ impl Bundle {
         self.has_threads
     }
 
-    /// Does nothing.
-    pub fn spread(&self) {}
+    /// Lets other threads run the tasks that the caller has woken, before it keeps its own thread busy.
+    pub fn spread(&self) {
+        if self.has_threads {
+            // tokio reserves the task that was woken last for this thread. An empty task takes that slot.
+            drop(tokio::spawn(async {}));
+        }
+    }
 
     /// Returns `work` unchanged.
     pub fn member<T: Send + 'static>(&self, work: BoxFuture<'static, T>) -> BoxFuture<'static, T> {
