@@ -233,8 +233,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Streams<S> {
         if polled.is_ready() {
             return polled;
         }
-        let close_deadline = this.close_deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(CLOSE_TIMEOUT))); // sleep: closing may take so long
-        close_deadline.as_mut().poll(context).map(|()| Err(io::Error::from(io::ErrorKind::TimedOut)))
+        let start = || Box::pin(tokio::time::sleep(CLOSE_TIMEOUT)); // sleep: the deadline for closing
+        let deadline = this.close_deadline.get_or_insert_with(start);
+        deadline.as_mut().poll(context).map(|()| Err(io::Error::from(io::ErrorKind::TimedOut)))
     }
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<StreamMuxerEvent>> {

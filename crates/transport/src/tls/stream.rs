@@ -270,7 +270,7 @@ fn handle_state<Side>(
             if let Err(EncodeError::InsufficientSize(size)) = encoded {
                 encoded = data.encode(outgoing.reserve(size.required_size));
             }
-            outgoing.commit(encoded.map_err(own)?);
+            outgoing.commit(encoded.map_err(internal_error)?);
             Ok(Step::Progress)
         }
         (ConnectionState::TransmitTlsData(data), _) => {
@@ -284,7 +284,7 @@ fn handle_state<Side>(
             if let Err(EncryptError::InsufficientSize(size)) = encrypted {
                 encrypted = traffic.encrypt(plain, outgoing.reserve(size.required_size));
             }
-            outgoing.commit(encrypted.map_err(own)?);
+            outgoing.commit(encrypted.map_err(internal_error)?);
             Ok(Step::Done)
         }
         (ConnectionState::WriteTraffic(mut traffic), Operation::Close) => {
@@ -292,7 +292,7 @@ fn handle_state<Side>(
             if let Err(EncryptError::InsufficientSize(size)) = queued {
                 queued = traffic.queue_close_notify(outgoing.reserve(size.required_size));
             }
-            outgoing.commit(queued.map_err(own)?);
+            outgoing.commit(queued.map_err(internal_error)?);
             Ok(Step::Done)
         }
         (ConnectionState::WriteTraffic(_), Operation::Read(_))

@@ -54,7 +54,7 @@ pub(crate) fn serve_router(port: u16, upstream: Option<&str>, directory: Option<
     let endpoint = Place(port, directory).endpoint();
     let _session = open("router", Some(Place(port, directory)), upstream)?;
     tell_ready(&directory.map_or(endpoint.clone(), |directory| with_trust(&endpoint, directory)));
-    commands::<Command>().for_each(drop);
+    commands::<Command>().count();
     Ok(())
 }
 

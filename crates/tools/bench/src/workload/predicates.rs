@@ -1,4 +1,5 @@
-//! The generator of the PPSMTBOAD paper (Zhang, Gao, Zeng: Parallel Predicate Set Matching Tree Based on Attribute Division).
+//! The generator of the PPSMTBOAD paper (Zhang, Gao, Zeng: Parallel Predicate Set Matching Tree Based on Attribute
+//! Division).
 //!
 //! Attribute names are five letters from an alphabet of 24. Two fifths of the attributes are integers, and one fifth
 //! each are floats, strings and bools. A subscription has a uniformly distributed number of predicates on distinct
