@@ -1,4 +1,4 @@
-//! Filters without text.
+//! A builder for filters, as an alternative to parsing text.
 
 use crate::{Comparison, Conjunction, Constraint, Filter, Limit, LimitExceeded, Limits, Test, ValueRef};
 

@@ -1,6 +1,6 @@
-//! The canonical form of filters and conjunctions as bytes: what travels between brokers, and what digests are taken of.
+//! The canonical binary encoding of filters and conjunctions. Brokers exchange it and compute digests over it.
 //!
-//! The first byte is the version of the layout. Then, with every count and length a varint (LEB128) in front:
+//! The first byte is the layout version. Every count and length is a varint (LEB128) that precedes its items:
 //!
 //! ```text
 //! filter      = version, count, conjunctions
@@ -19,10 +19,11 @@
 //! string      = length, UTF-8
 //! ```
 //!
-//! What has no formulas is written in version 1, which every reader knows.
+//! A filter without formulas is encoded as version 1, which every reader supports.
 //!
-//! Integers are zigzag varints, floats eight bytes, little-endian. There is exactly one way to write a filter: what is
-//! read is written again and has to give the same bytes. Nothing nests, and nothing is reserved on the word of a count.
+//! Integers are zigzag varints and floats are eight little-endian bytes. A filter has exactly one encoding: the decoder
+//! re-encodes its result and rejects the input if the bytes differ. The format has no nesting, and the decoder never
+//! trusts a count for an allocation.
 
 mod formula;
 
@@ -31,9 +32,9 @@ use crate::pool::Shared;
 use crate::set::{BoolSet, Interval, Intervals, Line, NumberSet, StringSet, StringTerm, TimeSet, prefix_interval};
 use crate::{Conjunction, Constraint, Filter, Limit, Number, Test, Timestamp, ValueRef, ValueSet};
 
-/// The version of the layout.
+/// The layout version for filters without formulas.
 const VERSION: u8 = 1;
-/// The version in which conjunctions have tests of formulas, too.
+/// The layout version that adds formula tests to each conjunction.
 const WITH_FORMULAS: u8 = 2;
 
 const ABSENT: u8 = 0;
@@ -56,7 +57,7 @@ const ALL_FOLLOWING: u8 = 1;
 const ALL_STARTING_WITH: u8 = 2;
 const UP_TO: u8 = 3;
 
-/// For so many items of a list there is room before they are read; most lists have one or two.
+/// Maximum capacity reserved for a list before its items are read. Most lists have one or two items.
 const FEW: usize = 4;
 
 /// The error returned when bytes are not a valid encoded filter.
@@ -78,7 +79,7 @@ impl Filter {
     /// Returns a cheap upper bound on the length of [`Filter::to_bytes`], or `usize::MAX` if the filter has patterns or
     /// expressions.
     pub fn bytes_at_most(&self) -> usize {
-        /// Counts and lengths take no more bytes, nor does a number.
+        /// Upper bound on the encoded size of a count, a length or a number.
         const VARINT: usize = 10;
         let of_set = |set: &ValueSet| {
             let strings =
@@ -137,7 +138,7 @@ impl Conjunction {
     }
 }
 
-/// The oldest version that has room for all that conjunctions say.
+/// Returns the oldest layout version that can encode the conjunctions.
 fn version_for(conjunctions: &[Conjunction]) -> u8 {
     let has_formulas = conjunctions.iter().any(|conjunction| !conjunction.formulas().is_empty());
     if has_formulas { WITH_FORMULAS } else { VERSION }
@@ -147,7 +148,7 @@ struct Writer(Vec<u8>);
 
 impl Writer {
     fn new(version: u8) -> Writer {
-        // Room for most filters.
+        // Enough for most filters.
         let mut bytes = Vec::with_capacity(128);
         bytes.push(version);
         Writer(bytes)
@@ -267,17 +268,17 @@ impl Writer {
     }
 }
 
-/// What is still to be read.
+/// A cursor over untrusted bytes, with running totals for the limits.
 struct Reader<'a> {
     rest: &'a [u8],
     version: u8,
     patterns: usize,
-    /// Steps of formulas so far.
+    /// Formula steps read so far.
     steps: usize,
 }
 
 impl<'a> Reader<'a> {
-    /// Checks size and version.
+    /// Checks the input's size and version.
     fn new(bytes: &'a [u8]) -> Result<Reader<'a>, DecodeError> {
         if bytes.len() > Limit::FilterBytes.default_maximum() {
             return Err(DecodeError("too long"));
@@ -324,7 +325,7 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(self.bytes(length)?).map_err(|_| DecodeError("a string is not UTF-8"))
     }
 
-    /// Every item takes at least a byte, so a false count ends with the bytes.
+    /// Reads a counted list. Every item takes at least one byte, so a forged count fails at the end of the input.
     fn list<T>(&mut self, read: impl Fn(&mut Self) -> Result<T, DecodeError>) -> Result<Vec<T>, DecodeError> {
         let count = self.varint()?;
         let mut items = Vec::with_capacity(usize::try_from(count).unwrap_or(FEW).min(FEW));
@@ -373,10 +374,10 @@ impl<'a> Reader<'a> {
         Ok(ValueSet::of_parts(bools, NumberSet(numbers), TimeSet(times), strings))
     }
 
-    /// The terms of a set that has these intervals.
+    /// Reads the pattern terms of a string set whose intervals have already been read.
     fn terms(&mut self, intervals: Intervals<Box<str>>) -> Result<StringSet, DecodeError> {
         let strings = StringSet::from_parts(intervals, self.list(Reader::term)?);
-        // Bounds what comes next, which compares each term with each.
+        // Check the limit first, because normalisation compares the terms pairwise.
         self.patterns += strings.pattern_count();
         if strings.terms().iter().any(|term| term.all_of.is_empty() && term.none_of.is_empty()) {
             return Err(NOT_CANONICAL);

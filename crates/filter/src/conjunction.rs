@@ -14,7 +14,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Conjunction {
     constraints: Constraints,
-    /// Never an empty list. Behind one word, as hardly any conjunction has some.
+    /// Never an empty list. It takes only one word because few conjunctions have formulas.
     formulas: Option<Arc<Vec<FormulaTest>>>,
 }
 
@@ -44,20 +44,21 @@ impl Conjunction {
         Some(Conjunction::from_sorted(distinct))
     }
 
-    /// From satisfiable constraints on distinct attributes, sorted by attribute.
+    /// Creates a conjunction from satisfiable constraints on distinct attributes, sorted by attribute.
     pub(crate) fn from_sorted(constraints: Vec<Constraint>) -> Conjunction {
         Conjunction { constraints: constraints.into(), formulas: None }
     }
 
-    /// With tests of distinct formulas, sorted, whose implied constraints are among its own.
+    /// Sets the formula tests. They must be sorted and distinct, and the constraints they imply must already be
+    /// present.
     pub(crate) fn with_formulas(self, formulas: Vec<FormulaTest>) -> Conjunction {
         Conjunction { formulas: (!formulas.is_empty()).then(|| Arc::new(formulas)), ..self }
     }
 
-    /// What satisfies a test of a formula.
+    /// Returns the conjunction for one formula test, or `None` if no event can pass it.
     pub(crate) fn of_formula(test: FormulaTest) -> Option<Conjunction> {
         if test.formula().attributes().next().is_none() {
-            // Infinity, which has no literal, is reckoned from constants.
+            // A formula without attributes remains when constants evaluate to infinity, which has no literal.
             return test.matches(&Event::builder().build().ok()?).then(Conjunction::always);
         }
         Some(Conjunction::new(test.implied())?.with_formulas(vec![test]))
@@ -75,7 +76,7 @@ impl Conjunction {
         self.constraints.iter().filter(move |one| !one.test().is_any() || !implied.contains(one))
     }
 
-    /// What its formulas ask of single attributes, each named once.
+    /// Returns the constraints that the formulas imply, one per attribute.
     pub(crate) fn implied(&self) -> Vec<Constraint> {
         let all = Conjunction::new(self.formulas().iter().flat_map(FormulaTest::implied));
         all.map_or_else(Vec::new, |all| all.constraints.to_vec())
@@ -113,7 +114,7 @@ impl Conjunction {
             || self.formulas().iter().any(|test| test.values().has_patterns())
     }
 
-    /// How many patterns are named.
+    /// Returns the total number of patterns.
     pub(crate) fn pattern_count(&self) -> usize {
         let count = |constraint: &Constraint| match constraint.test() {
             Test::Absent | Test::Present => 0,
@@ -123,7 +124,7 @@ impl Conjunction {
         self.constraints.iter().map(count).chain(of_formulas).sum()
     }
 
-    /// How many steps its formulas take.
+    /// Returns the total number of formula steps.
     pub(crate) fn cost(&self) -> usize {
         self.formulas().iter().map(FormulaTest::cost).sum()
     }
@@ -200,7 +201,7 @@ impl Conjunction {
         let index = differing.find_map(|index| index).unwrap_or(first.constraints.len());
         let (before, behind) = first.constraints.split_at(index);
         let Some((constraint, behind)) = behind.split_first() else {
-            // All are the same, unless some say more than the first.
+            // The conjunctions are equal, unless some have more constraints than the first.
             return others.iter().all(|other| other == first).then(|| Conjunction::clone(first));
         };
         let mut tests = vec![constraint.test()];
@@ -212,7 +213,7 @@ impl Conjunction {
             }
             tests.push(theirs.test());
         }
-        // Absent or present: the attribute may be anything.
+        // Absent OR present leaves the attribute unconstrained.
         let is_anything = tests.contains(&&Test::Absent) && tests.contains(&&Test::Present);
         let union = if is_anything { None } else { Some(Test::union_of(&tests)?) };
         let union = union.map(|test| Constraint::new(Arc::clone(constraint.attribute()), test));
@@ -220,7 +221,7 @@ impl Conjunction {
         Some(Conjunction { formulas: first.formulas.clone(), ..Conjunction::from_sorted(constraints) })
     }
 
-    /// The union of conjunctions that differ only in what they say of one formula.
+    /// Returns the union of conjunctions that differ only in the test of one formula.
     fn union_by_formulas(first: &Conjunction, others: &[&Conjunction]) -> Option<Conjunction> {
         let formulas = first.formulas().iter().map(FormulaTest::formula);
         let is_like_first = |other: &&Conjunction| {
@@ -241,7 +242,7 @@ impl Conjunction {
     }
 }
 
-/// The tests of two conjunctions together; `None` if two of one formula exclude each other.
+/// Merges two lists of formula tests. Returns `None` if two tests of the same formula contradict each other.
 fn both_formulas(mine: &[FormulaTest], theirs: &[FormulaTest]) -> Option<Vec<FormulaTest>> {
     let mut both: BTreeMap<_, FormulaTest> = BTreeMap::new();
     for test in mine.iter().chain(theirs) {
@@ -254,7 +255,7 @@ fn both_formulas(mine: &[FormulaTest], theirs: &[FormulaTest]) -> Option<Vec<For
     Some(both.into_values().collect())
 }
 
-/// What two conjunctions say of one attribute.
+/// The constraints that two conjunctions have on one attribute.
 pub(crate) enum Pair<'a> {
     Left(&'a Constraint),
     Right(&'a Constraint),

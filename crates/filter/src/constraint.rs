@@ -1,4 +1,4 @@
-//! What a filter says of one attribute.
+//! Constraints: the test that a filter applies to one attribute.
 
 use crate::pattern::{Pattern, PatternError};
 use crate::pool::Shared;
@@ -157,7 +157,7 @@ impl Test {
         }
     }
 
-    /// Whether anything passes that is there, or anything of some class.
+    /// Returns whether the test accepts every present value, or every value of one type.
     pub(crate) fn is_any(&self) -> bool {
         match self {
             Test::Absent => false,
@@ -189,7 +189,7 @@ impl Test {
         match (self, other) {
             (Test::Absent, Test::Absent) | (Test::Present, Test::Present | Test::In(_)) => true,
             (Test::In(mine), Test::In(theirs)) => mine.covers(theirs),
-            // NaN is present, and in no set.
+            // NaN is present but belongs to no set.
             (Test::Absent, Test::Present) | (Test::In(_), Test::Present) | (Test::Present, Test::Absent) => false,
             (Test::Absent, Test::In(set)) => set.is_empty(),
             (Test::In(_), Test::Absent) => false,

@@ -1,4 +1,4 @@
-//! The constraints of a conjunction, shared by all its copies.
+//! The constraint list of a conjunction, shared by all its clones.
 
 use crate::Constraint;
 use std::cmp::Ordering;
@@ -8,11 +8,11 @@ use std::ops::Deref;
 use std::sync::LazyLock;
 use triomphe::ThinArc;
 
-/// Each process has a secret of its own, so that nobody can choose constraints that share a hash.
+/// The seed is random per process, so clients cannot craft constraints with colliding hashes.
 static HASHER: LazyLock<foldhash::quality::RandomState> = LazyLock::new(Default::default);
 static NONE: LazyLock<Constraints> = LazyLock::new(|| Constraints::from(Vec::new()));
 
-/// Constraints with their hash. Long ones are told apart, and copies recognised, without a look at them.
+/// Constraints with a cached hash, so that most comparisons need only the pointer or the hash.
 #[derive(Clone)]
 pub(crate) struct Constraints(ThinArc<u64, Constraint>);
 

@@ -1,34 +1,34 @@
-//! Events: attributes and payload in one immutable run of bytes, which is also what travels.
+//! Events: attributes and a payload in one immutable buffer, which is also the wire encoding.
 //!
-//! An event is encoded once, by its publisher. Every broker on its way checks the bytes once ([`Event::from_bytes`]), keeps
-//! them as they came and reads them in place. One set of attributes and one payload have exactly one encoding.
+//! The publisher encodes an event once. Each broker on the route validates the bytes once ([`Event::from_bytes`]),
+//! keeps them unchanged and reads them in place. A given set of attributes and payload has exactly one encoding.
 //!
 //! # Layout, version 1
 //!
 //! All integers are little-endian.
 //!
-//! | bytes | what |
+//! | bytes | content |
 //! | --- | --- |
 //! | 1 | version: 1 |
 //! | 1 | zero |
 //! | 2 | number of attributes, n |
 //! | 4 | length of the text, t |
 //! | 4 | length of the payload, p |
-//! | 12 n | the table: one entry for each attribute, strictly ascending by name |
-//! | t | the text, UTF-8: for each attribute its name and, if the value is a string, the string |
+//! | 12 n | the table: one entry per attribute, strictly ascending by name |
+//! | t | the text, UTF-8: each attribute's name, followed by its value if that is a string |
 //! | p | the payload |
 //!
-//! An entry of the table:
+//! A table entry:
 //!
-//! | bytes | what |
+//! | bytes | content |
 //! | --- | --- |
-//! | 2 | where in the text the name starts: exactly where the attribute before ends |
+//! | 2 | offset of the name in the text, which must equal the end of the previous attribute |
 //! | 1 | length of the name, at least 1 |
-//! | 1 | class of the value: 0 bool, 1 integer, 2 float, 3 string, 4 time |
-//! | 8 | the value: 0 or 1; i64; bits of the f64; length of the string, which follows the name; i64 nanoseconds since the epoch |
+//! | 1 | type of the value: 0 bool, 1 integer, 2 float, 3 string, 4 time |
+//! | 8 | the value, by type: 0 or 1; i64; bits of the f64; length of the string; i64 nanoseconds since the epoch |
 //!
-//! Entries have a fixed size, so that one attribute is found by binary search and all are read by a linear walk. Starts fit
-//! two bytes since table and text together are at most 64 KiB.
+//! Entries have a fixed size, which allows binary search for one attribute and a linear scan of all. Offsets fit in two
+//! bytes because the table and the text together are at most 64 KiB.
 
 use crate::{Limit, LimitExceeded, Limits, Timestamp, Value, ValueRef};
 use bytes::Bytes;
@@ -44,10 +44,10 @@ pub use raw::{RawAttribute, RawAttributes, RawText, RawValue};
 
 const VERSION: u8 = 1;
 const HEADER: usize = 12;
-/// What an attribute takes beside its name and text.
+/// Size of a table entry, which is an attribute's overhead in addition to its name and string.
 pub(crate) const ENTRY: usize = 12;
 
-/// The most attributes of an event that is not wide; see [`Event::is_wide`].
+/// An event with more attributes than this is wide; see [`Event::is_wide`].
 const NARROW: usize = 256;
 
 const CLASS_BOOL: u8 = 0;
@@ -138,7 +138,7 @@ impl Event {
     /// Iterates over the attributes, sorted by name in byte order.
     pub fn attributes(&self) -> Attributes<'_> {
         let (table, text) = self.parts();
-        // The one UTF-8 check of the whole text costs less than one for every name and string.
+        // Validating the whole text once is cheaper than validating each name and string.
         Attributes { table: table.iter(), text: utf8(text) }
     }
 
@@ -191,7 +191,7 @@ impl Event {
         EventBuilder { attributes, payload: self.payload() }
     }
 
-    /// Table and text. The bytes were checked when the event was made, so none of the fallbacks is ever taken.
+    /// Returns the table and the text. The bytes were validated on construction, so the fallbacks are unreachable.
     #[inline]
     fn parts(&self) -> (&[[u8; ENTRY]], &[u8]) {
         let Some((header, rest)) = self.bytes.split_first_chunk::<HEADER>() else { return (&[], &[]) };
@@ -200,7 +200,7 @@ impl Event {
         (table.as_chunks::<ENTRY>().0, rest.get(..header.text).unwrap_or_default())
     }
 
-    /// Encodes attributes in any order; `attributes` is left sorted.
+    /// Encodes attributes given in any order. Sorts `attributes` in place.
     pub(crate) fn encode(
         attributes: &mut [(&str, ValueRef<'_>)],
         payload: &[u8],
@@ -311,7 +311,7 @@ impl<'a> Iterator for Attributes<'a> {
 
 impl ExactSizeIterator for Attributes<'_> {}
 
-/// The lengths at the front of the bytes.
+/// The lengths at the start of an encoded event.
 struct Header {
     count: usize,
     text: usize,
@@ -328,7 +328,7 @@ impl Header {
         }
     }
 
-    /// The limits keep all three well inside their widths.
+    /// The casts cannot truncate, because the limits bound all three lengths.
     fn to_bytes(&self) -> [u8; HEADER] {
         let [c0, c1] = (self.count as u16).to_le_bytes();
         let [t0, t1, t2, t3] = (self.text as u32).to_le_bytes();
@@ -341,7 +341,7 @@ impl Header {
 struct Entry<'a>(&'a [u8; ENTRY]);
 
 impl Entry<'_> {
-    /// Where its name begins in the text.
+    /// Returns the offset of the name in the text.
     #[inline]
     fn start(&self) -> usize {
         u16::from_le_bytes([self.0[0], self.0[1]]) as usize
@@ -367,7 +367,7 @@ impl Entry<'_> {
         u64::from_le_bytes([a, b, c, d, e, f, g, h])
     }
 
-    /// `string` reads a range of the text.
+    /// Decodes the value. `string` resolves a range of the text.
     #[inline]
     fn value<'t>(&self, string: impl FnOnce(std::ops::Range<usize>) -> &'t str) -> ValueRef<'t> {
         let word = self.word();
@@ -376,7 +376,7 @@ impl Entry<'_> {
             CLASS_INT => ValueRef::Int(word as i64),
             CLASS_FLOAT => ValueRef::Float(f64::from_bits(word)),
             CLASS_TIME => ValueRef::Time(Timestamp(word as i64)),
-            // Checked when the event was made: nothing else is left.
+            // Validation on construction leaves only the string type.
             _ => {
                 let start = self.name().end;
                 ValueRef::String(string(start..start.saturating_add(word as usize)))
@@ -385,7 +385,7 @@ impl Entry<'_> {
     }
 }
 
-/// The limits keep start and length well inside their widths.
+/// Encodes a table entry. The casts cannot truncate, because the limits bound the offset and the length.
 fn entry(start: usize, name: &str, value: &ValueRef<'_>) -> [u8; ENTRY] {
     let (class, word) = match *value {
         ValueRef::Bool(value) => (CLASS_BOOL, value as u64),
@@ -399,7 +399,7 @@ fn entry(start: usize, name: &str, value: &ValueRef<'_>) -> [u8; ENTRY] {
     [s0, s1, name.len() as u8, class, a, b, c, d, e, f, g, h]
 }
 
-/// Whether bytes are an event, as the module's page says.
+/// Validates bytes against the layout in the module documentation.
 fn check(bytes: &[u8], limits: &Limits) -> Result<(), EventError> {
     let malformed = |what| Err(EventError::Malformed(what));
     let Some((header, rest)) = bytes.split_first_chunk::<HEADER>() else { return malformed("header cut short") };
@@ -420,7 +420,7 @@ fn check(bytes: &[u8], limits: &Limits) -> Result<(), EventError> {
     check_table(table, text, rest, limits)
 }
 
-/// Whether attributes are as the module's page says; `text` is how many of the bytes behind their table are theirs.
+/// Validates the attributes. The first `text` bytes of `rest`, which follows the table, hold their names and strings.
 fn check_table(table: &[u8], text: usize, rest: &[u8], limits: &Limits) -> Result<(), EventError> {
     let text = &rest[..text];
     if is_ascii(text) {
@@ -430,7 +430,7 @@ fn check_table(table: &[u8], text: usize, rest: &[u8], limits: &Limits) -> Resul
     check_entries(table, text, rest, limits, |end| characters.is_char_boundary(end))
 }
 
-/// As that of slices, which is made for long ones.
+/// Like `<[u8]>::is_ascii`, but faster on short inputs.
 #[inline(always)]
 fn is_ascii(text: &[u8]) -> bool {
     let Some(last) = text.last_chunk::<16>() else { return text.is_ascii() };
@@ -438,7 +438,7 @@ fn is_ascii(text: &[u8]) -> bool {
     all & u128::from_ne_bytes([0x80; 16]) == 0
 }
 
-/// `is_boundary` says where in the text a name or a string may end.
+/// Validates the table entries. `is_boundary` returns whether a name or string may end at an offset in the text.
 #[inline(always)]
 fn check_entries(
     table: &[u8],
@@ -467,7 +467,7 @@ fn check_entries(
         if !is_boundary(end) {
             return malformed("a name reaches beyond the text or cuts a character");
         }
-        // The first name is compared with "", which also keeps the empty name out. Mostly the heads tell already.
+        // Comparing the first name with "" also rejects an empty name. The first eight bytes usually decide the order.
         let (name, head) = (&text[name.clone()], head(&rest[name.start..], name.len()));
         if head <= head_before && name <= before {
             return malformed("names are empty, unsorted or repeated");
@@ -492,7 +492,8 @@ fn check_entries(
     if end != text.len() { malformed("text that belongs to no attribute") } else { Ok(()) }
 }
 
-/// The first eight bytes of a name as a number in the order of names, zero where it has fewer; `from` may go on behind it.
+/// Returns the first eight bytes of a name, zero-padded, as an integer that sorts like the name. `from` may extend
+/// beyond the name.
 #[inline]
 fn head(from: &[u8], length: usize) -> u64 {
     const BYTES: usize = size_of::<u64>();
@@ -505,7 +506,7 @@ fn head(from: &[u8], length: usize) -> u64 {
     if length >= BYTES { bits } else { bits & !(u64::MAX >> (8 * length)) }
 }
 
-/// Bytes that are known to be UTF-8.
+/// Converts bytes that are known to be UTF-8.
 fn utf8(bytes: &[u8]) -> &str {
     std::str::from_utf8(bytes).unwrap_or_default()
 }

@@ -1,13 +1,13 @@
-//! A list that mostly has one item, which stands in place: a broker holds millions of them.
+//! A list that stores a single item inline. Most lists have one item, and a broker holds millions of them.
 
 use std::cmp::Ordering;
 use std::ops::Deref;
 
-/// Read as a slice.
+/// A list that dereferences to a slice.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Few<T> {
     One(T),
-    /// Any other number.
+    /// No items, or at least two.
     Several(Vec<T>),
 }
 
@@ -60,7 +60,7 @@ impl<T: PartialOrd> PartialOrd for Few<T> {
     }
 }
 
-/// As a list has it.
+/// Lexicographic order, as for slices.
 impl<T: Ord> Ord for Few<T> {
     fn cmp(&self, other: &Few<T>) -> Ordering {
         (**self).cmp(&**other)

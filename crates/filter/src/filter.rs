@@ -69,7 +69,7 @@ impl Filter {
         union.finish()
     }
 
-    /// Takes conjunctions as they are if they are in canonical form.
+    /// Wraps conjunctions unchanged. Returns `None` if they are not in canonical form.
     pub(crate) fn from_canonical(conjunctions: Vec<Conjunction>) -> Option<Filter> {
         let sorted = conjunctions.windows(2).all(|pair| pair[0] < pair[1]);
         let irreducible = || {
@@ -113,7 +113,7 @@ impl From<Conjunction> for Filter {
     }
 }
 
-/// Refuses a product of conjunctions whose terms of patterns would multiply far beyond what a filter may hold.
+/// Rejects an AND of conjunctions whose pattern terms would multiply far beyond the limit.
 fn check_patterns_of_product(left: &Conjunction, right: &Conjunction, limits: &Limits) -> Result<(), LimitExceeded> {
     let maximum = limits.maximum(Limit::Patterns);
     for pair in pairs(left, right) {
@@ -137,7 +137,7 @@ fn check_patterns_of_both(left: &ValueSet, right: &ValueSet, maximum: usize) -> 
     }
     let (left, right) = (left.strings(), right.strings());
     let found = left.terms().len() * right.pattern_count() + right.terms().len() * left.pattern_count();
-    // Many of them may turn out redundant, so somewhat more than the limit is tried.
+    // Many of the patterns may turn out to be redundant, so up to four times the limit is attempted.
     if found / 4 > maximum { Err(LimitExceeded { limit: Limit::Patterns, found, maximum }) } else { Ok(()) }
 }
 
@@ -145,11 +145,11 @@ fn check_patterns_of_both(left: &ValueSet, right: &ValueSet, maximum: usize) -> 
 struct Union<'a> {
     limits: &'a Limits,
     conjunctions: Vec<Conjunction>,
-    /// Conjunctions and patterns so far.
+    /// Number of conjunctions plus patterns so far.
     weight: usize,
-    /// Steps of formulas so far.
+    /// Number of formula steps so far.
     cost: usize,
-    /// Bytes of the conjunctions so far.
+    /// Encoded size of the conjunctions so far.
     bytes: usize,
 }
 
@@ -185,7 +185,7 @@ impl<'a> Union<'a> {
         self.bytes = 2 + self.conjunctions.iter().map(|conjunction| conjunction.to_bytes().len()).sum::<usize>();
         self.limits.check(Limit::Conjunctions, self.conjunctions.len())?;
         self.limits.check(Limit::Patterns, patterns)?;
-        // Each event may have to be tested against all of them.
+        // An event may have to be evaluated against every formula, so their total size is limited too.
         self.limits.check(Limit::Tokens, self.cost)?;
         self.limits.check(Limit::FilterBytes, self.bytes)
     }
@@ -196,10 +196,10 @@ impl<'a> Union<'a> {
     }
 }
 
-/// Adds a conjunction to ones that can neither absorb nor merge with each other, so that this holds again.
+/// Adds a conjunction while keeping the invariant that none in `kept` can absorb or merge with another.
 ///
-/// What can merge does, even where one absorbs the other: absorbing decides single strings by the patterns of the other, and
-/// would take the string at the end of an interval out of it or not, by what else its conjunction says.
+/// Merging takes precedence over absorption. Absorption evaluates single strings against the other conjunction's
+/// patterns, so whether an interval kept its end point would depend on unrelated constraints.
 fn insert(kept: &mut Vec<Conjunction>, mut new: Conjunction) {
     let absorbs = |one: &Conjunction, other: &Conjunction| {
         one.covers(other) && Conjunction::union(&[one, other]).is_none_or(|both| both == *one)

@@ -1,7 +1,8 @@
-//! Events from JSON and to JSON.
+//! Conversion between events and JSON.
 //!
-//! In: the scalar leaves of one object become attributes, nested objects flatten to dotted names, null is absence, arrays
-//! are no attributes. JSON has no times; the reader is told which attributes are some. Out: one flat object.
+//! On input, the scalar leaves of an object become attributes. Nested objects are flattened to dotted names, null means
+//! absent, and arrays are not supported. JSON has no timestamp type, so the reader is configured with the names of
+//! timestamp attributes. The output is one flat object.
 
 mod events;
 mod mend;
@@ -134,7 +135,7 @@ impl JsonReader {
         })
     }
 
-    /// Reads `text`, which may be a mended one.
+    /// Parses `text`, which is either the original or the text of `repaired`.
     fn attempt(&self, text: &str, mended: Option<&Mended<'_>>, manner: Manner) -> Result<JsonEvent, JsonError> {
         let mut walk = Walk { reader: self, mended, manner, found: Found::default() };
         walk.object(text, "", 1)?;
@@ -144,7 +145,7 @@ impl JsonReader {
         let Found { leaves, mut valueless, arrays, warnings } = walk.found;
         let mut attributes: Vec<_> = leaves.iter().map(|(name, leaf)| (name.as_ref(), leaf.as_value())).collect();
         let event = Event::encode(&mut attributes, &[], &self.limits)?;
-        // What gives no attribute may not share its name with anything either.
+        // Duplicate names are also an error among fields that produce no attribute.
         valueless.order();
         let twice = valueless.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| &pair[0]);
         match twice.or_else(|| valueless.iter().find(|name| event.get(name).is_some())) {
@@ -157,7 +158,7 @@ impl JsonReader {
     }
 }
 
-/// Says what could stand where serde_json says no more than that a value or an identifier should. The place stays.
+/// Replaces serde_json's terse "expected value" and "expected ident" with a list of alternatives, keeping the position.
 fn in_words(error: serde_json::Error, text: &str) -> serde_json::Error {
     let said = error.to_string();
     let Some(place) = said.strip_prefix("expected value").or_else(|| said.strip_prefix("expected ident")) else {
@@ -170,35 +171,35 @@ fn in_words(error: serde_json::Error, text: &str) -> serde_json::Error {
     serde_json::Error::custom(format!("{expected}{place}"))
 }
 
-/// An error of a part of a text, whose place in that part would be taken for one in the text.
+/// Removes the position from an error in a nested fragment, where it would not be relative to the whole text.
 fn without_place(error: &serde_json::Error) -> serde_json::Error {
     let said = error.to_string();
     let place = format!(" at line {} column {}", error.line(), error.column());
     serde_json::Error::custom(said.strip_suffix(&place).unwrap_or(&said))
 }
 
-/// What becomes of values that are no attributes as they are written.
+/// The treatment of values that cannot become attributes unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Manner {
-    /// The event is refused. Numbers stay numbers, also where times are asked for.
+    /// Rejects the event. Numbers stay numbers, even in timestamp attributes.
     Exact,
-    /// The event is refused.
+    /// Rejects the event, but converts epoch numbers in timestamp attributes.
     Strict,
-    /// The nearest attribute there is, or none, and a warning.
+    /// Approximates or drops the value, with a warning.
     Mending,
 }
 
-/// A walk through the objects of one text.
+/// The state of a traversal of one JSON text.
 struct Walk<'r, 't> {
     reader: &'r JsonReader,
-    /// The text, if it is not as it was written.
+    /// Set if the text being read is a repaired copy.
     mended: Option<&'r Mended<'r>>,
     manner: Manner,
     found: Found<'t>,
 }
 
 impl<'t> Walk<'_, 't> {
-    /// Collects what an object holds. `prefix` is its name with a dot behind it, or empty; `depth` counts from 1.
+    /// Collects the fields of an object. `prefix` is empty or the object's name followed by a dot. `depth` starts at 1.
     fn object(&mut self, text: &'t str, prefix: &str, depth: usize) -> Result<(), JsonError> {
         self.reader.limits.check(Limit::Nesting, depth)?;
         let mut deserializer = serde_json::Deserializer::from_str(text);
@@ -208,7 +209,7 @@ impl<'t> Walk<'_, 't> {
         self.found.leaves.reserve(members.len());
         for (key, raw) in members {
             let name = if prefix.is_empty() { key } else { Cow::Owned(format!("{prefix}{key}")) };
-            // Before a longer name is made of it.
+            // Check the length now, before nested fields extend the name.
             if let Err(excess) = self.reader.limits.check(Limit::AttributeName, name.len()) {
                 self.odd(JsonWarning::LongName(shortened(&name)), excess.into())?;
                 continue;
@@ -235,7 +236,7 @@ impl<'t> Walk<'_, 't> {
         Ok(())
     }
 
-    /// A value that is no attribute as it is written: the error, or the warning.
+    /// Reports an unrepresentable value: as a warning in lenient mode, and as an error otherwise.
     fn odd(&mut self, warning: JsonWarning, error: JsonError) -> Result<(), JsonError> {
         if self.manner != Manner::Mending {
             return Err(error);
@@ -244,8 +245,8 @@ impl<'t> Walk<'_, 't> {
         Ok(())
     }
 
-    /// A scalar but null; `None` if it gives no attribute. `raw` was checked to be JSON, but for what its escapes stand for and
-    /// the size of its numbers.
+    /// Converts a scalar other than null, or returns `None` to drop it. The syntax of `raw` is already validated, but
+    /// not the meaning of its escapes or the range of its numbers.
     fn leaf(&mut self, name: &str, raw: &'t str) -> Result<Option<Leaf<'t>>, JsonError> {
         let is_time = self.reader.times.iter().any(|time| time == name);
         match raw.as_bytes().first() {
@@ -297,7 +298,7 @@ impl<'t> Walk<'_, 't> {
             Ok(time) => return self.within_range(name, &string, time),
             Err(error) => error,
         };
-        // Fewer digits may be anything; these are what a clock shows in each unit.
+        // These are the lengths of a current epoch time in s, ms, µs and ns. Other digit strings may mean anything.
         let whole = string.split('.').next().unwrap_or_default();
         if self.manner != Manner::Exact
             && [10, 13, 16, 19].contains(&whole.len())
@@ -309,7 +310,7 @@ impl<'t> Walk<'_, 't> {
         Ok(Leaf::String(string))
     }
 
-    /// A time beyond the range has been read as its end.
+    /// Reports a timestamp that was clamped to the supported range.
     fn within_range(&mut self, name: &str, written: &str, time: Timestamp) -> Result<Leaf<'t>, JsonError> {
         if self.manner != Manner::Exact && [i64::MIN, i64::MAX].contains(&time.0) && time.to_string() != written {
             let warning = JsonWarning::FarTime { attribute: name.to_owned(), value: shortened(written), read: time };
@@ -350,11 +351,11 @@ fn shortened(number: &str) -> String {
     }
 }
 
-/// What the objects of one text hold, by flattened name.
+/// The fields collected from one text, by flattened name.
 #[derive(Default)]
 struct Found<'t> {
     leaves: Vec<(Cow<'t, str>, Leaf<'t>)>,
-    /// Members that give no attribute by themselves: objects, arrays and nulls.
+    /// Fields that produce no attribute themselves: objects, arrays, nulls and dropped values.
     valueless: Vec<Cow<'t, str>>,
     arrays: usize,
     warnings: Vec<JsonWarning>,
@@ -381,7 +382,7 @@ impl Leaf<'_> {
     }
 }
 
-/// Reads the members of one object, their values unread: what serde would make of a number loses digits.
+/// Reads the fields of one object and leaves their values unparsed, because serde's number parsing loses digits.
 struct Members;
 
 impl<'t> Visitor<'t> for Members {
@@ -400,7 +401,7 @@ impl<'t> Visitor<'t> for Members {
     }
 }
 
-/// Reads a member's name, borrowed where it has no escapes.
+/// Reads a field name, borrowing it if it has no escapes.
 struct Key;
 
 impl<'t> DeserializeSeed<'t> for Key {

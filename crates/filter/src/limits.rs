@@ -80,7 +80,7 @@ impl Limit {
         }
     }
 
-    /// What is counted, for people.
+    /// Returns the counted quantity, for error messages.
     const fn description(self) -> &'static str {
         match self {
             Limit::FilterText => "bytes of filter text",

@@ -1,17 +1,17 @@
-//! Names of attributes: a few are in nearly all filters, and are in memory once.
+//! Interning of attribute names. A few names appear in nearly all filters, and should be allocated once.
 
 use std::array;
 use std::cell::RefCell;
 use std::sync::Arc;
 
-/// How many names a thread remembers, each in the place of those with the same hash.
+/// Number of slots in each thread's cache. A name evicts the previous one in its slot.
 const PLACES: usize = 64;
 
 thread_local! {
     static NAMES: RefCell<[Arc<str>; PLACES]> = RefCell::new(array::from_fn(|_| Arc::default()));
 }
 
-/// A name, which is the same in memory as when this thread last asked for it, if that is not long ago.
+/// Returns a shared copy of the name, reusing the allocation if it is still in this thread's cache.
 pub(crate) fn shared(name: &str) -> Arc<str> {
     let hash = name.bytes().fold(0_usize, |hash, byte| hash.wrapping_mul(31) + usize::from(byte));
     NAMES.with_borrow_mut(|names| {

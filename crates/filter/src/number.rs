@@ -1,8 +1,8 @@
-//! Numbers as one line: every `i64` and every `f64` but NaN, ordered by mathematical value.
+//! One ordered domain for every `i64` and every `f64` except NaN, compared by mathematical value.
 //!
-//! The line is discrete: each number but the last has a [successor](Number::successor), the next integer or the next
-//! float, whichever is nearer. So every set of numbers that comparisons can describe is a list of closed intervals, in
-//! exactly one way.
+//! The domain is discrete: every number but the last has a [successor](Number::successor), which is the next integer or
+//! the next float, whichever is nearer. So any set that comparisons can describe has exactly one form as closed
+//! intervals.
 
 use crate::ValueRef;
 use std::cmp::Ordering;
@@ -10,14 +10,14 @@ use std::hash::{Hash, Hasher};
 
 /// 2^63, the first float above every `i64`.
 const TWO_POW_63: f64 = 9_223_372_036_854_775_808.0;
-/// 2^53: from here on every float is an integer.
+/// 2^53. Every float of at least this magnitude is an integer.
 const TWO_POW_53: i64 = 1 << 53;
 
 /// An integer or a float, never NaN. Mathematically equal numbers are identical, such as 2 and 2.0, or 0 and -0.
 #[derive(Clone, Copy, Debug)]
 pub struct Number(Repr);
 
-/// Canonical: a float that is an `i64` is kept as `Int`, so a `Float` is never equal to an `Int`.
+/// A float that equals an `i64` is always stored as `Int`, so a `Float` never equals an `Int`.
 #[derive(Clone, Copy, Debug)]
 enum Repr {
     Int(i64),
@@ -59,7 +59,7 @@ impl Number {
         }
     }
 
-    /// The number with the other sign, which there always is.
+    /// Returns the negation, which never overflows.
     pub(crate) fn negated(self) -> Number {
         Number(match self.0 {
             Repr::Int(i64::MIN) => Repr::Float(TWO_POW_63),
@@ -74,7 +74,7 @@ impl Number {
         match self.0 {
             // The next float is at most the next integer.
             Repr::Int(int) if -TWO_POW_53 < int && int < TWO_POW_53 => Number::from_f64((int as f64).next_up()),
-            // All floats around are integers.
+            // At this magnitude all floats are integers.
             Repr::Int(i64::MAX) => Some(Number(Repr::Float(TWO_POW_63))),
             Repr::Int(int) => Some(Number(Repr::Int(int + 1))),
             Repr::Float(f64::INFINITY) => None,
@@ -106,7 +106,7 @@ impl Ord for Number {
     fn cmp(&self, other: &Number) -> Ordering {
         match (self.0, other.0) {
             (Repr::Int(a), Repr::Int(b)) => a.cmp(&b),
-            // Neither NaN nor -0 is ever kept, so this is the mathematical order.
+            // NaN and -0 are never stored, so this is the mathematical order.
             (Repr::Float(a), Repr::Float(b)) => a.total_cmp(&b),
             (Repr::Int(int), Repr::Float(float)) => compare_int_float(int, float),
             (Repr::Float(float), Repr::Int(int)) => compare_int_float(int, float).reverse(),
@@ -114,7 +114,7 @@ impl Ord for Number {
     }
 }
 
-/// Compares with a float that is no `i64`: one beyond their range, or one with a fraction (then far below 2^53).
+/// Compares with a float that equals no `i64`: it is either out of range, or has a fraction and is below 2^53.
 fn compare_int_float(int: i64, float: f64) -> Ordering {
     if float >= TWO_POW_63 {
         Ordering::Less

@@ -1,4 +1,4 @@
-//! Patterns of strings: those of LIKE, SUFFIX and CONTAINS that are no interval.
+//! String patterns from LIKE, SUFFIX and CONTAINS that cannot be expressed as an interval.
 
 mod search;
 
@@ -9,11 +9,11 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::mem::discriminant;
 
-/// Patterns whose lengths multiply to more than this are not compared. What a broker takes for covered, and so leaves out of the
-/// canonical form, depends on it: all brokers have to keep to the same.
+/// Two patterns are not compared if the product of their lengths exceeds this. The limit decides which patterns count
+/// as covered, and therefore the canonical form, so it must be the same in all brokers.
 const MAX_COMPARED: usize = 1 << 14;
 
-/// How many symbols of a text may be read again before it is searched in another way, which begins with some work of its own.
+/// Number of symbols that greedy matching may re-read before it switches to the linear search, which has a setup cost.
 const PATIENCE: usize = 1_024;
 
 /// A string pattern in canonical form, so that equivalent patterns compare equal.
@@ -23,12 +23,12 @@ const PATIENCE: usize = 1_024;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Pattern(Shape);
 
-/// What LIKE's text may turn out to be, once read.
+/// A parsed LIKE pattern in its simplest form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Like {
     Exactly(String),
     Prefix(String),
-    /// What starts with this and goes on.
+    /// Strings that start with this prefix and are longer than it.
     LongerPrefix(String),
     Pattern(Pattern),
 }
@@ -91,7 +91,7 @@ impl PartialOrd for Shape {
     }
 }
 
-/// In the order of the forms, then by what they say.
+/// Orders by variant, then by content.
 impl Ord for Shape {
     fn cmp(&self, other: &Shape) -> Ordering {
         match (self, other) {
@@ -108,10 +108,10 @@ impl Ord for Shape {
     }
 }
 
-/// Symbols that are read at a time: long patterns may differ only at their end.
+/// Number of symbols hashed or compared at a time. Long patterns may differ only at their end.
 const TOGETHER: usize = 64;
 
-/// How many symbols are surely the same in both.
+/// Returns the length of the common prefix, rounded down to whole chunks.
 fn common_beginning(mine: &[Symbol], theirs: &[Symbol]) -> usize {
     let pieces = mine.chunks_exact(TOGETHER).zip(theirs.chunks_exact(TOGETHER));
     let is_same = |(mine, theirs): &(&[Symbol], &[Symbol])| {
@@ -121,7 +121,7 @@ fn common_beginning(mine: &[Symbol], theirs: &[Symbol]) -> usize {
 }
 
 impl Symbol {
-    /// Different ones have different numbers.
+    /// Returns a number that identifies the symbol.
     fn number(self) -> u32 {
         match self {
             Symbol::Char(char) => char.into(),
@@ -132,8 +132,9 @@ impl Symbol {
 }
 
 impl Pattern {
-    /// Reads LIKE's text: `%` is any run of characters, `_` any one, and `escape` takes the next `%`, `_` or `escape` literally. Before
-    /// anything else it is an error, unless it is `%` or `_` itself, which is a wildcard there.
+    /// Parses a LIKE pattern: `%` matches any run of characters, `_` matches one, and `escape` makes a following `%`,
+    /// `_` or `escape` literal. Before any other character `escape` is an error, unless it is `%` or `_`, which then
+    /// acts as a wildcard.
     pub(crate) fn like(text: &str, escape: Option<char>) -> Result<Like, PatternError> {
         let mut symbols = Vec::with_capacity(text.len());
         let mut characters = text.char_indices();
@@ -154,12 +155,12 @@ impl Pattern {
         Ok(Pattern::from_symbols(symbols))
     }
 
-    /// Strings that end with `suffix`, as LIKE `'%suffix'` would say it.
+    /// Returns the pattern `'%suffix'`.
     pub(crate) fn suffix(suffix: &str) -> Like {
         Pattern::from_symbols(std::iter::once(Symbol::Many).chain(suffix.chars().map(Symbol::Char)).collect())
     }
 
-    /// Strings that contain `part`, as LIKE `'%part%'` would say it.
+    /// Returns the pattern `'%part%'`.
     pub(crate) fn contains(part: &str) -> Like {
         let around = std::iter::once(Symbol::Many);
         Pattern::from_symbols(around.clone().chain(part.chars().map(Symbol::Char)).chain(around).collect())
@@ -273,7 +274,7 @@ impl Pattern {
         refuted.then_some(false)
     }
 
-    /// Whether [`inclusion`](Pattern::inclusion) says yes; faster.
+    /// A faster test for [`inclusion`](Pattern::inclusion) returning `Some(true)`.
     pub(crate) fn is_surely_in(&self, other: &Pattern) -> bool {
         self.obvious_inclusion(other).unwrap_or_else(|| {
             let (mine, theirs) = (self.shared_symbols(), other.shared_symbols());
@@ -309,12 +310,12 @@ impl Pattern {
                 (Symbol::Char(_) | Symbol::One, Symbol::Char(_) | Symbol::One) => {}
             }
         }
-        // One is as long as the other's end; both without a run (they would have stopped the loop) fix the length.
+        // The shorter pattern agrees with the end of the longer. Without a `%`, different lengths make them disjoint.
         mine.len() != theirs.len() && !mine.contains(&Symbol::Many) && !theirs.contains(&Symbol::Many)
     }
 }
 
-/// Whether all that a pattern takes literally is somewhere in a text: mostly it is not, and that is found quickly.
+/// Returns whether every literal run of the pattern occurs in the text. This quickly rejects most texts.
 fn has_all_literals(pattern: &[Symbol], text: &str) -> bool {
     pattern.chunk_by(|a, b| matches!((a, b), (Symbol::Char(_), Symbol::Char(_)))).all(|literal| {
         let chars =
@@ -323,18 +324,18 @@ fn has_all_literals(pattern: &[Symbol], text: &str) -> bool {
     })
 }
 
-/// Whether `text` fits a pattern; a text may itself hold wildcards, which fit only wildcards at least as wide.
+/// Returns whether `text` matches. The text may contain wildcards, which match only wildcards at least as general.
 fn fits(pattern: &[Symbol], text: impl Iterator<Item = Symbol> + Clone) -> bool {
     fits_soon(pattern, text.clone()).unwrap_or_else(|| search::fits(pattern, &text.collect::<Vec<_>>()))
 }
 
-/// As [`fits`], the fastest way with nearly all texts; `None` if too much of the text is read again and again.
+/// Like [`matches_symbols`], and the fastest method for nearly all texts. Returns `None` if it backtracks too much.
 ///
-/// Greedy: after a mismatch only the latest `Many` takes in one symbol more. An earlier one never needs to, as it
-/// stopped at the first place from which the pattern up to the latest fits.
+/// After a mismatch, only the latest `Many` consumes one more symbol. An earlier one never needs to, because it stopped
+/// at the first position from which the pattern matches up to the latest.
 fn fits_soon(pattern: &[Symbol], mut text: impl Iterator<Item = Symbol> + Clone) -> Option<bool> {
     let mut next = 0;
-    // Where to go on after a mismatch: behind the latest `Many`, and the text that it does not take in yet.
+    // The backtracking point: the pattern index after the latest `Many`, and the text it has not consumed yet.
     let mut retry = None;
     let mut patience = PATIENCE;
     loop {
@@ -362,7 +363,7 @@ fn fits_soon(pattern: &[Symbol], mut text: impl Iterator<Item = Symbol> + Clone)
         if rest.next().is_none() {
             return Some(false);
         }
-        // Twice, in the long run, is no more than another way would take.
+        // Each retry earns two symbols, because reading the text twice is no slower than the linear search.
         patience = (patience + 2).checked_sub(next - *behind_many)?;
         next = *behind_many;
         text = rest.clone();
@@ -377,7 +378,7 @@ impl fmt::Display for Pattern {
 }
 
 impl Pattern {
-    /// In one piece, and quickly where most is ASCII: a pattern may be long.
+    /// Builds the text in one buffer with a fast path for ASCII, because patterns can be long.
     fn to_text(&self) -> String {
         let symbols = self.shared_symbols();
         let mut text = Vec::with_capacity(symbols.len() + symbols.len() / 8);

@@ -1,7 +1,8 @@
-//! Constraints that are in memory once, however many filters have them.
+//! Interning of constraints, so that each is stored once however many filters use it.
 //!
-//! A million subscriptions name a few thousand symbols, places and bounds. Filters that are read from bytes, as all in a broker are, take
-//! their constraints from a pool of the process. A constraint leaves the pool with its last user. The pool changes no result.
+//! A million subscriptions typically share a few thousand symbols, places and bounds. Decoded filters, which include
+//! all filters in a broker, take their constraints from a process-wide pool. A constraint leaves the pool when its last
+//! user drops it. Pooling never changes a result.
 
 use crate::{Test, names};
 use hashbrown::HashTable;
@@ -10,25 +11,25 @@ use std::hash::BuildHasher;
 use std::ops::Deref;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
-/// The pool is in many parts, so that none takes long to grow and threads seldom wait for each other.
+/// The pool is sharded to keep resizes short and lock contention low.
 const PARTS: usize = 1024;
 
 type Part = HashTable<triomphe::Arc<Said>>;
 
 static POOL: [Mutex<Option<Part>>; PARTS] = [const { Mutex::new(None) }; PARTS];
-/// Each process has a secret of its own, so that nobody can choose constraints that share a hash.
+/// The seed is random per process, so clients cannot craft constraints with colliding hashes.
 static HASHER: LazyLock<foldhash::quality::RandomState> = LazyLock::new(Default::default);
 
-/// What a constraint says.
+/// The content of a constraint.
 pub(crate) struct Said {
-    /// Of attribute and test; another one in each process.
+    /// Hash of the attribute and the test. It differs between processes.
     pub(crate) hash: u32,
     is_pooled: bool,
     pub(crate) attribute: Arc<str>,
     pub(crate) test: Test,
 }
 
-/// One use of what a constraint says.
+/// A counted reference to a constraint's content.
 #[derive(Clone)]
 pub(crate) struct Shared(triomphe::Arc<Said>);
 
@@ -40,7 +41,7 @@ fn part_of(hash: u32) -> MutexGuard<'static, Option<Part>> {
     POOL[hash as usize % PARTS].lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The hash within its part: a table looks at the lowest and the highest bits.
+/// Returns the hash for use within a shard. The table uses the lowest and the highest bits.
 fn place_of(hash: u32) -> u64 {
     u64::from(hash) << 32 | u64::from(hash / PARTS as u32)
 }
@@ -52,12 +53,12 @@ impl Said {
 }
 
 impl Shared {
-    /// Shared by its clones alone.
+    /// Creates a constraint outside the pool, shared only by its clones.
     pub(crate) fn new(attribute: Arc<str>, test: Test) -> Shared {
         Shared(triomphe::Arc::new(Said { hash: hash_of(&attribute, &test), is_pooled: false, attribute, test }))
     }
 
-    /// Shared with all equal ones that come from the pool.
+    /// Returns the pooled constraint with this content, inserting it if necessary.
     pub(crate) fn pooled(attribute: &str, test: Test) -> Shared {
         let hash = hash_of(attribute, &test);
         let mut part = part_of(hash);
@@ -66,23 +67,24 @@ impl Shared {
             return Shared(known.clone());
         }
         if part.len() == part.capacity() {
-            // Two last users that go at the same time both leave it here.
+            // If the last two users drop an entry concurrently, neither removes it. Collect such entries before
+            // growing.
             part.retain(|known| !known.is_unique());
         }
-        // Only a new one clones the name: a change of its count takes it from the caches of other threads.
+        // Clone the name only for a new entry, because changing its reference count invalidates other cores' caches.
         let said = triomphe::Arc::new(Said { hash, is_pooled: true, attribute: names::shared(attribute), test });
         part.insert_unique(place_of(hash), said.clone(), |known| place_of(known.hash));
         Shared(said)
     }
 
-    /// Whether nobody else but the pool has it.
+    /// Returns whether this is the only reference apart from the pool's.
     fn is_last(&self) -> bool {
         self.is_pooled && triomphe::Arc::count(&self.0) == 2
     }
 
     fn leave_pool(&self) {
         let mut part = part_of(self.hash);
-        // Somebody may have taken it from the pool meanwhile.
+        // Another thread may have taken the entry from the pool before the lock was acquired.
         let Some(part) = part.as_mut().filter(|_| self.is_last()) else { return };
         if let Ok(entry) = part.find_entry(place_of(self.hash), |known| triomphe::Arc::ptr_eq(known, &self.0)) {
             entry.remove();
@@ -140,7 +142,7 @@ mod tests {
 
     #[test]
     fn equal_constraints_are_in_memory_once_and_go_with_their_last_user() {
-        // Each constraint in memory holds the name once, and so do this test and its thread.
+        // Each stored constraint holds one reference to the name, as do this test and the thread's name cache.
         let name = names::shared("only in this test");
         let in_memory = || Arc::strong_count(&name) - 2;
         let test = |number: i64| Test::compare(Comparison::Ge, number % 10_000);

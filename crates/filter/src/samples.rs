@@ -1,5 +1,5 @@
-//! Small domains for property tests, in which filters really meet: a few values and all that lie directly beside them, and
-//! tests of one attribute as expressions, with a direct reading of each as its truth.
+//! Generators for property tests. The domains are small so that filters overlap: a few values and their immediate
+//! neighbours. Each generated test comes with a syntax tree whose direct evaluation is the oracle.
 
 use crate::set::Line;
 use crate::{Comparison, Number, Test, Timestamp, Value, ValueRef};
@@ -30,7 +30,7 @@ pub(crate) enum Spelling {
 }
 
 impl Spelling {
-    /// The test by means of the algebra; `None` if it is not one test, or never true.
+    /// Builds the test with the set algebra. Returns `None` if it is never true or cannot be a single test.
     pub(crate) fn test(&self) -> Option<Test> {
         let refs = |values: &'_ [Value]| values.iter().map(Value::to_owned).collect::<Vec<_>>();
         let test = match self {
@@ -53,7 +53,7 @@ impl Spelling {
         (!test.is_never()).then_some(test)
     }
 
-    /// Whether it is true of a value, by direct reading.
+    /// Evaluates the tree directly.
     pub(crate) fn holds(&self, value: Option<ValueRef<'_>>) -> bool {
         let is = |comparison, operand: &Value| value.is_some_and(|value| compares(comparison, value, operand.as_ref()));
         let fits = |pattern: &str| match value {
@@ -77,7 +77,6 @@ impl Spelling {
     }
 }
 
-/// Compares by way of wider types than the algebra uses.
 fn compares(comparison: Comparison, value: ValueRef<'_>, operand: ValueRef<'_>) -> bool {
     let order = match (value, operand) {
         (ValueRef::Bool(a), ValueRef::Bool(b)) => {
@@ -101,7 +100,6 @@ fn compares(comparison: Comparison, value: ValueRef<'_>, operand: ValueRef<'_>) 
     }
 }
 
-/// An integer against a float's integral part as 128 bits, then against its fraction.
 pub(crate) fn compare_wide(int: i64, float: f64) -> Option<Ordering> {
     if float.is_nan() {
         return None;
@@ -110,7 +108,6 @@ pub(crate) fn compare_wide(int: i64, float: f64) -> Option<Ordering> {
     Some(by_integral.then_with(|| 0.0.partial_cmp(&float.fract()).unwrap_or(Ordering::Equal)))
 }
 
-/// LIKE by plain recursion.
 pub(crate) fn like(pattern: &str, text: &str) -> bool {
     let rest = |text: &str| text.chars().next().map(|first| text[first.len_utf8()..].to_owned());
     match (pattern.chars().next(), rest(pattern)) {
@@ -139,9 +136,8 @@ fn operands() -> Vec<Value> {
     numbers.into_iter().chain(strings).chain(times).chain(others).collect()
 }
 
-/// The operands that tests are made of, what lies directly beside them, and some strings that fit patterns: at least one
-/// value from every region that tests of these operands can tell apart. Each number occurs as an integer and as a float
-/// where it is both.
+/// Returns the operands, their immediate neighbours and some strings that match the patterns: at least one value from
+/// every region that the generated tests can distinguish. A number appears as both integer and float where possible.
 pub(crate) fn candidates() -> Vec<Value> {
     let mut candidates = operands();
     for operand in operands() {
@@ -169,14 +165,14 @@ pub(crate) fn candidates() -> Vec<Value> {
     }
     candidates.push(Value::Float(f64::NEG_INFINITY));
     candidates.push(Value::Time(Timestamp(i64::MAX)));
-    // The first strings behind the prefixes, and a few more.
+    // The first strings after each prefix range, and a few more.
     candidates.extend(["ac", "c", "ba", "aa", "aab", "abb", "aba", "bab", "z", "zz"].map(Value::from));
     let least = Value::String(Box::<str>::least().into());
     assert!(candidates.contains(&least));
     candidates
 }
 
-/// A property's number of cases. About half of the spellings are no single test, and are passed over.
+/// Configures the number of cases, allowing for the roughly half of all spellings that are rejected.
 pub(crate) fn cases(cases: u32) -> ProptestConfig {
     ProptestConfig { max_local_rejects: 100 * cases, ..ProptestConfig::with_cases(cases) }
 }
@@ -185,7 +181,7 @@ fn operand() -> impl Strategy<Value = Value> + Clone {
     select(operands())
 }
 
-/// Tests of one comparison each.
+/// Generates single comparisons.
 fn leaf(with_patterns: bool) -> BoxedStrategy<Spelling> {
     let values = proptest::collection::vec(operand(), 0..4);
     let leaf = prop_oneof![
@@ -211,7 +207,7 @@ fn leaf(with_patterns: bool) -> BoxedStrategy<Spelling> {
     }
 }
 
-/// Tests of one attribute, put together of a few comparisons.
+/// Generates combinations of a few comparisons of one attribute.
 fn spelling(with_patterns: bool) -> impl Strategy<Value = Spelling> {
     leaf(with_patterns).prop_recursive(3, 6, 2, |inner| {
         (inner.clone(), inner, any::<bool>()).prop_map(|(a, b, both)| {
@@ -221,11 +217,11 @@ fn spelling(with_patterns: bool) -> impl Strategy<Value = Spelling> {
     })
 }
 
-/// A spelling with the test it stands for.
+/// Generates a spelling with its test.
 pub(crate) fn test(with_patterns: bool) -> impl Strategy<Value = (Spelling, Test)> {
     spelling(with_patterns).prop_filter_map("never true, or not one test", |spelling| {
         let test = spelling.test()?;
-        // A part that is not one test (absent, or one of a set) is left out by `test`.
+        // `Spelling::test` drops any part that is not a single test, such as "absent or in a set".
         let faithful = !contains_split_union(&spelling);
         faithful.then_some((spelling, test))
     })

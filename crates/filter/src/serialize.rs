@@ -1,4 +1,4 @@
-//! Filters under serde: text for people's formats, the canonical bytes for programs' formats.
+//! Serde support for filters: text in human-readable formats, and the canonical bytes in others.
 
 use crate::{Conjunction, Filter};
 use serde::de::{Deserialize, Deserializer, Error, Visitor};

@@ -1,4 +1,4 @@
-//! Moments, and their text forms: RFC 3339 with a mandatory zone, and what is commonly written in its place.
+//! Timestamps and their text forms: RFC 3339 with a mandatory zone, and common variations of it.
 
 mod clock;
 mod serialize;
@@ -10,7 +10,7 @@ use std::str::FromStr;
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 const SECONDS_PER_DAY: i64 = 86_400;
-/// In seconds since the epoch.
+/// The start of the year 10000, in seconds since the epoch.
 const YEAR_10000: i128 = 253_402_300_800;
 
 /// A point in time, in nanoseconds since the Unix epoch. The range is September 1677 to April 2262.
@@ -69,7 +69,7 @@ impl FromStr for Timestamp {
         if !is_time || !(1..=12).contains(&month) || !(1..=days_in_month(year, month)).contains(&day) {
             return Err(TimestampError::NoSuchTime);
         }
-        // The next second has no decimals of the leap second.
+        // A leap second maps to the start of the next second, without its decimals.
         let nanosecond = if second == 60 { 0 } else { nanosecond };
         let seconds =
             days_since_epoch(year, month, day) * SECONDS_PER_DAY + hour * 3600 + minute * 60 + second - offset;
@@ -78,7 +78,7 @@ impl FromStr for Timestamp {
 }
 
 impl Timestamp {
-    /// The moment so many nanoseconds after the epoch, or the end of the range that is nearer to it.
+    /// Converts nanoseconds since the epoch, clamping to the supported range.
     fn at(nanoseconds: i128) -> Timestamp {
         Timestamp(nanoseconds.clamp(i64::MIN.into(), i64::MAX.into()) as i64)
     }
@@ -96,16 +96,16 @@ impl Timestamp {
     pub fn from_epoch(number: &str) -> Option<Timestamp> {
         let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
         let float = number.parse::<f64>().ok().filter(|float| float.is_finite())?;
-        // A float's text has no exponent, but fewer digits than some numbers.
+        // Printing the float removes the exponent but can lose digits, so do it only when needed.
         let plain = if number.contains(['e', 'E']) { float.to_string() } else { number.to_owned() };
         let digits = plain.trim_start_matches(['-', '+']);
         let (whole, decimals) = digits.split_once('.').unwrap_or((digits, ""));
         if !is_plain(whole) || !is_plain(decimals) || reads_as_date(whole) {
             return None;
         }
-        // More digits than that has are beyond the range in any unit.
+        // A number that overflows `i128` is out of range in any unit.
         let count = format!("0{whole}").parse::<i128>().unwrap_or(i128::MAX);
-        // The nanoseconds of a unit, as a power of ten.
+        // Nanoseconds per unit, as a power of ten.
         let unit = [9, 6, 3].into_iter().find(|unit| count < YEAR_10000 * 10_i128.pow(9 - unit)).unwrap_or(0);
         let decimals: String = decimals.chars().chain(std::iter::repeat('0')).take(unit as usize).collect();
         let nanoseconds = count.saturating_mul(10_i128.pow(unit)).saturating_add(decimals.parse().unwrap_or(0));
@@ -113,7 +113,7 @@ impl Timestamp {
     }
 }
 
-/// Whether digits look like year, month and day of the last or this century.
+/// Returns whether the digits look like a YYYYMMDD date between 1900 and 2099.
 fn reads_as_date(digits: &str) -> bool {
     let mut cursor = Cursor(digits.as_bytes());
     let (year, month, day) = (cursor.digits(4), cursor.digits(2), cursor.digits(2));
@@ -139,7 +139,7 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// What is still to be read.
+/// The unparsed rest of a timestamp.
 struct Cursor<'a>(&'a [u8]);
 
 impl Cursor<'_> {
@@ -162,7 +162,7 @@ impl Cursor<'_> {
         }
     }
 
-    /// Year, month and day. A year of more than four digits has a sign, as JavaScript writes it.
+    /// Parses year, month and day. A six-digit year has a sign, as in JavaScript.
     fn date(&mut self) -> Result<(i64, i64, i64), TimestampError> {
         let year = match self.one_of(b"+-") {
             Ok(b'-') => -self.digits(6)?,
@@ -175,7 +175,7 @@ impl Cursor<'_> {
         Ok((year, month, self.digits(2)?))
     }
 
-    /// The optional decimals of the second, in nanoseconds; what is smaller is cut.
+    /// Parses the optional decimals of the second as nanoseconds, truncating further digits.
     fn fraction(&mut self) -> Result<i64, TimestampError> {
         if self.one_of(b".,").is_err() {
             return Ok(0);
@@ -190,9 +190,9 @@ impl Cursor<'_> {
         Ok(nanoseconds)
     }
 
-    /// The zone up to the end of the text, in seconds east of UTC.
+    /// Parses the zone, which must end the text, as seconds east of UTC.
     fn zone(&mut self) -> Result<i64, TimestampError> {
-        // As Ruby and git write it.
+        // Ruby and git put a space before the zone.
         let _ = self.one_of(b" ");
         if self.0.is_empty() {
             return Err(TimestampError::NoZone);
@@ -224,8 +224,8 @@ fn days_in_month(year: i64, month: i64) -> i64 {
     }
 }
 
-/// Days from 1970-01-01 to a day of the Gregorian calendar. Years are counted from March, so that the leap day is a
-/// year's last; 400 of them have 146,097 days.
+/// Returns the days from 1970-01-01 to a Gregorian date. Years are counted from March, so that the leap day comes last.
+/// An era of 400 years has 146,097 days.
 fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let era = year.div_euclid(400);

@@ -1,4 +1,4 @@
-//! Values of attributes, and their classes.
+//! Attribute values and their types.
 
 use crate::Timestamp;
 
@@ -155,7 +155,7 @@ from!(
 impl From<f32> for ValueRef<'_> {
     fn from(value: f32) -> Self {
         let written = value.to_string().parse().unwrap_or(f64::from(value));
-        // What is read back as `f32` is the same in any case.
+        // Either way, converting back to `f32` must give the original value.
         ValueRef::Float(if written as f32 == value { written } else { f64::from(value) })
     }
 }

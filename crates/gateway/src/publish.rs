@@ -1,4 +1,4 @@
-//! `POST /v1/events`: events from JSON, and from CloudEvents in all their forms.
+//! `POST /v1/events`: publishes JSON objects, and CloudEvents in binary, structured or batch mode.
 
 use crate::access::Caller;
 use crate::app::App;
@@ -15,7 +15,7 @@ use axum::response::Response;
 use enroute_filter::{Event, JsonEvents, JsonReader, Limits};
 use enroute_session::Mode;
 
-/// How the objects of a body are read.
+/// The format of the objects in a request body.
 enum Reader {
     Json { events: JsonEvents, payload: bool },
     CloudEvents,
@@ -56,7 +56,7 @@ pub(crate) fn read_event(parameters: &Parameters, json: &str) -> Result<Event, P
     json_reader(parameters)?.read(json).map(|read| read.event).map_err(|error| Problem::from(&error))
 }
 
-/// What is promised for the events of a request.
+/// Returns the delivery guarantee that a request asks for.
 pub(crate) fn mode(parameters: &Parameters) -> Result<Mode, Problem> {
     Ok(match (parameters.flag("durable")?, parameters.flag("reliable")?) {
         (true, _) => Mode::Durable,
@@ -65,7 +65,7 @@ pub(crate) fn mode(parameters: &Parameters) -> Result<Mode, Problem> {
     })
 }
 
-/// Publishes until the body ends, or something is wrong.
+/// Publishes records until the body ends or one fails.
 async fn add_all(batch: &mut Batch<'_>, mut reader: Reader, records: &mut Records) -> Result<(), Problem> {
     while let Some(record) = records.next().await? {
         let line = record.line;
@@ -89,7 +89,7 @@ impl Reader {
         Ok(Reader::Json { events: json_reader(parameters)?, payload: parameters.flag("payload")? })
     }
 
-    /// The event of a record, and what was not taken as it was written.
+    /// Converts a record to an event, with warnings about dropped or altered values.
     fn read(&mut self, record: &Record<'_>) -> Result<(Event, Vec<String>), Problem> {
         let (events, payload) = match self {
             Reader::CloudEvents => return Ok((cloud_events::from_json(record.json)?, Vec::new())),

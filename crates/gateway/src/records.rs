@@ -1,4 +1,4 @@
-//! JSON objects as they come in a body: one, a line each, over several lines, in an array, or with nothing between them.
+//! Splits a request body into JSON objects: one per line, spanning several lines, in an array, or concatenated.
 
 use crate::problem::Problem;
 use crate::text::Text;
@@ -10,13 +10,13 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// Bytes that an object may have in UTF-8.
+/// Maximum size of one object in UTF-8.
 pub(crate) const LONGEST: usize = 1 << 20;
 
-/// How long a body is read for nothing.
+/// Time limit for draining the body of a failed request.
 const DISCARDING: Duration = Duration::from_secs(2);
 
-/// Reads a body no faster than its objects are taken.
+/// Reads a body on demand, so that a slow broker applies backpressure to the client.
 pub(crate) struct Records {
     body: Body,
     text: Text,
@@ -25,10 +25,10 @@ pub(crate) struct Records {
     stopping: CancellationToken,
 }
 
-/// An object as it was written.
+/// The text of one object.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Record<'r> {
-    /// Where it begins; counts from 1.
+    /// The line on which the object starts, counted from 1.
     pub(crate) line: u64,
     pub(crate) json: &'r str,
 }
@@ -38,7 +38,7 @@ impl Records {
         Ok(Records { body, text: Text::of(headers)?, objects: Objects::default(), is_over: false, stopping })
     }
 
-    /// The next object; none at the end of the body.
+    /// Returns the next object, or `None` at the end of the body.
     pub(crate) async fn next(&mut self) -> Result<Option<Record<'_>>, Problem> {
         let (line, object) = loop {
             match self.objects.find()? {
@@ -55,7 +55,7 @@ impl Records {
         let line = self.objects.line + 1;
         let frame = tokio::select! {
             frame = self.body.frame() => frame.transpose(),
-            // A body may have no end. Whoever sends it learns how far it has come.
+            // A body may be endless, so shutdown interrupts it. The error tells the client how far it got.
             () = self.stopping.cancelled() => return Err(stops().with("line", line)),
         };
         let broken = |error| Problem::bad("body", format!("cannot read the body: {error}")).with("line", line);
@@ -65,7 +65,7 @@ impl Records {
         self.text.decode(&bytes, self.is_over, &mut self.objects.text).map_err(|problem| problem.with("line", line))
     }
 
-    /// Reads on and forgets what comes, for a while: a client that is still sending might not see an answer else.
+    /// Drains the body for a while, because a client that is still sending might otherwise miss the response.
     pub(crate) async fn discard(self) {
         discard(self.body).await;
     }
@@ -76,26 +76,26 @@ fn stops() -> Problem {
         .cure("send the remaining events later, or to another broker")
 }
 
-/// As [`Records::discard`].
+/// See [`Records::discard`].
 pub(crate) async fn discard(mut body: Body) {
-    // Who sends for longer has had its time.
+    // A client that keeps sending after the timeout is not waited for.
     let _ = timeout(DISCARDING, async { while let Some(Ok(_)) = body.frame().await {} }).await;
 }
 
-/// Finds objects in a text that grows.
+/// Finds objects in a buffer that grows as the body arrives.
 #[derive(Default)]
 struct Objects {
     text: String,
-    /// What has been looked at.
+    /// Number of bytes scanned.
     at: usize,
-    /// Of what has been looked at.
+    /// Number of line breaks scanned.
     line: u64,
     in_array: bool,
-    /// The object that has begun.
+    /// The object whose end has not arrived yet.
     open: Option<Open>,
 }
 
-/// An object of which the end has not come.
+/// The position of an unfinished object.
 #[derive(Clone, Copy)]
 struct Open {
     begin: usize,
@@ -109,7 +109,7 @@ struct Open {
 }
 
 impl Objects {
-    /// The next object's line and place, if all of it is there.
+    /// Returns the line and byte range of the next object, if it is complete.
     fn find(&mut self) -> Result<Option<(u64, Range<usize>)>, Problem> {
         let mut open = match self.open.take() {
             Some(open) => open,
@@ -133,7 +133,7 @@ impl Objects {
         Ok(None)
     }
 
-    /// Goes to where the next object begins.
+    /// Skips separators up to the start of the next object.
     fn begin(&mut self) -> Result<Option<Open>, Problem> {
         while let Some(&byte) = self.text.as_bytes().get(self.at) {
             match byte {
@@ -143,7 +143,7 @@ impl Objects {
                 b'\n' => self.line += 1,
                 // The last one stands before each object of a JSON text sequence (RFC 7464).
                 b' ' | b'\t' | b'\r' | b',' | 0x1e => {}
-                // A byte-order mark, as it comes of putting files together.
+                // Concatenating files leaves byte-order marks between objects.
                 _ if self.text[self.at..].starts_with('\u{feff}') => self.at += 2,
                 _ => return Err(self.no_object()),
             }
@@ -159,7 +159,7 @@ impl Objects {
             .with("line", self.line + 1)
     }
 
-    /// Drops what has been taken.
+    /// Removes the consumed text from the buffer.
     fn forget(&mut self) {
         let begin = self.open.as_ref().map_or(self.at, |open| open.begin);
         self.text.drain(..begin);
@@ -169,7 +169,7 @@ impl Objects {
         }
     }
 
-    /// Whether the text may end here.
+    /// Fails if the body ends inside an object or array.
     fn end(&self) -> Result<(), Problem> {
         let (what, line) = match &self.open {
             Some(open) => ("object that starts on this line", open.line),
@@ -219,7 +219,7 @@ impl Open {
 mod tests {
     use super::*;
 
-    /// Lines and objects, and the kind of the problem at the end, whatever the pieces in which the text comes.
+    /// Returns each object with its line, followed by the final error if any. Checks several chunk sizes.
     fn read(text: &str) -> Vec<(u64, String)> {
         let read = |piece: usize| {
             let (mut objects, mut all) = (Objects::default(), Vec::new());

@@ -1,4 +1,4 @@
-//! Tests of formulas as bytes:
+//! The binary encoding of formula tests:
 //!
 //! ```text
 //! test of a formula = count, steps, the parts of a set as of a constraint
@@ -12,7 +12,7 @@ use crate::{Conjunction, FormulaTest, Limit, Number, Test, ValueRef};
 const ATTRIBUTE: u8 = 0;
 const INT: u8 = 1;
 const FLOAT: u8 = 2;
-/// From here on, an operation's place in [`Operation::ALL`] is added.
+/// The first operation tag. An operation is encoded as this plus its index in [`Operation::ALL`].
 const OPERATION: u8 = 8;
 
 impl Writer {
@@ -49,7 +49,7 @@ impl Writer {
 }
 
 impl Reader<'_> {
-    /// Adds the tests of formulas that follow a conjunction's constraints.
+    /// Reads the formula tests that follow a conjunction's constraints, and adds them to it.
     pub(super) fn formulas(&mut self, conjunction: Conjunction) -> Result<Conjunction, DecodeError> {
         let formulas = self.list(Reader::formula_test)?;
         let sorted = formulas.windows(2).all(|pair| pair[0].formula() < pair[1].formula());

@@ -16,7 +16,7 @@ fn filter() -> impl Strategy<Value = Filter> {
         .prop_map(|conjunctions| Filter::any_of(conjunctions, &Default::default()).unwrap())
 }
 
-/// Whatever is read must be written the same, or there would be two ways to write one filter.
+/// Checks that accepted bytes re-encode identically. Otherwise one filter would have two encodings.
 fn check_reading(bytes: &[u8]) -> Result<(), TestCaseError> {
     if let Ok(filter) = Filter::from_bytes(bytes) {
         prop_assert_eq!(filter.to_bytes(), bytes);
@@ -129,7 +129,7 @@ fn limits_hold() {
     assert_eq!(Filter::from_bytes(&patterns), Err(DecodeError("too many patterns")));
 }
 
-/// Whatever comes of it, bytes that somebody has changed are refused or are a filter, and nothing breaks.
+/// Corrupted bytes are either rejected or decode to a canonical filter, and never cause a panic.
 #[test]
 fn changed_bytes_of_formulas_are_refused_or_canonical() {
     let text = "kind = 'x' AND price * quantity / 2.5 > 1000 AND LOWER(name) LIKE '%a_' AND a < b AND DISTANCE(a, b, 1, -2) < 5";

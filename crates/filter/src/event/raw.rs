@@ -1,4 +1,4 @@
-//! An event's attributes as they stand in its bytes: for who reads many events and needs no `str`.
+//! Access to attributes as raw bytes, for indexes that read many events and can skip UTF-8 validation.
 
 use super::{CLASS_BOOL, CLASS_FLOAT, CLASS_INT, CLASS_TIME, ENTRY, Entry};
 use crate::Timestamp;
@@ -7,7 +7,7 @@ use crate::Timestamp;
 #[derive(Clone, Debug)]
 pub struct RawAttributes<'a> {
     pub(super) table: std::slice::Iter<'a, [u8; ENTRY]>,
-    /// The event's bytes from the first name on.
+    /// The event's bytes, starting at the first name.
     pub(super) text: &'a [u8],
 }
 
@@ -15,7 +15,7 @@ pub struct RawAttributes<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct RawAttribute<'a> {
     entry: &'a [u8; ENTRY],
-    /// The event's bytes from its name on.
+    /// The event's bytes, starting at this attribute's name.
     rest: &'a [u8],
 }
 
@@ -63,7 +63,7 @@ impl<'a> RawText<'a> {
     #[inline]
     pub fn head(self) -> u128 {
         const BYTES: usize = size_of::<u128>();
-        /// By length: the bytes that a text has.
+        /// For each length, the mask that selects that many bytes.
         const MASKS: [u128; BYTES + 1] = {
             let mut masks = [u128::MAX; BYTES + 1];
             let mut length = 0;
@@ -125,7 +125,7 @@ impl<'a> RawAttribute<'a> {
             CLASS_INT => RawValue::Int(word as i64),
             CLASS_FLOAT => RawValue::Float(f64::from_bits(word)),
             CLASS_TIME => RawValue::Time(Timestamp(word as i64)),
-            // Checked when the event was made: nothing else is left. A string follows the name.
+            // Validation on construction leaves only the string type. The string follows the name.
             _ => {
                 let rest = self.rest.get(entry.name_length()..).unwrap_or_default();
                 RawValue::String(RawText { rest, length: word as usize })

@@ -18,7 +18,7 @@ fn read(bytes: Vec<u8>) -> Result<Event, EventError> {
     Event::from_bytes(bytes.into(), &Limits::default())
 }
 
-/// Reads all there is to read, both ways; the result only keeps the reads from being optimised away.
+/// Reads the whole event through both accessors. The result only keeps the reads from being optimised away.
 fn touch(event: &Event) -> usize {
     assert_eq!(event.raw_attributes().len(), event.attribute_count());
     for ((name, value), (raw_name, raw)) in event.attributes().zip(event.raw_attributes()) {
@@ -239,7 +239,7 @@ proptest! {
         if repeats {
             texts.extend_from_within(texts.len() - 1..);
         }
-        // An event of names alone, in whatever order and cut wherever: it is one if all names are text and ascend.
+        // Builds an event from names in any order, split at any byte. It is valid if all names are UTF-8 and ascending.
         let text = texts.concat() + last;
         let mut ends: Vec<usize> = texts.iter().scan(0, |end, text| { *end += text.len(); Some(*end) }).collect();
         ends.extend([texts.concat().len() + cut.index(last.len()), text.len()]);
@@ -278,7 +278,7 @@ proptest! {
         }
         if let Ok(event) = read(bytes.clone()) {
             touch(&event);
-            // One encoding for one content: what is accepted is what a builder would have written.
+            // The encoding is unique, so accepted bytes must equal the builder's output.
             prop_assert_eq!(event.to_builder().build().unwrap().as_bytes().to_vec(), bytes);
         }
     }

@@ -22,7 +22,7 @@ fn or(a: &Filter, b: &Filter) -> Filter {
     a.or(b, &Limits::default()).unwrap()
 }
 
-/// A filter as written.
+/// The syntax tree of a filter.
 #[derive(Clone, Debug)]
 enum Formula {
     Leaf(&'static str, Spelling),
@@ -79,7 +79,7 @@ fn conjunction() -> impl Strategy<Value = Conjunction> {
     })
 }
 
-/// Whether it matches, for all combinations of what two attributes may be.
+/// Returns whether the conjunction matches, for every combination of values of two attributes.
 fn outcomes(conjunction: &Conjunction) -> Vec<bool> {
     let states: Vec<_> = candidates().into_iter().map(Some).chain([None]).collect();
     let passes = |name: &str| -> Vec<bool> {

@@ -1,22 +1,22 @@
-//! Formulas in canonical form: what is constant is reckoned beforehand.
+//! Constant folding, which brings formulas into canonical form.
 
 use super::reckon::Quantity;
 use super::{Constant, Formula, Operation, Step};
 use crate::{Class, LimitExceeded, Number, ValueRef};
 use enroute_tables::Order;
 
-/// What a formula comes to before there is an event.
+/// The result of folding a formula's constants.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Folded {
     /// Unknown for every event, as after a division by zero.
     Unknown,
     Constant(Constant),
-    /// Something that depends on the event.
+    /// A formula whose value depends on the event.
     Open(Formula),
 }
 
 impl Formula {
-    /// Reckons what is constant, and puts the two attributes of a sum or product into order.
+    /// Evaluates constant subexpressions and sorts the two attributes of a sum or product.
     ///
     /// # Errors
     /// As [`Formula::new`].
@@ -38,11 +38,11 @@ impl Formula {
                     continue;
                 }
             }
-            // Longer operands stay where they are, as others might take more intermediate results.
+            // Longer operands keep their order, because swapping them could need a deeper stack.
             if operation.commutes() && taken.iter().all(|operand| operand.len() == 1) {
                 taken.order();
             }
-            // The first may be long, and grows in place.
+            // The first operand may be long, so extend it in place.
             let mut steps = taken.remove(0);
             steps.extend(taken.into_iter().flatten());
             steps.push(Step::Apply(*operation));
@@ -57,7 +57,7 @@ impl Formula {
         }
     }
 
-    /// Takes steps from somebody else, if they are a formula in canonical form.
+    /// Validates untrusted steps. Returns `None` unless they are a formula in canonical form.
     pub(crate) fn from_canonical(steps: Vec<Step>) -> Option<Formula> {
         let mut results: Vec<Option<Class>> = Vec::new();
         for (index, step) in steps.iter().enumerate() {
@@ -90,7 +90,7 @@ impl Formula {
         .then_some(formula)
     }
 
-    /// Whether a comparison holds between the values of this and another formula, as a formula.
+    /// Returns the boolean formula that compares this formula with `other`.
     ///
     /// # Errors
     /// As [`Formula::new`].
@@ -103,7 +103,7 @@ impl Formula {
         Formula::new(steps.chain([Step::Apply(operation)]).collect())
     }
 
-    /// The formula whose negative this is, if it is written as one.
+    /// Returns `x` if this formula is `-x`.
     pub(crate) fn negated(&self) -> Option<Formula> {
         match self.steps() {
             [steps @ .., Step::Apply(Operation::Negate)] => Some(Formula { steps: steps.into() }),
@@ -111,7 +111,7 @@ impl Formula {
         }
     }
 
-    /// The formula that this is plus zero, which is how a sign of plus is written.
+    /// Returns `x` if this formula is `x + 0`, which is how unary plus is represented.
     pub(crate) fn plus_nothing(&self) -> Option<Formula> {
         let zero = Constant::Number(Number::from(0));
         match self.steps() {
@@ -122,7 +122,7 @@ impl Formula {
         }
     }
 
-    /// The attribute, if it is only that.
+    /// Returns the attribute if the formula consists of nothing else.
     pub(crate) fn as_attribute(&self) -> Option<&std::sync::Arc<str>> {
         if let [Step::Attribute(name)] = self.steps() { Some(name) } else { None }
     }

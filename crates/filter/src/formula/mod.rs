@@ -1,8 +1,8 @@
-//! Formulas: what is reckoned from an event's attributes, such as `price * quantity`.
+//! Formulas: expressions computed from an event's attributes, such as `price * quantity`.
 //!
-//! An index finds filters by what they say of single attributes. What a filter says of a formula is a [`FormulaTest`], made on
-//! the events that the index leaves. A formula is a flat list of steps in postfix order, `price quantity *`: nothing in it
-//! nests, so that none is too deep to be compared, sent or dropped.
+//! An index finds candidate filters by their constraints on single attributes, and then evaluates each candidate's
+//! [`FormulaTest`]s. A formula is a flat list of steps in postfix order, `price quantity *`, so comparing, encoding and
+//! dropping it needs no recursion.
 
 mod distance;
 mod fold;
@@ -18,7 +18,7 @@ pub use outline::{Constants, Outline, Room};
 use std::sync::Arc;
 pub use test::FormulaTest;
 
-/// How many intermediate results a formula may have at a time; `(a + b) * (c + d)` has three.
+/// Maximum number of intermediate results on the evaluation stack. `(a + b) * (c + d)` needs three.
 pub(crate) const HEIGHT: usize = 16;
 
 /// An expression that is computed from an event's attributes, such as `price * quantity`.
@@ -30,7 +30,7 @@ pub struct Formula {
     steps: Arc<[Step]>,
 }
 
-/// One step: a value, or what is done with the last ones.
+/// A postfix instruction: pushes a value, or applies an operation to the top of the stack.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum Step {
     Attribute(Arc<str>),
@@ -47,7 +47,7 @@ pub(crate) enum Constant {
     Time(Timestamp),
 }
 
-/// What can be done with values.
+/// An operator or function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum Operation {
     Add,
@@ -60,9 +60,9 @@ pub(crate) enum Operation {
     Length,
     Lower,
     Upper,
-    /// Kilometres between two places, each a latitude and a longitude in degrees.
+    /// Kilometres between two points, each given as latitude and longitude in degrees.
     Distance,
-    /// Of two values of whatever class. Only the last step can be a comparison.
+    /// Compares two values of the same type. Only the last step may be a comparison.
     Equal,
     Less,
 }
@@ -84,7 +84,7 @@ impl Operation {
         Operation::Less,
     ];
 
-    /// How many values it takes.
+    /// Returns the number of operands.
     pub(crate) fn arity(self) -> usize {
         match self {
             Operation::Negate | Operation::Abs | Operation::Length | Operation::Lower | Operation::Upper => 1,
@@ -99,7 +99,7 @@ impl Operation {
         }
     }
 
-    /// The class of the values it takes; `None` if any will do that are of one class.
+    /// Returns the required operand type, or `None` if the operands only need to have the same type.
     pub(crate) fn takes(self) -> Option<Class> {
         match self {
             Operation::Length | Operation::Lower | Operation::Upper => Some(Class::String),
@@ -115,7 +115,7 @@ impl Operation {
         }
     }
 
-    /// The class of its result.
+    /// Returns the result type.
     pub(crate) fn gives(self) -> Class {
         match self {
             Operation::Lower | Operation::Upper => Class::String,
@@ -132,7 +132,7 @@ impl Operation {
         }
     }
 
-    /// The name of a function, by which it is called.
+    /// Returns the name of a function, or `None` for an operator.
     pub(crate) fn name(self) -> Option<&'static str> {
         match self {
             Operation::Abs => Some("ABS"),
@@ -153,10 +153,10 @@ impl Operation {
 }
 
 impl Formula {
-    /// From steps that leave one value.
+    /// Creates a formula from steps that leave exactly one value on the stack.
     ///
     /// # Errors
-    /// They need more than [`HEIGHT`] intermediate results.
+    /// Fails if the steps need more than [`MAX_STACK_DEPTH`] intermediate results.
     pub(crate) fn new(steps: Vec<Step>) -> Result<Formula, LimitExceeded> {
         let mut height = 0;
         for step in &steps {
@@ -186,13 +186,13 @@ impl Formula {
         !self.steps.iter().any(|step| matches!(step, Step::Constant(_)))
     }
 
-    /// The class of its values, unless it is a single attribute.
+    /// Returns the result type, or `None` if the formula is a single attribute.
     pub(crate) fn class(&self) -> Option<Class> {
         class_of(&self.steps)
     }
 }
 
-/// The class that the value of some steps has; `None` for an attribute.
+/// Returns the result type of some steps, or `None` for a single attribute.
 pub(crate) fn class_of(steps: &[Step]) -> Option<Class> {
     match steps.last()? {
         Step::Attribute(_) => None,
@@ -202,7 +202,7 @@ pub(crate) fn class_of(steps: &[Step]) -> Option<Class> {
 }
 
 impl Constant {
-    /// `None` for NaN, which is no value to reckon with.
+    /// Converts a value. Returns `None` for NaN.
     pub(crate) fn of(value: &Value) -> Option<Constant> {
         Some(match value {
             Value::Bool(bool) => Constant::Bool(*bool),

@@ -1,10 +1,10 @@
-//! Comparisons between the same two formulas that cannot all be true, such as `a < b AND b < a`.
+//! Detects contradictory comparisons of the same two formulas, such as `a < b AND b < a`.
 
 use super::{FormulaTest, Operation, Step};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-/// Whether no event passes all these tests, by what they say of the order of two formulas.
+/// Returns whether the tests leave no possible order for some pair of formulas, so that no event passes them all.
 pub(crate) fn contradict_each_other(tests: &[FormulaTest]) -> bool {
     let mut allowed: BTreeMap<[&[Step]; 2], Vec<Ordering>> = BTreeMap::new();
     for (test, [first, second]) in tests.iter().filter_map(|test| Some((test, test.compared()?))) {
@@ -20,10 +20,10 @@ pub(crate) fn contradict_each_other(tests: &[FormulaTest]) -> bool {
 }
 
 impl FormulaTest {
-    /// The two formulas that it compares, if it does.
+    /// Returns the two sides if this test is a comparison of formulas.
     fn compared(&self) -> Option<[&[Step]; 2]> {
         let [steps @ .., Step::Apply(Operation::Equal | Operation::Less)] = self.formula().steps() else { return None };
-        // The second begins where going back has brought as many values as were needed.
+        // Scan backwards until the steps yield exactly one value. The second operand starts there.
         let mut needed = 1;
         let start = steps.iter().rposition(|step| {
             needed -= 1;
@@ -36,7 +36,7 @@ impl FormulaTest {
         Some([first, second])
     }
 
-    /// Whether the formulas that it compares may be in this order.
+    /// Returns whether the test passes when its two sides are in this order.
     fn allows(&self, order: Ordering) -> bool {
         let is_equality = self.formula().steps().last() == Some(&Step::Apply(Operation::Equal));
         self.values().bools().contains(if is_equality { order.is_eq() } else { order.is_lt() })

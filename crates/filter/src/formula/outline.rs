@@ -1,7 +1,8 @@
-//! Many tests of numbers at once, which differ only in their constants: for an index that makes very many of them.
+//! Batch evaluation of numeric tests that differ only in their constants, for indexes that hold many of them.
 //!
-//! They are reckoned in floats, several with one instruction, where that is exact: as long as no number is so large that a whole one
-//! could have been rounded. Where one is, or where there is no result, each test is made by itself, with [`Number`]s.
+//! A batch is evaluated in floats with SIMD instructions, which is exact while no value is large enough for an integer
+//! to be rounded. If a value is that large, or a result is undefined, each test is evaluated separately with
+//! [`Number`]s.
 
 use super::distance::distance;
 use super::{Constant, FormulaTest, Operation, Step};
@@ -9,14 +10,14 @@ use crate::{Number, ValueRef};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The most intermediate results that an outline may need.
+/// Maximum number of intermediate results in an outline.
 const RESULTS: usize = 4;
-/// Tests that are made together.
+/// Number of tests in a full batch.
 const MANY: usize = 64;
-/// The same where there are no more: some cost less than many, and a few less than these.
+/// Narrower batches, which are cheaper when there are only a few tests.
 const SOME: usize = 16;
 const FEW: usize = 4;
-/// Whole numbers up to here are exact as floats.
+/// Integers up to this magnitude are exact as floats.
 const EXACT: f64 = (1_u64 << 53) as f64;
 
 /// The shape of expression tests with their constants removed, such as `price * _ > qty + _`. Tests that share an
@@ -31,9 +32,9 @@ enum Part {
     Attribute(Arc<str>),
     /// The next constant.
     Constant,
-    /// Makes a number of numbers.
+    /// An arithmetic operation.
     Apply(Operation),
-    /// Whether the two results are equal, or the first is less; and whether they have to be.
+    /// Compares the two results for equality or less-than. The flag is the required outcome.
     Compare(Operation, bool),
 }
 
@@ -56,7 +57,7 @@ pub struct Constants<'a> {
 #[derive(Clone, Debug, Default)]
 pub struct Room(Vec<[f64; MANY]>);
 
-/// Steps that leave two numbers, how these compare, and whether they have to.
+/// Steps that leave two numbers, the operator that compares them, and the required outcome.
 type Comparison = (Vec<Step>, Operation, bool);
 
 impl FormulaTest {
@@ -93,7 +94,7 @@ impl FormulaTest {
     fn comparisons(&self) -> Option<Vec<Comparison>> {
         let (steps, bools) = (self.formula().steps(), self.values().bools());
         if let [steps @ .., Step::Apply(last @ (Operation::Equal | Operation::Less))] = steps {
-            // Two attributes may have other values than numbers, too.
+            // Two bare attributes may also hold non-numeric values.
             let is_of_numbers = steps.len() > 2 && bools.contains(true) != bools.contains(false);
             return is_of_numbers.then(|| vec![(steps.to_vec(), *last, bools.contains(true))]);
         }
@@ -106,7 +107,7 @@ impl FormulaTest {
             ((least, greatest), None, _) if least == greatest => Some(vec![compare(least, Operation::Equal, true)]),
             ((least, greatest), None, _) => {
                 let beyond = greatest.successor().map(|beyond| compare(beyond, Operation::Less, true));
-                // Something has to be asked, as there may be no result at all.
+                // At least one comparison is needed, so that an undefined result fails the test.
                 let is_bound = least > Number::MIN || beyond.is_none();
                 let within = is_bound.then(|| compare(least, Operation::Less, false));
                 Some(within.into_iter().chain(beyond).collect())
@@ -121,7 +122,7 @@ impl FormulaTest {
     }
 }
 
-/// The number as a float, if that is exact.
+/// Converts to a float, if that is exact.
 fn exact(number: Number) -> Option<f64> {
     match number.to_value() {
         ValueRef::Int(int) if int.unsigned_abs() <= EXACT as u64 => Some(int as f64),
@@ -144,7 +145,7 @@ impl Outline {
     /// Returns a bit mask of the constants that can serve as a sort key: if tests differ only in such a constant and
     /// are sorted by it, the passing tests are contiguous. The mask is empty for 64 or more constants.
     pub fn ordering(&self) -> u64 {
-        // By bits, too: on which constants each intermediate result depends.
+        // For each intermediate result, a bit mask of the constants it depends on.
         let (mut results, mut next, mut unordered) = (Vec::new(), 0, 0);
         for part in &self.parts {
             let arity = match part {
@@ -181,7 +182,7 @@ impl Outline {
         let constants_of = |place: usize| constants.columns[place..].iter().step_by(constants.room).copied();
         let last = constants.count.checked_sub(1)?;
         let first_passes = self.passes_in_floats(number_of, constants_of(0))?;
-        // What lies between is not larger in any result.
+        // The tests in between cannot have larger intermediate results than the two ends.
         let last_passes = self.passes_in_floats(number_of, constants_of(last))?;
         if first_passes == last_passes {
             return Some(0..if first_passes { constants.count } else { 0 });
@@ -225,7 +226,7 @@ impl Outline {
         }
     }
 
-    /// Which of no more tests than there are lanes pass, by bits.
+    /// Evaluates up to `LANES` tests and returns one bit per passing test. Falls back to exact evaluation if necessary.
     #[inline(always)]
     fn judge_all<'a, const LANES: usize>(
         &self,
@@ -241,7 +242,7 @@ impl Outline {
         (0..constants.count).filter(passes).fold(0, |bits, lane| bits | 1 << lane)
     }
 
-    /// Which tests pass, by the bits of their lanes; `None` if that is not sure.
+    /// Evaluates a batch in floats and returns one bit per passing lane, or `None` if the result may be inexact.
     #[inline(always)]
     fn judge<'a, const LANES: usize>(
         &self,
@@ -270,7 +271,7 @@ impl Outline {
                 }
                 Part::Apply(operation) => {
                     height -= operation.arity();
-                    // What lies just beyond may have been rounded to it.
+                    // The comparison is strict because a slightly larger value may have been rounded down to the bound.
                     let is_exact = apply(*operation, &mut results[height..], constants.count) < EXACT;
                     if !is_exact {
                         return None;
@@ -301,7 +302,7 @@ impl Outline {
         self.passes_in_floats(number_of, constants.clone()).unwrap_or_else(|| self.passes_exactly(number_of, constants))
     }
 
-    /// The same in floats; `None` if a result might have been rounded, or if there is none.
+    /// Evaluates one test in floats. Returns `None` if a result is undefined or may have been rounded.
     #[inline(always)]
     fn passes_in_floats(
         &self,
@@ -335,7 +336,7 @@ impl Outline {
         Some(true)
     }
 
-    /// The same, whatever the numbers are.
+    /// Evaluates one test exactly, for numbers of any size.
     fn passes_exactly(
         &self,
         number_of: impl Fn(usize) -> Option<Number> + Copy,
@@ -369,25 +370,25 @@ impl Outline {
     }
 }
 
-/// An intermediate result of several tests.
+/// One intermediate result of a batch, with a lane per test.
 #[derive(Debug)]
 struct Results<'a, 'r, const LANES: usize> {
     lanes: Lanes<'a, LANES>,
     own: &'r mut [f64; LANES],
-    /// None is larger, whatever its sign.
+    /// Upper bound on the absolute value of the lanes.
     largest: f64,
 }
 
-/// Where results stand.
+/// The storage of a batch's lanes.
 #[derive(Clone, Copy, Debug)]
 enum Lanes<'a, const LANES: usize> {
-    /// All have this one.
+    /// All lanes have this value.
     One(f64),
     Column(&'a [f64; LANES]),
     Own,
 }
 
-/// Results that are still to be filled. Clearing them would take as long as many tests.
+/// Returns a stack backed by the scratch buffer. The buffer is not cleared, as that would cost as much as many tests.
 #[inline(always)]
 fn results<const LANES: usize>(room: &mut Room) -> [Results<'_, '_, LANES>; RESULTS] {
     if room.0.is_empty() {
@@ -413,7 +414,7 @@ impl<'a, const LANES: usize> Results<'a, '_, LANES> {
         };
     }
 
-    /// Joins each with the other one of its lane.
+    /// Combines each lane with the same lane of `other`.
     #[inline(always)]
     fn join(&mut self, other: &Results<'_, '_, LANES>, operation: impl Fn(f64, f64) -> f64) {
         let theirs = match other.lanes {
@@ -452,12 +453,12 @@ impl<'a, const LANES: usize> Results<'a, '_, LANES> {
         }
     }
 
-    /// The sum of the first ones, without their signs.
+    /// Returns the sum of the absolute values of the first `count` lanes.
     fn sum(&self, count: usize) -> f64 {
         (0..count).map(|lane| self.at(lane).abs()).sum()
     }
 
-    /// The results, unless all are one.
+    /// Returns the lanes, or as `Err` the single value that all of them share.
     #[inline(always)]
     fn each(&self) -> Result<&[f64; LANES], f64> {
         match self.lanes {
@@ -467,7 +468,7 @@ impl<'a, const LANES: usize> Results<'a, '_, LANES> {
         }
     }
 
-    /// Which lanes compare so with the other one's, by bits.
+    /// Compares lane by lane with `other` and returns one bit per lane.
     #[inline(always)]
     fn compare(&self, other: &Results<'_, '_, LANES>, compares: impl Fn(f64, f64) -> bool) -> u64 {
         match (self.each(), other.each()) {
@@ -485,14 +486,14 @@ fn truth(is_true: bool) -> u64 {
     if is_true { u64::MAX } else { 0 }
 }
 
-/// A bit for each that is true, by its place.
+/// Packs booleans into a bit mask.
 #[inline(always)]
 fn bits(lanes: impl Iterator<Item = bool>) -> u64 {
     lanes.enumerate().fold(0, |bits, (place, is_true)| bits | truth(is_true) & 1 << place)
 }
 
 impl Operation {
-    /// The result of numbers as a float. Not a number where there is none.
+    /// Applies the operation to floats. Returns NaN if the result is undefined.
     #[inline(always)]
     fn apply_to_floats(self, numbers: &[f64]) -> f64 {
         match (self, numbers) {
@@ -509,8 +510,8 @@ impl Operation {
     }
 }
 
-/// The operation on the first results, of which `count` matter, in place of the first one. Says how large they are at most, which is not a
-/// number where some have no result.
+/// Applies the operation to the first entries of `results` and stores the outcome in the first. Returns a bound on the
+/// magnitude of the first `count` lanes, or NaN if one of them is undefined.
 #[inline(always)]
 fn apply<const LANES: usize>(operation: Operation, results: &mut [Results<'_, '_, LANES>], count: usize) -> f64 {
     let [first, others @ ..] = results else { return f64::NAN };

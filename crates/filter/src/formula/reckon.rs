@@ -1,4 +1,4 @@
-//! What a formula comes to for an event.
+//! Evaluation of a formula for an event.
 
 use super::distance::distance;
 use super::{Formula, HEIGHT, Operation, Step};
@@ -16,7 +16,7 @@ pub(super) enum Quantity<'a> {
 }
 
 impl<'a> Quantity<'a> {
-    /// `None` for NaN.
+    /// Converts a value. Returns `None` for NaN.
     pub(super) fn of(value: ValueRef<'a>) -> Option<Quantity<'a>> {
         Some(match value {
             ValueRef::Bool(bool) => Quantity::Bool(bool),
@@ -44,7 +44,7 @@ impl<'a> Quantity<'a> {
         if let Quantity::String(string) = self { Some(string) } else { None }
     }
 
-    /// `None` if they are of different classes.
+    /// Returns `None` if the types differ.
     fn compare(&self, other: &Quantity<'_>) -> Option<Ordering> {
         match (self, other) {
             (Quantity::Bool(mine), Quantity::Bool(theirs)) => Some(mine.cmp(theirs)),
@@ -62,9 +62,9 @@ impl Formula {
         self.quantity(event).map(|quantity| quantity.as_ref().to_value())
     }
 
-    /// The same without a copy of what the event has.
+    /// Like [`Formula::evaluate`], but borrows strings from the event.
     pub(super) fn quantity<'a>(&'a self, event: &'a Event) -> Option<Quantity<'a>> {
-        // What most formulas are needs no list of intermediate results.
+        // Fast path: most formulas combine two attributes and need no stack.
         if let [Step::Attribute(first), Step::Attribute(second), Step::Apply(operation)] = self.steps() {
             return operation.apply(&[Quantity::of(event.get(first)?)?, Quantity::of(event.get(second)?)?]);
         }
@@ -90,7 +90,7 @@ impl Formula {
 }
 
 impl Operation {
-    /// The result for as many values as it takes; `None` if it is unknown.
+    /// Applies the operation to its operands. Returns `None` if the result is unknown.
     pub(super) fn apply<'a>(self, values: &[Quantity<'a>]) -> Option<Quantity<'a>> {
         match self {
             Operation::Length => {
@@ -120,12 +120,12 @@ impl Operation {
         }
     }
 
-    /// Whether it makes a number of numbers.
+    /// Returns whether both the operands and the result are numbers.
     pub(super) fn is_numeric(self) -> bool {
         (self.takes(), self.gives()) == (Some(Class::Number), Class::Number)
     }
 
-    /// The result for as many numbers as it takes; `None` if it is unknown, and for what takes other values.
+    /// Applies a numeric operation. Returns `None` if the result is unknown or the operation is not numeric.
     pub(super) fn apply_to_numbers(self, numbers: &[Number]) -> Option<Number> {
         match (self, numbers) {
             (Operation::Negate, [number]) => Some(number.negated()),
@@ -139,7 +139,7 @@ impl Operation {
     }
 }
 
-/// Whole numbers are exact as long as they fit 64 bits; what has a fraction is a float. `None` where the right one is zero and divides.
+/// Integer results are exact while they fit in 64 bits; all others are floats. Returns `None` for a division by zero.
 fn arithmetic(operation: Operation, left: Number, right: Number) -> Option<Number> {
     if matches!(operation, Operation::Divide | Operation::Remainder) && right == Number::from(0) {
         return None;
@@ -158,7 +158,7 @@ fn arithmetic(operation: Operation, left: Number, right: Number) -> Option<Numbe
         }
     }
     let (left, right) = (left.to_f64_rounded(), right.to_f64_rounded());
-    // Of two infinities, or one and zero, there may be no result.
+    // Operations such as infinity minus infinity, or infinity times zero, yield NaN.
     Number::from_f64(match operation {
         Operation::Add => left + right,
         Operation::Subtract => left - right,

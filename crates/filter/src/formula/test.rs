@@ -1,4 +1,4 @@
-//! What a conjunction says of a formula.
+//! The test that a conjunction applies to a formula.
 
 use super::distance::RADIUS;
 use super::{Constant, Formula, Operation, Step, class_of};
@@ -13,7 +13,8 @@ pub struct FormulaTest {
 }
 
 impl FormulaTest {
-    /// Keeps only values of the formula's class; `None` if there are none. The formula has an attribute.
+    /// Keeps only the values of the formula's result type, and returns `None` if there are none. The formula must
+    /// contain an attribute.
     pub(crate) fn new(formula: Formula, values: &ValueSet) -> Option<FormulaTest> {
         let class = formula.class()?;
         let values = match class {
@@ -40,27 +41,27 @@ impl FormulaTest {
         self.formula.quantity(event).is_some_and(|value| self.values.contains(value.as_ref()))
     }
 
-    /// Whether all that passes `other` passes this. Only tests of the same formula are compared.
+    /// Returns whether every event that passes `other` passes this test. Only tests of the same formula are compared.
     pub(crate) fn covers(&self, other: &FormulaTest) -> bool {
         self.formula == other.formula && self.values.covers(&other.values)
     }
 
-    /// What passes both tests of one formula; `None` if nothing does.
+    /// Returns the AND of two tests of the same formula, or `None` if nothing passes both.
     pub(crate) fn and(&self, other: &FormulaTest) -> Option<FormulaTest> {
         FormulaTest::new(self.formula.clone(), &self.values.intersection(&other.values))
     }
 
-    /// What passes any of some tests of one formula.
+    /// Returns the OR of tests of the same formula.
     pub(crate) fn union(tests: &[&FormulaTest]) -> Option<FormulaTest> {
         let sets: Vec<&ValueSet> = tests.iter().map(|test| &test.values).collect();
         FormulaTest::new(tests.first()?.formula.clone(), &ValueSet::union_of(&sets))
     }
 
-    /// What it asks of single attributes, at least: that they are there, and of the class that the formula takes. Some may be
-    /// named more than once.
+    /// Returns the constraints that the test implies: each attribute must be present and have the type that the formula
+    /// needs. An attribute may appear more than once.
     pub(crate) fn implied(&self) -> Vec<Constraint> {
         let mut implied = Vec::new();
-        // By intermediate result: its steps.
+        // The steps that produce each intermediate result.
         let mut results: Vec<&[Step]> = Vec::new();
         let steps = self.formula.steps();
         for (index, step) in steps.iter().enumerate() {
@@ -81,7 +82,7 @@ impl FormulaTest {
         implied
     }
 
-    /// What is not far from a place is not far from its latitude.
+    /// Turns a maximum distance from a fixed point into a latitude range, which an index can look up.
     fn nearby(&self) -> Option<Constraint> {
         let [
             Step::Attribute(latitude),
@@ -94,19 +95,19 @@ impl FormulaTest {
             return None;
         };
         let (_, farthest) = self.values.numbers().intervals().last()?;
-        // A little more, for what is lost by rounding.
+        // The margin covers rounding errors.
         let degrees = (farthest.to_f64_rounded() / RADIUS).to_degrees() * 1.000_001 + 0.000_001;
         let place = place.to_f64_rounded();
         (degrees < 90.0).then(|| Constraint::new(latitude.clone(), Test::between(place - degrees, place + degrees)))
     }
 
-    /// How many steps its formula takes.
+    /// Returns the number of steps in the formula.
     pub(crate) fn cost(&self) -> usize {
         self.formula.steps().len()
     }
 }
 
-/// There, and of a class if one is known.
+/// Returns the test that an attribute is present, and has the given type if there is one.
 fn present(class: Option<Class>) -> Test {
     class.map_or(Test::Present, |class| Test::In(ValueSet::all_of(class)))
 }

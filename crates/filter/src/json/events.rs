@@ -1,4 +1,4 @@
-//! Many events from JSON, with warnings in place of errors where something can be taken in.
+//! Lenient reading of many JSON events, with warnings instead of errors wherever the event can still be used.
 
 use super::{Found, JsonError, JsonReader, Leaf, Manner, shortened};
 use crate::event::ENTRY;
@@ -6,10 +6,10 @@ use crate::{Event, Limit, Limits, Timestamp, TimestampError, ValueRef};
 use std::collections::HashSet;
 use std::mem::{Discriminant, discriminant};
 
-/// Warnings that are remembered, so as not to be given again. When there are so many, no more are given.
+/// Maximum number of distinct warnings, which are remembered to suppress repeats. Further ones are not reported.
 const REMEMBERED: usize = 100;
 
-/// The shortest string, in bytes, that is left out to make room for the rest of an event.
+/// Minimum length in bytes of a string that may be dropped to make the rest of an event fit.
 const LONG: usize = 4 << 10;
 
 /// Reads a sequence of JSON objects as events, the way `enroute pub` does. A value that an attribute cannot represent
@@ -35,7 +35,7 @@ const LONG: usize = 4 << 10;
 pub struct JsonEvents {
     reader: JsonReader,
     told: HashSet<(Discriminant<JsonWarning>, String)>,
-    /// Of the reader's times: whether one was there, and whether one was read.
+    /// For each timestamp attribute: whether it has appeared, and whether it has been converted.
     times: Vec<(bool, bool)>,
 }
 
@@ -156,7 +156,7 @@ impl JsonWarning {
         JsonWarning::NoTime { attribute: attribute.to_owned(), value: shortened(value), error }
     }
 
-    /// Whether it is about a value that was left out, and no array.
+    /// Returns whether the warning reports a dropped value other than an array.
     pub(super) fn is_left_out(&self) -> bool {
         match self {
             JsonWarning::NoNumber { .. }
@@ -217,7 +217,7 @@ impl JsonEvents {
         Ok(read)
     }
 
-    /// Keeps those that are new.
+    /// Removes the warnings that have already been reported.
     fn drop_told(&mut self, warnings: &mut Vec<JsonWarning>) {
         warnings.retain_mut(|warning| {
             if self.told.len() > REMEMBERED
@@ -244,7 +244,7 @@ impl JsonEvents {
 }
 
 impl Found<'_> {
-    /// Leaves out the longest strings of what is too much for an event, as few as will do.
+    /// Drops the longest strings, as few as necessary, if the attributes exceed the size limit.
     pub(super) fn fit(&mut self, limits: &Limits) {
         let text = |leaf: &Leaf<'_>| if let Leaf::String(string) = leaf { string.len() } else { 0 };
         let mut sum: usize = self.leaves.iter().map(|(name, leaf)| ENTRY + name.len() + text(leaf)).sum();

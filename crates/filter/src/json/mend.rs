@@ -1,16 +1,16 @@
-//! Texts that are JSON but for what common programs write into it.
+//! Repairs the invalid JSON that common programs emit: non-finite numbers and unpaired surrogates.
 
 use serde::de::{Deserializer, Visitor};
 use std::fmt;
 
-/// A text in which the numbers that JSON does not have are ones, digit for letter, so that it can be read.
+/// A copy of a text in which `NaN` and infinities are overwritten with digits, so that it parses with the same offsets.
 pub(super) struct Mended<'t> {
     original: &'t str,
     pub(super) text: String,
 }
 
 impl<'t> Mended<'t> {
-    /// `None` if there are no such numbers.
+    /// Returns `None` if the text has no non-finite numbers.
     pub(super) fn new(original: &'t str) -> Option<Mended<'t>> {
         let mut text = String::with_capacity(original.len());
         let mut rest = original;
@@ -31,7 +31,7 @@ impl<'t> Mended<'t> {
         (text != original).then_some(Mended { original, text })
     }
 
-    /// What was written where a part of the text stands, if that is something else.
+    /// Returns the original text of `part`, a slice of the repaired text, if the repair changed it.
     pub(super) fn written(&self, part: &str) -> Option<&'t str> {
         let start = part.as_ptr().addr().checked_sub(self.text.as_ptr().addr())?;
         self.original.get(start..start + part.len()).filter(|original| *original != part)
@@ -42,7 +42,7 @@ fn belongs_to_word(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '+' | '-' | '.')
 }
 
-/// The bytes from a quote up to the one that closes it, or to the end.
+/// Returns the length of the quoted string at the start of `text`, or the whole length if it is unterminated.
 fn string_length(text: &str) -> usize {
     let mut is_escaped = true;
     let end = text.bytes().position(|byte| {
@@ -53,13 +53,14 @@ fn string_length(text: &str) -> usize {
     end.map_or(text.len(), |end| end + 1)
 }
 
-/// As Python and JavaScript write it, and as C does.
+/// Recognises NaN and infinity as Python, JavaScript and C print them.
 fn is_no_number(word: &str) -> bool {
     let name = word.strip_prefix(['-', '+']).unwrap_or(word);
     ["NaN", "Infinity", "inf"].iter().any(|known| name.eq_ignore_ascii_case(known))
 }
 
-/// A string with halves of surrogate pairs in it, as it comes of cutting one short in JavaScript: each becomes U+FFFD.
+/// Decodes a JSON string and replaces each unpaired surrogate with U+FFFD. Truncating a string in JavaScript leaves
+/// one.
 pub(super) fn string(raw: &str) -> Result<String, serde_json::Error> {
     serde_json::Deserializer::from_str(raw).deserialize_bytes(Halves)
 }
@@ -77,7 +78,7 @@ impl Visitor<'_> for Halves {
         let mut string = String::with_capacity(bytes.len());
         for chunk in bytes.utf8_chunks() {
             string.push_str(chunk.valid());
-            // The first of a half's three bytes.
+            // The first of the three bytes that encode a surrogate.
             if chunk.invalid().first() == Some(&0xED) {
                 string.push(char::REPLACEMENT_CHARACTER);
             }

@@ -1,33 +1,33 @@
-//! The syntax tree, and what it means: a direct evaluator in Kleene's three values.
+//! The syntax tree and its meaning, given by a direct evaluator in Kleene's three-valued logic.
 //!
-//! Nothing here knows the canonical form. The evaluator is the definition that the canonical form is tested against.
+//! The evaluator is independent of the canonical form, and is the reference that the canonical form is tested against.
 
 use super::expression::{Operator, compare, decide};
 use super::plain;
 use crate::formula::Formula;
 use crate::{Comparison, Event, Value};
 
-/// A filter as it was written, but for signs and the order of literals and attributes.
+/// A filter as written, except that signs are folded and literals are moved to the right of comparisons.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Condition {
     /// TRUE or FALSE.
     Constant(bool),
-    /// NOT, also that of `NOT IN`, `IS NOT NULL` and the like.
+    /// NOT, including the negation in `NOT IN`, `IS NOT NULL` and similar forms.
     Not(Box<Condition>),
-    /// AND of two or more.
+    /// AND of two or more operands.
     And(Vec<Condition>),
-    /// OR of two or more.
+    /// OR of two or more operands.
     Or(Vec<Condition>),
-    /// What is said of one attribute.
+    /// A test of one attribute.
     Constraint { attribute: String, operator: Operator },
-    /// What is said of something reckoned, or of a literal. Never `IS NULL`.
+    /// A test of a formula or a literal. Never `IS NULL`.
     Reckoned { formula: Formula, operator: Operator },
-    /// Two of those, or two attributes.
+    /// A comparison in which neither side is a literal.
     Compared { left: Formula, comparison: Comparison, right: Formula },
 }
 
 impl Condition {
-    /// TRUE, FALSE or UNKNOWN (`None`); an event matches only where this is TRUE.
+    /// Returns TRUE, FALSE or UNKNOWN (`None`). An event matches only if the result is TRUE.
     ///
     /// This is the language's definition, kept plain rather than fast: `LIKE` takes time proportional to the product of
     /// pattern and string.

@@ -1,4 +1,4 @@
-//! Why a text is no filter, with the place, in one line or under the source.
+//! Parse errors, formatted as one line or with a caret under the source.
 
 use crate::LimitExceeded;
 use std::fmt::{self, Write};
@@ -93,7 +93,7 @@ impl ParseErrorKind {
     }
 }
 
-/// Characters of a source line shown on either side of the place.
+/// Number of source characters shown on either side of the error.
 const CONTEXT: usize = 60;
 
 impl ParseError {
@@ -141,7 +141,7 @@ impl ParseError {
 
     /// Returns the problem and what was expected, without the position.
     pub fn message(&self) -> String {
-        // A limit says by itself what would have been right.
+        // A limit error already states the allowed maximum.
         if self.expected.is_empty() {
             self.kind.to_string()
         } else {
@@ -162,7 +162,7 @@ fn floor_boundary(source: &str, at: usize) -> usize {
     (0..=at.min(source.len())).rev().find(|&at| source.is_char_boundary(at)).unwrap_or(0)
 }
 
-/// Keeps what is shown on one line of a terminal.
+/// Replaces control characters, so that the text stays on one terminal line.
 fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() && c != '\t' { char::REPLACEMENT_CHARACTER } else { c }).collect()
 }

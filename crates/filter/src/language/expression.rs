@@ -99,7 +99,7 @@ impl From<&Expression> for Condition {
 }
 
 impl Condition {
-    /// `None` if it has formulas.
+    /// Returns `None` if the tree contains formulas.
     fn into_expression(self) -> Option<Expression> {
         let all = |operands: Vec<Condition>| -> Option<Vec<Expression>> {
             operands.into_iter().map(Condition::into_expression).collect()
@@ -115,8 +115,8 @@ impl Condition {
     }
 }
 
-/// AND, where FALSE is `decisive`, or OR, where TRUE is: one decisive operand decides; else one that is UNKNOWN leaves all
-/// unknown.
+/// Evaluates AND if `decisive` is false, and OR if it is true. One decisive operand determines the result. Otherwise
+/// any UNKNOWN operand makes the result UNKNOWN.
 pub(super) fn decide(operands: impl IntoIterator<Item = Option<bool>>, decisive: bool) -> Option<bool> {
     let mut result = Some(!decisive);
     for operand in operands {
@@ -180,7 +180,7 @@ pub(super) fn compare(value: ValueRef<'_>, comparison: Comparison, operand: &Val
     })
 }
 
-/// By mathematical value; `None` for NaN.
+/// Compares by mathematical value. Returns `None` for NaN.
 fn order_of_int_and_float(int: i64, float: f64) -> Option<Ordering> {
     const TWO_TO_63: f64 = 9_223_372_036_854_775_808.0;
     if float.is_nan() {

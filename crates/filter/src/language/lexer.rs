@@ -1,4 +1,4 @@
-//! Text to tokens, one at a time.
+//! The lexer, which produces one token at a time.
 
 use super::cure;
 use super::error::{ParseError, ParseErrorKind};
@@ -6,7 +6,7 @@ use crate::{Limit, Limits};
 use std::borrow::Cow;
 use std::ops::Range;
 
-/// A token and its place in the text, in bytes.
+/// A token and its byte range in the text.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Token<'a> {
     pub(super) kind: TokenKind<'a>,
@@ -16,14 +16,14 @@ pub(super) struct Token<'a> {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum TokenKind<'a> {
     Keyword(Keyword),
-    /// An attribute: dotted, or what stood between backticks or brackets.
+    /// An attribute name, either bare or the content of backticks or brackets.
     Attribute(Cow<'a, str>),
     String(Cow<'a, str>),
     /// Digits, without sign.
     Integer(&'a str),
     /// Digits with a point or an exponent, without sign.
     Float(&'a str),
-    /// The name behind a colon.
+    /// The name after a colon.
     Parameter(&'a str),
     Minus,
     Plus,
@@ -97,13 +97,13 @@ fn continues_name(character: char) -> bool {
     character.is_alphanumeric() || matches!(character, '_' | '$')
 }
 
-/// Whether an attribute's name can stand in a filter without backticks.
+/// Returns whether an attribute name can be written without backticks.
 pub(super) fn is_bare_name(name: &str) -> bool {
     let is_segment = |segment: &str| segment.starts_with(starts_name) && segment.chars().all(continues_name);
     name.split('.').all(is_segment) && keyword(name).is_none()
 }
 
-/// Hands out the tokens of a text within the limits on its length and their number.
+/// Splits a text into tokens, enforcing the limits on its length and on their number.
 #[derive(Debug)]
 pub(super) struct Lexer<'a> {
     source: &'a str,
@@ -121,7 +121,7 @@ impl<'a> Lexer<'a> {
         Ok(Lexer { source, position: 0, tokens: 0, limits })
     }
 
-    /// The next token; at the end of the text [`TokenKind::End`], as often as asked.
+    /// Returns the next token. At the end of the text, every call returns [`TokenKind::End`].
     pub(super) fn next_token(&mut self) -> Result<Token<'a>, ParseError> {
         let rest = self.rest();
         self.position += rest.len() - rest.trim_start().len();
@@ -163,7 +163,7 @@ impl<'a> Lexer<'a> {
 
     fn symbol(&mut self, first: char) -> Result<TokenKind<'a>, ParseError> {
         const SYMBOLS: [(&str, TokenKind<'static>); 19] = [
-            // The longer first.
+            // Longer symbols must precede their prefixes.
             ("==", TokenKind::Equal),
             ("<>", TokenKind::NotEqual),
             ("!=", TokenKind::NotEqual),
@@ -208,7 +208,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Refuses a minus or a slash that is more likely part of a name or a date: `content-type`, `2013-01-01`, `1/31/2013`.
+    /// Rejects a minus or slash that is more likely part of a name or date: `content-type`, `2013-01-01`, `1/31/2013`.
     fn check_sign(&self, sign: char) -> Result<(), ParseError> {
         let (before, behind) = (&self.source[..self.position], &self.rest()[1..]);
         let word = &before[before.trim_end_matches(|character| continues_name(character) || character == '.').len()..];
@@ -217,7 +217,7 @@ impl<'a> Lexer<'a> {
         let digits = |text: &str| text.bytes().take_while(u8::is_ascii_digit).count();
         let last = behind[more.len()..].strip_prefix(sign).map_or(0, digits);
         let is_number = digits(word) == word.len() && digits(more) == more.len();
-        // As in a*1000/12/30.
+        // Digits after an operator are arithmetic, as in a*1000/12/30.
         let is_reckoned = before[..before.len() - word.len()].trim_end().ends_with(['+', '*', '/', '%']);
         let is_date = is_number
             && !is_reckoned
@@ -233,7 +233,7 @@ impl<'a> Lexer<'a> {
         Err(ParseError::new(kind, self.position..self.position + 1, expected))
     }
 
-    /// The error for the character at the present position, or for the end of the text.
+    /// Returns the error for the current character, or for the end of the text.
     fn unexpected(&self, expected: &str) -> ParseError {
         let start = self.position;
         match self.rest().chars().next() {
@@ -253,7 +253,7 @@ impl<'a> Lexer<'a> {
             let is_dotted = self.source[start..self.position].contains('.');
             let is_one_name = |rest: &str| {
                 let behind = rest.trim_start_matches(|character| continues_name(character) || character == '-');
-                // Else it is more likely a difference of two dotted names.
+                // If a dot follows, this is more likely the difference of two dotted names.
                 rest.starts_with(starts_name) && !behind.starts_with('.')
             };
             if is_dotted && self.rest().strip_prefix('-').is_some_and(is_one_name) {
@@ -275,7 +275,8 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Whether a word that was read is the keyword, by what follows: events often have a `timestamp`, and some an `exists`.
+    /// Decides from the following text whether a word is a keyword, because `timestamp` and `exists` are also common
+    /// attribute names.
     fn is_meant(&self, word: Keyword) -> bool {
         let next = self.rest().trim_start();
         match word {
@@ -289,7 +290,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// A name up to `close`, which stands doubled within it.
+    /// Reads a name up to `close`, which is escaped by doubling.
     fn quoted_name(&mut self, close: char) -> Result<TokenKind<'a>, ParseError> {
         let start = self.position;
         let name = self.quoted(close)?;
@@ -308,7 +309,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// What stands up to the closing quote, a doubled one being one of the text's.
+    /// Reads up to the closing quote. A doubled quote is a literal one.
     fn quoted(&mut self, quote: char) -> Result<Cow<'a, str>, ParseError> {
         let start = self.position;
         self.position += 1;
@@ -334,7 +335,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// `1`, `1.5`, `1.`, `.5`, each but the first also with an exponent, as `1` may have one too.
+    /// Reads a number of the form `1`, `1.5`, `1.` or `.5`, with an optional exponent.
     fn number(&mut self) -> Result<TokenKind<'a>, ParseError> {
         let start = self.position;
         let is_digit = |character: char| character.is_ascii_digit();

@@ -1,7 +1,9 @@
-//! The syntax tree to the canonical form: NOT goes down to the leaves, leaves become constraints, and those are combined.
+//! Lowers the syntax tree to the canonical form: pushes NOT down to the leaves, turns them into constraints, and
+//! combines those.
 //!
-//! A constraint is true only where its attribute is present and of its class, and a formula has a value only where all it is reckoned
-//! from has. So once NOT stands at the leaves only, UNKNOWN may count as FALSE, and two values do for three.
+//! A constraint is true only if its attribute is present with the right type, and a formula has a value only if all its
+//! operands do. Once NOT appears only at the leaves, UNKNOWN can therefore be treated as FALSE, and two-valued logic
+//! suffices.
 
 use super::condition::Condition;
 use super::expression::Operator;
@@ -9,7 +11,7 @@ use crate::formula::{Constant, Folded, Formula, Operation};
 use crate::{Comparison, Conjunction, Constraint, Filter, FormulaTest, LimitExceeded, Limits, Test, Value};
 use crate::{ValueRef, ValueSet};
 
-/// The filter that is true exactly where the condition, or with `negated` its negation, is TRUE.
+/// Returns the filter that matches exactly when the condition, or its negation if `negated`, is TRUE.
 pub(super) fn lower(condition: &Condition, negated: bool, limits: &Limits) -> Result<Filter, LimitExceeded> {
     match (condition, negated) {
         (Condition::Constant(value), _) => Ok(always_if(*value != negated)),
@@ -30,7 +32,7 @@ pub(super) fn lower(condition: &Condition, negated: bool, limits: &Limits) -> Re
             (Folded::Unknown, _) => Ok(Filter::never()),
             (Folded::Constant(constant), test) => Ok(always_if(test.matches(Some(constant.as_ref())))),
             (Folded::Open(formula), Test::In(values)) => Filter::any_of(said_of(formula, values), limits),
-            // Nobody asks a formula whether it is there.
+            // The parser does not allow IS NULL on a formula.
             (Folded::Open(_), Test::Absent | Test::Present) => Ok(Filter::never()),
         },
         (Condition::Compared { left, comparison, right }, _) => {
@@ -45,7 +47,7 @@ fn always_if(holds: bool) -> Filter {
     if holds { Filter::always() } else { Filter::never() }
 }
 
-/// What is true where two values compare so; `None` if nothing is.
+/// Lowers a comparison of two folded formulas. Returns `None` if it is never true.
 fn compared(left: Folded, comparison: Comparison, right: Folded) -> Result<Option<Conjunction>, LimitExceeded> {
     let with = |constant: &Constant, comparison| ValueSet::compare(comparison, constant.as_ref());
     Ok(match (left, right) {
@@ -72,7 +74,7 @@ fn compared(left: Folded, comparison: Comparison, right: Folded) -> Result<Optio
     })
 }
 
-/// What is true where a formula has one of some values. What only says something of an attribute in other words becomes a constraint.
+/// Lowers the test that a formula has one of `values`. A bare or merely signed attribute becomes a constraint.
 fn said_of(formula: Formula, values: ValueSet) -> Option<Conjunction> {
     if let Some(attribute) = formula.as_attribute() {
         return Conjunction::new([Constraint::new(attribute.clone(), Test::In(values))]);
@@ -87,8 +89,8 @@ fn said_of(formula: Formula, values: ValueSet) -> Option<Conjunction> {
     Conjunction::of_formula(FormulaTest::new(formula, &values)?)
 }
 
-/// The filter that is true where all operands, or their negations, are. By halves: patterns on one attribute are compared
-/// each with each whenever two filters are combined, which, one by one, would take time with the cube of their number.
+/// Lowers the AND of the operands, or of their negations. It combines halves, because each AND compares the patterns of
+/// an attribute pairwise, and adding operands one by one would take cubic time.
 fn lower_all(operands: &[Condition], negated: bool, limits: &Limits) -> Result<Filter, LimitExceeded> {
     match operands {
         [] => Ok(Filter::always()),
@@ -114,7 +116,7 @@ fn test(operator: &Operator, negated: bool) -> Test {
         Operator::Between(low, high) => {
             return if negated { Test::not_between(low, high) } else { Test::between(low, high) };
         }
-        // The parser lets no stray escape pass; one in a tree built by hand matches nothing.
+        // The parser rejects stray escapes. One in a hand-built tree matches nothing.
         Operator::Like { pattern, escape } => match Test::like(pattern, *escape) {
             Ok(test) => test,
             Err(_) => return Test::one_of([]),

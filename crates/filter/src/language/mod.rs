@@ -22,15 +22,16 @@
 //! string     = "'" { any | "''" } "'" | '"' { any | '""' } '"' ;
 //! ```
 //!
-//! Keywords may be written in any case; names and strings mean what they spell. A bare attribute means `= TRUE`. A dotted
-//! name has no spaces in it, and may have keywords between its dots; one that is a keyword as a whole stands in backticks or
-//! brackets, but for `timestamp` and `exists`, which are keywords only before a string and before a name.
+//! Keywords are case-insensitive; names and strings are case-sensitive. A bare attribute means `= TRUE`. A dotted name
+//! has no spaces, and its segments may be keywords. A name that is itself a keyword needs backticks or brackets, except
+//! for `timestamp` and `exists`, which are keywords only before a string and a name respectively.
 //!
-//! A parameter stands for a value that comes with the text. It may also stand for the string behind PREFIX, SUFFIX and CONTAINS.
+//! A parameter refers to a value supplied with the text. It may also replace the string after PREFIX, SUFFIX and
+//! CONTAINS.
 //!
-//! A constraint is UNKNOWN where its attribute is absent, NaN, or of another class than its literal. AND, OR and NOT are
-//! Kleene's, and an event matches only where the whole is TRUE: so `a <> 1` and `NOT (a = 1)` both skip events without
-//! `a`. `IS NULL` is never UNKNOWN.
+//! A constraint is UNKNOWN if its attribute is absent, NaN, or of a different type than its literal. AND, OR and NOT
+//! follow Kleene logic, and an event matches only if the whole filter is TRUE. So `a <> 1` and `NOT (a = 1)` both skip
+//! events without `a`. `IS NULL` is never UNKNOWN.
 
 mod condition;
 mod cure;
@@ -73,12 +74,12 @@ impl Filter {
     }
 }
 
-/// The syntax tree of a filter's text, in which parameters stand for these values.
+/// Parses a text into a syntax tree, substituting parameters. Errors include a suggested correction if there is one.
 fn parse_condition(text: &str, parameters: Parameters<'_>, limits: &Limits) -> Result<Condition, ParseError> {
     parser::parse(text, parameters, limits).map_err(|error| cure::add(error, text, parameters, limits))
 }
 
-/// The canonical form of what `text` was parsed to.
+/// Lowers the syntax tree of `text` to the canonical form.
 fn canonical(condition: &Condition, text: &str, limits: &Limits) -> Result<Filter, ParseError> {
     lower::lower(condition, false, limits).map_err(|excess| {
         let is_cost = excess.limit == Limit::Tokens;

@@ -1,11 +1,11 @@
-//! Values that come beside a filter's text.
+//! Parameters: values that are bound to a filter's text instead of being spliced into it.
 
 use super::error::{ParseError, ParseErrorKind};
 use super::{canonical, parse_condition};
 use crate::{Filter, Limits, Value};
 use std::ops::Range;
 
-/// Values by the names of their parameters.
+/// Parameter names with their values.
 pub(super) type Parameters<'p> = &'p [(&'p str, Value)];
 
 impl Filter {
@@ -37,7 +37,7 @@ impl Filter {
     }
 }
 
-/// The value of a parameter, which stands at `span`.
+/// Looks up the value of the parameter at `span`.
 pub(super) fn value(parameters: Parameters<'_>, name: &str, span: &Range<usize>) -> Result<Value, ParseError> {
     let Some((_, value)) = parameters.iter().find(|(other, _)| *other == name) else {
         let known: Vec<String> = parameters.iter().map(|(name, _)| format!(":{name}")).collect();

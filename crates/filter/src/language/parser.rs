@@ -1,7 +1,7 @@
-//! Tokens to a syntax tree, by recursive descent.
+//! A recursive-descent parser from tokens to a syntax tree.
 //!
-//! The only recursion is that of parentheses, and it is bounded before it is entered. Chains of operators are loops. What stands
-//! between parentheses may be a condition or [something with a value](operand), which only shows behind it: `(a) AND b`, `(a) > 1`.
+//! Only parentheses recurse, and their depth is checked on entry. Operator chains are loops. Parentheses may hold a
+//! condition or an [operand], and only the following token tells which: `(a) AND b`, `(a) > 1`.
 
 mod operand;
 
@@ -14,7 +14,7 @@ use crate::{Comparison, Limit, Limits, Test, Value};
 use operand::{Operand, compare, said_of};
 use std::ops::Range;
 
-/// Parses a whole text, in which parameters stand for these values.
+/// Parses a whole text, substituting parameters.
 pub(super) fn parse(source: &str, parameters: Parameters<'_>, limits: &Limits) -> Result<Condition, ParseError> {
     let mut lexer = Lexer::new(source, limits)?;
     let token = lexer.next_token()?;
@@ -32,7 +32,7 @@ struct Parser<'a> {
     lexer: Lexer<'a>,
     /// The next token, not yet consumed.
     token: Token<'a>,
-    /// Parentheses open here.
+    /// Number of open parentheses.
     nesting: usize,
     limits: &'a Limits,
 }
@@ -40,7 +40,7 @@ struct Parser<'a> {
 /// A part of a filter.
 enum Node {
     Condition(Condition),
-    /// A condition only if it is an attribute, or a bool.
+    /// An operand, which is also a valid condition if it is an attribute or a boolean.
     Operand(Operand),
 }
 
@@ -69,7 +69,7 @@ impl<'a> Parser<'a> {
         Err(self.unexpected(expected))
     }
 
-    /// The error for the next token.
+    /// Returns the error for an unexpected next token.
     fn unexpected(&self, expected: &str) -> ParseError {
         let span = self.token.span.clone();
         let kind = match self.token.kind {
@@ -87,7 +87,7 @@ impl<'a> Parser<'a> {
         self.chain(Keyword::And, Parser::unary, Condition::And)
     }
 
-    /// Parts with a keyword between each two.
+    /// Parses one or more parts separated by a keyword.
     fn chain(
         &mut self,
         keyword: Keyword,
@@ -118,7 +118,8 @@ impl<'a> Parser<'a> {
         Ok(Node::Condition(negate_if(negated, self.condition(node)?)))
     }
 
-    /// The node as a condition: a bare attribute means `= TRUE`. To be asked before more is consumed.
+    /// Converts a node to a condition; a bare attribute means `= TRUE`. Errors point at the next token, so call this
+    /// before consuming more.
     fn condition(&self, node: Node) -> Result<Condition, ParseError> {
         match node {
             Node::Condition(condition) => Ok(condition),
@@ -153,7 +154,7 @@ impl<'a> Parser<'a> {
         Ok(node)
     }
 
-    /// Consumes an opening parenthesis; says where it stands.
+    /// Consumes an opening parenthesis and returns its offset.
     fn open(&mut self) -> Result<usize, ParseError> {
         let span = self.token.span.clone();
         self.limits
@@ -192,7 +193,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// What follows something that has a value; nothing at all may be right, too.
+    /// Parses the test that follows an operand. Returns the operand unchanged if there is none.
     fn said_of(&mut self, subject: Operand) -> Result<Node, ParseError> {
         if let Some(comparison) = comparison(&self.token.kind) {
             self.advance()?;
@@ -229,7 +230,7 @@ impl<'a> Parser<'a> {
         Ok(negate_if(negated, Condition::Constraint { attribute, operator: Operator::IsNull }))
     }
 
-    /// IN: literals stay together, and anything else is compared by itself.
+    /// Parses IN. The literals form one list, and each other operand becomes a separate comparison.
     fn one_of(&mut self, subject: Operand) -> Result<Condition, ParseError> {
         self.advance()?;
         self.require(&TokenKind::Open, "`(`")?;
@@ -280,7 +281,7 @@ impl<'a> Parser<'a> {
     fn like(&mut self) -> Result<Operator, ParseError> {
         self.advance()?;
         if let TokenKind::Parameter(_) = self.token.kind {
-            // Its value could have a % in it, which nobody meant to say anything.
+            // A % in the parameter's value would become an unintended wildcard.
             return Err(self.unexpected("a pattern in quotes (for a parameter, use PREFIX, SUFFIX or CONTAINS)"));
         }
         let (pattern, span) = self.string("a pattern in quotes")?;
@@ -325,7 +326,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// A token's text for a message, cut to a sensible length.
+/// Quotes a token for an error message, truncating it if it is long.
 fn quote(text: &str) -> String {
     match text.char_indices().nth(40) {
         Some((end, _)) => format!("`{}…`", &text[..end]),
@@ -357,8 +358,8 @@ fn order_of_booleans(span: Range<usize>) -> ParseError {
     )
 }
 
-/// An escape character must stand before `%`, `_` or itself, unless it is one of the first two, which are wildcards elsewhere. The span is the
-/// whole pattern's: inside it, doubled quotes shift positions.
+/// Checks that the escape character precedes only `%`, `_` or itself. If it is `%` or `_`, it is a wildcard elsewhere.
+/// The error spans the whole pattern, because doubled quotes shift the offsets inside it.
 fn check_escapes(pattern: &str, escape: char, span: Range<usize>) -> Result<(), ParseError> {
     Test::like(pattern, Some(escape)).map(|_| ()).map_err(|_| {
         let expected = format!("{escape} only before %, _ or {escape}");

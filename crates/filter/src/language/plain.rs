@@ -1,9 +1,9 @@
-//! What a formula comes to, reckoned plainly: the definition that the fast way is tested against.
+//! A simple evaluator for formulas: the reference that the optimised evaluation is tested against.
 
 use crate::formula::{Formula, Operation, Step};
 use crate::{Event, Value, ValueRef};
 
-/// The value for an event; `None` if it is unknown.
+/// Evaluates a formula for an event. Returns `None` if the value is unknown.
 pub(super) fn reckon(formula: &Formula, event: &Event) -> Option<Value> {
     let mut stack: Vec<Value> = Vec::new();
     for step in formula.steps() {
@@ -64,12 +64,12 @@ fn two(operation: Operation, left: &Value, right: &Value) -> Option<Value> {
     })
 }
 
-/// If it is a whole number of 64 bits.
+/// Returns the value if it is a whole number that fits in 64 bits.
 fn whole(value: &Value) -> Option<i128> {
     value.as_ref().as_i64().map(i128::from)
 }
 
-/// If it is a number.
+/// Returns the value if it is a number other than NaN.
 fn float(value: &Value) -> Option<f64> {
     value.as_ref().as_f64().filter(|float| !float.is_nan())
 }
@@ -78,7 +78,7 @@ fn number(float: f64) -> Option<Value> {
     (!float.is_nan()).then(|| ValueRef::Float(float).to_value())
 }
 
-/// By the angle between two points of a ball, on the line through its middle: plain, but less exact for short ways.
+/// Computes the distance from the chord between the two points. This is simple, but less precise over short distances.
 fn distance(latitude: f64, longitude: f64, other_latitude: f64, other_longitude: f64) -> Option<f64> {
     if latitude.abs() > 90.0 || other_latitude.abs() > 90.0 || longitude.is_infinite() || other_longitude.is_infinite()
     {

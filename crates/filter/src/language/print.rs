@@ -1,7 +1,7 @@
-//! Canonical forms and syntax trees as text that parses back to the same.
+//! Prints canonical forms and syntax trees as text that parses back to an equal value.
 //!
-//! One canonical form can be written in many ways; this picks the one people would: `x > 5` rather than `>=` the number
-//! after 5, BETWEEN, IN, PREFIX, and `<>` for a line with single points missing.
+//! A canonical form has many spellings, and the printer picks the one a person would write: `x > 5` rather than `>=`
+//! the successor of 5, BETWEEN, IN, PREFIX, and `<>` for a range with single points missing.
 
 mod formula;
 mod tree;
@@ -15,7 +15,7 @@ use crate::set::{Interval, Intervals, Line, StringTerm, prefix_interval};
 use crate::{Conjunction, Constraint, Filter, FormulaTest, Limit, Number, Test, Timestamp, ValueRef, ValueSet};
 use std::fmt;
 
-/// A text, and how tightly it holds together.
+/// A fragment of output with its operator precedence.
 struct Piece {
     text: String,
     binding: Binding,
@@ -38,12 +38,12 @@ impl Piece {
         if needed { format!("({})", self.text) } else { self.text }
     }
 
-    /// Any of the pieces; FALSE if there is none. AND inside of OR gets parentheses for the reader's sake.
+    /// Joins pieces with OR, or returns FALSE if there are none. An AND inside gets parentheses for readability.
     fn any(pieces: Vec<Piece>) -> Piece {
         Piece::joined(pieces, " OR ", Binding::Or, "FALSE")
     }
 
-    /// All of the pieces; TRUE if there is none.
+    /// Joins pieces with AND, or returns TRUE if there are none.
     fn all(pieces: Vec<Piece>) -> Piece {
         Piece::joined(pieces, " AND ", Binding::And, "TRUE")
     }
@@ -95,9 +95,9 @@ fn write_up_to_precision(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result 
     }
 }
 
-/// Ranges, values and patterns of an attribute that are written out where a text is to be short.
+/// Maximum number of ranges, values and patterns that abbreviated output lists for one attribute.
 const SHORT: usize = 64;
-/// Characters of a pattern for which that is so.
+/// Maximum length of a pattern in abbreviated output.
 const SHORT_PATTERN: usize = 1_000;
 
 fn in_short(of: &Constraint) -> Piece {
@@ -140,7 +140,7 @@ impl fmt::Display for FormulaTest {
     }
 }
 
-/// What formulas ask of single attributes need not be said of those, too.
+/// Prints a conjunction, omitting the constraints that its formulas imply.
 fn conjunction(conjunction: &Conjunction, constraint: fn(&Constraint) -> Piece) -> Piece {
     let implied = conjunction.implied();
     let constraints = conjunction.constraints().iter().filter(|one| !implied.contains(one)).map(constraint);
@@ -156,7 +156,7 @@ fn constraint(constraint: &Constraint) -> Piece {
     }
 }
 
-/// `attribute` is as it stands in a filter, here and below.
+/// Prints a set. Here and below, `attribute` is already quoted as needed.
 fn value_set(attribute: &str, set: &ValueSet) -> Piece {
     let mut points = Vec::new();
     for value in [true, false] {
@@ -174,17 +174,17 @@ fn value_set(attribute: &str, set: &ValueSet) -> Piece {
     Piece::any(pieces)
 }
 
-/// `=` or IN, of as few as hold the values.
+/// Prints `=` or IN, split into as few lists as the limit allows.
 fn one_of(attribute: &str, literals: &[String]) -> Vec<Piece> {
     listed(attribute, literals, ["=", "IN"])
 }
 
-/// `<>` or NOT IN, of as few as hold the values.
+/// Prints `<>` or NOT IN, split into as few lists as the limit allows.
 fn none_of(attribute: &str, literals: &[String]) -> Vec<Piece> {
     listed(attribute, literals, ["<>", "NOT IN"])
 }
 
-/// The operators are that for a single value and that for several.
+/// Prints lists of literals, using `single` as the operator for one value and `several` for more.
 fn listed(attribute: &str, literals: &[String], [single, several]: [&str; 2]) -> Vec<Piece> {
     let list = |literals: &[String]| match literals {
         [literal] => format!("{attribute} {single} {literal}"),
@@ -193,19 +193,19 @@ fn listed(attribute: &str, literals: &[String], [single, several]: [&str; 2]) ->
     literals.chunks(Limit::InValues.default_maximum()).map(|literals| Piece::tight(list(literals))).collect()
 }
 
-/// A point of a line, for printing.
+/// An ordered domain whose intervals can be printed.
 trait Printed: Line {
-    /// The point as a literal; `None` for infinities, which have none.
+    /// Returns the point as a literal, or `None` for an infinity, which has none.
     fn literal(&self) -> Option<String>;
-    /// The point before, if there is one.
+    /// Returns the preceding point, if there is one.
     fn before(&self) -> Option<Self>;
-    /// The interval in a word of its own, if there is one.
+    /// Returns a dedicated operator for the interval, such as PREFIX, if there is one.
     fn named(interval: &Interval<Self>) -> Option<Named>;
-    /// The whole line.
+    /// Prints a test that accepts the whole domain.
     fn everything(attribute: &str) -> Piece;
 }
 
-/// What an interval of strings may be called.
+/// An interval expressed by a dedicated operator.
 struct Named {
     operator: &'static str,
     operand: String,
@@ -258,7 +258,7 @@ impl Printed for Box<str> {
     }
 }
 
-/// What a class says; single points go to `points`, to share one IN with those of other classes.
+/// Prints the intervals of one type. Single points go to `points`, so that all types share one IN list.
 fn line<P: Printed>(attribute: &str, intervals: &Intervals<P>, points: &mut Vec<String>) -> Vec<Piece> {
     if let Some(all_but) = all_but(attribute, &intervals.complement()) {
         return vec![all_but];
@@ -267,7 +267,7 @@ fn line<P: Printed>(attribute: &str, intervals: &Intervals<P>, points: &mut Vec<
         intervals.iter().partition(|interval| interval.is_point() && interval.start.literal().is_some());
     points.extend(single.into_iter().filter_map(|interval| interval.start.literal()));
 
-    // Intervals with a point between each two are one interval without these points.
+    // Intervals separated by single points are printed as one range that excludes those points.
     let missing = |last: &Interval<P>, next: &Interval<P>| {
         last.end.as_ref().filter(|end| end.successor().as_ref() == Some(&next.start)).and_then(Printed::literal)
     };
@@ -286,7 +286,7 @@ fn line<P: Printed>(attribute: &str, intervals: &Intervals<P>, points: &mut Vec<
     pieces
 }
 
-/// The whole line but for single points and named intervals; `None` if more is missing.
+/// Prints the whole domain except for `missing`. Returns `None` unless that consists of points and named intervals.
 fn all_but<P: Printed>(attribute: &str, missing: &Intervals<P>) -> Option<Piece> {
     if missing.is_empty() {
         return Some(P::everything(attribute));
@@ -306,15 +306,15 @@ fn all_but<P: Printed>(attribute: &str, missing: &Intervals<P>) -> Option<Piece>
     Some(Piece::all(all))
 }
 
-/// One end of an interval: the literal, and whether it belongs to the interval.
+/// A bound of an interval: its literal, and whether it is inclusive.
 type End = (String, bool);
 
-/// An interval that is not the whole line.
+/// Prints an interval that is not the whole domain.
 fn range<P: Printed>(attribute: &str, interval: &Interval<P>) -> Piece {
     if let Some(Named { operator, operand }) = P::named(interval) {
         return Piece::tight(format!("{attribute} {operator} {operand}"));
     }
-    // Each end can be written as a point within or the point beyond; the shorter literal is the one that was meant.
+    // Each bound can be written as inclusive or exclusive. The shorter literal is most likely the original one.
     let low: Option<End> = if interval.start == P::least() {
         None
     } else {
@@ -381,12 +381,12 @@ fn like(attribute: &str, not: &str, pattern: &Pattern) -> Piece {
     })
 }
 
-/// As it stands in a filter; `None` for infinities and NaN, which the language has no literal for.
+/// Prints a literal. Returns `None` for infinities and NaN, which the language cannot express.
 fn literal(value: ValueRef<'_>) -> Option<String> {
     match value {
         ValueRef::Bool(value) => Some(if value { "TRUE" } else { "FALSE" }.to_owned()),
         ValueRef::Int(value) => Some(value.to_string()),
-        // Always with a point or an exponent, and never one of them longer than needed.
+        // `Debug` prints the shortest form that has a decimal point or an exponent.
         ValueRef::Float(value) => value.is_finite().then(|| format!("{value:?}")),
         ValueRef::String(value) => Some(string_literal(value)),
         ValueRef::Time(value) => Some(time_literal(value)),
@@ -401,7 +401,7 @@ fn time_literal(time: Timestamp) -> String {
     format!("TIMESTAMP '{time}'")
 }
 
-/// An attribute as it stands in a filter.
+/// Prints an attribute name, with backticks if it needs them.
 pub(super) fn attribute(name: &str) -> String {
     if is_bare_name(name) { name.to_owned() } else { format!("`{}`", name.replace('`', "``")) }
 }

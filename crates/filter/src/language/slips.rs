@@ -1,5 +1,5 @@
-//! Strings without their quotes that make a filter all the same. Only the tokens show them: in the syntax tree `01234` is 1234, and `LAX`
-//! is `LAX = TRUE`.
+//! Lints for unquoted strings that still parse. They work on tokens, because in the syntax tree `01234` is 1234 and
+//! `LAX` is `LAX = TRUE`.
 
 use super::lexer::TokenKind::{
     self, Attribute, Close, End, Equal, Integer, Minus, NotEqual, Percent, Plus, Slash, Star,
@@ -8,10 +8,10 @@ use super::lexer::{Keyword, Lexer, Token};
 use super::print::{attribute as named, string_literal};
 use crate::Limits;
 
-/// So many digits behind a plus are more likely the number of a telephone.
+/// A plus sign followed by at least this many digits is probably a telephone number.
 const TELEPHONE: usize = 7;
 
-/// What there is to say of the text of a filter.
+/// Returns the warnings for the text of a filter.
 pub(super) fn find(text: &str, limits: &Limits) -> Vec<String> {
     let Ok(mut lexer) = Lexer::new(text, limits) else { return Vec::new() };
     let tokens: Vec<_> = std::iter::from_fn(|| lexer.next_token().ok().filter(|token| token.kind != End)).collect();
@@ -28,7 +28,7 @@ fn is_arithmetic(token: &Token<'_>) -> bool {
     matches!(token.kind, Integer(_) | TokenKind::Float(_) | Attribute(_) | Minus | Plus | Star | Slash | Percent)
 }
 
-/// Digits that are written as nobody writes a number: `555-1234`, `01234`, `+15551234`.
+/// Checks for digits that look like an identifier rather than a number: `555-1234`, `01234`, `+15551234`.
 fn code(operand: &[Token<'_>], text: &str) -> Option<String> {
     let typed = &text[operand.first()?.span.start..operand.last()?.span.end];
     let unsigned = typed.strip_prefix('+').unwrap_or(typed);
@@ -46,7 +46,7 @@ fn code(operand: &[Token<'_>], text: &str) -> Option<String> {
     Some(format!("{typed} is read as {read}; if it is a string, write '{typed}'"))
 }
 
-/// Words alone behind a comparison with a string, with which the tokens begin: `dest = 'SFO' OR LAX`.
+/// Checks whether the tokens start with a string comparison followed by bare words: `dest = 'SFO' OR LAX`.
 fn further_values(tokens: &[Token<'_>]) -> Option<String> {
     let kind = |at: usize| tokens.get(at).map_or(&End, |token| &token.kind);
     let (Attribute(name), Equal | NotEqual, TokenKind::String(first)) = (kind(0), kind(1), kind(2)) else {

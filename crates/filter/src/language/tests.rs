@@ -1,4 +1,4 @@
-//! Filters with formulas: random ones against the plain evaluator.
+//! Tests random filters with formulas against the reference evaluator.
 
 use super::*;
 use crate::{Conjunction, Constants, Event, Number, Room, Value, ValueRef};
@@ -11,7 +11,7 @@ fn name() -> BoxedStrategy<String> {
     select(&NAMES[..]).prop_map(str::to_owned).boxed()
 }
 
-/// Texts of what has a number, as far as attributes have one.
+/// Generates numeric expressions.
 fn number() -> BoxedStrategy<String> {
     let literal = select(&["0", "1", "2", "-1", "0.5", "3", "9007199254740993", "9223372036854775807", "1e300"][..]);
     let leaf = prop_oneof![3 => name(), 2 => literal.prop_map(str::to_owned)];
@@ -28,7 +28,7 @@ fn number() -> BoxedStrategy<String> {
     reckoned.boxed()
 }
 
-/// Texts of what has a string, likewise.
+/// Generates string expressions.
 fn string() -> BoxedStrategy<String> {
     let leaf = prop_oneof![3 => name(), 1 => select(&["'a'", "'B'", "''"][..]).prop_map(str::to_owned)];
     let lower = leaf.clone().prop_map(|text| format!("LOWER({text})"));
@@ -52,7 +52,7 @@ fn predicate() -> BoxedStrategy<String> {
     .boxed()
 }
 
-/// Texts of filters.
+/// Generates filters.
 fn filter() -> BoxedStrategy<String> {
     let joined = predicate().prop_recursive(3, 6, 3, |inner| {
         let several = proptest::collection::vec(inner.clone(), 2..4);
@@ -124,14 +124,14 @@ proptest! {
         let written = filter.to_string();
         prop_assert_eq!(Filter::parse(&written), Ok(filter.clone()), "{} as {}", text, written);
         prop_assert_eq!(Filter::from_bytes(&filter.to_bytes()), Ok(filter), "{} as {}", text, written);
-        // An OR in an OR is written without parentheses, and read as one.
+        // Nested ORs are printed without parentheses and parse back as one, so compare after one round trip.
         let written = |text: &str| parse_condition(text, &[], &Limits::default()).map(|condition| condition.to_string());
         let once = written(&text).expect("a filter");
         prop_assert_eq!(written(&once), Ok(once), "{}", text);
     }
 }
 
-/// A point every few degrees, and many around the place.
+/// Samples a global grid and a dense grid around the reference point.
 #[test]
 fn distances_are_those_of_a_ball() {
     let places =
@@ -162,7 +162,7 @@ fn formulas_have_limits() {
     assert!(Filter::parse(&nested(15)).is_ok());
     assert_eq!(Filter::parse(&nested(16)).unwrap_err().kind.name(), "limit_nesting");
     assert_eq!(Filter::parse(&"abs(".repeat(100)).unwrap_err().kind.name(), "limit_nesting");
-    // Few words, which an OR of ANDs repeats.
+    // A short text whose formulas are repeated many times in disjunctive normal form.
     let factors: Vec<String> = (0..7).map(|n| format!("(x{n} OR y{n} + {} > {n})", sum(10))).collect();
     let error = Filter::parse(&factors.join(" AND ")).unwrap_err();
     assert_eq!(error.kind.name(), "limit_tokens");

@@ -1,15 +1,16 @@
-//! Fits texts to patterns in time linear in the text, however both repeat themselves.
+//! Pattern matching in time linear in the text, even for highly repetitive inputs.
 //!
-//! What stands between two runs is a piece, and each piece is looked for once, from where the one before it ended. A piece is
-//! cut into parts: what stands between its `_`, or, where that is very little each time, so many symbols as fit the bits of a few words. Each
-//! part is found wherever it is in one walk over the text, and the piece begins where all of its parts are in place.
+//! The pattern is split at each `%` into pieces, and each piece is searched for once, starting where the previous one
+//! ended. A piece is split into parts: the literals between its `_`, or, if there are many short ones, chunks that fit
+//! a bit set. One pass over the text finds all occurrences of a part, and the piece matches where all its parts line
+//! up.
 
 use super::Symbol;
 use std::collections::HashMap;
 
-/// Whether `text` fits a pattern; a text may itself hold wildcards, which fit only wildcards at least as wide.
+/// Returns whether `text` matches. The text may contain wildcards, which match only wildcards at least as general.
 ///
-/// Takes a walk over the text for each `_` between the same two runs, or for each 512 symbols there, whatever is less.
+/// Each piece takes one pass over the text per `_` or per 512 symbols, whichever is fewer.
 pub(super) fn fits(pattern: &[Symbol], text: &[Symbol]) -> bool {
     let mut pieces = pattern.split(|symbol| *symbol == Symbol::Many);
     let (first, last) = (pieces.next().unwrap_or_default(), pieces.next_back());
@@ -35,15 +36,16 @@ fn begins_with(text: &[Symbol], piece: &[Symbol]) -> bool {
     piece.len() <= text.len() && piece.iter().zip(text).all(fits)
 }
 
-/// The first place where a piece fits.
+/// Returns the first position at which a piece matches.
 fn find(piece: &[Symbol], text: &[Symbol]) -> Option<usize> {
     let parts = parts(piece);
     let mut begin = 0;
-    // No piece fits what has a run within.
+    // A piece cannot match across a `%` in the text.
     for stretch in text.split(|symbol| *symbol == Symbol::Many) {
         let mut from = 0;
         while from + piece.len() <= stretch.len() {
-            // So much at a time that the piece is not much longer, and that little is seen behind where it is found.
+            // The window is large enough to amortise the piece's length, and small enough to read little beyond a
+            // match.
             let window = &stretch[from..stretch.len().min(from + 3 * piece.len() + 64)];
             if let Some(at) = first_in_window(piece.len(), &parts, window) {
                 return Some(begin + from + at);
@@ -56,7 +58,7 @@ fn find(piece: &[Symbol], text: &[Symbol]) -> Option<usize> {
 }
 
 fn first_in_window(length: usize, parts: &[Part<'_>], window: &[Symbol]) -> Option<usize> {
-    // By where the piece may begin: how many parts are in place.
+    // For each candidate start, the number of parts that match so far.
     let mut in_place = vec![0; window.len() - length + 1];
     for (index, part) in parts.iter().enumerate() {
         let reach = &window[part.offset..part.offset + part.symbols.len() + in_place.len() - 1];
@@ -75,7 +77,7 @@ fn first_in_window(length: usize, parts: &[Part<'_>], window: &[Symbol]) -> Opti
 }
 
 struct Part<'a> {
-    /// Where in the piece it begins.
+    /// Offset in the piece.
     offset: usize,
     symbols: &'a [Symbol],
     is_literal: bool,
@@ -98,7 +100,7 @@ fn parts(piece: &[Symbol]) -> Vec<Part<'_>> {
 }
 
 impl Part<'_> {
-    /// Tells of each place where it fits a text without runs, in order.
+    /// Reports each position at which the part matches, in ascending order. The text must not contain `%`.
     fn each_place(&self, text: &[Symbol], found: impl FnMut(usize)) {
         if self.is_literal {
             each_place_of_literal(self.symbols, text, found)
@@ -108,9 +110,9 @@ impl Part<'_> {
     }
 }
 
-/// Knuth, Morris and Pratt's search.
+/// Knuth-Morris-Pratt search.
 fn each_place_of_literal(literal: &[Symbol], text: &[Symbol], mut found: impl FnMut(usize)) {
-    // By how much of the literal was read, less one: how much of its beginning that ends with, at most, if not all.
+    // `borders[i]` is the length of the longest proper prefix of `literal[..=i]` that is also its suffix.
     let mut borders = vec![0; literal.len()];
     let grown = |borders: &[usize], mut read: usize, symbol: Symbol| {
         while read > 0 && literal.get(read) != Some(&symbol) {
@@ -130,7 +132,7 @@ fn each_place_of_literal(literal: &[Symbol], text: &[Symbol], mut found: impl Fn
     }
 }
 
-/// Of as many symbols, which of them are meant.
+/// A bit set with one bit per symbol of a chunk.
 #[derive(Clone, Copy)]
 struct Bits([u64; 8]);
 
@@ -145,19 +147,19 @@ impl Bits {
         self.0[index / 64] >> (index % 64) & 1 != 0
     }
 
-    /// Each bit one place up, the first one set, and of those only what is in the mask.
+    /// Shifts left by one, sets the lowest bit, and applies the mask.
     fn advanced(&self, mask: &Bits) -> Bits {
         let below = |index: usize| if index == 0 { 1 } else { self.0[index - 1] >> 63 };
         Bits(std::array::from_fn(|index| (self.0[index] << 1 | below(index)) & mask.0[index]))
     }
 }
 
-/// Baeza-Yates and Gonnet's search: of all beginnings of the chunk, which ones end where the text was read to.
+/// Shift-and search (Baeza-Yates and Gonnet), which tracks the prefixes of the chunk that end at the current position.
 fn each_place_by_bits(chunk: &[Symbol], text: &[Symbol], mut found: impl FnMut(usize)) {
     let mut ones = Bits([0; 8]);
     let is_one = |(_, symbol): &(usize, &Symbol)| **symbol == Symbol::One;
     chunk.iter().enumerate().filter(is_one).for_each(|(index, _)| ones.set(index));
-    // Which symbols of the chunk a character fits; most characters stand in the array.
+    // For each character, the chunk positions that it matches. ASCII characters use the array.
     let mut common = [ones; 128];
     let mut others: HashMap<char, Bits> = HashMap::new();
     for (index, symbol) in chunk.iter().enumerate() {

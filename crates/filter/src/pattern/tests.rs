@@ -78,7 +78,7 @@ fn forms_and_prefixes() {
     }
 }
 
-/// Counts how often a symbol is taken, copies included.
+/// Counts the symbols read, including those read through clones.
 #[derive(Clone)]
 struct Counting<'a, I>(I, &'a Cell<usize>);
 
@@ -90,7 +90,7 @@ impl<I: Iterator<Item = Symbol>> Iterator for Counting<'_, I> {
     }
 }
 
-/// Also where each part of the pattern fits nearly everywhere.
+/// Includes patterns whose parts match almost everywhere.
 #[test]
 fn no_text_is_read_more_than_a_few_times() {
     let text = "a".repeat(60_000);
@@ -104,7 +104,7 @@ fn no_text_is_read_more_than_a_few_times() {
     }
 }
 
-/// By all beginnings of the pattern, symbol after symbol of the text: the definition, with the wildcards of texts.
+/// Reference implementation by dynamic programming, which also handles wildcards in the text.
 fn fits_slowly(pattern: &[Symbol], text: &[Symbol]) -> bool {
     let mut fitting = vec![false; text.len() + 1];
     fitting[0] = true;
@@ -147,7 +147,7 @@ proptest! {
             '_' => Symbol::One,
             char => Symbol::Char(char),
         }).collect::<Vec<_>>();
-        // Long pieces, too, of which the text has about as much.
+        // Also test long pieces, with texts of similar length.
         let longer = pattern.replacen('a', &"a_".repeat(times * 20), usize::from(times > 30));
         if let Like::Pattern(pattern) = Pattern::from_symbols(symbols(&longer)) {
             let (pattern, text) = (pattern.symbols(), symbols(&text.replace('c', &"aab".repeat(times))));
@@ -205,7 +205,7 @@ fn comparing_decides_the_usual() {
     assert_eq!(long("").inclusion(&long("")), Some(true));
 }
 
-/// As the symbols are ordered, wherever two patterns begin to differ.
+/// Patterns sort like their symbols, wherever the first difference is.
 #[test]
 fn long_patterns_are_ordered_as_short_ones() {
     let patterns = [0, 1, 63, 64, 65, 200].map(|length| {

@@ -1,23 +1,23 @@
-//! Sets of points of an ordered line, as sorted intervals: the one algebra behind numbers, times and strings.
+//! Sets over an ordered domain, stored as sorted intervals. Numbers, timestamps and strings all use this algebra.
 
 use crate::few::Few;
 use enroute_tables::Order;
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 
-/// A line on which every point but the last is followed by a next one.
+/// An ordered domain in which every point but the last has a successor.
 pub(crate) trait Line: Ord + Clone {
-    /// The least point.
+    /// Returns the least point.
     fn least() -> Self;
-    /// The next point; `None` after the last.
+    /// Returns the next point, or `None` for the last.
     fn successor(&self) -> Option<Self>;
-    /// Whether the next point is this one; `None` stands for what follows the last.
+    /// Returns whether `next` is the successor of this point. `None` is the successor of the last point.
     fn is_followed_by(&self, next: Option<&Self>) -> bool {
         self.successor().as_ref() == next
     }
 }
 
-/// The points from `start` on, and before `end`; without an `end`, all that follow. Never empty.
+/// The half-open interval from `start` to `end`, unbounded if `end` is `None`. Never empty.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct Interval<P> {
     pub(crate) start: P,
@@ -28,7 +28,7 @@ pub(crate) struct Interval<P> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct Intervals<P>(Few<Interval<P>>);
 
-/// Compares ends; no end lies beyond every other.
+/// Compares upper bounds, treating `None` as the greatest.
 fn compare_ends<P: Ord>(a: Option<&P>, b: Option<&P>) -> Ordering {
     match (a, b) {
         (Some(a), Some(b)) => a.cmp(b),
@@ -39,7 +39,6 @@ fn compare_ends<P: Ord>(a: Option<&P>, b: Option<&P>) -> Ordering {
 }
 
 impl<P: Line> Interval<P> {
-    /// Whether the interval is a single point.
     pub(crate) fn is_point(&self) -> bool {
         self.start.is_followed_by(self.end.as_ref())
     }
@@ -54,7 +53,7 @@ impl<P: Line> Interval<P> {
 }
 
 impl<P> Intervals<P> {
-    /// No point.
+    /// Returns the empty set.
     pub(crate) const fn none() -> Self {
         Intervals(Few::none())
     }
@@ -69,22 +68,22 @@ impl<P> Intervals<P> {
 }
 
 impl<P: Line> Intervals<P> {
-    /// The whole line.
+    /// Returns the whole domain.
     pub(crate) fn all() -> Self {
         Intervals::from_start(P::least())
     }
 
-    /// The points from `start` on.
+    /// Returns the points at or above `start`.
     pub(crate) fn from_start(start: P) -> Self {
         Intervals(Few::One(Interval { start, end: None }))
     }
 
-    /// The points from `start` on and before `end`.
+    /// Returns the points at or above `start` and below `end`.
     pub(crate) fn half_open(start: P, end: P) -> Self {
         if start < end { Intervals(Few::One(Interval { start, end: Some(end) })) } else { Intervals::none() }
     }
 
-    /// The points from `first` to `last`, both included.
+    /// Returns the points from `first` to `last`, inclusive.
     pub(crate) fn closed(first: P, last: &P) -> Self {
         match last.successor() {
             Some(end) => Intervals::half_open(first, end),
@@ -92,13 +91,13 @@ impl<P: Line> Intervals<P> {
         }
     }
 
-    /// Single points, in any order.
+    /// Returns the set of these points, which may be in any order.
     pub(crate) fn points(points: impl IntoIterator<Item = P>) -> Self {
         let intervals = points.into_iter().map(|start| Interval { end: start.successor(), start });
         Intervals::merged(intervals.collect())
     }
 
-    /// The union of intervals in any order.
+    /// Returns the union of intervals, which may be in any order.
     pub(crate) fn merged(mut intervals: Vec<Interval<P>>) -> Self {
         intervals.order_by(|a, b| a.start.cmp(&b.start));
         intervals.dedup_by(|next, last| {
@@ -111,14 +110,14 @@ impl<P: Line> Intervals<P> {
         Intervals(intervals.into())
     }
 
-    /// Takes intervals as they are if they are in canonical form.
+    /// Wraps intervals unchanged. Returns `None` if they are not in canonical form.
     pub(crate) fn from_canonical(intervals: Vec<Interval<P>>) -> Option<Self> {
         let not_empty = intervals.iter().all(|interval| !interval.ends_before(&interval.start));
         let apart = intervals.windows(2).all(|pair| pair[0].end.as_ref().is_some_and(|end| *end < pair[1].start));
         (not_empty && apart).then(|| Intervals(intervals.into()))
     }
 
-    /// Binary search.
+    /// Looks up a point by binary search.
     pub(crate) fn contains<Q: Ord + ?Sized>(&self, point: &Q) -> bool
     where
         P: Borrow<Q>,
@@ -165,7 +164,7 @@ impl<P: Line> Intervals<P> {
         self.intersection(&other.complement())
     }
 
-    /// Whether every point of `other` is one of these.
+    /// Returns whether `other` is a subset of this set.
     pub(crate) fn covers(&self, other: &Self) -> bool {
         let mut mine = self.iter().peekable();
         other.iter().all(|theirs| {
@@ -176,7 +175,7 @@ impl<P: Line> Intervals<P> {
         })
     }
 
-    /// Whether a point is in both.
+    /// Returns whether the sets share a point.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
         let mut found = false;
         self.sweep(other, |_, _| {
@@ -186,7 +185,7 @@ impl<P: Line> Intervals<P> {
         found
     }
 
-    /// Walks both lists once and calls `on_pair` for each two intervals that share a point, until it returns false.
+    /// Walks both lists once and calls `on_pair` for each pair of overlapping intervals, until it returns false.
     fn sweep<'a>(&'a self, other: &'a Self, mut on_pair: impl FnMut(&'a Interval<P>, &'a Interval<P>) -> bool) {
         let (mut mine, mut theirs) = (self.iter().peekable(), other.iter().peekable());
         while let (Some(a), Some(b)) = (mine.peek(), theirs.peek()) {

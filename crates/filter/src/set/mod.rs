@@ -1,4 +1,4 @@
-//! Sets of values: what a constraint lets its attribute be, class by class.
+//! Sets of values, with one part per type. A constraint accepts the values of one such set.
 
 mod intervals;
 mod strings;
@@ -71,15 +71,15 @@ pub struct TimeSet(pub(crate) Intervals<Timestamp>);
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ValueSet(Parts);
 
-/// Nearly all sets have values of one class, and take no room for the others, as a broker holds millions.
+/// Nearly all sets have values of one type and reserve no space for the others, because a broker holds millions.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Parts {
-    /// The empty set is one of these.
+    /// Also represents the empty set.
     Bools(BoolSet),
     Numbers(NumberSet),
     Times(TimeSet),
     Strings(StringSet),
-    /// Of at least two classes.
+    /// Values of at least two types.
     Several(Box<(BoolSet, NumberSet, TimeSet, StringSet)>),
 }
 
@@ -159,7 +159,7 @@ impl NumberSet {
 }
 
 impl NumberSet {
-    /// The numbers whose negatives are in the set.
+    /// Returns the numbers whose negations are in the set.
     pub(crate) fn negated(&self) -> NumberSet {
         let negated = self.intervals().rev().map(|(first, last)| (last.negated(), first.negated()));
         NumberSet(Intervals::merged(negated.flat_map(|(first, last)| Intervals::closed(first, &last)).collect()))
@@ -216,7 +216,7 @@ impl ValueSet {
         BoolSet::default().into()
     }
 
-    /// The values of all four.
+    /// Returns the union of the four parts.
     pub(crate) fn of_parts(bools: BoolSet, numbers: NumberSet, times: TimeSet, strings: StringSet) -> ValueSet {
         match (bools.is_empty(), numbers.is_empty(), times.is_empty(), strings.is_empty()) {
             (_, true, true, true) => bools.into(),
@@ -411,7 +411,7 @@ impl ValueSet {
     }
 }
 
-/// The points of a line for which the comparison with `operand` is true.
+/// Returns the points for which the comparison with `operand` is true.
 fn compare_on<P: Line>(comparison: Comparison, operand: P) -> Intervals<P> {
     match comparison {
         Comparison::Eq => Intervals::points([operand]),

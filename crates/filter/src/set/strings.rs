@@ -10,7 +10,8 @@ use std::sync::Arc;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct StringSet {
     pub(crate) intervals: Intervals<Box<str>>,
-    /// Sorted; each pair of pattern lists occurs once. Never an empty list. Behind one word, as hardly any set has some.
+    /// Sorted, with each pair of pattern lists at most once, and never empty. It takes only one word because few sets
+    /// have terms.
     terms: Option<Arc<Vec<StringTerm>>>,
 }
 
@@ -38,7 +39,7 @@ impl Line for Box<str> {
 }
 
 impl Interval<Box<str>> {
-    /// Whether it is all strings that start with its first.
+    /// Returns whether the interval is exactly the strings that have `start` as a prefix.
     pub(crate) fn is_prefix(&self) -> bool {
         prefix_interval(&self.start).iter().eq([self])
     }
@@ -48,7 +49,7 @@ impl Interval<Box<str>> {
 pub(crate) fn prefix_interval(prefix: &str) -> Intervals<Box<str>> {
     let mut characters: Vec<char> = prefix.chars().collect();
     while let Some(last) = characters.pop() {
-        // Steps over the surrogates; after the last character of all comes what follows the one before it.
+        // The range skips surrogates. `char::MAX` has no successor, so it carries into the preceding character.
         if let Some(next) = (last..=char::MAX).nth(1) {
             characters.push(next);
             return Intervals::half_open(prefix.into(), characters.into_iter().collect::<String>().into());
@@ -105,7 +106,7 @@ impl StringTerm {
             && !self.none_of.iter().any(|pattern| pattern.matches(string))
     }
 
-    /// Takes in the intervals of a term with the same patterns; says whether it is one.
+    /// Merges the intervals of `other` into this term if both have the same patterns. Returns whether it did.
     fn join(&mut self, other: &StringTerm) -> bool {
         let same_patterns = self.all_of == other.all_of && self.none_of == other.none_of;
         if same_patterns {
@@ -122,8 +123,8 @@ impl StringTerm {
         }
     }
 
-    /// Drops what says nothing. What turns out to need no pattern goes to `decided`: single strings that fit, or all of the
-    /// intervals once no pattern is left. `None` if nothing else remains.
+    /// Removes redundant patterns. Parts that need no pattern move to `decided`: single strings that match, or all
+    /// intervals if no pattern is left. Returns `None` if nothing else remains.
     fn reduced(mut self, decided: &mut Vec<Interval<Box<str>>>) -> Option<StringTerm> {
         for pattern in &self.all_of {
             self.within = self.within.intersection(&prefix_interval(&pattern.literal_prefix()));
@@ -151,7 +152,7 @@ impl StringTerm {
         (!self.within.is_empty() && !contradicts).then_some(self)
     }
 
-    /// Whether every string of `other` is in this term; false also where that is not decided.
+    /// Returns whether `other` is a subset of this term, or `false` if that is undecided.
     fn covers(&self, other: &StringTerm) -> bool {
         self.within.covers(&other.within)
             && self.all_of.iter().all(|mine| other.all_of.iter().any(|theirs| theirs.is_surely_in(mine)))
@@ -163,7 +164,7 @@ impl StringTerm {
     }
 }
 
-/// Sorts, and drops each pattern that another one, which stays, makes redundant.
+/// Sorts the patterns and removes each one that a remaining pattern makes redundant.
 fn keep_least_redundant(patterns: &mut Vec<Pattern>, makes_redundant: impl Fn(&Pattern, &Pattern) -> bool) {
     patterns.order();
     patterns.dedup();
@@ -178,8 +179,8 @@ fn keep_least_redundant(patterns: &mut Vec<Pattern>, makes_redundant: impl Fn(&P
     }
 }
 
-/// Adds a term to ones of which none covers another, so that this holds again. Of two that cover each other the lesser stays,
-/// whichever came first.
+/// Adds a term while keeping the invariant that no term covers another. If two cover each other the lesser one stays,
+/// so the result does not depend on the insertion order.
 fn insert(terms: &mut Vec<StringTerm>, new: StringTerm) {
     if terms.iter().any(|old| old.covers(&new) && (*old < new || !new.covers(old))) {
         return;
@@ -189,17 +190,17 @@ fn insert(terms: &mut Vec<StringTerm>, new: StringTerm) {
 }
 
 impl StringSet {
-    /// No string.
+    /// Returns the empty set.
     pub(crate) const fn none() -> StringSet {
         StringSet { intervals: Intervals::none(), terms: None }
     }
 
-    /// Takes both as they are.
+    /// Wraps the parts without normalising them.
     pub(crate) fn from_parts(intervals: Intervals<Box<str>>, terms: Vec<StringTerm>) -> StringSet {
         StringSet { intervals, terms: (!terms.is_empty()).then(|| Arc::new(terms)) }
     }
 
-    /// Brings intervals and terms into the form all sets have. Compares each term with each.
+    /// Brings intervals and terms into canonical form. Compares the terms pairwise.
     pub(crate) fn normalised(intervals: Intervals<Box<str>>, terms: Vec<StringTerm>) -> StringSet {
         if terms.is_empty() {
             return intervals.into();
@@ -209,7 +210,7 @@ impl StringSet {
         StringSet::from(Intervals::merged(decided)).with_terms(terms)
     }
 
-    /// The set with some terms more, which are reduced already. Compares each with those that are there.
+    /// Adds terms that are already reduced, comparing each with the existing ones.
     fn with_terms(self, mut new: Vec<StringTerm>) -> StringSet {
         let StringSet { mut intervals, terms } = self;
         let mut terms = terms.map(Arc::unwrap_or_clone).unwrap_or_default();
@@ -244,7 +245,7 @@ impl StringSet {
         self.terms.as_deref().map_or(&[], Vec::as_slice)
     }
 
-    /// How many patterns its terms name.
+    /// Returns the total number of patterns in the terms.
     pub(crate) fn pattern_count(&self) -> usize {
         self.terms().iter().map(|term| term.all_of.len() + term.none_of.len()).sum()
     }
@@ -267,7 +268,8 @@ impl StringSet {
         terms_covered && self.covers_intervals(&other.intervals)
     }
 
-    /// Whether all these strings are in the set. What the intervals do not cover can be told of single strings only.
+    /// Returns whether the set contains all these strings. Outside the set's intervals, only single strings can be
+    /// decided.
     fn covers_intervals(&self, intervals: &Intervals<Box<str>>) -> bool {
         if self.intervals.covers(intervals) {
             return true;
@@ -286,14 +288,14 @@ impl StringSet {
             || (!self.terms().is_empty() || !other.terms().is_empty()) && !self.intersection(other).is_empty()
     }
 
-    /// The strings that are in any of some sets.
+    /// Returns the union of several sets.
     pub(crate) fn union<'a>(sets: impl Iterator<Item = &'a StringSet> + Clone) -> StringSet {
         let intervals = Intervals::union(sets.clone().map(|set| &set.intervals));
         let terms = sets.flat_map(|set| set.terms()).cloned().collect();
         StringSet::from(intervals).with_terms(terms)
     }
 
-    /// Every term with every term and interval of the other: the terms may multiply.
+    /// Intersects each term with every term and interval of the other set, so the number of terms can multiply.
     pub(crate) fn intersection(&self, other: &StringSet) -> StringSet {
         let mut terms = Vec::new();
         for mine in self.terms() {
@@ -306,7 +308,8 @@ impl StringSet {
         StringSet::normalised(self.intervals.intersection(&other.intervals), terms)
     }
 
-    /// What is outside of the intervals, and of each term outside its intervals or against one of its patterns.
+    /// A string is in the complement if it is outside the intervals and, for each term, outside its intervals or fails
+    /// one of its patterns.
     pub(crate) fn complement(&self) -> StringSet {
         self.terms().iter().fold(self.intervals.complement().into(), |rest: StringSet, term| {
             let single = |all_of, none_of| StringTerm { all_of, none_of, within: Intervals::all() };

@@ -3,7 +3,7 @@ use crate::samples::{self, candidates, test};
 use crate::{Test, Value};
 use proptest::prelude::*;
 
-/// All that an attribute may be in the tests: each candidate, and absent.
+/// Returns every state of an attribute in these tests: each candidate value, and absent.
 fn states() -> Vec<Option<Value>> {
     candidates().into_iter().map(Some).chain([None]).collect()
 }

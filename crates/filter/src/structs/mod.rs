@@ -1,7 +1,7 @@
-//! Events from a program's own structs, and back.
+//! Conversion between events and Rust structs, through serde.
 //!
-//! Fields become attributes, nested structs flatten to dotted names, and `None` is absence. Lists are no attributes. Times are those
-//! of [`Timestamp`](crate::Timestamp).
+//! Fields become attributes, nested structs are flattened to dotted names, and `None` means absent. Lists are not
+//! supported. Only a [`Timestamp`](crate::Timestamp) becomes a timestamp attribute.
 
 mod reader;
 mod writer;
@@ -27,7 +27,7 @@ impl ConvertError {
         ConvertError { attribute: String::new(), reason: reason.to_string() }
     }
 
-    /// Says which attribute it is about, unless that is known: whoever is nearest to it knows best.
+    /// Sets the affected attribute, unless a more deeply nested call has already done so.
     fn of(mut self, attribute: &str) -> ConvertError {
         if self.attribute.is_empty() {
             attribute.clone_into(&mut self.attribute);
@@ -149,7 +149,7 @@ impl<'de> Visitor<'de> for EventVisitor {
     }
 }
 
-/// Where a value is put: under a name, or as the event itself.
+/// The destination of a value: a named attribute, or the event itself.
 struct Place<'a> {
     name: Option<String>,
     event: &'a mut EventBuilder,
@@ -162,7 +162,7 @@ impl<'a> Place<'a> {
         Place { name: None, event, is_time: false }
     }
 
-    /// That of a member of what is put here.
+    /// Returns the slot of a nested field.
     fn below(&mut self, key: &str) -> Place<'_> {
         let name = self.name.as_ref().map_or_else(|| key.to_owned(), |name| format!("{name}.{key}"));
         Place { name: Some(name), event: self.event, is_time: false }

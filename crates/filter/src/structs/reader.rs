@@ -1,4 +1,4 @@
-//! Attributes to structs.
+//! Deserialises attributes into structs.
 
 use super::ConvertError;
 use crate::ValueRef;
@@ -6,22 +6,22 @@ use serde::de::value::{BorrowedStrDeserializer, MapAccessDeserializer};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, Visitor};
 use serde::forward_to_deserialize_any;
 
-/// Attributes, sorted by name, that make one object: their names begin with its own and a dot.
+/// The sorted attributes of one nested object. Their names start with the object's name and a dot.
 #[derive(Clone, Copy)]
 pub(super) struct Group<'v, 'de> {
     attributes: &'v [(&'de str, ValueRef<'de>)],
-    /// How long that beginning is.
+    /// Length of that common prefix.
     prefix: usize,
 }
 
-/// What stands under a name, or the event itself.
+/// The value of a field, or the whole event.
 pub(super) enum Member<'v, 'de> {
     Value(ValueRef<'de>),
     Object(Group<'v, 'de>),
 }
 
 impl<'v, 'de> Member<'v, 'de> {
-    /// The event with these attributes.
+    /// Returns the root object of an event with these attributes.
     pub(super) fn event(attributes: &'v [(&'de str, ValueRef<'de>)]) -> Member<'v, 'de> {
         Member::Object(Group { attributes, prefix: 0 })
     }
@@ -32,8 +32,8 @@ impl<'v, 'de> Group<'v, 'de> {
         self.attributes.binary_search_by(|(full, _)| full[self.prefix..].cmp(name)).is_ok()
     }
 
-    /// The member that comes first in `rest`, its name with that of this object before it, and how many attributes make it. A struct's
-    /// `fields` may have dots in their names.
+    /// Returns the first field in `rest` as its full name, its value and the number of attributes it spans. The names
+    /// in a struct's `fields` may contain dots.
     fn first_of(
         &self,
         rest: &'v [(&'de str, ValueRef<'de>)],
@@ -57,7 +57,7 @@ impl<'v, 'de> Group<'v, 'de> {
 
 macro_rules! integers {
     ($($method:ident)*) => {$(
-        /// `3.0` is 3 here too.
+        /// Also accepts whole floats such as `3.0`.
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
             match self {
                 Member::Value(value) if let Some(integer) = value.as_i64() => visitor.visit_i64(integer),
@@ -128,12 +128,12 @@ impl<'de> Deserializer<'de> for Member<'_, 'de> {
     }
 }
 
-/// Hands out the members of an object.
+/// Iterates over the fields of an object.
 struct Members<'v, 'de> {
     group: Group<'v, 'de>,
     rest: &'v [(&'de str, ValueRef<'de>)],
     fields: &'static [&'static str],
-    /// What belongs to the last key, and its whole name.
+    /// The full name and the value that belong to the last key.
     next: Option<(&'de str, Member<'v, 'de>)>,
 }
 

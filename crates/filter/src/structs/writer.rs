@@ -1,4 +1,4 @@
-//! Structs to attributes.
+//! Serialises structs into attributes.
 
 use super::{ConvertError, Place};
 use crate::timestamp::MARK;
@@ -6,7 +6,7 @@ use crate::{Event, Value};
 use serde::ser::{Impossible, Serialize, SerializeMap, SerializeStruct, SerializeStructVariant, Serializer};
 
 impl Place<'_> {
-    /// Puts a member of what is put here.
+    /// Serialises a nested field.
     fn put_member<T: Serialize + ?Sized>(&mut self, key: &str, value: &T) -> Result<(), ConvertError> {
         value.serialize(self.below(key)).map_err(|error| error.of(self.below(key).name.as_deref().unwrap_or_default()))
     }
@@ -138,10 +138,10 @@ impl<'a> Serializer for Place<'a> {
     }
 }
 
-/// The members of a struct or map.
+/// Serialises the fields of a struct or map.
 pub(super) struct Members<'a> {
     object: Place<'a>,
-    /// Of the next value of a map.
+    /// The key of the next map value.
     key: String,
 }
 

@@ -1,4 +1,4 @@
-//! Times of the system's clock and of other crates. Nothing in the core asks a clock.
+//! Conversions from the system clock and from other crates' time types. The broker core never reads a clock.
 
 use crate::{Timestamp, Value, ValueRef};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -10,7 +10,7 @@ impl Timestamp {
     }
 }
 
-/// Where times of another type become values, what lies beyond the range is its end.
+/// Implements the conversions from a foreign time type, clamping to the supported range.
 macro_rules! times {
     ($(#[$feature:meta] [$($generics:tt)*] $type:ty: $nanoseconds:expr;)*) => {$(
         #[$feature]

@@ -1,11 +1,12 @@
-//! Times under serde: RFC 3339 text in formats for people, nanoseconds since the epoch in others, and times in events.
+//! Serde support for timestamps: RFC 3339 in human-readable formats, nanoseconds since the epoch in others, and a
+//! timestamp attribute in events.
 
 use crate::Timestamp;
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
 use serde::ser::{Serialize, Serializer};
 use std::fmt;
 
-/// The name by which an event that is made of a struct knows a time.
+/// The newtype name by which the event serialiser recognises a timestamp.
 pub(crate) const MARK: &str = "$enroute::Timestamp";
 
 impl Serialize for Timestamp {

@@ -1,4 +1,4 @@
-//! The flights and the weather of January 2013, New York: the stream of the demonstration, by direct scan.
+//! Scans the demo's data set directly: New York flights and weather in January 2013.
 
 use enroute_filter::{Event, Expression, Filter, JsonReader, Limits};
 use flate2::read::GzDecoder;

@@ -1,4 +1,4 @@
-//! Events from JSON and to JSON.
+//! Conversion between events and JSON.
 
 use enroute_filter::{
     Event, JsonError, JsonEvents, JsonReader, JsonWarning, Limit, LimitExceeded, Limits, Timestamp, Value, ValueRef,
@@ -157,7 +157,7 @@ fn limits_hold() {
         let Err(JsonError::Limit(excess)) = read(&nested(depth)) else { panic!("{depth}") };
         assert_eq!(excess, LimitExceeded { limit: Limit::Nesting, found: 65, maximum: 64 });
     }
-    // Cut short, and of arrays.
+    // Truncated input, and deeply nested arrays.
     assert!(read(&"{\"a\":".repeat(100_000)).is_err());
     assert!(read(&format!("{{\"a\":{}", "[".repeat(100_000))).is_err());
     assert_eq!(read(&format!("{{\"a\":{}{}}}", "[".repeat(100_000), "]".repeat(100_000))).unwrap().1, 1);
@@ -228,7 +228,7 @@ proptest! {
     }
 }
 
-/// What is read of a text, as JSON, and the warnings.
+/// Reads a text leniently, and returns the event as JSON with the warnings.
 #[track_caller]
 fn mended(times: &[&str], text: &str) -> (String, Vec<String>) {
     let times = times.iter().map(|time| time.to_string()).collect();
@@ -320,7 +320,7 @@ fn each_thing_is_said_once_and_unread_times_at_the_end() {
         events.unread_times(),
         [JsonWarning::TimeNever("text".to_owned()), JsonWarning::TimeNowhere("nowhere".to_owned())]
     );
-    // Names that differ in each event: memory does not grow with them.
+    // Memory must not grow when every event has a different attribute name.
     let warnings = (0..1_000).flat_map(|n| events.read(&format!("{{\"a{n}\":[]}}")).unwrap().warnings);
     let warnings: Vec<_> = warnings.collect();
     assert_eq!((warnings.len(), warnings.last()), (98, Some(&JsonWarning::More)));

@@ -1,4 +1,4 @@
-//! The language by a table of cases, its limits, and what `explain` says.
+//! The filter language: tables of cases, limits and warnings.
 
 use enroute_filter::{
     Explanation, Expression, Filter, Limit, LimitExceeded, Limits, ParseError, ParseErrorKind, WarningKind,
@@ -32,7 +32,7 @@ fn the_table_of_cases() {
     }
 }
 
-/// What every canonical text, and every text of a syntax tree, must do.
+/// Printed canonical forms and syntax trees must parse back unchanged.
 #[test]
 fn canonical_texts_are_fixed_points() {
     for line in std::fs::read_to_string(TABLE).unwrap().lines().filter(|line| !line.starts_with('#')) {
@@ -40,7 +40,7 @@ fn canonical_texts_are_fixed_points() {
         let Ok(filter) = Filter::parse(text) else { continue };
         assert_eq!(Filter::parse(&filter.to_string()).as_ref(), Ok(&filter), "{text}");
         assert_eq!(filter.to_string().parse().as_ref(), Ok(&filter), "{text}");
-        // What speaks of more than single attributes has no such tree.
+        // `Expression` cannot represent formulas.
         let Ok(expression) = Expression::parse(text) else { continue };
         assert_eq!(Expression::parse(&expression.to_string()).as_ref(), Ok(&expression), "{text}");
     }
@@ -66,7 +66,7 @@ fn errors_say_what_was_expected_and_show_the_place() {
     );
 }
 
-/// Every error of the table can be shown, and says something.
+/// Every error in the table renders, and names what was expected.
 #[test]
 fn all_errors_render() {
     let mut kinds = std::collections::BTreeSet::new();
@@ -78,7 +78,7 @@ fn all_errors_render() {
         assert!(error.render(text).contains('^'));
         kinds.insert(error.kind.name());
     }
-    // All but those of limits.
+    // Every kind except the limits.
     assert_eq!(kinds.len(), 14, "{kinds:?}");
 }
 
@@ -275,7 +275,7 @@ fn a_date_without_quotes_may_be_a_string_or_a_time() {
 
 const TYPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/typed.txt");
 
-/// A line is what was typed, and behind an arrow what the error says to try. That must be a filter.
+/// Each line holds an invalid text and, after an arrow, the suggested correction, which must parse.
 #[test]
 fn errors_hold_the_cure() {
     let table = std::fs::read_to_string(TYPED).unwrap();

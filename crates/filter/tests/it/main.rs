@@ -1,4 +1,4 @@
-//! What the crate promises, seen from outside.
+//! Tests of the public API.
 
 mod january;
 mod json;

@@ -34,7 +34,7 @@ fn times() -> Vec<Value> {
     [i64::MIN, -1, 0, 1, 2_000_000_000].map(|ns| Value::Time(Timestamp(ns))).into()
 }
 
-/// What the language has a literal for.
+/// Generates values that have a literal.
 fn literal() -> impl Strategy<Value = Value> {
     prop_oneof![
         6 => select(numbers()),
@@ -48,7 +48,7 @@ fn ordered_literal() -> impl Strategy<Value = Value> {
     literal().prop_filter("booleans have no order", |value| !matches!(value, Value::Bool(_)))
 }
 
-/// What an event may hold as well: values beside and beyond all literals.
+/// Generates event values, including ones next to and beyond all literals.
 fn value() -> impl Strategy<Value = Value> {
     prop_oneof![
         20 => literal(),
@@ -76,7 +76,7 @@ fn comparison() -> impl Strategy<Value = Comparison> {
     select(vec![Eq, Ne, Lt, Le, Gt, Ge])
 }
 
-/// Comparisons, IN and BETWEEN: all that is sets of intervals.
+/// Generates the operators that need no patterns: comparisons, IN and BETWEEN.
 fn interval_operator() -> impl Strategy<Value = Operator> {
     let compare =
         (comparison(), ordered_literal()).prop_map(|(comparison, value)| Operator::Compare(comparison, value));
@@ -158,7 +158,8 @@ proptest! {
     }
 }
 
-/// Found by chance: 'a' ends an interval and is in the pattern's complement too, beside which it stands with another class or alone.
+/// Regression test: 'a' is both the end of an interval and in the pattern's complement. It must stay in the interval
+/// whether or not the set also has values of another type.
 #[test]
 fn the_string_at_the_end_of_an_interval_stays_with_it() {
     let text = "NOT (b BETWEEN 'a\0' AND TIMESTAMP '2013-01-01T00:00:00Z' AND b LIKE 'a_')";
@@ -166,7 +167,7 @@ fn the_string_at_the_end_of_an_interval_stays_with_it() {
     assert_eq!(Filter::parse(&filter.to_string()), Ok(filter));
 }
 
-/// Values that tell any two sets apart whose boundaries are 0, 1, 'a' and 'b'.
+/// Returns events that distinguish any two sets whose boundaries are 0, 1, 'a' and 'b'.
 fn candidates() -> Vec<Event> {
     let floats =
         [f64::NEG_INFINITY, -1.0, 0.0_f64.next_down(), 0.0_f64.next_up(), 0.5, 1.0_f64.next_down(), 1.0_f64.next_up()];
@@ -190,7 +191,7 @@ fn one_attribute() -> impl Strategy<Value = Expression> {
     expression_over(vec!["a"], operator.boxed())
 }
 
-/// Writes the same in other words.
+/// Rewrites an expression into an equivalent one.
 fn respelled(expression: &Expression) -> Expression {
     let constraint = |attribute: &String, operator| Expression::Constraint { attribute: attribute.clone(), operator };
     let compare =
@@ -248,7 +249,7 @@ proptest! {
     }
 }
 
-/// Forms that only the API can make have a text, too.
+/// Forms that only the API can create are printable too.
 #[test]
 fn infinities_can_be_written() {
     use Comparison::{Eq, Ge, Gt, Le, Lt, Ne};
@@ -262,7 +263,7 @@ fn infinities_can_be_written() {
     assert_eq!(Constraint::new("x", Test::one_of([])).to_string(), "FALSE");
 }
 
-/// A matcher that backtracks over every `%` would need more steps than there are atoms.
+/// A matcher that backtracked over every `%` would never finish.
 #[test]
 fn like_does_not_backtrack_exponentially() {
     let pattern = format!("{}%b", "%a".repeat(100));

@@ -1,24 +1,24 @@
-//! JSON objects one after the other: a line each, over several lines, in an array, or with nothing between them.
+//! Splits input into JSON objects: one per line, spanning several lines, in an array, or concatenated.
 
 use super::records::Record;
 use crate::input::{LONGEST, NOT_UTF8, Text};
 use memchr::{memchr, memchr3};
 use std::io;
 
-/// Stands before each object of a JSON text sequence (RFC 7464).
 pub(super) const RECORD_SEPARATOR: u8 = 0x1e;
 
-/// See the module's page.
+/// Reads JSON records and resynchronises after malformed ones.
 pub(super) struct Objects {
     text: Text,
     in_array: bool,
-    /// The latest, cut where it is too long.
+    /// The current object, truncated if it exceeds the limit.
     object: Vec<u8>,
-    /// Where the next object must begin: behind a broken one of several lines nothing else tells it from a part of that.
+    /// The column in which the next object must start. After a broken multi-line object, only the column distinguishes
+    /// the next record from a nested object.
     column: Option<usize>,
-    /// Where the last object began, if it had several lines.
+    /// The start column of the last object, if it spanned several lines.
     tall: Option<usize>,
-    /// The lines of `object` that are records of their own and still to come: where the next begins in it, and its number.
+    /// The offset and line number of the next line in `object` that is a separate record, if any remain.
     swallowed: Option<(usize, u64)>,
 }
 
@@ -27,7 +27,8 @@ impl Objects {
         Objects { text, in_array: false, object: Vec::new(), column: None, tall: None, swallowed: None }
     }
 
-    /// See [`Records::next`](super::records::Records::next). What is no object ends with its line.
+    /// See [`Records::next`](super::records::Records::next). Text that is not an object is one record up to the line
+    /// end.
     pub(super) fn next(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<Option<Record<'_>>> {
         if let Some((start, line)) = self.swallowed {
             return Ok(Some(self.single_line(start, line, 0)));
@@ -53,7 +54,7 @@ impl Objects {
         if first == b'{' {
             self.tall = (self.text.line > line).then_some(column);
         } else {
-            // An object of several lines may have ended too early.
+            // The previous multi-line object may have been closed too early.
             self.column = self.tall;
         }
         if scan.is_broken {
@@ -74,7 +75,8 @@ impl Objects {
         Ok(Some(Record { line, column, json, original: &self.object, warnings: Vec::new() }))
     }
 
-    /// The record of one line of the latest object: the first that is not blank from `start` on, which is in this line and column.
+    /// Returns the first non-blank line of `object` from `start` as a record. `line` and `column` are the position of
+    /// `start`.
     fn single_line(&mut self, start: usize, mut line: u64, mut column: usize) -> Record<'_> {
         let (blanks, rest) = self.object[start..].split_at(indent(&self.object[start..]));
         for &blank in blanks {
@@ -88,7 +90,7 @@ impl Objects {
         Record { line, column, json, original, warnings: Vec::new() }
     }
 
-    /// Goes to where the next object begins; its first byte, none at the end.
+    /// Skips separators and returns the first byte of the next record, or `None` at the end of the input.
     fn find(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<Option<u8>> {
         loop {
             let available = self.text.more(before_wait)?;
@@ -97,7 +99,7 @@ impl Objects {
                 b'[' if !self.in_array => self.in_array = true,
                 b']' if self.in_array => self.in_array = false,
                 b' ' | b'\t' | b'\r' | b'\n' | b',' | RECORD_SEPARATOR => {}
-                // A byte-order mark, as it comes of putting files together. No object begins like this.
+                // Concatenating files leaves byte-order marks between records. No object starts with these bytes.
                 0xef | 0xbb | 0xbf => {}
                 _ => return Ok(Some(first)),
             }
@@ -105,7 +107,7 @@ impl Objects {
         }
     }
 
-    /// Goes on to the next line that begins with an object in this column, or ends an array around it.
+    /// Skips to the next line that starts an object in this column or closes the enclosing array.
     fn pass_parts(&mut self, column: usize, before_wait: &mut dyn FnMut()) -> io::Result<()> {
         loop {
             let Some(&first) = self.text.more(before_wait)?.first() else { return Ok(()) };
@@ -125,7 +127,7 @@ impl Objects {
         }
     }
 
-    /// Adds to the object what there is up to an end.
+    /// Appends input to `object` until `end` finds the end of the record.
     fn read(&mut self, before_wait: &mut dyn FnMut(), mut end: impl FnMut(&[u8]) -> Option<usize>) -> io::Result<()> {
         loop {
             let available = self.text.more(before_wait)?;
@@ -141,7 +143,7 @@ impl Objects {
         }
     }
 
-    /// What there is to say at the end.
+    /// Returns an error record if the input ends inside an array.
     fn end(&mut self) -> Option<Record<'_>> {
         let Text { line, column, .. } = self.text;
         let json = Err("the array is not closed: the input may be truncated".to_owned());
@@ -149,23 +151,23 @@ impl Objects {
     }
 }
 
-/// Whether an object without an end is a line that was cut where a value may follow, and the records behind that: each further line
-/// begins an object in the same column.
+/// Returns whether an unclosed object is really a line truncated before a value, followed by further records. In that
+/// case each further line starts an object in the same column.
 fn has_swallowed(object: &[u8], column: usize) -> bool {
     let mut lines =
         object.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii_end).filter(|line| indent(line) < line.len());
     let (Some(first), Some(second)) = (lines.next(), lines.next()) else { return false };
-    // The members of a list are parts, also if they are not indented.
+    // Elements of a nested array belong to the object even if they are not indented.
     let is_list = first.contains(&b'[') && !first.ends_with(b":") && second.ends_with(b"},");
     !is_list && [second].into_iter().chain(lines).all(|line| indent(line) == column && line[column] == b'{')
 }
 
-/// How many bytes at the beginning only stand between records.
+/// Returns the number of leading separator bytes.
 fn indent(text: &[u8]) -> usize {
     text.iter().take_while(|&&byte| byte.is_ascii_whitespace() || byte == RECORD_SEPARATOR).count()
 }
 
-/// Where something ends that is no object.
+/// Finds the end of a record that is not an object.
 fn other_end(bytes: &[u8], in_array: bool) -> Option<usize> {
     bytes.iter().position(|&byte| byte == b'\n' || (in_array && matches!(byte, b',' | b']')))
 }
@@ -257,7 +259,7 @@ mod tests {
     use super::*;
     use std::io::{Cursor, Read};
 
-    /// Lines and texts of all records; of what is none, the complaint. The text comes in pieces of each length up to 9.
+    /// Returns each record's line with its text or error. Checks that chunk sizes from 1 to 9 give the same result.
     fn read(text: &str) -> Vec<(u64, String)> {
         let read = |piece: usize| {
             let mut objects = Objects::new(Text::new(Box::new(Pieces(Cursor::new(text.as_bytes().to_vec()), piece))));
@@ -323,7 +325,7 @@ mod tests {
         }
         assert_eq!(read("{}\nno\n1,{}\n{}"), owned(&[(1, "{}"), (2, "no"), (3, "1,{}"), (4, "{}")]));
         assert_eq!(read("[1, {}]"), owned(&[(1, "1"), (1, "{}")]));
-        // Pieces of each length have to give the same.
+        // `read` checks that the result does not depend on the chunk size.
         let found = read("{\"a\":[1}\n,{\"b\":1}]}\n");
         assert!(found.iter().all(|(_, text)| text != "{\"b\":1}"), "{found:?}");
     }
@@ -357,12 +359,12 @@ mod tests {
     fn parts_of_a_broken_object_are_no_objects() {
         let found = read("{\n  \"a\": \"x\n  y\",\n  \"list\": [\n    {\"b\": 1}\n  ]\n}\n");
         assert!(found.len() == 2 && found[1].0 == 3 && found[1].1.contains("up to line 7"), "{found:?}");
-        // An object that has ended too early, and what stands behind it.
+        // An object that is closed too early, followed by the rest of its fields.
         let (first, last) = ("{\n \"a\": {\"b\": 1}}", "{\n \"c\": 2\n}");
         let found = read(&format!("{first},\n \"items\": [\n  {{\"d\": 5}}\n ]\n}}\n{last}\n"));
         assert_eq!((found.len(), &found[0].1[..], &found[3].1[..]), (4, first, last), "{found:?}");
         assert!(found[2].1.contains("up to line 6"), "{found:?}");
-        // In an array, too, which has an end.
+        // The same inside an array, whose closing bracket must still be found.
         let found = read("[\n {\n  \"a\": \"x\n  y\"\n },\n {\"b\":\n 1}\n]\n");
         assert_eq!((found.len(), &found[2].1[..]), (3, "{\"b\":\n 1}"), "{found:?}");
         let found = read("[{\"a\":1},");

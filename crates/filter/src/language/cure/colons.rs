@@ -1,11 +1,11 @@
-//! Conditions as search boxes, YAML and JSON have them: `dest: SFO`, `delay:>60`, `{"dest": "SFO"}`.
+//! Conditions in the style of search boxes, YAML and JSON: `dest: SFO`, `delay:>60`, `{"dest": "SFO"}`.
 
 use super::super::lexer::is_bare_name;
 use super::super::print::string_literal;
 use super::pieces::{Dates, Piece, cut};
 use super::spellings::{begins_condition, ends_condition, is};
 
-/// Makes a piece of each colon that ends the first name of a condition. In `dc:title = 'x'` it stays a part of the name.
+/// Splits off each colon that ends the first name of a condition. In `dc:title = 'x'` the colon stays in the name.
 pub(super) fn split(pieces: &[Piece], dates: Dates) -> Vec<Piece> {
     let mut split = Vec::with_capacity(pieces.len());
     for (at, piece) in pieces.iter().enumerate() {
@@ -27,14 +27,14 @@ pub(super) fn split(pieces: &[Piece], dates: Dates) -> Vec<Piece> {
     split
 }
 
-/// Makes a comparison of each colon behind a name. The words behind it are a string.
+/// Turns each colon after a name into `=`, and the words that follow it into a string.
 pub(super) fn compare(pieces: &mut [Piece]) {
     for at in 0..pieces.len() {
         if let [Piece::Name(name) | Piece::DoubleQuoted(name), colon, value, ..] = &pieces[at..]
             && is(colon, ":")
         {
             let value = match value {
-                // Several conditions with nothing between them: that may be AND or OR.
+                // Several conditions without a connective are ambiguous: they could mean AND or OR.
                 Piece::Name(words) if words.contains(' ') && words.contains(':') => continue,
                 Piece::Name(words) => Piece::Value(string_literal(words)),
                 other => other.clone(),

@@ -1,7 +1,7 @@
-//! What was probably meant by a text that is no filter.
+//! Suggests a correction for a text that is not a valid filter.
 //!
-//! The text is cut into [pieces] more generously than the lexer does, and [spellings] of other languages and keyboards are replaced by
-//! those of this one. What comes of it is shown only if it is a filter, so that every cure works.
+//! The text is split into [pieces] by a more tolerant tokeniser than the lexer, and [spellings] from other languages
+//! and keyboards are replaced. The result is suggested only if it parses, so every suggestion is a valid filter.
 
 mod colons;
 mod doubts;
@@ -19,10 +19,10 @@ use crate::{Explanation, Limits, WarningKind};
 use pieces::{Dates, Piece};
 use spellings::{begins_condition, ends_condition};
 
-/// The longest text, in bytes, for which a cure is looked for: a longer one would not be read in a message.
+/// Maximum length in bytes of a text that gets a suggestion. A longer one would be unreadable in an error message.
 const LONGEST: usize = 1_000;
 
-/// The error with the cure in its words, if there is one.
+/// Appends a suggested correction to the error, if there is one.
 pub(super) fn add(mut error: ParseError, source: &str, parameters: Parameters<'_>, limits: &Limits) -> ParseError {
     if source.len() > LONGEST
         || matches!(error.kind, ParseErrorKind::Limit(_))
@@ -66,7 +66,7 @@ fn meant(source: &str, dates: Dates) -> Vec<Piece> {
     pieces
 }
 
-/// Whether all words of a condition have become one name. `[dest SFO]` is a filter, but not the one that was meant.
+/// Returns whether a whole condition was joined into one name. `[dest SFO]` is valid, but not what the author meant.
 fn swallows_condition(pieces: &[Piece], source: &str) -> bool {
     let was_one = |name: &str| source.contains(&format!("[{name}]")) || source.contains(&format!("`{name}`"));
     pieces.iter().enumerate().any(|(at, piece)| {

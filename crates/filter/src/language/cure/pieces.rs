@@ -1,30 +1,30 @@
-//! Text to pieces and back, whoever wrote it.
+//! A tolerant tokeniser for filter-like text in any syntax, and its inverse.
 
 use super::super::lexer::{is_bare_name, is_keyword};
 use super::super::print::string_literal;
 use crate::Timestamp;
 
-/// A part of a text, in the spelling of the filter language where it has one.
+/// A token, converted to the spelling of the filter language where one exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Piece {
     /// An attribute.
     Name(String),
-    /// A literal as it stands in a filter.
+    /// A literal in filter syntax.
     Value(String),
-    /// A text between double quotes: a string here, a name elsewhere.
+    /// Text in double quotes, which is a string in filters but a name in SQL.
     DoubleQuoted(String),
-    /// A keyword, an operator, or what is neither.
+    /// A keyword, an operator, or any unrecognised text.
     Symbol(String),
 }
 
-/// What a date without quotes is taken for. Events have dates of both kinds.
+/// The interpretation of an unquoted date. Events carry dates both as timestamps and as strings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dates {
     Times,
     Strings,
 }
 
-/// The single and the double quotes of all keyboards.
+/// Single and double quotes, including their typographic and full-width forms.
 const QUOTES: [&str; 2] = ["'‘’‚‛＇´′", "\"“”„‟＂″«»"];
 
 pub(in super::super) fn is_quote(character: char) -> bool {
@@ -33,7 +33,7 @@ pub(in super::super) fn is_quote(character: char) -> bool {
 
 pub(super) fn cut(text: &str, dates: Dates) -> Vec<Piece> {
     let mut pieces: Vec<Piece> = Vec::new();
-    // Between the brackets of an IN, commas separate values.
+    // Inside an IN list a comma separates values, rather than being a decimal comma.
     let mut is_list = false;
     let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next() {
@@ -66,12 +66,12 @@ pub(super) fn cut(text: &str, dates: Dates) -> Vec<Piece> {
     pieces
 }
 
-/// Whether a string behind this word is a time, here or in SQL.
+/// Returns whether this word introduces a timestamp literal, in filters or in SQL.
 fn is_time_word(word: &str) -> bool {
     ["TIMESTAMP", "TIMESTAMPTZ", "DATETIME", "DATE"].iter().any(|known| known.eq_ignore_ascii_case(word))
 }
 
-/// A string or a name between quotes of any kind, and its length in the text.
+/// Reads a string or name in quotes of any kind. Returns it with its length in the text.
 fn quoted(rest: &str, first: char) -> Option<(Piece, usize)> {
     if first == '`' || first == '[' {
         let close = if first == '`' { '`' } else { ']' };
@@ -81,7 +81,7 @@ fn quoted(rest: &str, first: char) -> Option<(Piece, usize)> {
         return (is_name && !name.contains(',')).then(|| (Piece::Name(name.to_owned()), name.len() + 2));
     }
     let family = QUOTES.iter().find(|family| family.contains(first))?;
-    // A plain quote is closed by a plain one, if there is any.
+    // An ASCII quote is closed only by the same character, if that occurs again.
     let is_plain = first.is_ascii() && rest[1..].contains(first);
     let closes = |character: char| if is_plain { character == first } else { family.contains(character) };
     let mut text = String::new();
@@ -102,7 +102,8 @@ fn quoted(rest: &str, first: char) -> Option<(Piece, usize)> {
     None
 }
 
-/// A keyword, a number, a time, or a name with all that names have in JSON; and its length in the text.
+/// Reads a keyword, number, timestamp or name, allowing the punctuation common in JSON names. Returns it with its
+/// length in the text.
 fn word(rest: &str, is_list: bool, dates: Dates) -> Option<(Piece, usize)> {
     let digits = rest.strip_prefix(['-', '+']).unwrap_or(rest);
     let starts = |character: char| character.is_alphanumeric() || matches!(character, '_' | '$' | '@' | '#');
@@ -118,7 +119,7 @@ fn word(rest: &str, is_list: bool, dates: Dates) -> Option<(Piece, usize)> {
     let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let decimals = rest[length..].strip_prefix(',').map_or("", |behind| &behind[..end(length + 1) - length - 1]);
     if !is_list && is_digits(digits[..length - (rest.len() - digits.len())].as_ref()) && is_digits(decimals) {
-        // Three digits are more likely the rest of thousands.
+        // A comma before exactly three digits is more likely a thousands separator.
         let comma = if decimals.len() == 3 { "" } else { "." };
         let number = format!("{}{comma}{decimals}", &rest[..length]);
         return Some((Piece::Value(number), length + 1 + decimals.len()));
@@ -142,7 +143,7 @@ fn word(rest: &str, is_list: bool, dates: Dates) -> Option<(Piece, usize)> {
         return Some((Piece::Value(number), length));
     }
     let mut name = text.to_owned();
-    // A part of it may be in quotes: headers.`route-to`.
+    // The last segment may be quoted: headers.`route-to`.
     if name.ends_with('.')
         && let Some(first) = rest[length..].chars().next()
         && let Some((Piece::Name(part) | Piece::DoubleQuoted(part), more)) = quoted(&rest[length..], first)
@@ -162,7 +163,8 @@ fn symbol(rest: &str, first: char) -> (Piece, usize) {
     (Piece::Symbol(rest[..length].to_owned()), length)
 }
 
-/// The literal of a time, if the text reads like one, also without time of day or zone, which is UTC then.
+/// Returns a timestamp literal if the text looks like a time. A missing time of day means midnight, and a missing zone
+/// UTC.
 pub(in super::super) fn as_time(text: &str) -> Option<String> {
     let text = with_iso_date(text).unwrap_or_else(|| text.to_owned());
     let complete = ["", "Z", "T00:00:00Z"].into_iter().map(|end| format!("{text}{end}"));
@@ -170,14 +172,15 @@ pub(in super::super) fn as_time(text: &str) -> Option<String> {
     Some(format!("TIMESTAMP {}", string_literal(&time)))
 }
 
-/// Whether it is a date such as `1/2/2013`. Nobody knows whether the day comes first or second there, so it is not mended.
+/// Returns whether the text is a date such as `1/2/2013`. The order of day and month is ambiguous, so it is not
+/// corrected.
 fn has_year_last(text: &str) -> bool {
     let parts: Vec<&str> = text.split(['/', '-']).collect();
     let is_number = |part: &&str| part.bytes().all(|byte| byte.is_ascii_digit());
     parts.iter().all(is_number) && matches!(parts[..], [_, _, year] if year.len() == 4)
 }
 
-/// `2013/1/31` as `2013-01-31`, with whatever follows.
+/// Rewrites a leading `2013/1/31` as `2013-01-31` and keeps the rest.
 fn with_iso_date(text: &str) -> Option<String> {
     let (date, rest) =
         text.split_at(text.find(|character: char| !"0123456789/-".contains(character)).unwrap_or(text.len()));
@@ -186,7 +189,7 @@ fn with_iso_date(text: &str) -> Option<String> {
     (year.len() == 4 && parts.next().is_none()).then(|| format!("{year}-{month:0>2}-{day:0>2}{rest}"))
 }
 
-/// A filter's text.
+/// Joins pieces into the text of a filter.
 pub(super) fn join(pieces: &[Piece]) -> String {
     let mut text = String::new();
     for piece in pieces {

@@ -1,11 +1,12 @@
-//! The table from spelling to cure.
+//! The table of foreign spellings and their replacements.
 
 use super::super::lexer::is_bare_name;
 use super::super::print::string_literal;
 use super::pieces::Piece;
 
-/// What people type, and what it is here. `name`, `value` and `cmp` stand for any attribute, literal and comparison; `$1` is the first
-/// piece of what was typed, `'$1'` the same as a string. Longer spellings stand before those that they begin with.
+/// Pairs of a typed spelling and its replacement. `name`, `value` and `cmp` match any attribute, literal and comparison
+/// operator. `$1` is the first matched piece, and `'$1'` is that piece as a string. A spelling must precede its
+/// prefixes.
 const SPELLINGS: [(&str, &str); 63] = [
     // Other keyboards and word processors.
     ("≥", ">="),
@@ -24,7 +25,7 @@ const SPELLINGS: [(&str, &str); 63] = [
     ("∨", "OR"),
     ("¬", "NOT"),
     ("∈", "IN"),
-    // Slips, and other languages' operators.
+    // Typos, and operators of other languages.
     ("=>", ">="),
     ("=<", "<="),
     ("=!", "<>"),
@@ -78,16 +79,16 @@ const SPELLINGS: [(&str, &str); 63] = [
     ("value cmp name cmp value", "$1 $2 $3 AND $3 $4 $5"),
 ];
 
-/// What a character is here that starts nothing.
+/// Returns the replacement for a character that cannot start a token.
 pub(in super::super) fn character(typed: char) -> Option<&'static str> {
     let mut encoded = [0; 4];
     let typed = typed.encode_utf8(&mut encoded);
     SPELLINGS.iter().find(|(spelling, meant)| *spelling == typed && !meant.is_empty()).map(|(_, meant)| *meant)
 }
 
-/// The pieces as they would stand in a filter.
+/// Rewrites the pieces in filter syntax.
 pub(super) fn replace(mut pieces: Vec<Piece>) -> Vec<Piece> {
-    // Of a query, the condition.
+    // Keep only the condition of an SQL query.
     if let Some(at) = pieces.iter().position(|piece| is(piece, "WHERE")) {
         pieces.drain(..=at);
     }
@@ -112,7 +113,7 @@ pub(super) fn replace(mut pieces: Vec<Piece>) -> Vec<Piece> {
     pieces
 }
 
-/// Whether a piece is what a word of the table stands for.
+/// Returns whether a piece matches a word of the table.
 pub(super) fn is(piece: &Piece, word: &str) -> bool {
     match (word, piece) {
         ("name", Piece::Name(_)) | ("value", Piece::Value(_) | Piece::DoubleQuoted(_)) => true,
@@ -122,13 +123,13 @@ pub(super) fn is(piece: &Piece, word: &str) -> bool {
     }
 }
 
-/// Whether the piece at this place is the first of a condition.
+/// Returns whether the piece at this index starts a condition.
 pub(super) fn begins_condition(pieces: &[Piece], at: usize) -> bool {
     let before = pieces[..at].iter().rfind(|piece| !is(piece, "(") && !is(piece, "{"));
     before.is_none_or(|before| joins(before) || ["NOT", "!", "WHERE"].iter().any(|word| is(before, word)))
 }
 
-/// Whether the piece at this place is the last of a condition.
+/// Returns whether the piece at this index ends a condition.
 pub(super) fn ends_condition(pieces: &[Piece], at: usize) -> bool {
     pieces[at + 1..].iter().find(|piece| !is(piece, ")") && !is(piece, "}")).is_none_or(joins)
 }
@@ -137,7 +138,7 @@ fn joins(piece: &Piece) -> bool {
     ["AND", "OR", "&&", "||", "&", "|"].iter().any(|word| is(piece, word))
 }
 
-/// The piece that a word of the table makes of what was typed.
+/// Expands one word of a replacement, given the matched pieces.
 fn written(word: &str, typed: &[Piece]) -> Piece {
     let place = word.trim_matches('\'').strip_prefix('$').and_then(|place| place.parse::<usize>().ok());
     match place.map(|place| &typed[place - 1]) {
@@ -147,7 +148,7 @@ fn written(word: &str, typed: &[Piece]) -> Piece {
     }
 }
 
-/// Finds the names that look like something else: SQL has them in double quotes, and JSON calls some by keywords.
+/// Recognises names by their position. SQL puts names in double quotes, and JSON names may be keywords.
 fn name_by_place(pieces: &mut [Piece]) {
     for at in 0..pieces.len().saturating_sub(1) {
         let (before, after) = (at.checked_sub(1).map(|before| &pieces[before]), &pieces[at + 1]);
@@ -169,8 +170,8 @@ fn name_by_place(pieces: &mut [Piece]) {
     }
 }
 
-/// What an attribute is compared with, and could be a name only in brackets, is a string without its quotes: `flight = UA-123`. Then so is
-/// all else that attributes are compared with, and the names in a list are strings in any case.
+/// Adds missing quotes. If the right side of any comparison is not a valid bare name, as in `flight = UA-123`, all
+/// names on right sides are treated as strings. Names in a list always are.
 fn quote_values(pieces: &mut [Piece]) {
     let is_compared = |at: usize| at > 1 && is(&pieces[at - 2], "name") && is(&pieces[at - 1], "cmp");
     let is_odd = |at: &usize| matches!(&pieces[*at], Piece::Name(name) if !is_bare_name(name));
@@ -190,7 +191,7 @@ fn quote_values(pieces: &mut [Piece]) {
     }
 }
 
-/// Names side by side are one with spaces in it.
+/// Joins adjacent names into one name with spaces.
 fn join_names(pieces: Vec<Piece>) -> Vec<Piece> {
     let mut joined: Vec<Piece> = Vec::with_capacity(pieces.len());
     for piece in pieces {

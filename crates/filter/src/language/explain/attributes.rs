@@ -36,7 +36,7 @@ const TIME_NAMES: &str = "start started begin began end ended stop stopped finis
     updated modified opened closed sent received arrival arrived departure departed placed ordered shipped delivered \
     scheduled due deadline expires expiry since until when t0 t1 t2";
 
-/// What the rest of the filter shows about each attribute.
+/// Facts about each attribute, collected from the whole filter.
 pub(super) struct Usage<'e> {
     /// Names written in brackets or backticks.
     quoted: BTreeSet<Cow<'e, str>>,

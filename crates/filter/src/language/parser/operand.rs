@@ -1,4 +1,4 @@
-//! What has a value: literals, attributes, and what is reckoned from them.
+//! Operands: literals, attributes, and formulas computed from them.
 
 use super::super::condition::Condition;
 use super::super::error::{ParseError, ParseErrorKind};
@@ -11,7 +11,7 @@ use crate::formula::{Constant, Formula, Operation, Step, class_of};
 use crate::{Class, Comparison, Number, Timestamp, Value};
 use std::ops::Range;
 
-/// Something that has a value, with its place.
+/// An operand with its byte range in the text.
 #[derive(Clone)]
 pub(super) enum Operand {
     Literal { value: Value, span: Range<usize> },
@@ -44,7 +44,7 @@ impl Operand {
         Formula::new(self.into_steps()).map_err(|excess| ParseError::new(ParseErrorKind::Limit(excess), span, ""))
     }
 
-    /// The class of its values, if that shows.
+    /// Returns the operand's type, if it is known without an event.
     fn class(&self) -> Option<Class> {
         match self {
             Operand::Literal { value, .. } => Some(value.class()),
@@ -53,7 +53,8 @@ impl Operand {
         }
     }
 
-    /// Refuses a string in double quotes that is compared with another literal, and differs: in SQL it is a name.
+    /// Rejects a double-quoted string that is compared with a different literal. The author probably meant a name, as
+    /// in SQL.
     pub(super) fn check_not_a_name(&self, others: &[&Value], source: &str) -> Result<(), ParseError> {
         let Operand::Literal { value: value @ Value::String(text), span } = self else { return Ok(()) };
         if !source[span.clone()].starts_with('"') || others.contains(&value) {
@@ -65,7 +66,7 @@ impl Operand {
     }
 }
 
-/// What an operator says of something.
+/// Builds the condition that applies `operator` to `subject`.
 pub(super) fn said_of(subject: Operand, operator: Operator) -> Result<Condition, ParseError> {
     Ok(match subject {
         Operand::Attribute { name, .. } => Condition::Constraint { attribute: name, operator },
@@ -73,7 +74,7 @@ pub(super) fn said_of(subject: Operand, operator: Operator) -> Result<Condition,
     })
 }
 
-/// A literal, if there is one, comes to stand on the right.
+/// Builds a comparison, moving a literal to the right side.
 pub(super) fn compare(
     left: Operand,
     comparison: Comparison,
@@ -101,7 +102,7 @@ pub(super) fn compare(
 }
 
 impl Parser<'_> {
-    /// Something that has a value.
+    /// Parses an operand.
     pub(super) fn operand(&mut self) -> Result<Operand, ParseError> {
         match self.token.kind {
             TokenKind::Open
@@ -117,7 +118,7 @@ impl Parser<'_> {
         }
     }
 
-    /// What `part` reads, which must have a value.
+    /// Parses with `part`, and fails if the result is a condition rather than an operand.
     fn valued(&mut self, part: fn(&mut Self) -> Result<Node, ParseError>) -> Result<Operand, ParseError> {
         let unexpected = self.unexpected("a value, not a condition");
         match part(self)? {
@@ -143,7 +144,7 @@ impl Parser<'_> {
         })
     }
 
-    /// Parts with an operation between each two, from left to right.
+    /// Parses a left-associative chain of binary operations.
     fn reckoned(
         &mut self,
         part: fn(&mut Self) -> Result<Node, ParseError>,
@@ -161,14 +162,14 @@ impl Parser<'_> {
         Ok(Node::Operand(left))
     }
 
-    /// An operation on operands, which must be of its class as far as that shows.
+    /// Applies an operation, after checking the operand types that are known.
     fn apply(&self, operation: Operation, operands: Vec<Operand>) -> Result<Operand, ParseError> {
         let mut span = operands[0].span();
         let mut steps = Vec::new();
         for operand in operands {
             self.check_class(&operand, operation.takes())?;
             span.end = span.end.max(operand.span().end);
-            // The first may be long, and grows in place.
+            // The first operand may be long, so extend it in place.
             if steps.is_empty() { steps = operand.into_steps() } else { steps.extend(operand.into_steps()) }
         }
         steps.push(Step::Apply(operation));
@@ -189,7 +190,8 @@ impl Parser<'_> {
         Err(ParseError::new(ParseErrorKind::UnexpectedToken(quote(text)), operand.span(), expected))
     }
 
-    /// Signs belong to the digits behind them: no positive integer has as many as the least negative one.
+    /// Parses unary signs. They are parsed together with following digits, because `i64::MIN` has no positive
+    /// counterpart.
     fn signed(&mut self) -> Result<Node, ParseError> {
         let start = self.token.span.start;
         let (mut is_signed, mut is_negative) = (false, false);
@@ -240,7 +242,7 @@ impl Parser<'_> {
         Ok(Node::Operand(Operand::Literal { value, span }))
     }
 
-    /// A name, and a list of operands if it is that of a function.
+    /// Parses an attribute, or a function call if a parenthesis follows the name.
     fn attribute_or_function(&mut self) -> Result<Operand, ParseError> {
         let (name, mut span) = self.attribute("an attribute")?;
         if self.token.kind != TokenKind::Open {

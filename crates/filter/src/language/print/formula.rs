@@ -1,21 +1,21 @@
-//! Formulas as text: from postfix order to the usual one, with the parentheses that it needs.
+//! Prints formulas in infix notation, with only the necessary parentheses.
 
 use super::{Piece, attribute, literal, value_set};
 use crate::FormulaTest;
 use crate::formula::{Formula, Operation, Step};
 
-/// How tightly a text holds together, ascending.
+/// Operator precedence, from loosest to tightest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Comparison,
     Sum,
     Product,
-    /// With a sign in front.
+    /// Unary minus, or a negative literal.
     Signed,
     Atom,
 }
 
-/// Parts on their way to a text.
+/// A stack of printed subexpressions.
 type Parts = Vec<(String, Rank)>;
 
 pub(super) fn text(formula: &Formula) -> String {
@@ -23,7 +23,7 @@ pub(super) fn text(formula: &Formula) -> String {
     parts.pop().map(|(text, _)| text).unwrap_or_default()
 }
 
-/// What is said of a formula.
+/// Prints a formula test.
 pub(super) fn test(test: &FormulaTest) -> Piece {
     let steps = test.formula().steps();
     let (operation, steps) = match steps {
@@ -31,7 +31,7 @@ pub(super) fn test(test: &FormulaTest) -> Piece {
         _ => return value_set(&text(test.formula()), test.values()),
     };
     let [(left, _), (right, _)] = &parts(steps)[..] else { return Piece::tight(String::new()) };
-    // The shorter one would mostly be written last.
+    // People usually write the shorter side last.
     let is_flipped = operation == Operation::Less && (right.len(), left) > (left.len(), right);
     let (first, second) = if is_flipped { (right, left) } else { (left, right) };
     let compared = |sign| Piece::tight(format!("{first} {sign} {second}"));
@@ -87,12 +87,12 @@ fn applied(operation: Operation, operands: Parts) -> (String, Rank) {
     };
     let part = |(text, own): &(String, Rank), least| if *own < least { format!("({text})") } else { text.clone() };
     match &operands[..] {
-        // What is on the right was reckoned first, even if it is of the same rank.
+        // Operators are left-associative, so the right operand needs parentheses even at equal precedence.
         [left, right] => {
             let least = if rank == Rank::Sum { Rank::Product } else { Rank::Signed };
             (format!("{} {sign} {}", part(left, rank), part(right, least)), rank)
         }
-        // A sign before digits would be theirs.
+        // Without parentheses, a sign before digits would be parsed as part of the literal.
         [operand] => (format!("{sign}{}", part(operand, Rank::Atom)), rank),
         _ => (String::new(), rank),
     }

@@ -25,7 +25,7 @@ pub(super) fn condition(condition: &Condition) -> Piece {
             Condition::Reckoned { formula, operator } => self::operator(&text(formula), "NOT ", operator),
             operand => {
                 let piece = self::condition(operand);
-                // NOT NOT would be read as nothing.
+                // The parser would cancel NOT NOT.
                 let loose = piece.binding != Binding::Tight || piece.text.starts_with("NOT ");
                 format!("NOT {}", piece.parenthesised_if(loose))
             }
@@ -33,7 +33,7 @@ pub(super) fn condition(condition: &Condition) -> Piece {
     }
 }
 
-/// What is said of one attribute; `not` is empty or "NOT ".
+/// Prints a test of one attribute. `not` is empty or "NOT ".
 fn operator(attribute: &str, not: &str, operator: &Operator) -> String {
     match operator {
         Operator::IsNull => format!("{attribute} IS {not}NULL"),
