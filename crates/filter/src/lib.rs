@@ -8,36 +8,28 @@
 
 #![warn(missing_debug_implementations)]
 
-mod builder;
 mod codec;
-mod conjunction;
-mod constraint;
-mod constraints;
 mod event;
-mod few;
+mod inline_vec;
 mod filter;
 mod formula;
 mod json;
 mod language;
 mod limits;
-mod names;
+mod name_cache;
 mod number;
 mod pattern;
 mod pool;
 #[cfg(test)]
 mod samples;
-mod serialize;
 mod set;
 mod structs;
 mod timestamp;
 mod value;
 
-pub use builder::FilterBuilder;
 pub use codec::DecodeError;
-pub use conjunction::Conjunction;
-pub use constraint::{Constraint, Test};
 pub use event::{Attributes, Event, EventBuilder, EventError, RawAttribute, RawAttributes, RawText, RawValue};
-pub use filter::Filter;
+pub use filter::{Conjunction, Constraint, Filter, FilterBuilder, Test};
 pub use formula::{Constants, Formula, FormulaTest, Outline, Room};
 pub use json::{JsonError, JsonEvent, JsonEvents, JsonReader, JsonWarning};
 pub use language::{Explanation, Expression, Operator, ParseError, ParseErrorKind, Warning, WarningKind};

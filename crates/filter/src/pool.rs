@@ -4,7 +4,7 @@
 //! all filters in a broker, take their constraints from a process-wide pool. A constraint leaves the pool when its last
 //! user drops it. Pooling never changes a result.
 
-use crate::{Test, names};
+use crate::{Test, name_cache};
 use hashbrown::HashTable;
 use std::cmp::Ordering;
 use std::hash::BuildHasher;
@@ -72,7 +72,7 @@ impl Shared {
             part.retain(|known| !known.is_unique());
         }
         // Clone the name only for a new entry, because changing its reference count invalidates other cores' caches.
-        let said = triomphe::Arc::new(Said { hash, is_pooled: true, attribute: names::shared(attribute), test });
+        let said = triomphe::Arc::new(Said { hash, is_pooled: true, attribute: name_cache::intern(attribute), test });
         part.insert_unique(place_of(hash), said.clone(), |known| place_of(known.hash));
         Shared(said)
     }
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn equal_constraints_are_in_memory_once_and_go_with_their_last_user() {
         // Each stored constraint holds one reference to the name, as do this test and the thread's name cache.
-        let name = names::shared("only in this test");
+        let name = name_cache::intern("only in this test");
         let in_memory = || Arc::strong_count(&name) - 2;
         let test = |number: i64| Test::compare(Comparison::Ge, number % 10_000);
         let mut all: Vec<Shared> = (0..30_000).map(|number| Shared::pooled(&name, test(number))).collect();

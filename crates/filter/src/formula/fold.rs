@@ -1,6 +1,6 @@
 //! Constant folding, which brings formulas into canonical form.
 
-use super::reckon::Quantity;
+use super::eval::Quantity;
 use super::{Constant, Formula, Operation, Step};
 use crate::{Class, LimitExceeded, Number, ValueRef};
 use enroute_tables::Order;

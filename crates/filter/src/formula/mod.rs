@@ -8,15 +8,15 @@ mod distance;
 mod fold;
 mod order;
 mod outline;
-mod reckon;
-mod test;
+mod eval;
+mod predicate;
 
 use crate::{Class, Limit, LimitExceeded, Number, Timestamp, Value, ValueRef};
 pub(crate) use fold::Folded;
 pub(crate) use order::contradict_each_other;
 pub use outline::{Constants, Outline, Room};
 use std::sync::Arc;
-pub use test::FormulaTest;
+pub use predicate::FormulaTest;
 
 /// Maximum number of intermediate results on the evaluation stack. `(a + b) * (c + d)` needs three.
 pub(crate) const HEIGHT: usize = 16;

@@ -3,7 +3,7 @@
 //! The evaluator is independent of the canonical form, and is the reference that the canonical form is tested against.
 
 use super::expression::{Operator, compare, decide};
-use super::plain;
+use super::reference;
 use crate::formula::Formula;
 use crate::{Comparison, Event, Value};
 
@@ -39,11 +39,11 @@ impl Condition {
             Condition::Or(operands) => decide(operands.iter().map(|operand| operand.evaluate(event)), true),
             Condition::Constraint { attribute, operator } => operator.evaluate(event.get(attribute)),
             Condition::Reckoned { formula, operator } => {
-                let value: Value = plain::reckon(formula, event)?;
+                let value: Value = reference::reckon(formula, event)?;
                 operator.evaluate(Some(value.as_ref()))
             }
             Condition::Compared { left, comparison, right } => {
-                let (left, right) = (plain::reckon(left, event)?, plain::reckon(right, event)?);
+                let (left, right) = (reference::reckon(left, event)?, reference::reckon(right, event)?);
                 compare(left.as_ref(), *comparison, &right)
             }
         }

@@ -34,7 +34,7 @@
 //! events without `a`. `IS NULL` is never UNKNOWN.
 
 mod condition;
-mod cure;
+mod suggest;
 mod error;
 mod explain;
 mod expression;
@@ -42,9 +42,9 @@ mod lexer;
 mod lower;
 mod parameters;
 mod parser;
-mod plain;
+mod reference;
 mod print;
-mod slips;
+mod lints;
 
 pub use error::{ParseError, ParseErrorKind};
 pub use explain::{Explanation, Warning, WarningKind};
@@ -76,7 +76,7 @@ impl Filter {
 
 /// Parses a text into a syntax tree, substituting parameters. Errors include a suggested correction if there is one.
 fn parse_condition(text: &str, parameters: Parameters<'_>, limits: &Limits) -> Result<Condition, ParseError> {
-    parser::parse(text, parameters, limits).map_err(|error| cure::add(error, text, parameters, limits))
+    parser::parse(text, parameters, limits).map_err(|error| suggest::add(error, text, parameters, limits))
 }
 
 /// Lowers the syntax tree of `text` to the canonical form.

@@ -1,6 +1,6 @@
 //! Sets over an ordered domain, stored as sorted intervals. Numbers, timestamps and strings all use this algebra.
 
-use crate::few::Few;
+use crate::inline_vec::Few;
 use enroute_tables::Order;
 use std::borrow::Borrow;
 use std::cmp::Ordering;

@@ -3,11 +3,11 @@
 //! Fields become attributes, nested structs are flattened to dotted names, and `None` means absent. Lists are not
 //! supported. Only a [`Timestamp`](crate::Timestamp) becomes a timestamp attribute.
 
-mod reader;
-mod writer;
+mod de;
+mod ser;
 
 use crate::{Event, EventBuilder, EventError, Limits, Timestamp, Value};
-use reader::Member;
+use de::Member;
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, Visitor};
 use serde::ser::Serialize;
 use std::fmt::{self, Display};

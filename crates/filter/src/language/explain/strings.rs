@@ -3,7 +3,7 @@
 
 use super::{Warning, WarningKind};
 use crate::language::condition::Condition;
-use crate::language::cure::as_time;
+use crate::language::suggest::as_time;
 use crate::language::expression::Operator;
 use crate::language::print::{attribute as named, string_literal};
 use crate::{Comparison, Value};

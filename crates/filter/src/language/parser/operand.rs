@@ -1,11 +1,11 @@
 //! Operands: literals, attributes, and formulas computed from them.
 
-use super::super::condition::Condition;
-use super::super::error::{ParseError, ParseErrorKind};
-use super::super::expression::Operator;
-use super::super::lexer::{Keyword, TokenKind};
-use super::super::parameters;
-use super::super::print::{attribute, string_literal};
+use crate::language::condition::Condition;
+use crate::language::error::{ParseError, ParseErrorKind};
+use crate::language::expression::Operator;
+use crate::language::lexer::{Keyword, TokenKind};
+use crate::language::parameters;
+use crate::language::print::{attribute, string_literal};
 use super::{Node, Parser, order_of_booleans, quote};
 use crate::formula::{Constant, Formula, Operation, Step, class_of};
 use crate::{Class, Comparison, Number, Timestamp, Value};

@@ -1,8 +1,18 @@
 //! Filters in canonical form: disjunctions of conjunctions.
 
-use crate::conjunction::{Pair, pairs};
-use crate::few::Few;
-use crate::{Conjunction, Event, Limit, LimitExceeded, Limits, Test, ValueSet};
+mod builder;
+mod conjunction;
+mod constraint;
+mod constraint_list;
+mod serialize;
+
+pub use builder::FilterBuilder;
+pub use conjunction::Conjunction;
+pub use constraint::{Constraint, Test};
+
+use conjunction::{Pair, pairs};
+use crate::inline_vec::Few;
+use crate::{Event, Limit, LimitExceeded, Limits, ValueSet};
 use enroute_tables::Order;
 use std::sync::Arc;
 

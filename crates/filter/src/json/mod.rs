@@ -5,13 +5,13 @@
 //! timestamp attributes. The output is one flat object.
 
 mod events;
-mod mend;
+mod repair;
 
 pub use events::{JsonEvent, JsonEvents, JsonWarning};
 
 use crate::{Event, EventError, Limit, LimitExceeded, Limits, Timestamp, TimestampError, ValueRef};
 use enroute_tables::Order;
-use mend::Mended;
+use repair::Mended;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::value::RawValue;
@@ -286,7 +286,7 @@ impl<'t> Walk<'_, 't> {
         match serde_json::from_str(raw) {
             Ok(string) => Ok(Cow::Owned(string)),
             Err(error) => {
-                let string = mend::string(raw)?;
+                let string = repair::string(raw)?;
                 self.odd(JsonWarning::HalfCharacter(name.to_owned()), without_place(&error).into())?;
                 Ok(Cow::Owned(string))
             }

@@ -1,7 +1,7 @@
 //! The table of foreign spellings and their replacements.
 
-use super::super::lexer::is_bare_name;
-use super::super::print::string_literal;
+use crate::language::lexer::is_bare_name;
+use crate::language::print::string_literal;
 use super::pieces::Piece;
 
 /// Pairs of a typed spelling and its replacement. `name`, `value` and `cmp` match any attribute, literal and comparison
@@ -80,7 +80,7 @@ const SPELLINGS: [(&str, &str); 63] = [
 ];
 
 /// Returns the replacement for a character that cannot start a token.
-pub(in super::super) fn character(typed: char) -> Option<&'static str> {
+pub(in crate::language) fn character(typed: char) -> Option<&'static str> {
     let mut encoded = [0; 4];
     let typed = typed.encode_utf8(&mut encoded);
     SPELLINGS.iter().find(|(spelling, meant)| *spelling == typed && !meant.is_empty()).map(|(_, meant)| *meant)

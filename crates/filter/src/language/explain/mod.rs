@@ -6,7 +6,7 @@ mod strings;
 #[cfg(test)]
 mod tests;
 
-use super::{ParseError, canonical, parse_condition, slips};
+use super::{ParseError, canonical, parse_condition, lints};
 use crate::{Filter, Limits, Value};
 use review::{Review, is_impossible};
 use serde::Serialize;
@@ -89,7 +89,7 @@ impl Explanation {
         if filter == Filter::always() {
             review.warn(WarningKind::AlwaysTrue, "the filter matches every event".to_owned());
         }
-        for message in slips::find(text, limits) {
+        for message in lints::find(text, limits) {
             review.warn(WarningKind::NeverTrue, message);
         }
         Ok(Explanation {

@@ -1,6 +1,6 @@
 //! Conjunctions of constraints in canonical form.
 
-use crate::constraints::Constraints;
+use super::constraint_list::Constraints;
 use crate::{Constraint, Event, FormulaTest, Test};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Conditions in the style of search boxes, YAML and JSON: `dest: SFO`, `delay:>60`, `{"dest": "SFO"}`.
 
-use super::super::lexer::is_bare_name;
-use super::super::print::string_literal;
+use crate::language::lexer::is_bare_name;
+use crate::language::print::string_literal;
 use super::pieces::{Dates, Piece, cut};
 use super::spellings::{begins_condition, ends_condition, is};
 

@@ -4,7 +4,7 @@
 //! and keyboards are replaced. The result is suggested only if it parses, so every suggestion is a valid filter.
 
 mod colons;
-mod doubts;
+mod unsupported;
 mod pieces;
 mod spellings;
 
@@ -26,7 +26,7 @@ const LONGEST: usize = 1_000;
 pub(super) fn add(mut error: ParseError, source: &str, parameters: Parameters<'_>, limits: &Limits) -> ParseError {
     if source.len() > LONGEST
         || matches!(error.kind, ParseErrorKind::Limit(_))
-        || doubts::has_unsupported_syntax(&pieces::cut(source, Dates::Times))
+        || unsupported::has_unsupported_syntax(&pieces::cut(source, Dates::Times))
     {
         return error;
     }

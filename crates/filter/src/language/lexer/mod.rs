@@ -1,6 +1,6 @@
 //! The lexer, which produces one token at a time.
 
-use super::cure;
+use super::suggest;
 use super::error::{ParseError, ParseErrorKind};
 use crate::{Limit, Limits};
 use std::borrow::Cow;
@@ -197,8 +197,8 @@ impl<'a> Lexer<'a> {
                     '|' => "OR or `||` between conditions (filters have no bitwise operators)",
                     '&' => "AND or `&&` between conditions (filters have no bitwise operators)",
                     '.' => "an attribute (inside backticks, dots are part of the name)",
-                    _ if cure::is_quote(first) => "a plain quote, ' or \"",
-                    _ => match cure::character(first) {
+                    _ if suggest::is_quote(first) => "a plain quote, ' or \"",
+                    _ => match suggest::character(first) {
                         Some(meant) => return Err(self.unexpected(&format!("`{meant}`"))),
                         None => "an attribute, a literal or an operator",
                     },

@@ -1,7 +1,7 @@
 //! A tolerant tokeniser for filter-like text in any syntax, and its inverse.
 
-use super::super::lexer::{is_bare_name, is_keyword};
-use super::super::print::string_literal;
+use crate::language::lexer::{is_bare_name, is_keyword};
+use crate::language::print::string_literal;
 use crate::Timestamp;
 
 /// A token, converted to the spelling of the filter language where one exists.
@@ -27,7 +27,7 @@ pub(super) enum Dates {
 /// Single and double quotes, including their typographic and full-width forms.
 const QUOTES: [&str; 2] = ["'‘’‚‛＇´′", "\"“”„‟＂″«»"];
 
-pub(in super::super) fn is_quote(character: char) -> bool {
+pub(in crate::language) fn is_quote(character: char) -> bool {
     QUOTES.iter().any(|family| family.contains(character))
 }
 
@@ -165,7 +165,7 @@ fn symbol(rest: &str, first: char) -> (Piece, usize) {
 
 /// Returns a timestamp literal if the text looks like a time. A missing time of day means midnight, and a missing zone
 /// UTC.
-pub(in super::super) fn as_time(text: &str) -> Option<String> {
+pub(in crate::language) fn as_time(text: &str) -> Option<String> {
     let text = with_iso_date(text).unwrap_or_else(|| text.to_owned());
     let complete = ["", "Z", "T00:00:00Z"].into_iter().map(|end| format!("{text}{end}"));
     let time = complete.into_iter().find(|text| text.parse::<Timestamp>().is_ok())?;
