@@ -31,7 +31,7 @@ pub use codec::DecodeError;
 pub use event::{Attributes, Event, EventBuilder, EventError, RawAttribute, RawAttributes, RawText, RawValue};
 pub use filter::{Conjunction, Constraint, Filter, FilterBuilder, Test};
 pub use formula::{Constants, Formula, FormulaTest, Outline, Room};
-pub use json::{JsonError, JsonEvent, JsonEvents, JsonReader, JsonWarning};
+pub use json::{JsonError, JsonEvent, JsonEvents, JsonReader, JsonScanner, JsonWarning};
 pub use language::{Explanation, Expression, Operator, ParseError, ParseErrorKind, Warning, WarningKind};
 pub use limits::{Limit, LimitExceeded, Limits};
 pub use number::Number;

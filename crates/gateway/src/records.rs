@@ -4,6 +4,7 @@ use crate::problem::Problem;
 use crate::text::Text;
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
+use enroute_filter::JsonScanner;
 use http_body_util::BodyExt;
 use std::ops::Range;
 use std::time::Duration;
@@ -90,7 +91,7 @@ struct Objects {
     at: usize,
     /// Number of line breaks scanned.
     line: u64,
-    in_array: bool,
+    scanner: JsonScanner,
     /// The object whose end has not arrived yet.
     open: Option<Open>,
 }
@@ -100,56 +101,44 @@ struct Objects {
 struct Open {
     begin: usize,
     line: u64,
-    /// Brackets that are open.
-    depth: usize,
-    in_string: bool,
-    is_escaped: bool,
-    /// The last byte that is no blank.
-    last: u8,
 }
 
 impl Objects {
     /// Returns the line and byte range of the next object, if it is complete.
     fn find(&mut self) -> Result<Option<(u64, Range<usize>)>, Problem> {
-        let mut open = match self.open.take() {
-            Some(open) => open,
-            None => match self.begin()? {
-                Some(open) => open,
-                None => return Ok(None),
-            },
-        };
-        let bytes = self.text.as_bytes();
-        while let Some(&byte) = bytes.get(self.at) {
-            self.at += 1;
-            self.line += u64::from(byte == b'\n');
-            if self.at - open.begin > LONGEST {
-                return Err(open.too_long());
-            }
-            if open.ends_with(byte) {
-                return Ok(Some((open.line + 1, open.begin..self.at)));
-            }
+        if self.open.is_none() {
+            self.skip_separators()?;
         }
-        self.open = Some(open);
-        Ok(None)
+        let Some(open) = self.open else { return Ok(None) };
+        let rest = &self.text.as_bytes()[self.at..];
+        // A broken object keeps the offending byte, so that the parser's error points at it.
+        let end = self.scanner.find_end(rest).map(|end| end + usize::from(self.scanner.is_broken()));
+        let scanned = &rest[..end.unwrap_or(rest.len())];
+        self.at += scanned.len();
+        self.line += scanned.iter().filter(|&&byte| byte == b'\n').count() as u64;
+        if self.at - open.begin > LONGEST {
+            return Err(open.too_long());
+        }
+        Ok(self.open.take_if(|_| end.is_some()).map(|open| (open.line + 1, open.begin..self.at)))
     }
 
-    /// Skips separators up to the start of the next object.
-    fn begin(&mut self) -> Result<Option<Open>, Problem> {
+    /// Skips to the start of the next object, and opens it.
+    fn skip_separators(&mut self) -> Result<(), Problem> {
         while let Some(&byte) = self.text.as_bytes().get(self.at) {
             match byte {
-                b'{' => return Ok(Some(Open::new(self.at, self.line))),
-                b'[' if !self.in_array => self.in_array = true,
-                b']' if self.in_array => self.in_array = false,
-                b'\n' => self.line += 1,
-                // The last one stands before each object of a JSON text sequence (RFC 7464).
-                b' ' | b'\t' | b'\r' | b',' | 0x1e => {}
+                b'{' => {
+                    self.scanner.start_record();
+                    self.open = Some(Open { begin: self.at, line: self.line });
+                    break;
+                }
+                _ if self.scanner.skip_separator(byte) => self.line += u64::from(byte == b'\n'),
                 // Concatenating files leaves byte-order marks between objects.
                 _ if self.text[self.at..].starts_with('\u{feff}') => self.at += 2,
                 _ => return Err(self.no_object()),
             }
             self.at += 1;
         }
-        Ok(None)
+        Ok(())
     }
 
     fn no_object(&self) -> Problem {
@@ -173,7 +162,7 @@ impl Objects {
     fn end(&self) -> Result<(), Problem> {
         let (what, line) = match &self.open {
             Some(open) => ("object that starts on this line", open.line),
-            None if self.in_array => ("array", self.line),
+            None if self.scanner.in_array() => ("array", self.line),
             None => return Ok(()),
         };
         let problem = Problem::bad("event_syntax", format!("the {what} is not closed"))
@@ -183,35 +172,12 @@ impl Objects {
 }
 
 impl Open {
-    fn new(begin: usize, line: u64) -> Open {
-        Open { begin, line, depth: 0, in_string: false, is_escaped: false, last: b',' }
-    }
-
     fn too_long(&self) -> Problem {
         let detail = format!("the object that starts on this line exceeds {LONGEST} bytes");
         Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "limit_object", detail)
             .cure("send smaller events, and check for a missing bracket or quote")
             .with("limit", LONGEST)
             .with("line", self.line + 1)
-    }
-
-    /// Goes on by one byte; whether the object ends with it. One that cannot go on ends too, and whoever reads it finds out why.
-    fn ends_with(&mut self, byte: u8) -> bool {
-        match byte {
-            b'\n' if self.in_string => return true,
-            _ if self.is_escaped => self.is_escaped = false,
-            b'\\' => self.is_escaped = self.in_string,
-            b'"' => self.in_string = !self.in_string,
-            _ if self.in_string => {}
-            b' ' | b'\t' | b'\r' | b'\n' => return false,
-            // As where the line before was cut short.
-            b'{' | b'[' if !matches!(self.last, b'[' | b',' | b':') => return true,
-            b'{' | b'[' => self.depth += 1,
-            b'}' | b']' => self.depth -= 1,
-            _ => {}
-        }
-        self.last = byte;
-        self.depth == 0
     }
 }
 

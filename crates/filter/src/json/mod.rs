@@ -6,8 +6,10 @@
 
 mod events;
 mod repair;
+mod scanner;
 
 pub use events::{JsonEvent, JsonEvents, JsonWarning};
+pub use scanner::JsonScanner;
 
 use crate::{Event, EventError, Limit, LimitExceeded, Limits, Timestamp, TimestampError, ValueRef};
 use enroute_tables::Order;

@@ -2,15 +2,14 @@
 
 use super::records::Record;
 use crate::input::{LONGEST, NOT_UTF8, Text};
-use memchr::{memchr, memchr3};
+use enroute_filter::JsonScanner;
+use memchr::memchr;
 use std::io;
-
-pub(super) const RECORD_SEPARATOR: u8 = 0x1e;
 
 /// Reads JSON records and resynchronises after malformed ones.
 pub(super) struct Objects {
     text: Text,
-    in_array: bool,
+    scanner: JsonScanner,
     /// The current object, truncated if it exceeds the limit.
     object: Vec<u8>,
     /// The column in which the next object must start. After a broken multi-line object, only the column distinguishes
@@ -24,7 +23,7 @@ pub(super) struct Objects {
 
 impl Objects {
     pub(super) fn new(text: Text) -> Objects {
-        Objects { text, in_array: false, object: Vec::new(), column: None, tall: None, swallowed: None }
+        Objects { text, scanner: JsonScanner::default(), object: Vec::new(), column: None, tall: None, swallowed: None }
     }
 
     /// See [`Records::next`](super::records::Records::next). Text that is not an object is one record up to the line
@@ -34,7 +33,7 @@ impl Objects {
             return Ok(Some(self.single_line(start, line, 0)));
         }
         let Some(first) = self.find(before_wait)? else { return Ok(self.end()) };
-        let (line, column, in_array) = (self.text.line, self.text.column, self.in_array);
+        let (line, column, in_array) = (self.text.line, self.text.column, self.scanner.in_array());
         if let Some(expected) = self.column.take()
             && (first != b'{' || column != expected)
         {
@@ -45,11 +44,11 @@ impl Objects {
             return Ok(Some(Record { line, column, json, original: &[], warnings: Vec::new() }));
         }
         self.object.clear();
-        let mut scan = Scan::default();
+        self.scanner.start_record();
         if matches!(first, b'{' | b'[') {
-            self.read(before_wait, |bytes| scan.end(bytes))?;
+            self.read(before_wait, JsonScanner::find_end)?;
         } else {
-            self.read(before_wait, |bytes| other_end(bytes, in_array))?;
+            self.read(before_wait, |_, bytes| other_end(bytes, in_array))?;
         }
         if first == b'{' {
             self.tall = (self.text.line > line).then_some(column);
@@ -57,13 +56,17 @@ impl Objects {
             // The previous multi-line object may have been closed too early.
             self.column = self.tall;
         }
-        if scan.is_broken {
+        if self.scanner.is_broken() {
             self.column = (self.text.line > line).then_some(column);
             if !self.text.is_line_start {
-                self.read(before_wait, |bytes| other_end(bytes, false))?;
+                self.read(before_wait, |_, bytes| memchr(b'\n', bytes))?;
             }
         }
-        if scan.depth > 0 && first == b'{' && self.object.len() <= LONGEST && has_swallowed(&self.object, column) {
+        if self.scanner.is_open()
+            && first == b'{'
+            && self.object.len() <= LONGEST
+            && has_swallowed(&self.object, column)
+        {
             self.tall = None;
             return Ok(Some(self.single_line(0, line, column)));
         }
@@ -95,13 +98,9 @@ impl Objects {
         loop {
             let available = self.text.more(before_wait)?;
             let Some(&first) = available.first() else { return Ok(None) };
-            match first {
-                b'[' if !self.in_array => self.in_array = true,
-                b']' if self.in_array => self.in_array = false,
-                b' ' | b'\t' | b'\r' | b'\n' | b',' | RECORD_SEPARATOR => {}
-                // Concatenating files leaves byte-order marks between records. No object starts with these bytes.
-                0xef | 0xbb | 0xbf => {}
-                _ => return Ok(Some(first)),
+            // Concatenating files leaves byte-order marks between records. No object starts with these bytes.
+            if !self.scanner.skip_separator(first) && !matches!(first, 0xef | 0xbb | 0xbf) {
+                return Ok(Some(first));
             }
             self.text.pass(1);
         }
@@ -112,14 +111,16 @@ impl Objects {
         loop {
             let Some(&first) = self.text.more(before_wait)?.first() else { return Ok(()) };
             let (is_start, at) = (self.text.is_line_start, self.text.column);
-            if is_start && ((first == b'{' && at == column) || (first == b']' && self.in_array && at < column)) {
+            if is_start
+                && ((first == b'{' && at == column) || (first == b']' && self.scanner.in_array() && at < column))
+            {
                 return Ok(());
             }
             match first {
                 b' ' | b'\t' | b'\r' | b'\n' if is_start => self.text.pass(1),
                 _ => {
                     self.object.clear();
-                    self.read(before_wait, |bytes| other_end(bytes, false))?;
+                    self.read(before_wait, |_, bytes| memchr(b'\n', bytes))?;
                     let line_end = self.text.more(before_wait)?.len().min(1);
                     self.text.pass(line_end);
                 }
@@ -128,10 +129,14 @@ impl Objects {
     }
 
     /// Appends input to `object` until `end` finds the end of the record.
-    fn read(&mut self, before_wait: &mut dyn FnMut(), mut end: impl FnMut(&[u8]) -> Option<usize>) -> io::Result<()> {
+    fn read(
+        &mut self,
+        before_wait: &mut dyn FnMut(),
+        mut end: impl FnMut(&mut JsonScanner, &[u8]) -> Option<usize>,
+    ) -> io::Result<()> {
         loop {
             let available = self.text.more(before_wait)?;
-            let end = end(available);
+            let end = end(&mut self.scanner, available);
             let count = end.unwrap_or(available.len());
             let room = (LONGEST + 1).saturating_sub(self.object.len());
             self.object.extend_from_slice(&available[..count.min(room)]);
@@ -147,7 +152,13 @@ impl Objects {
     fn end(&mut self) -> Option<Record<'_>> {
         let Text { line, column, .. } = self.text;
         let json = Err("the array is not closed: the input may be truncated".to_owned());
-        std::mem::take(&mut self.in_array).then_some(Record { line, column, json, original: &[], warnings: Vec::new() })
+        std::mem::take(&mut self.scanner).in_array().then_some(Record {
+            line,
+            column,
+            json,
+            original: &[],
+            warnings: Vec::new(),
+        })
     }
 }
 
@@ -164,94 +175,12 @@ fn has_swallowed(object: &[u8], column: usize) -> bool {
 
 /// Returns the number of leading separator bytes.
 fn indent(text: &[u8]) -> usize {
-    text.iter().take_while(|&&byte| byte.is_ascii_whitespace() || byte == RECORD_SEPARATOR).count()
+    text.iter().take_while(|&&byte| byte.is_ascii_whitespace() || byte == JsonScanner::RECORD_SEPARATOR).count()
 }
 
 /// Finds the end of a record that is not an object.
 fn other_end(bytes: &[u8], in_array: bool) -> Option<usize> {
     bytes.iter().position(|&byte| byte == b'\n' || (in_array && matches!(byte, b',' | b']')))
-}
-
-/// Finds the end of an object by its brackets.
-#[derive(Default)]
-struct Scan {
-    /// Brackets that are open.
-    depth: usize,
-    /// A bit for each of the inner 64, the lowest for the innermost: whether it is that of an object.
-    braces: u64,
-    in_string: bool,
-    is_escaped: bool,
-    /// The last byte that is no blank, of the bytes before.
-    last: u8,
-    /// The object ends because it cannot go on like this: its line may have been cut short.
-    is_broken: bool,
-}
-
-impl Scan {
-    /// Where the object ends, if it does. `bytes` go on where those before have ended.
-    fn end(&mut self, bytes: &[u8]) -> Option<usize> {
-        if self.depth == 0
-            && let Some(end) = end_of_line(bytes)
-        {
-            return Some(end);
-        }
-        let mut next = 0;
-        while let Some(&first) = bytes.get(next) {
-            if std::mem::take(&mut self.is_escaped) && first != b'\n' {
-                next += 1;
-                continue;
-            }
-            let rest = &bytes[next..];
-            let found = if self.in_string { memchr3(b'"', b'\\', b'\n', rest) } else { rest.iter().position(is_mark) };
-            let Some(found) = found else { break };
-            let at = next + found;
-            next = at + 1;
-            match bytes[at] {
-                b'"' => self.in_string = !self.in_string,
-                b'\\' => self.is_escaped = true,
-                b'\n' => {
-                    self.is_broken = true;
-                    return Some(at);
-                }
-                b'{' | b'[' if self.depth > 0 && !self.takes_value(self.last_before(bytes, at)) => {
-                    self.is_broken = true;
-                    return Some(at);
-                }
-                open @ (b'{' | b'[') => {
-                    (self.depth, self.braces) = (self.depth + 1, (self.braces << 1) | u64::from(open == b'{'))
-                }
-                _ => (self.depth, self.braces) = (self.depth - 1, self.braces >> 1),
-            }
-            if self.depth == 0 {
-                return Some(next);
-            }
-        }
-        self.last = self.last_before(bytes, bytes.len());
-        None
-    }
-
-    /// Whether a value may follow this byte. In an object a name follows a comma.
-    fn takes_value(&self, last: u8) -> bool {
-        matches!(last, b'[' | b':') || (last == b',' && self.braces & 1 == 0)
-    }
-
-    /// The last byte before this place that is no blank.
-    fn last_before(&self, bytes: &[u8], place: usize) -> u8 {
-        bytes[..place].iter().rfind(|byte| !byte.is_ascii_whitespace()).copied().unwrap_or(self.last)
-    }
-}
-
-/// The end of an object without others or lists in it that fills a line, as most do. No string goes on behind its line.
-fn end_of_line(bytes: &[u8]) -> Option<usize> {
-    let (first, rest) = bytes.split_first()?;
-    let end = 1 + memchr3(b'{', b'}', b'\n', rest)? + 1;
-    let ends = bytes[end - 1] == b'}' && (bytes[end..].starts_with(b"\n") || bytes[end..].starts_with(b"\r\n"));
-    (*first == b'{' && ends && memchr(b'[', &rest[..end - 1]).is_none()).then_some(end)
-}
-
-/// Whether something begins or ends here, outside of strings.
-fn is_mark(byte: &u8) -> bool {
-    matches!(byte, b'"' | b'{' | b'}' | b'[' | b']')
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use super::{table::Table, unreadable};
 use crate::failure::Failure;
 use crate::input::{Reader, Source, Text, look};
 use clap::ValueEnum;
+use enroute_filter::JsonScanner;
 use std::io::{self, Cursor};
 
 /// How events may stand in a text.
@@ -104,7 +105,7 @@ fn is_telling(head: &[u8]) -> bool {
 }
 
 fn begins_like_json(text: &[u8]) -> bool {
-    matches!(text.trim_ascii_start(), [b'{' | b'[' | super::objects::RECORD_SEPARATOR, ..])
+    matches!(text.trim_ascii_start(), [b'{' | b'[' | JsonScanner::RECORD_SEPARATOR, ..])
 }
 
 /// What stands between the cells of a table: that by which the first two rows fall into most cells, equally many. A row alone must look like
