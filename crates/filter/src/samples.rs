@@ -2,10 +2,9 @@
 //! neighbours. Each generated test comes with a syntax tree whose direct evaluation is the oracle.
 
 use crate::set::Line;
-use crate::{Comparison, Number, Test, Timestamp, Value, ValueRef};
+use crate::{Comparison, Event, Number, Operator, Test, Timestamp, Value, ValueRef};
 use proptest::prelude::*;
 use proptest::sample::select;
-use std::cmp::Ordering;
 
 const COMPARISONS: [Comparison; 6] =
     [Comparison::Eq, Comparison::Ne, Comparison::Lt, Comparison::Le, Comparison::Gt, Comparison::Ge];
@@ -32,13 +31,12 @@ pub(crate) enum Spelling {
 impl Spelling {
     /// Builds the test with the set algebra. Returns `None` if it is never true or cannot be a single test.
     pub(crate) fn test(&self) -> Option<Test> {
-        let refs = |values: &'_ [Value]| values.iter().map(Value::to_owned).collect::<Vec<_>>();
         let test = match self {
             Spelling::Absent => Test::Absent,
             Spelling::Present => Test::Present,
             Spelling::Compare(comparison, value) => Test::compare(*comparison, value),
-            Spelling::OneOf(values) => Test::one_of(refs(values).iter().map(Value::as_ref)),
-            Spelling::NoneOf(values) => Test::none_of(refs(values).iter().map(Value::as_ref)),
+            Spelling::OneOf(values) => Test::one_of(values.iter().map(Value::as_ref)),
+            Spelling::NoneOf(values) => Test::none_of(values.iter().map(Value::as_ref)),
             Spelling::Between(low, high) => Test::between(low, high),
             Spelling::NotBetween(low, high) => Test::not_between(low, high),
             Spelling::Prefix(prefix) => Test::prefix(prefix),
@@ -53,13 +51,10 @@ impl Spelling {
         (!test.is_never()).then_some(test)
     }
 
-    /// Evaluates the tree directly.
+    /// Evaluates the tree with the reference evaluator, which shares no code with the set algebra.
     pub(crate) fn holds(&self, value: Option<ValueRef<'_>>) -> bool {
-        let is = |comparison, operand: &Value| value.is_some_and(|value| compares(comparison, value, operand.as_ref()));
-        let fits = |pattern: &str| match value {
-            Some(ValueRef::String(string)) => Some(like(pattern, string)),
-            _ => None,
-        };
+        let is = |comparison, operand: &Value| Operator::Compare(comparison, operand.clone()).evaluate(value) == Some(true);
+        let fits = |pattern: &str| Operator::Like { pattern: pattern.to_owned(), escape: None }.evaluate(value);
         match self {
             Spelling::Absent => value.is_none(),
             Spelling::Present => value.is_some(),
@@ -74,47 +69,6 @@ impl Spelling {
             Spelling::And(a, b) => a.holds(value) && b.holds(value),
             Spelling::Or(a, b) => a.holds(value) || b.holds(value),
         }
-    }
-}
-
-fn compares(comparison: Comparison, value: ValueRef<'_>, operand: ValueRef<'_>) -> bool {
-    let order = match (value, operand) {
-        (ValueRef::Bool(a), ValueRef::Bool(b)) => {
-            return matches!((comparison, a == b), (Comparison::Eq, true) | (Comparison::Ne, false));
-        }
-        (ValueRef::Int(a), ValueRef::Int(b)) => Some(a.cmp(&b)),
-        (ValueRef::Float(a), ValueRef::Float(b)) => a.partial_cmp(&b),
-        (ValueRef::Int(a), ValueRef::Float(b)) => compare_wide(a, b),
-        (ValueRef::Float(a), ValueRef::Int(b)) => compare_wide(b, a).map(Ordering::reverse),
-        (ValueRef::String(a), ValueRef::String(b)) => Some(a.chars().cmp(b.chars())),
-        (ValueRef::Time(a), ValueRef::Time(b)) => Some(a.0.cmp(&b.0)),
-        _ => None,
-    };
-    match comparison {
-        Comparison::Eq => order.is_some_and(Ordering::is_eq),
-        Comparison::Ne => order.is_some_and(Ordering::is_ne),
-        Comparison::Lt => order.is_some_and(Ordering::is_lt),
-        Comparison::Le => order.is_some_and(Ordering::is_le),
-        Comparison::Gt => order.is_some_and(Ordering::is_gt),
-        Comparison::Ge => order.is_some_and(Ordering::is_ge),
-    }
-}
-
-pub(crate) fn compare_wide(int: i64, float: f64) -> Option<Ordering> {
-    if float.is_nan() {
-        return None;
-    }
-    let by_integral = i128::from(int).cmp(&(float.trunc() as i128));
-    Some(by_integral.then_with(|| 0.0.partial_cmp(&float.fract()).unwrap_or(Ordering::Equal)))
-}
-
-pub(crate) fn like(pattern: &str, text: &str) -> bool {
-    let rest = |text: &str| text.chars().next().map(|first| text[first.len_utf8()..].to_owned());
-    match (pattern.chars().next(), rest(pattern)) {
-        (Some('%'), Some(behind)) => like(&behind, text) || rest(text).is_some_and(|text| like(pattern, &text)),
-        (Some('_'), Some(behind)) => rest(text).is_some_and(|text| like(&behind, &text)),
-        (Some(char), Some(behind)) => text.starts_with(char) && rest(text).is_some_and(|text| like(&behind, &text)),
-        _ => text.is_empty(),
     }
 }
 
@@ -175,6 +129,14 @@ pub(crate) fn candidates() -> Vec<Value> {
 /// Configures the number of cases, allowing for the roughly half of all spellings that are rejected.
 pub(crate) fn cases(cases: u32) -> ProptestConfig {
     ProptestConfig { max_local_rejects: 100 * cases, ..ProptestConfig::with_cases(cases) }
+}
+
+/// Generates events in which each name is absent or has one of `values`.
+pub(crate) fn event(names: [&'static str; 3], values: Vec<Value>, presence: f64) -> impl Strategy<Value = Event> {
+    proptest::collection::vec(proptest::option::weighted(presence, select(values)), names.len()).prop_map(move |values| {
+        let attributes = names.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?)));
+        attributes.fold(Event::builder(), |builder, (name, value)| builder.attribute(name, value)).build().unwrap()
+    })
 }
 
 fn operand() -> impl Strategy<Value = Value> + Clone {

@@ -1,13 +1,12 @@
 //! Attribute values and their types.
 
-use crate::Timestamp;
+use crate::{Number, Timestamp};
 
-const TWO_63: f64 = 9_223_372_036_854_775_808.0;
 
 /// An owned attribute value. Filters treat integers and floats as one type and compare them mathematically.
 ///
 /// `==` compares variants, so `Int(1)` differs from `Float(1.0)`. Filters use the equality of
-/// [`Number`](crate::Number).
+/// [`Number`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
     /// A boolean. It can be tested for equality but has no order.
@@ -78,9 +77,8 @@ impl<'a> ValueRef<'a> {
     pub fn as_i64(self) -> Option<i64> {
         match self {
             ValueRef::Int(value) => Some(value),
-            // All whole floats below 2^63 fit, and `as` gives them exactly.
-            ValueRef::Float(value) if value.fract() == 0.0 && (-TWO_63..TWO_63).contains(&value) => Some(value as i64),
-            ValueRef::Float(_) | ValueRef::Bool(_) | ValueRef::String(_) | ValueRef::Time(_) => None,
+ValueRef::Float(value) if let ValueRef::Int(whole) = Number::from_f64(value)?.to_value() => Some(whole),
+ValueRef::Float(_) | ValueRef::Bool(_) | ValueRef::String(_) | ValueRef::Time(_) => None,
         }
     }
 

@@ -178,7 +178,7 @@ impl Writer {
     ) {
         let items = items.into_iter();
         self.varint(items.len() as u64);
-        items.for_each(|item| write(self, item));
+        for item in items { write(self, item); }
     }
 
     fn conjunction(&mut self, conjunction: &Conjunction, version: u8) {

@@ -25,7 +25,7 @@ impl Default for Constraints {
 impl From<Vec<Constraint>> for Constraints {
     fn from(constraints: Vec<Constraint>) -> Constraints {
         let mut hasher = HASHER.build_hasher();
-        constraints.iter().for_each(|constraint| hasher.write_u32(constraint.0.hash));
+        for constraint in &constraints { hasher.write_u32(constraint.0.hash); }
         Constraints(ThinArc::from_header_and_iter(hasher.finish(), constraints.into_iter()))
     }
 }

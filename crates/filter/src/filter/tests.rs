@@ -63,11 +63,7 @@ fn formula() -> impl Strategy<Value = Formula> {
 }
 
 fn event() -> impl Strategy<Value = Event> {
-    let values = proptest::collection::vec(proptest::option::weighted(0.8, select(candidates())), NAMES.len());
-    values.prop_map(|values| {
-        let attributes = NAMES.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?)));
-        attributes.fold(Event::builder(), |builder, (name, value)| builder.attribute(name, value)).build().unwrap()
-    })
+samples::event(NAMES, candidates(), 0.8)
 }
 
 /// Constraints on up to two attributes, without patterns.

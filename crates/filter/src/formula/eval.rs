@@ -103,14 +103,7 @@ impl Operation {
             // Bools have no order.
             Operation::Less if matches!(values[0], Quantity::Bool(_)) => None,
             Operation::Less => Some(Quantity::Bool(values[0].compare(&values[1])?.is_lt())),
-            Operation::Add
-            | Operation::Subtract
-            | Operation::Multiply
-            | Operation::Divide
-            | Operation::Remainder
-            | Operation::Negate
-            | Operation::Abs
-            | Operation::Distance => {
+            _ => {
                 let mut numbers = [Number::from(0); 4];
                 for (number, value) in numbers.iter_mut().zip(values) {
                     *number = value.number()?;

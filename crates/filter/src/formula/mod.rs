@@ -67,87 +67,89 @@ pub(crate) enum Operation {
     Less,
 }
 
+use Operation::{Abs, Add, Distance, Divide, Equal, Length, Less, Lower, Multiply, Negate, Remainder, Subtract, Upper};
+
 impl Operation {
     pub(crate) const ALL: [Operation; 13] = [
-        Operation::Add,
-        Operation::Subtract,
-        Operation::Multiply,
-        Operation::Divide,
-        Operation::Remainder,
-        Operation::Negate,
-        Operation::Abs,
-        Operation::Length,
-        Operation::Lower,
-        Operation::Upper,
-        Operation::Distance,
-        Operation::Equal,
-        Operation::Less,
+        Add,
+        Subtract,
+        Multiply,
+        Divide,
+        Remainder,
+        Negate,
+        Abs,
+        Length,
+        Lower,
+        Upper,
+        Distance,
+        Equal,
+        Less,
     ];
 
     /// Returns the number of operands.
     pub(crate) fn arity(self) -> usize {
         match self {
-            Operation::Negate | Operation::Abs | Operation::Length | Operation::Lower | Operation::Upper => 1,
-            Operation::Distance => 4,
-            Operation::Add
-            | Operation::Subtract
-            | Operation::Multiply
-            | Operation::Divide
-            | Operation::Remainder
-            | Operation::Equal
-            | Operation::Less => 2,
+            Negate | Abs | Length | Lower | Upper => 1,
+            Distance => 4,
+            Add
+            | Subtract
+            | Multiply
+            | Divide
+            | Remainder
+            | Equal
+            | Less => 2,
         }
     }
 
     /// Returns the required operand type, or `None` if the operands only need to have the same type.
     pub(crate) fn takes(self) -> Option<Class> {
         match self {
-            Operation::Length | Operation::Lower | Operation::Upper => Some(Class::String),
-            Operation::Equal | Operation::Less => None,
-            Operation::Add
-            | Operation::Subtract
-            | Operation::Multiply
-            | Operation::Divide
-            | Operation::Remainder
-            | Operation::Negate
-            | Operation::Abs
-            | Operation::Distance => Some(Class::Number),
+            Length | Lower | Upper => Some(Class::String),
+            Equal | Less => None,
+            Add
+            | Subtract
+            | Multiply
+            | Divide
+            | Remainder
+            | Negate
+            | Abs
+            | Distance => Some(Class::Number),
         }
     }
 
     /// Returns the result type.
     pub(crate) fn gives(self) -> Class {
         match self {
-            Operation::Lower | Operation::Upper => Class::String,
-            Operation::Equal | Operation::Less => Class::Bool,
-            Operation::Add
-            | Operation::Subtract
-            | Operation::Multiply
-            | Operation::Divide
-            | Operation::Remainder
-            | Operation::Negate
-            | Operation::Abs
-            | Operation::Length
-            | Operation::Distance => Class::Number,
+            Lower | Upper => Class::String,
+            Equal | Less => Class::Bool,
+            Add
+            | Subtract
+            | Multiply
+            | Divide
+            | Remainder
+            | Negate
+            | Abs
+            | Length
+            | Distance => Class::Number,
         }
     }
 
     /// Returns the name of a function, or `None` for an operator.
     pub(crate) fn name(self) -> Option<&'static str> {
         match self {
-            Operation::Abs => Some("ABS"),
-            Operation::Length => Some("LENGTH"),
-            Operation::Lower => Some("LOWER"),
-            Operation::Upper => Some("UPPER"),
-            Operation::Distance => Some("DISTANCE"),
-            Operation::Add
-            | Operation::Subtract
-            | Operation::Multiply
-            | Operation::Divide
-            | Operation::Remainder
-            | Operation::Negate
-            | Operation::Equal
-            | Operation::Less => None,
+            Abs => Some("ABS"),
+            Length => Some("LENGTH"),
+            Lower => Some("LOWER"),
+            Upper => Some("UPPER"),
+            Distance => Some("DISTANCE"),
+            Add
+            | Subtract
+            | Multiply
+            | Divide
+            | Remainder
+            | Negate
+            | Equal
+            | Less => None,
         }
     }
 }

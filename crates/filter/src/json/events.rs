@@ -158,20 +158,8 @@ impl JsonWarning {
 
     /// Returns whether the warning reports a dropped value other than an array.
     pub(super) fn is_left_out(&self) -> bool {
-        match self {
-            JsonWarning::NoNumber { .. }
-            | JsonWarning::LargeNumber { .. }
-            | JsonWarning::LongName(_)
-            | JsonWarning::LongString { .. } => true,
-            JsonWarning::Array(_)
-            | JsonWarning::LargeInteger { .. }
-            | JsonWarning::NoTime { .. }
-            | JsonWarning::FarTime { .. }
-            | JsonWarning::HalfCharacter(_)
-            | JsonWarning::TimeNowhere(_)
-            | JsonWarning::TimeNever(_)
-            | JsonWarning::More => false,
-        }
+use JsonWarning::{LargeNumber, LongName, LongString, NoNumber};
+matches!(self, NoNumber { .. } | LargeNumber { .. } | LongName(_) | LongString { .. })
     }
 
     /// Returns the name of the affected attribute.

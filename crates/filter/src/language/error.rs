@@ -101,6 +101,11 @@ impl ParseError {
         ParseError { kind, span, expected: expected.into() }
     }
 
+    /// Creates the error for an exceeded limit, which needs no list of alternatives.
+    pub(super) fn limit(excess: LimitExceeded, span: Range<usize>) -> ParseError {
+        ParseError::new(ParseErrorKind::Limit(excess), span, "")
+    }
+
     /// Formats the error with the source line and a caret under the position. `source` must be the parsed text.
     ///
     /// Tabs are preserved, so the caret lines up at any tab width. Other control characters are replaced, and long

@@ -130,7 +130,7 @@ pub(super) fn decide(operands: impl IntoIterator<Item = Option<bool>>, decisive:
 }
 
 impl Operator {
-    pub(super) fn evaluate(&self, value: Option<ValueRef<'_>>) -> Option<bool> {
+    pub(crate) fn evaluate(&self, value: Option<ValueRef<'_>>) -> Option<bool> {
         if let Operator::IsNull = self {
             return Some(value.is_none());
         }
@@ -181,7 +181,7 @@ pub(super) fn compare(value: ValueRef<'_>, comparison: Comparison, operand: &Val
 }
 
 /// Compares by mathematical value. Returns `None` for NaN.
-fn order_of_int_and_float(int: i64, float: f64) -> Option<Ordering> {
+pub(crate) fn order_of_int_and_float(int: i64, float: f64) -> Option<Ordering> {
     const TWO_TO_63: f64 = 9_223_372_036_854_775_808.0;
     if float.is_nan() {
         None
@@ -224,13 +224,13 @@ fn like(pattern: &str, escape: Option<char>, string: &str) -> bool {
     matched[0] = true;
     for element in elements {
         match element {
-            Element::Run => (1..matched.len()).for_each(|n| matched[n] |= matched[n - 1]),
+            Element::Run => { for n in 1..matched.len() { matched[n] |= matched[n - 1]; } }
             Element::One => {
                 matched.rotate_right(1);
                 matched[0] = false;
             }
             Element::Character(character) => {
-                (1..matched.len()).rev().for_each(|n| matched[n] = matched[n - 1] && string[n - 1] == character);
+                for n in (1..matched.len()).rev() { matched[n] = matched[n - 1] && string[n - 1] == character; }
                 matched[0] = false;
             }
         }

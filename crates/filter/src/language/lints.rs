@@ -2,10 +2,11 @@
 //! `LAX` is `LAX = TRUE`.
 
 use super::lexer::TokenKind::{
-    self, Attribute, Close, End, Equal, Integer, Minus, NotEqual, Percent, Plus, Slash, Star,
+    self, Attribute, Close, Compare, End, Integer, Minus, Percent, Plus, Slash, Star,
 };
 use super::lexer::{Keyword, Lexer, Token};
 use super::print::{attribute as named, string_literal};
+use crate::Comparison::{Eq, Ne};
 use crate::Limits;
 
 /// A plus sign followed by at least this many digits is probably a telephone number.
@@ -49,7 +50,7 @@ fn code(operand: &[Token<'_>], text: &str) -> Option<String> {
 /// Checks whether the tokens start with a string comparison followed by bare words: `dest = 'SFO' OR LAX`.
 fn further_values(tokens: &[Token<'_>]) -> Option<String> {
     let kind = |at: usize| tokens.get(at).map_or(&End, |token| &token.kind);
-    let (Attribute(name), Equal | NotEqual, TokenKind::String(first)) = (kind(0), kind(1), kind(2)) else {
+    let (Attribute(name), Compare(Eq | Ne), TokenKind::String(first)) = (kind(0), kind(1), kind(2)) else {
         return None;
     };
     let is_capitals = |word: &str| word.contains(char::is_uppercase) && !word.contains(char::is_lowercase);
@@ -64,7 +65,7 @@ fn further_values(tokens: &[Token<'_>]) -> Option<String> {
     let words: Vec<_> = (3..tokens.len()).step_by(2).map_while(word_behind).collect();
     let (name, word) = (named(name), named(words.first()?));
     let values: Vec<_> = [&first].into_iter().chain(&words).map(|value| string_literal(value)).collect();
-    let (not, values) = (if *kind(1) == NotEqual { "NOT " } else { "" }, values.join(", "));
+    let (not, values) = (if *kind(1) == Compare(Ne) { "NOT " } else { "" }, values.join(", "));
     Some(format!(
         "the bare name {word} is read as {word} = TRUE; if it is a value of {name}, write {name} {not}IN ({values})"
     ))

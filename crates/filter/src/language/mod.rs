@@ -48,6 +48,8 @@ mod lints;
 
 pub use error::{ParseError, ParseErrorKind};
 pub use explain::{Explanation, Warning, WarningKind};
+#[cfg(test)]
+pub(crate) use expression::order_of_int_and_float;
 pub use expression::{Expression, Operator};
 
 use crate::{Filter, Limit, Limits};

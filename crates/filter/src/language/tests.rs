@@ -68,12 +68,7 @@ fn event() -> impl Strategy<Value = Event> {
     let numbers = [0.0, 0.5, 2.5, -3.0, 1e300, f64::NAN, f64::INFINITY].map(Value::Float).into_iter();
     let whole = [0, 1, 2, -1, 3, i64::MAX, i64::MIN, 9_007_199_254_740_993].map(Value::Int);
     let others = [Value::from("a"), Value::from("A"), Value::from("ab"), Value::from(""), Value::Bool(true)];
-    let value = select(numbers.chain(whole).chain(others).map(Some).chain([None]).collect::<Vec<_>>());
-    proptest::collection::vec(value, 3).prop_map(|values| {
-        let values = ["a", "b", "c d"].into_iter().zip(values);
-        let there = values.filter_map(|(name, value)| Some((name, value?)));
-        there.fold(Event::builder(), |event, (name, value)| event.attribute(name, value)).build().expect("an event")
-    })
+crate::samples::event(["a", "b", "c d"], numbers.chain(whole).chain(others).collect(), 0.95)
 }
 
 proptest! {

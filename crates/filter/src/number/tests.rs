@@ -1,5 +1,5 @@
 use super::*;
-use crate::samples::compare_wide;
+use crate::language::order_of_int_and_float;
 use proptest::prelude::*;
 use std::hash::DefaultHasher;
 
@@ -106,7 +106,7 @@ proptest! {
         let nearby = (whole as f64) + near as f64;
         for other in [nearby, f64::from_bits(bits)] {
             let order = Number::from_f64(other).map(|other| int(whole).cmp(&other));
-            prop_assert_eq!(order, compare_wide(whole, other));
+            prop_assert_eq!(order, order_of_int_and_float(whole, other));
         }
     }
 

@@ -76,11 +76,12 @@ impl Hash for Shape {
         discriminant(self).hash(state);
         match self {
             Shape::Suffix(text) | Shape::Contains(text) => text.hash(state),
-            Shape::Like(symbols) => symbols.chunks(TOGETHER).for_each(|some| {
-                let mut numbers = [0; TOGETHER];
-                numbers.iter_mut().zip(some).for_each(|(number, symbol)| *number = symbol.number());
-                numbers.hash(state);
-            }),
+            Shape::Like(symbols) => {
+for chunk in symbols.chunks(TOGETHER) {
+let numbers: [u32; TOGETHER] = std::array::from_fn(|at| chunk.get(at).map_or(0, |symbol| symbol.number()));
+numbers.hash(state);
+}
+}
         }
     }
 }
@@ -121,6 +122,10 @@ fn common_beginning(mine: &[Symbol], theirs: &[Symbol]) -> usize {
 }
 
 impl Symbol {
+    fn as_char(&self) -> Option<char> {
+ if let Symbol::Char(char) = self { Some(*char) } else { None }
+}
+
     /// Returns a number that identifies the symbol.
     fn number(self) -> u32 {
         match self {
@@ -174,7 +179,7 @@ impl Pattern {
         symbols.dedup_by(|a, b| *a == Symbol::Many && *b == Symbol::Many);
 
         let literal = |symbols: &[Symbol]| -> Option<String> {
-            symbols.iter().map(|symbol| if let Symbol::Char(char) = symbol { Some(*char) } else { None }).collect()
+            symbols.iter().map(Symbol::as_char).collect()
         };
         if let Some(whole) = literal(&symbols) {
             return Like::Exactly(whole);
@@ -241,7 +246,7 @@ impl Pattern {
             Shape::Suffix(_) | Shape::Contains(_) => String::new(),
             Shape::Like(symbols) => symbols
                 .iter()
-                .map_while(|symbol| if let Symbol::Char(char) = symbol { Some(*char) } else { None })
+                .map_while(Symbol::as_char)
                 .collect(),
         }
     }
@@ -319,7 +324,7 @@ impl Pattern {
 fn has_all_literals(pattern: &[Symbol], text: &str) -> bool {
     pattern.chunk_by(|a, b| matches!((a, b), (Symbol::Char(_), Symbol::Char(_)))).all(|literal| {
         let chars =
-            literal.iter().filter_map(|symbol| if let Symbol::Char(char) = symbol { Some(*char) } else { None });
+            literal.iter().filter_map(Symbol::as_char);
         text.contains(&*chars.collect::<String>())
     })
 }

@@ -157,8 +157,7 @@ impl Bits {
 /// Shift-and search (Baeza-Yates and Gonnet), which tracks the prefixes of the chunk that end at the current position.
 fn each_place_by_bits(chunk: &[Symbol], text: &[Symbol], mut found: impl FnMut(usize)) {
     let mut ones = Bits([0; 8]);
-    let is_one = |(_, symbol): &(usize, &Symbol)| **symbol == Symbol::One;
-    chunk.iter().enumerate().filter(is_one).for_each(|(index, _)| ones.set(index));
+for index in (0..chunk.len()).filter(|&index| chunk[index] == Symbol::One) { ones.set(index); }
     // For each character, the chunk positions that it matches. ASCII characters use the array.
     let mut common = [ones; 128];
     let mut others: HashMap<char, Bits> = HashMap::new();

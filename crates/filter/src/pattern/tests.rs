@@ -1,5 +1,5 @@
 use super::*;
-use crate::samples;
+use crate::Operator;
 use proptest::prelude::*;
 use std::cell::Cell;
 
@@ -130,14 +130,15 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(5_000))]
 
     #[test]
-    fn matching_agrees_with_plain_recursion(text in text(), string in "[abé]{0,6}") {
+    fn matching_agrees_with_the_reference(text in text(), string in "[abé]{0,6}") {
         let fits = match Pattern::like(&text, None).unwrap() {
             Like::Exactly(whole) => whole == string,
             Like::Prefix(prefix) => string.starts_with(&prefix),
             Like::LongerPrefix(prefix) => string.starts_with(&prefix) && string != prefix,
             Like::Pattern(pattern) => pattern.matches(&string),
         };
-        prop_assert_eq!(fits, samples::like(&text, &string), "{} {}", text, string);
+        let reference = Operator::Like { pattern: text.clone(), escape: None };
+        prop_assert_eq!(Some(fits), reference.evaluate(Some(string.as_str().into())), "{} {}", text, string);
     }
 
     #[test]

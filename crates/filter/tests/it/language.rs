@@ -14,29 +14,33 @@ fn outcome(text: &str) -> String {
     }
 }
 
-#[test]
-fn the_table_of_cases() {
-    let table = std::fs::read_to_string(TABLE).unwrap();
-    let case = |line: &str| {
-        let text = line.split_once(SEPARATOR).map_or(line, |(text, _)| text);
-        format!("{text}{SEPARATOR}{}", outcome(text))
-    };
-    let is = |line: &str| if line.starts_with('#') { line.to_owned() } else { case(line) };
-    let actual: Vec<String> = table.lines().map(is).collect();
+/// Recomputes each line of a table from its text before `separator`. Set `UPDATE_EXPECT` to rewrite the file.
+fn check_table(path: &str, separator: &str, case: impl Fn(&str) -> String) {
+    let table = std::fs::read_to_string(path).unwrap();
+    let recompute = |line: &str| if line.starts_with('#') { line.to_owned() } else { case(input(line, separator)) };
+    let actual: Vec<String> = table.lines().map(recompute).collect();
     if std::env::var_os("UPDATE_EXPECT").is_some() {
-        std::fs::write(TABLE, actual.join("\n") + "\n").unwrap();
-        return;
+        return std::fs::write(path, actual.join("\n") + "\n").unwrap();
     }
     for (expected, actual) in table.lines().zip(actual) {
         assert_eq!(actual, expected);
     }
 }
 
+fn input<'a>(line: &'a str, separator: &str) -> &'a str {
+    line.split_once(separator).map_or(line, |(text, _)| text)
+}
+
+#[test]
+fn the_table_of_cases() {
+    check_table(TABLE, SEPARATOR, |text| format!("{text}{SEPARATOR}{}", outcome(text)));
+}
+
 /// Printed canonical forms and syntax trees must parse back unchanged.
 #[test]
 fn canonical_texts_are_fixed_points() {
     for line in std::fs::read_to_string(TABLE).unwrap().lines().filter(|line| !line.starts_with('#')) {
-        let text = line.split_once(SEPARATOR).map_or(line, |(text, _)| text);
+        let text = input(line, SEPARATOR);
         let Ok(filter) = Filter::parse(text) else { continue };
         assert_eq!(Filter::parse(&filter.to_string()).as_ref(), Ok(&filter), "{text}");
         assert_eq!(filter.to_string().parse().as_ref(), Ok(&filter), "{text}");
@@ -71,7 +75,7 @@ fn errors_say_what_was_expected_and_show_the_place() {
 fn all_errors_render() {
     let mut kinds = std::collections::BTreeSet::new();
     for line in std::fs::read_to_string(TABLE).unwrap().lines().filter(|line| !line.starts_with('#')) {
-        let text = line.split_once(SEPARATOR).map_or(line, |(text, _)| text);
+        let text = input(line, SEPARATOR);
         let Err(error) = Filter::parse(text) else { continue };
         assert!(!error.expected.is_empty(), "{text}");
         assert!(text.get(error.span.clone()).is_some(), "{text}");
@@ -278,23 +282,12 @@ const TYPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/typed.txt");
 /// Each line holds an invalid text and, after an arrow, the suggested correction, which must parse.
 #[test]
 fn errors_hold_the_cure() {
-    let table = std::fs::read_to_string(TYPED).unwrap();
-    let answered = |line: &str| {
-        let typed = line.split_once(" ⇒ ").map_or(line, |(typed, _)| typed);
+    check_table(TYPED, " ⇒ ", |typed| {
         let message = Filter::parse(typed).expect_err(typed).message();
         let Some((_, hint)) = message.split_once(". Try: ") else { return typed.to_owned() };
         Filter::parse(hint).unwrap();
         format!("{typed} ⇒ {hint}")
-    };
-    let is = |line: &str| if line.starts_with('#') { line.to_owned() } else { answered(line) };
-    let actual: Vec<String> = table.lines().map(is).collect();
-    if std::env::var_os("UPDATE_EXPECT").is_some() {
-        std::fs::write(TYPED, actual.join("\n") + "\n").unwrap();
-        return;
-    }
-    for (expected, actual) in table.lines().zip(actual) {
-        assert_eq!(actual, expected);
-    }
+    });
 }
 
 #[test]

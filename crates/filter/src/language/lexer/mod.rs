@@ -2,7 +2,7 @@
 
 use super::suggest;
 use super::error::{ParseError, ParseErrorKind};
-use crate::{Limit, Limits};
+use crate::{Comparison, Limit, Limits};
 use std::borrow::Cow;
 use std::ops::Range;
 
@@ -30,12 +30,7 @@ pub(super) enum TokenKind<'a> {
     Star,
     Slash,
     Percent,
-    Equal,
-    NotEqual,
-    Less,
-    LessOrEqual,
-    Greater,
-    GreaterOrEqual,
+    Compare(Comparison),
     Open,
     Close,
     Comma,
@@ -114,10 +109,8 @@ pub(super) struct Lexer<'a> {
 
 impl<'a> Lexer<'a> {
     pub(super) fn new(source: &'a str, limits: &'a Limits) -> Result<Lexer<'a>, ParseError> {
-        limits.check(Limit::FilterText, source.len()).map_err(|excess| {
-            let span = excess.maximum..source.len();
-            ParseError::new(ParseErrorKind::Limit(excess), span, "")
-        })?;
+        let within_limit = limits.check(Limit::FilterText, source.len());
+        within_limit.map_err(|excess| ParseError::limit(excess, limits.maximum(Limit::FilterText)..source.len()))?;
         Ok(Lexer { source, position: 0, tokens: 0, limits })
     }
 
@@ -132,7 +125,7 @@ impl<'a> Lexer<'a> {
         self.tokens += 1;
         self.limits
             .check(Limit::Tokens, self.tokens)
-            .map_err(|excess| ParseError::new(ParseErrorKind::Limit(excess), start..start + first.len_utf8(), ""))?;
+            .map_err(|excess| ParseError::limit(excess, start..start + first.len_utf8()))?;
         let kind = match first {
             '\'' | '"' => TokenKind::String(self.quoted(first)?),
             '`' => self.quoted_name('`')?,
@@ -164,16 +157,16 @@ impl<'a> Lexer<'a> {
     fn symbol(&mut self, first: char) -> Result<TokenKind<'a>, ParseError> {
         const SYMBOLS: [(&str, TokenKind<'static>); 19] = [
             // Longer symbols must precede their prefixes.
-            ("==", TokenKind::Equal),
-            ("<>", TokenKind::NotEqual),
-            ("!=", TokenKind::NotEqual),
-            ("<=", TokenKind::LessOrEqual),
-            (">=", TokenKind::GreaterOrEqual),
+            ("==", TokenKind::Compare(Comparison::Eq)),
+            ("<>", TokenKind::Compare(Comparison::Ne)),
+            ("!=", TokenKind::Compare(Comparison::Ne)),
+            ("<=", TokenKind::Compare(Comparison::Le)),
+            (">=", TokenKind::Compare(Comparison::Ge)),
             ("||", TokenKind::Keyword(Keyword::Or)),
             ("&&", TokenKind::Keyword(Keyword::And)),
-            ("=", TokenKind::Equal),
-            ("<", TokenKind::Less),
-            (">", TokenKind::Greater),
+            ("=", TokenKind::Compare(Comparison::Eq)),
+            ("<", TokenKind::Compare(Comparison::Lt)),
+            (">", TokenKind::Compare(Comparison::Gt)),
             ("!", TokenKind::Keyword(Keyword::Not)),
             ("(", TokenKind::Open),
             (")", TokenKind::Close),
@@ -305,7 +298,7 @@ impl<'a> Lexer<'a> {
     fn attribute(&self, start: usize, name: Cow<'a, str>) -> Result<TokenKind<'a>, ParseError> {
         match self.limits.check(Limit::AttributeName, name.len()) {
             Ok(()) => Ok(TokenKind::Attribute(name)),
-            Err(excess) => Err(ParseError::new(ParseErrorKind::Limit(excess), start..self.position, "")),
+            Err(excess) => Err(ParseError::limit(excess, start..self.position)),
         }
     }
 

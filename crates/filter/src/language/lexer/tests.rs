@@ -51,18 +51,9 @@ fn strings_double_their_quote() {
 
 #[test]
 fn numbers() {
-    assert_eq!(
-        kinds("1 1.5 1. .5 1e3 1.5E-3 .5e+1").unwrap(),
-        [
-            TokenKind::Integer("1"),
-            TokenKind::Float("1.5"),
-            TokenKind::Float("1."),
-            TokenKind::Float(".5"),
-            TokenKind::Float("1e3"),
-            TokenKind::Float("1.5E-3"),
-            TokenKind::Float(".5e+1")
-        ]
-    );
+    assert_eq!(kinds("1").unwrap(), [TokenKind::Integer("1")]);
+    let floats = ["1.5", "1.", ".5", "1e3", "1.5E-3", ".5e+1"];
+    assert_eq!(kinds(&floats.join(" ")).unwrap(), floats.map(TokenKind::Float));
     for bad in ["1a", "1.2.3", ".5.", "1e", "1e+", ".3e", "0x10", "1_000", "5.and"] {
         assert_eq!(kinds(bad).unwrap_err().kind, ParseErrorKind::MalformedNumber(bad.to_owned()));
     }
@@ -70,31 +61,11 @@ fn numbers() {
 
 #[test]
 fn symbols_need_no_spaces() {
-    use TokenKind::{Close, Comma, Equal, Greater, GreaterOrEqual, Less, LessOrEqual, Minus, NotEqual, Open};
-    use TokenKind::{Percent, Plus, Slash, Star};
+    use Comparison::{Eq, Ge, Gt, Le, Lt, Ne};
+    use TokenKind::{Close, Comma, Compare, Minus, Open, Percent, Plus, Slash, Star};
     let not = TokenKind::Keyword(Keyword::Not);
-    assert_eq!(
-        kinds("===<><=<>=>!=!(),-+*/%").unwrap(),
-        [
-            Equal,
-            Equal,
-            NotEqual,
-            LessOrEqual,
-            NotEqual,
-            Equal,
-            Greater,
-            NotEqual,
-            not,
-            Open,
-            Close,
-            Comma,
-            Minus,
-            Plus,
-            Star,
-            Slash,
-            Percent
-        ]
-    );
-    assert_eq!(kinds("<").unwrap(), [Less]);
-    assert_eq!(kinds(">=").unwrap(), [GreaterOrEqual]);
+    let tokens = kinds("===<><=<>=>!=!(),-+*/%").unwrap();
+    assert_eq!(tokens[..8], [Eq, Eq, Ne, Le, Ne, Eq, Gt, Ne].map(Compare));
+    assert_eq!(tokens[8..], [not, Open, Close, Comma, Minus, Plus, Star, Slash, Percent]);
+    assert_eq!(kinds("< >=").unwrap(), [Lt, Ge].map(Compare));
 }

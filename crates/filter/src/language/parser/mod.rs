@@ -159,7 +159,7 @@ impl<'a> Parser<'a> {
         let span = self.token.span.clone();
         self.limits
             .check(Limit::Nesting, self.nesting + 1)
-            .map_err(|excess| ParseError::new(ParseErrorKind::Limit(excess), span.clone(), ""))?;
+            .map_err(|excess| ParseError::limit(excess, span.clone()))?;
         self.require(&TokenKind::Open, "`(`")?;
         self.nesting += 1;
         Ok(span.start)
@@ -184,21 +184,16 @@ impl<'a> Parser<'a> {
     }
 
     fn attribute(&mut self, expected: &str) -> Result<(String, Range<usize>), ParseError> {
-        match &self.token.kind {
-            TokenKind::Attribute(_) => match self.advance()? {
-                Token { kind: TokenKind::Attribute(name), span } => Ok((name.into_owned(), span)),
-                _ => Err(self.unexpected(expected)),
-            },
-            _ => Err(self.unexpected(expected)),
-        }
+        let TokenKind::Attribute(text) = &self.token.kind else { return Err(self.unexpected(expected)) };
+Ok((text.to_string(), self.advance()?.span))
     }
 
     /// Parses the test that follows an operand. Returns the operand unchanged if there is none.
     fn said_of(&mut self, subject: Operand) -> Result<Node, ParseError> {
-        if let Some(comparison) = comparison(&self.token.kind) {
+        if let TokenKind::Compare(comparison) = self.token.kind {
             self.advance()?;
             let other = self.operand()?;
-            if self::comparison(&self.token.kind).is_some() {
+            if let TokenKind::Compare(_) = self.token.kind {
                 return Err(self.unexpected("AND before the next comparison, or BETWEEN"));
             }
             return compare(subject, comparison, other, self.source).map(Node::Condition);
@@ -239,7 +234,7 @@ impl<'a> Parser<'a> {
             let operand = self.operand()?;
             self.limits
                 .check(Limit::InValues, values.len() + others.len() + 1)
-                .map_err(|excess| ParseError::new(ParseErrorKind::Limit(excess), operand.span(), ""))?;
+                .map_err(|excess| ParseError::limit(excess, operand.span()))?;
             match operand {
                 Operand::Literal { value, .. } => values.push(value),
                 other => others.push(compare(subject.clone(), Comparison::Eq, other, self.source)?),
@@ -316,13 +311,8 @@ impl<'a> Parser<'a> {
     }
 
     fn string(&mut self, expected: &str) -> Result<(String, Range<usize>), ParseError> {
-        match &self.token.kind {
-            TokenKind::String(_) => match self.advance()? {
-                Token { kind: TokenKind::String(text), span } => Ok((text.into_owned(), span)),
-                _ => Err(self.unexpected(expected)),
-            },
-            _ => Err(self.unexpected(expected)),
-        }
+        let TokenKind::String(text) = &self.token.kind else { return Err(self.unexpected(expected)) };
+Ok((text.to_string(), self.advance()?.span))
     }
 }
 
@@ -336,18 +326,6 @@ fn quote(text: &str) -> String {
 
 fn negate_if(negated: bool, condition: Condition) -> Condition {
     if negated { Condition::Not(Box::new(condition)) } else { condition }
-}
-
-fn comparison(kind: &TokenKind<'_>) -> Option<Comparison> {
-    match kind {
-        TokenKind::Equal => Some(Comparison::Eq),
-        TokenKind::NotEqual => Some(Comparison::Ne),
-        TokenKind::Less => Some(Comparison::Lt),
-        TokenKind::LessOrEqual => Some(Comparison::Le),
-        TokenKind::Greater => Some(Comparison::Gt),
-        TokenKind::GreaterOrEqual => Some(Comparison::Ge),
-        _ => None,
-    }
 }
 
 fn order_of_booleans(span: Range<usize>) -> ParseError {

@@ -41,7 +41,7 @@ impl Operand {
 
     fn into_formula(self) -> Result<Formula, ParseError> {
         let span = self.span();
-        Formula::new(self.into_steps()).map_err(|excess| ParseError::new(ParseErrorKind::Limit(excess), span, ""))
+        Formula::new(self.into_steps()).map_err(|excess| ParseError::limit(excess, span))
     }
 
     /// Returns the operand's type, if it is known without an event.

@@ -78,12 +78,8 @@ fn applied(operation: Operation, operands: Parts) -> (String, Rank) {
         Operation::Remainder => ("%", Rank::Product),
         Operation::Equal => ("=", Rank::Comparison),
         Operation::Less => ("<", Rank::Comparison),
-        Operation::Negate
-        | Operation::Abs
-        | Operation::Length
-        | Operation::Lower
-        | Operation::Upper
-        | Operation::Distance => ("-", Rank::Signed),
+        // Functions were handled above, which leaves negation.
+_ => ("-", Rank::Signed),
     };
     let part = |(text, own): &(String, Rank), least| if *own < least { format!("({text})") } else { text.clone() };
     match &operands[..] {

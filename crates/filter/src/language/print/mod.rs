@@ -362,19 +362,8 @@ fn like(attribute: &str, not: &str, pattern: &Pattern) -> Piece {
         PatternKind::Contains(part) => format!("{attribute} {not}CONTAINS {}", string_literal(part)),
         PatternKind::Like(symbols) => {
             let needs_escape = symbols.iter().any(|symbol| matches!(symbol, Symbol::Char('%' | '_')));
-            let mut text = String::new();
-            for symbol in symbols {
-                match symbol {
-                    Symbol::Char(character) => {
-                        if needs_escape && matches!(character, '%' | '_' | '\\') {
-                            text.push('\\');
-                        }
-                        text.push(*character);
-                    }
-                    Symbol::One => text.push('_'),
-                    Symbol::Many => text.push('%'),
-                }
-            }
+            // `Display` always escapes backslashes, which are ordinary characters without an ESCAPE clause.
+            let text = if needs_escape { pattern.to_string() } else { pattern.to_string().replace(r"\\", r"\") };
             let escape = if needs_escape { " ESCAPE '\\'" } else { "" };
             format!("{attribute} {not}LIKE {}{escape}", string_literal(&text))
         }
