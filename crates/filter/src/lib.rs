@@ -10,9 +10,9 @@
 
 mod codec;
 mod event;
-mod inline_vec;
 mod filter;
 mod formula;
+mod inline_vec;
 mod json;
 mod language;
 mod limits;
@@ -30,7 +30,9 @@ mod value;
 pub use codec::DecodeError;
 pub use event::{Attributes, Event, EventBuilder, EventError, RawAttribute, RawAttributes, RawText, RawValue};
 pub use filter::{Conjunction, Constraint, Filter, FilterBuilder, Test};
-pub use formula::{Constants, Formula, FormulaTest, Outline, Room};
+/// Old name of [`OutlineScratch`].
+pub use formula::OutlineScratch as Room;
+pub use formula::{Constants, Formula, FormulaTest, Outline, OutlineScratch};
 pub use json::{JsonError, JsonEvent, JsonEvents, JsonReader, JsonScanner, JsonWarning};
 pub use language::{Explanation, Expression, Operator, ParseError, ParseErrorKind, Warning, WarningKind};
 pub use limits::{Limit, LimitExceeded, Limits};

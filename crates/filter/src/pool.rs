@@ -12,16 +12,16 @@ use std::ops::Deref;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
 /// The pool is sharded to keep resizes short and lock contention low.
-const PARTS: usize = 1024;
+const SHARDS: usize = 1024;
 
-type Part = HashTable<triomphe::Arc<Said>>;
+type Shard = HashTable<triomphe::Arc<ConstraintData>>;
 
-static POOL: [Mutex<Option<Part>>; PARTS] = [const { Mutex::new(None) }; PARTS];
+static POOL: [Mutex<Option<Shard>>; SHARDS] = [const { Mutex::new(None) }; SHARDS];
 /// The seed is random per process, so clients cannot craft constraints with colliding hashes.
 static HASHER: LazyLock<foldhash::quality::RandomState> = LazyLock::new(Default::default);
 
 /// The content of a constraint.
-pub(crate) struct Said {
+pub(crate) struct ConstraintData {
     /// Hash of the attribute and the test. It differs between processes.
     pub(crate) hash: u32,
     is_pooled: bool,
@@ -31,50 +31,60 @@ pub(crate) struct Said {
 
 /// A counted reference to a constraint's content.
 #[derive(Clone)]
-pub(crate) struct Shared(triomphe::Arc<Said>);
+pub(crate) struct SharedConstraint(triomphe::Arc<ConstraintData>);
 
 fn hash_of(attribute: &str, test: &Test) -> u32 {
     HASHER.hash_one((attribute, test)) as u32
 }
 
-fn part_of(hash: u32) -> MutexGuard<'static, Option<Part>> {
-    POOL[hash as usize % PARTS].lock().unwrap_or_else(PoisonError::into_inner)
+fn lock_shard(hash: u32) -> MutexGuard<'static, Option<Shard>> {
+    POOL[hash as usize % SHARDS].lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the hash for use within a shard. The table uses the lowest and the highest bits.
-fn place_of(hash: u32) -> u64 {
-    u64::from(hash) << 32 | u64::from(hash / PARTS as u32)
+fn table_hash(hash: u32) -> u64 {
+    u64::from(hash) << 32 | u64::from(hash / SHARDS as u32)
 }
 
-impl Said {
-    fn says(&self, hash: u32, attribute: &str, test: &Test) -> bool {
+impl ConstraintData {
+    fn has_content(&self, hash: u32, attribute: &str, test: &Test) -> bool {
         self.hash == hash && *self.attribute == *attribute && self.test == *test
     }
 }
 
-impl Shared {
+impl SharedConstraint {
     /// Creates a constraint outside the pool, shared only by its clones.
-    pub(crate) fn new(attribute: Arc<str>, test: Test) -> Shared {
-        Shared(triomphe::Arc::new(Said { hash: hash_of(&attribute, &test), is_pooled: false, attribute, test }))
+    pub(crate) fn new(attribute: Arc<str>, test: Test) -> SharedConstraint {
+        SharedConstraint(triomphe::Arc::new(ConstraintData {
+            hash: hash_of(&attribute, &test),
+            is_pooled: false,
+            attribute,
+            test,
+        }))
     }
 
     /// Returns the pooled constraint with this content, inserting it if necessary.
-    pub(crate) fn pooled(attribute: &str, test: Test) -> Shared {
+    pub(crate) fn pooled(attribute: &str, test: Test) -> SharedConstraint {
         let hash = hash_of(attribute, &test);
-        let mut part = part_of(hash);
-        let part = part.get_or_insert_default();
-        if let Some(known) = part.find(place_of(hash), |known| known.says(hash, attribute, &test)) {
-            return Shared(known.clone());
+        let mut shard = lock_shard(hash);
+        let shard = shard.get_or_insert_default();
+        if let Some(known) = shard.find(table_hash(hash), |known| known.has_content(hash, attribute, &test)) {
+            return SharedConstraint(known.clone());
         }
-        if part.len() == part.capacity() {
+        if shard.len() == shard.capacity() {
             // If the last two users drop an entry concurrently, neither removes it. Collect such entries before
             // growing.
-            part.retain(|known| !known.is_unique());
+            shard.retain(|known| !known.is_unique());
         }
         // Clone the name only for a new entry, because changing its reference count invalidates other cores' caches.
-        let said = triomphe::Arc::new(Said { hash, is_pooled: true, attribute: name_cache::intern(attribute), test });
-        part.insert_unique(place_of(hash), said.clone(), |known| place_of(known.hash));
-        Shared(said)
+        let data = triomphe::Arc::new(ConstraintData {
+            hash,
+            is_pooled: true,
+            attribute: name_cache::intern(attribute),
+            test,
+        });
+        shard.insert_unique(table_hash(hash), data.clone(), |known| table_hash(known.hash));
+        SharedConstraint(data)
     }
 
     /// Returns whether this is the only reference apart from the pool's.
@@ -83,19 +93,19 @@ impl Shared {
     }
 
     fn leave_pool(&self) {
-        let mut part = part_of(self.hash);
+        let mut shard = lock_shard(self.hash);
         // Another thread may have taken the entry from the pool before the lock was acquired.
-        let Some(part) = part.as_mut().filter(|_| self.is_last()) else { return };
-        if let Ok(entry) = part.find_entry(place_of(self.hash), |known| triomphe::Arc::ptr_eq(known, &self.0)) {
+        let Some(shard) = shard.as_mut().filter(|_| self.is_last()) else { return };
+        if let Ok(entry) = shard.find_entry(table_hash(self.hash), |known| triomphe::Arc::ptr_eq(known, &self.0)) {
             entry.remove();
         }
-        if part.len() <= part.capacity() / 8 {
-            part.shrink_to(2 * part.len(), |known| place_of(known.hash));
+        if shard.len() <= shard.capacity() / 8 {
+            shard.shrink_to(2 * shard.len(), |known| table_hash(known.hash));
         }
     }
 }
 
-impl Drop for Shared {
+impl Drop for SharedConstraint {
     fn drop(&mut self) {
         if self.is_last() {
             self.leave_pool();
@@ -103,25 +113,25 @@ impl Drop for Shared {
     }
 }
 
-impl Deref for Shared {
-    type Target = Said;
+impl Deref for SharedConstraint {
+    type Target = ConstraintData;
 
     #[inline]
-    fn deref(&self) -> &Said {
+    fn deref(&self) -> &ConstraintData {
         &self.0
     }
 }
 
-impl PartialEq for Shared {
-    fn eq(&self, other: &Shared) -> bool {
-        triomphe::Arc::ptr_eq(&self.0, &other.0) || self.says(other.hash, &other.attribute, &other.test)
+impl PartialEq for SharedConstraint {
+    fn eq(&self, other: &SharedConstraint) -> bool {
+        triomphe::Arc::ptr_eq(&self.0, &other.0) || self.has_content(other.hash, &other.attribute, &other.test)
     }
 }
 
-impl Eq for Shared {}
+impl Eq for SharedConstraint {}
 
-impl Ord for Shared {
-    fn cmp(&self, other: &Shared) -> Ordering {
+impl Ord for SharedConstraint {
+    fn cmp(&self, other: &SharedConstraint) -> Ordering {
         match triomphe::Arc::ptr_eq(&self.0, &other.0) {
             true => Ordering::Equal,
             false => (&self.attribute, &self.test).cmp(&(&other.attribute, &other.test)),
@@ -129,8 +139,8 @@ impl Ord for Shared {
     }
 }
 
-impl PartialOrd for Shared {
-    fn partial_cmp(&self, other: &Shared) -> Option<Ordering> {
+impl PartialOrd for SharedConstraint {
+    fn partial_cmp(&self, other: &SharedConstraint) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
@@ -146,12 +156,13 @@ mod tests {
         let name = name_cache::intern("only in this test");
         let in_memory = || Arc::strong_count(&name) - 2;
         let test = |number: i64| Test::compare(Comparison::Ge, number % 10_000);
-        let mut all: Vec<Shared> = (0..30_000).map(|number| Shared::pooled(&name, test(number))).collect();
+        let mut all: Vec<SharedConstraint> =
+            (0..30_000).map(|number| SharedConstraint::pooled(&name, test(number))).collect();
         assert_eq!(in_memory(), 10_000);
-        assert!((0..).zip(&all).all(|(number, pooled)| *pooled == Shared::new(name.clone(), test(number))));
+        assert!((0..).zip(&all).all(|(number, pooled)| *pooled == SharedConstraint::new(name.clone(), test(number))));
         all.truncate(100);
         assert_eq!(in_memory(), 100);
-        all.push(Shared::pooled(&name, test(7)));
+        all.push(SharedConstraint::pooled(&name, test(7)));
         assert_eq!(in_memory(), 100);
         all.clear();
         assert_eq!(in_memory(), 0);

@@ -1,7 +1,7 @@
 //! Generators for property tests. The domains are small so that filters overlap: a few values and their immediate
 //! neighbours. Each generated test comes with a syntax tree whose direct evaluation is the oracle.
 
-use crate::set::Line;
+use crate::set::DiscreteOrder;
 use crate::{Comparison, Event, Number, Operator, Test, Timestamp, Value, ValueRef};
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -53,7 +53,8 @@ impl Spelling {
 
     /// Evaluates the tree with the reference evaluator, which shares no code with the set algebra.
     pub(crate) fn holds(&self, value: Option<ValueRef<'_>>) -> bool {
-        let is = |comparison, operand: &Value| Operator::Compare(comparison, operand.clone()).evaluate(value) == Some(true);
+        let is =
+            |comparison, operand: &Value| Operator::Compare(comparison, operand.clone()).evaluate(value) == Some(true);
         let fits = |pattern: &str| Operator::Like { pattern: pattern.to_owned(), escape: None }.evaluate(value);
         match self {
             Spelling::Absent => value.is_none(),
@@ -133,10 +134,12 @@ pub(crate) fn cases(cases: u32) -> ProptestConfig {
 
 /// Generates events in which each name is absent or has one of `values`.
 pub(crate) fn event(names: [&'static str; 3], values: Vec<Value>, presence: f64) -> impl Strategy<Value = Event> {
-    proptest::collection::vec(proptest::option::weighted(presence, select(values)), names.len()).prop_map(move |values| {
-        let attributes = names.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?)));
-        attributes.fold(Event::builder(), |builder, (name, value)| builder.attribute(name, value)).build().unwrap()
-    })
+    proptest::collection::vec(proptest::option::weighted(presence, select(values)), names.len()).prop_map(
+        move |values| {
+            let attributes = names.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?)));
+            attributes.fold(Event::builder(), |builder, (name, value)| builder.attribute(name, value)).build().unwrap()
+        },
+    )
 }
 
 fn operand() -> impl Strategy<Value = Value> + Clone {

@@ -2,7 +2,6 @@
 
 use crate::{Number, Timestamp};
 
-
 /// An owned attribute value. Filters treat integers and floats as one type and compare them mathematically.
 ///
 /// `==` compares variants, so `Int(1)` differs from `Float(1.0)`. Filters use the equality of
@@ -77,8 +76,8 @@ impl<'a> ValueRef<'a> {
     pub fn as_i64(self) -> Option<i64> {
         match self {
             ValueRef::Int(value) => Some(value),
-ValueRef::Float(value) if let ValueRef::Int(whole) = Number::from_f64(value)?.to_value() => Some(whole),
-ValueRef::Float(_) | ValueRef::Bool(_) | ValueRef::String(_) | ValueRef::Time(_) => None,
+            ValueRef::Float(value) if let ValueRef::Int(whole) = Number::from_f64(value)?.to_value() => Some(whole),
+            ValueRef::Float(_) | ValueRef::Bool(_) | ValueRef::String(_) | ValueRef::Time(_) => None,
         }
     }
 

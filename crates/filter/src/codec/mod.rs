@@ -28,14 +28,16 @@
 mod formula;
 
 use crate::pattern::{Like, Pattern};
-use crate::pool::Shared;
-use crate::set::{BoolSet, Interval, Intervals, Line, NumberSet, StringSet, StringTerm, TimeSet, prefix_interval};
+use crate::pool::SharedConstraint;
+use crate::set::{
+    BoolSet, DiscreteOrder, Interval, Intervals, NumberSet, StringSet, StringTerm, TimeSet, prefix_interval,
+};
 use crate::{Conjunction, Constraint, Filter, Limit, Number, Test, Timestamp, ValueRef, ValueSet};
 
 /// The layout version for filters without formulas.
 const VERSION: u8 = 1;
 /// The layout version that adds formula tests to each conjunction.
-const WITH_FORMULAS: u8 = 2;
+const VERSION_WITH_FORMULAS: u8 = 2;
 
 const ABSENT: u8 = 0;
 const PRESENT: u8 = 1;
@@ -58,7 +60,7 @@ const ALL_STARTING_WITH: u8 = 2;
 const UP_TO: u8 = 3;
 
 /// Maximum capacity reserved for a list before its items are read. Most lists have one or two items.
-const FEW: usize = 4;
+const MAX_PREALLOCATED_ITEMS: usize = 4;
 
 /// The error returned when bytes are not a valid encoded filter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,22 +82,22 @@ impl Filter {
     /// expressions.
     pub fn bytes_at_most(&self) -> usize {
         /// Upper bound on the encoded size of a count, a length or a number.
-        const VARINT: usize = 10;
+        const MAX_VARINT_BYTES: usize = 10;
         let of_set = |set: &ValueSet| {
             let strings =
                 set.strings().intervals.iter().map(|it| it.start.len() + it.end.as_deref().map_or(0, str::len));
             let intervals = set.numbers().intervals().len() + set.times().intervals().len() + strings.len();
-            intervals * (1 + 3 * VARINT) + strings.sum::<usize>()
+            intervals * (1 + 3 * MAX_VARINT_BYTES) + strings.sum::<usize>()
         };
-        let mut bytes = 1 + VARINT;
+        let mut bytes = 1 + MAX_VARINT_BYTES;
         for conjunction in self.conjunctions() {
             if conjunction.has_patterns() || !conjunction.formulas().is_empty() {
                 return usize::MAX;
             }
-            bytes += VARINT;
+            bytes += MAX_VARINT_BYTES;
             for constraint in conjunction.constraints() {
                 let values = if let Test::In(set) = constraint.test() { of_set(set) } else { 0 };
-                bytes += VARINT + constraint.attribute().len() + 1 + values;
+                bytes += MAX_VARINT_BYTES + constraint.attribute().len() + 1 + values;
             }
         }
         bytes
@@ -141,7 +143,7 @@ impl Conjunction {
 /// Returns the oldest layout version that can encode the conjunctions.
 fn version_for(conjunctions: &[Conjunction]) -> u8 {
     let has_formulas = conjunctions.iter().any(|conjunction| !conjunction.formulas().is_empty());
-    if has_formulas { WITH_FORMULAS } else { VERSION }
+    if has_formulas { VERSION_WITH_FORMULAS } else { VERSION }
 }
 
 struct Writer(Vec<u8>);
@@ -178,7 +180,9 @@ impl Writer {
     ) {
         let items = items.into_iter();
         self.varint(items.len() as u64);
-        for item in items { write(self, item); }
+        for item in items {
+            write(self, item);
+        }
     }
 
     fn conjunction(&mut self, conjunction: &Conjunction, version: u8) {
@@ -190,7 +194,7 @@ impl Writer {
                 Test::In(set) => writer.set(set),
             }
         });
-        if version == WITH_FORMULAS {
+        if version == VERSION_WITH_FORMULAS {
             self.list(conjunction.formulas(), Writer::formula_test);
         }
     }
@@ -285,7 +289,7 @@ impl<'a> Reader<'a> {
         }
         let mut reader = Reader { rest: bytes, version: 0, patterns: 0, steps: 0 };
         reader.version = reader.byte()?;
-        let is_known = [VERSION, WITH_FORMULAS].contains(&reader.version);
+        let is_known = [VERSION, VERSION_WITH_FORMULAS].contains(&reader.version);
         if is_known { Ok(reader) } else { Err(DecodeError("unknown version")) }
     }
 
@@ -328,7 +332,8 @@ impl<'a> Reader<'a> {
     /// Reads a counted list. Every item takes at least one byte, so a forged count fails at the end of the input.
     fn list<T>(&mut self, read: impl Fn(&mut Self) -> Result<T, DecodeError>) -> Result<Vec<T>, DecodeError> {
         let count = self.varint()?;
-        let mut items = Vec::with_capacity(usize::try_from(count).unwrap_or(FEW).min(FEW));
+        let mut items =
+            Vec::with_capacity(usize::try_from(count).unwrap_or(MAX_PREALLOCATED_ITEMS).min(MAX_PREALLOCATED_ITEMS));
         for _ in 0..count {
             items.push(read(self)?);
         }
@@ -342,7 +347,7 @@ impl<'a> Reader<'a> {
             return Err(NOT_CANONICAL);
         }
         let conjunction = Conjunction::from_sorted(constraints);
-        if self.version == WITH_FORMULAS { self.formulas(conjunction) } else { Ok(conjunction) }
+        if self.version == VERSION_WITH_FORMULAS { self.formulas(conjunction) } else { Ok(conjunction) }
     }
 
     fn constraint(&mut self) -> Result<Constraint, DecodeError> {
@@ -353,7 +358,7 @@ impl<'a> Reader<'a> {
         if attribute.len() > Limit::AttributeName.default_maximum() {
             return Err(DecodeError("an attribute's name is too long"));
         }
-        Ok(Constraint(Shared::pooled(attribute, self.test()?)))
+        Ok(Constraint(SharedConstraint::pooled(attribute, self.test()?)))
     }
 
     fn test(&mut self) -> Result<Test, DecodeError> {
@@ -371,7 +376,7 @@ impl<'a> Reader<'a> {
         let times = if parts & HAS_TIMES != 0 { self.intervals(Reader::times)? } else { Intervals::none() };
         let intervals = if parts & HAS_STRINGS != 0 { self.intervals(Reader::strings)? } else { Intervals::none() };
         let strings = if parts & HAS_TERMS != 0 { self.terms(intervals)? } else { intervals.into() };
-        Ok(ValueSet::of_parts(bools, NumberSet(numbers), TimeSet(times), strings))
+        Ok(ValueSet::from_parts(bools, NumberSet(numbers), TimeSet(times), strings))
     }
 
     /// Reads the pattern terms of a string set whose intervals have already been read.
@@ -391,7 +396,7 @@ impl<'a> Reader<'a> {
         Ok(strings)
     }
 
-    fn intervals<P: Line>(
+    fn intervals<P: DiscreteOrder>(
         &mut self,
         read: impl Fn(&mut Self) -> Result<Interval<P>, DecodeError>,
     ) -> Result<Intervals<P>, DecodeError> {

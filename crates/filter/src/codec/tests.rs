@@ -31,7 +31,7 @@ proptest! {
     #![proptest_config(samples::cases(10_000))]
 
     #[test]
-    fn what_is_written_is_read(filter in filter(), conjunction in conjunction()) {
+    fn encoding_round_trips(filter in filter(), conjunction in conjunction()) {
         prop_assert!(filter.to_bytes().len() <= filter.bytes_at_most());
         prop_assert_eq!(Filter::from_bytes(&filter.to_bytes()), Ok(filter));
         prop_assert_eq!(Conjunction::from_bytes(&conjunction.to_bytes()), Ok(conjunction));
@@ -86,7 +86,7 @@ fn refuses() {
     for (bytes, reason) in [
         (vec![], "cut short"),
         (vec![3, 0], "unknown version"),
-        (vec![WITH_FORMULAS, 0], "not in canonical form"),
+        (vec![VERSION_WITH_FORMULAS, 0], "not in canonical form"),
         (vec![VERSION, 0, 0], "bytes are left over"),
         (vec![VERSION, 0x80, 0], "not in canonical form"),
         (vec![VERSION, 2, 0, 0], "not in canonical form"),
@@ -134,7 +134,7 @@ fn limits_hold() {
 fn changed_bytes_of_formulas_are_refused_or_canonical() {
     let text = "kind = 'x' AND price * quantity / 2.5 > 1000 AND LOWER(name) LIKE '%a_' AND a < b AND DISTANCE(a, b, 1, -2) < 5";
     let bytes = Filter::parse(text).unwrap().to_bytes();
-    assert_eq!(bytes[0], WITH_FORMULAS);
+    assert_eq!(bytes[0], VERSION_WITH_FORMULAS);
     for index in 1..bytes.len() {
         for value in (0..32).chain([0x7f, 0x80, 0xff]) {
             let mut changed = bytes.clone();

@@ -43,12 +43,12 @@ mod tests;
 pub use raw::{RawAttribute, RawAttributes, RawText, RawValue};
 
 const VERSION: u8 = 1;
-const HEADER: usize = 12;
+const HEADER_BYTES: usize = 12;
 /// Size of a table entry, which is an attribute's overhead in addition to its name and string.
-pub(crate) const ENTRY: usize = 12;
+pub(crate) const ENTRY_BYTES: usize = 12;
 
 /// An event with more attributes than this is wide; see [`Event::is_wide`].
-const NARROW: usize = 256;
+const WIDE_THRESHOLD: usize = 256;
 
 const CLASS_BOOL: u8 = 0;
 const CLASS_INT: u8 = 1;
@@ -146,7 +146,7 @@ impl Event {
     #[inline]
     pub fn raw_attributes(&self) -> RawAttributes<'_> {
         let table = self.parts().0;
-        let text = self.bytes.get(HEADER + table.len() * ENTRY..).unwrap_or_default();
+        let text = self.bytes.get(HEADER_BYTES + table.len() * ENTRY_BYTES..).unwrap_or_default();
         RawAttributes { table: table.iter(), text }
     }
 
@@ -159,13 +159,13 @@ impl Event {
     /// the session or link that carries it.
     #[inline]
     pub fn is_wide(&self) -> bool {
-        self.attribute_count() > NARROW
+        self.attribute_count() > WIDE_THRESHOLD
     }
 
     /// Returns the payload, which shares the event's memory.
     pub fn payload(&self) -> Bytes {
         let (table, text) = self.parts();
-        self.bytes.slice(HEADER + table.len() * ENTRY + text.len()..)
+        self.bytes.slice(HEADER_BYTES + table.len() * ENTRY_BYTES + text.len()..)
     }
 
     /// Returns a copy with the same attributes and a different payload. Use it to publish many events that differ only
@@ -177,7 +177,7 @@ impl Event {
         limits.check(Limit::Payload, payload.len())?;
         let (table, text) = self.parts();
         let header = Header { count: table.len(), text: text.len(), payload: payload.len() };
-        let mut bytes = Vec::with_capacity(HEADER + table.len() * ENTRY + text.len() + payload.len());
+        let mut bytes = Vec::with_capacity(HEADER_BYTES + table.len() * ENTRY_BYTES + text.len() + payload.len());
         bytes.extend_from_slice(&header.to_bytes());
         bytes.extend_from_slice(table.as_flattened());
         bytes.extend_from_slice(text);
@@ -193,11 +193,11 @@ impl Event {
 
     /// Returns the table and the text. The bytes were validated on construction, so the fallbacks are unreachable.
     #[inline]
-    fn parts(&self) -> (&[[u8; ENTRY]], &[u8]) {
-        let Some((header, rest)) = self.bytes.split_first_chunk::<HEADER>() else { return (&[], &[]) };
+    fn parts(&self) -> (&[[u8; ENTRY_BYTES]], &[u8]) {
+        let Some((header, rest)) = self.bytes.split_first_chunk::<HEADER_BYTES>() else { return (&[], &[]) };
         let header = Header::read(header);
-        let Some((table, rest)) = rest.split_at_checked(header.count * ENTRY) else { return (&[], &[]) };
-        (table.as_chunks::<ENTRY>().0, rest.get(..header.text).unwrap_or_default())
+        let Some((table, rest)) = rest.split_at_checked(header.count * ENTRY_BYTES) else { return (&[], &[]) };
+        (table.as_chunks::<ENTRY_BYTES>().0, rest.get(..header.text).unwrap_or_default())
     }
 
     /// Encodes attributes given in any order. Sorts `attributes` in place.
@@ -217,12 +217,12 @@ impl Event {
             }
             text += name.len() + if let ValueRef::String(string) = value { string.len() } else { 0 };
         }
-        limits.check(Limit::AttributeData, attributes.len() * ENTRY + text)?;
+        limits.check(Limit::AttributeData, attributes.len() * ENTRY_BYTES + text)?;
         if let Some(pair) = attributes.windows(2).find(|pair| pair[0].0 == pair[1].0) {
             return Err(EventError::DuplicateAttribute(pair[0].0.to_owned()));
         }
 
-        let mut bytes = Vec::with_capacity(HEADER + attributes.len() * ENTRY + text + payload.len());
+        let mut bytes = Vec::with_capacity(HEADER_BYTES + attributes.len() * ENTRY_BYTES + text + payload.len());
         bytes.extend_from_slice(&Header { count: attributes.len(), text, payload: payload.len() }.to_bytes());
         let mut start = 0;
         for (name, value) in attributes.iter() {
@@ -289,7 +289,7 @@ impl EventBuilder {
 /// An iterator over the attributes of an event, sorted by name. See [`Event::attributes`].
 #[derive(Clone, Debug)]
 pub struct Attributes<'a> {
-    table: std::slice::Iter<'a, [u8; ENTRY]>,
+    table: std::slice::Iter<'a, [u8; ENTRY_BYTES]>,
     text: &'a str,
 }
 
@@ -319,7 +319,7 @@ struct Header {
 }
 
 impl Header {
-    fn read(bytes: &[u8; HEADER]) -> Header {
+    fn read(bytes: &[u8; HEADER_BYTES]) -> Header {
         let [_, _, c0, c1, t0, t1, t2, t3, p0, p1, p2, p3] = *bytes;
         Header {
             count: u16::from_le_bytes([c0, c1]) as usize,
@@ -329,7 +329,7 @@ impl Header {
     }
 
     /// The casts cannot truncate, because the limits bound all three lengths.
-    fn to_bytes(&self) -> [u8; HEADER] {
+    fn to_bytes(&self) -> [u8; HEADER_BYTES] {
         let [c0, c1] = (self.count as u16).to_le_bytes();
         let [t0, t1, t2, t3] = (self.text as u32).to_le_bytes();
         let [p0, p1, p2, p3] = (self.payload as u32).to_le_bytes();
@@ -338,7 +338,7 @@ impl Header {
 }
 
 /// One entry of the table.
-struct Entry<'a>(&'a [u8; ENTRY]);
+struct Entry<'a>(&'a [u8; ENTRY_BYTES]);
 
 impl Entry<'_> {
     /// Returns the offset of the name in the text.
@@ -386,7 +386,7 @@ impl Entry<'_> {
 }
 
 /// Encodes a table entry. The casts cannot truncate, because the limits bound the offset and the length.
-fn entry(start: usize, name: &str, value: &ValueRef<'_>) -> [u8; ENTRY] {
+fn entry(start: usize, name: &str, value: &ValueRef<'_>) -> [u8; ENTRY_BYTES] {
     let (class, word) = match *value {
         ValueRef::Bool(value) => (CLASS_BOOL, value as u64),
         ValueRef::Int(value) => (CLASS_INT, value as u64),
@@ -402,7 +402,7 @@ fn entry(start: usize, name: &str, value: &ValueRef<'_>) -> [u8; ENTRY] {
 /// Validates bytes against the layout in the module documentation.
 fn check(bytes: &[u8], limits: &Limits) -> Result<(), EventError> {
     let malformed = |what| Err(EventError::Malformed(what));
-    let Some((header, rest)) = bytes.split_first_chunk::<HEADER>() else { return malformed("header cut short") };
+    let Some((header, rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else { return malformed("header cut short") };
     if header[0] != VERSION {
         return malformed("unknown version");
     }
@@ -411,12 +411,12 @@ fn check(bytes: &[u8], limits: &Limits) -> Result<(), EventError> {
     }
     let Header { count, text, payload } = Header::read(header);
     limits.check(Limit::Attributes, count)?;
-    limits.check(Limit::AttributeData, (count * ENTRY).saturating_add(text))?;
+    limits.check(Limit::AttributeData, (count * ENTRY_BYTES).saturating_add(text))?;
     limits.check(Limit::Payload, payload)?;
-    if rest.len() != count * ENTRY + text + payload {
+    if rest.len() != count * ENTRY_BYTES + text + payload {
         return malformed("lengths do not add up");
     }
-    let (table, rest) = rest.split_at(count * ENTRY);
+    let (table, rest) = rest.split_at(count * ENTRY_BYTES);
     check_table(table, text, rest, limits)
 }
 
@@ -453,7 +453,7 @@ fn check_entries(
     };
     let (mut end, longest) = (0, limits.maximum(Limit::AttributeName));
     let (mut before, mut head_before): (&[u8], u64) = (&[], 0);
-    for entry in table.as_chunks::<ENTRY>().0 {
+    for entry in table.as_chunks::<ENTRY_BYTES>().0 {
         let entry = Entry(entry);
         let name = entry.name();
         if entry.name_length() > longest {

@@ -1,12 +1,12 @@
 //! Access to attributes as raw bytes, for indexes that read many events and can skip UTF-8 validation.
 
-use super::{CLASS_BOOL, CLASS_FLOAT, CLASS_INT, CLASS_TIME, ENTRY, Entry};
+use super::{CLASS_BOOL, CLASS_FLOAT, CLASS_INT, CLASS_TIME, ENTRY_BYTES, Entry};
 use crate::Timestamp;
 
 /// The attributes of an event, sorted by name; see [`Event::raw_attributes`](crate::Event::raw_attributes).
 #[derive(Clone, Debug)]
 pub struct RawAttributes<'a> {
-    pub(super) table: std::slice::Iter<'a, [u8; ENTRY]>,
+    pub(super) table: std::slice::Iter<'a, [u8; ENTRY_BYTES]>,
     /// The event's bytes, starting at the first name.
     pub(super) text: &'a [u8],
 }
@@ -14,7 +14,7 @@ pub struct RawAttributes<'a> {
 /// An attribute whose value is decoded on demand. See [`RawAttributes::lazily`].
 #[derive(Clone, Copy, Debug)]
 pub struct RawAttribute<'a> {
-    entry: &'a [u8; ENTRY],
+    entry: &'a [u8; ENTRY_BYTES],
     /// The event's bytes, starting at this attribute's name.
     rest: &'a [u8],
 }
@@ -105,7 +105,7 @@ impl<'a> RawAttributes<'a> {
 
 impl<'a> RawAttribute<'a> {
     #[inline]
-    fn new(entry: &'a [u8; ENTRY], text: &'a [u8]) -> RawAttribute<'a> {
+    fn new(entry: &'a [u8; ENTRY_BYTES], text: &'a [u8]) -> RawAttribute<'a> {
         RawAttribute { entry, rest: text.get(Entry(entry).start()..).unwrap_or_default() }
     }
 

@@ -99,7 +99,7 @@ fn bytes_are_kept_without_copying() {
 }
 
 #[test]
-fn builders_refuse_what_is_no_event() {
+fn builder_rejects_invalid_names() {
     let twice = Event::builder().attribute("a", Value::Int(1)).attribute("a", Value::Bool(true)).build();
     assert_eq!(twice, Err(EventError::DuplicateAttribute("a".to_owned())));
     assert_eq!(Event::builder().attribute("", Value::Int(1)).build(), Err(EventError::EmptyName));
@@ -110,7 +110,7 @@ fn exceeded(limit: Limit, found: usize) -> Result<Event, EventError> {
 }
 
 #[test]
-fn each_limit_is_held_to_the_byte() {
+fn limits_are_exact() {
     let named = |length: usize| Event::builder().attribute("x".repeat(length), Value::Bool(true)).build();
     assert!(named(255).is_ok());
     assert_eq!(named(256), exceeded(Limit::AttributeName, 256));
@@ -123,7 +123,7 @@ fn each_limit_is_held_to_the_byte() {
     assert_eq!([255, 256, 257].map(|count| many(count).unwrap().is_wide()), [false, false, true]);
 
     let long = |length: usize| Event::builder().attribute("x", Value::String("y".repeat(length))).build();
-    let most = 64 * 1024 - ENTRY - 1;
+    let most = 64 * 1024 - ENTRY_BYTES - 1;
     assert_eq!(read(long(most).unwrap().as_bytes().to_vec()).unwrap(), long(most).unwrap());
     assert_eq!(long(most + 1), exceeded(Limit::AttributeData, 64 * 1024 + 1));
 
@@ -138,7 +138,7 @@ fn a_reader_with_lower_limits_refuses() {
     for (limit, found, maximum) in [
         (Limit::Attributes, 6, 5),
         (Limit::AttributeName, 6, 5),
-        (Limit::AttributeData, 6 * ENTRY + 27 + 10, 100),
+        (Limit::AttributeData, 6 * ENTRY_BYTES + 27 + 10, 100),
         (Limit::Payload, 6, 5),
     ] {
         let refused = Event::from_bytes(bytes.clone(), &Limits::default().lowered(limit, maximum)).unwrap_err();
@@ -155,9 +155,9 @@ fn malformed_bytes_are_named() {
         .unwrap()
         .as_bytes()
         .to_vec();
-    let first = HEADER;
-    let second = HEADER + ENTRY;
-    let text = second + ENTRY;
+    let first = HEADER_BYTES;
+    let second = HEADER_BYTES + ENTRY_BYTES;
+    let text = second + ENTRY_BYTES;
     for (at, byte, expected) in [
         (0, 2, "unknown version"),
         (1, 1, "reserved byte is not zero"),
@@ -203,7 +203,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn what_is_built_is_what_is_read(
+    fn built_events_round_trip(
         attributes in proptest::collection::btree_map("\\PC{1,6}", value(), 0..8),
         payload in proptest::collection::vec(any::<u8>(), 0..16),
     ) {
@@ -285,7 +285,7 @@ proptest! {
 }
 
 #[test]
-fn an_unshared_event_lets_go_of_what_it_was_read_with() {
+fn unshared_releases_the_read_buffer() {
     let event = Event::builder().attribute("n", 1).payload(b"payload".as_slice()).build().unwrap();
     let mut read = event.as_bytes().to_vec();
     read.extend_from_slice(&[0; 1_000]);
@@ -298,7 +298,7 @@ fn an_unshared_event_lets_go_of_what_it_was_read_with() {
 }
 
 #[test]
-fn a_byte_beyond_ascii_is_seen_wherever_it_stands() {
+fn non_ascii_is_detected_at_every_position() {
     for length in 0..70 {
         let mut text = vec![b'a'; length];
         assert!(is_ascii(&text));

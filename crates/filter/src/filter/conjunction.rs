@@ -1,6 +1,6 @@
 //! Conjunctions of constraints in canonical form.
 
-use super::constraint_list::Constraints;
+use super::constraint_list::ConstraintList;
 use crate::{Constraint, Event, FormulaTest, Test};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// conjunctions without patterns or expressions are equal if and only if they match the same events.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Conjunction {
-    constraints: Constraints,
+    constraints: ConstraintList,
     /// Never an empty list. It takes only one word because few conjunctions have formulas.
     formulas: Option<Arc<Vec<FormulaTest>>>,
 }
@@ -21,7 +21,7 @@ pub struct Conjunction {
 impl Conjunction {
     /// Returns the conjunction that matches every event.
     pub fn always() -> Conjunction {
-        Conjunction { constraints: Constraints::default(), formulas: None }
+        Conjunction { constraints: ConstraintList::default(), formulas: None }
     }
 
     /// Combines constraints, several of which may be on the same attribute. Returns `None` if they contradict each
@@ -56,7 +56,7 @@ impl Conjunction {
     }
 
     /// Returns the conjunction for one formula test, or `None` if no event can pass it.
-    pub(crate) fn of_formula(test: FormulaTest) -> Option<Conjunction> {
+    pub(crate) fn from_formula_test(test: FormulaTest) -> Option<Conjunction> {
         if test.formula().attributes().next().is_none() {
             // A formula without attributes remains when constants evaluate to infinity, which has no literal.
             return test.matches(&Event::builder().build().ok()?).then(Conjunction::always);

@@ -1,7 +1,7 @@
 //! Constraints: the test that a filter applies to one attribute.
 
 use crate::pattern::{Pattern, PatternError};
-use crate::pool::Shared;
+use crate::pool::SharedConstraint;
 use crate::set::{StringSet, prefix_interval};
 use crate::{Comparison, ValueRef, ValueSet};
 use std::fmt;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// A test of one attribute. Cloning is cheap.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Constraint(pub(crate) Shared);
+pub struct Constraint(pub(crate) SharedConstraint);
 
 impl Hash for Constraint {
     fn hash<H: Hasher>(&self, state: &mut H) {
@@ -38,7 +38,7 @@ pub enum Test {
 impl Constraint {
     /// Creates a constraint that applies `test` to `attribute`.
     pub fn new(attribute: impl Into<Arc<str>>, test: Test) -> Constraint {
-        Constraint(Shared::new(attribute.into(), test))
+        Constraint(SharedConstraint::new(attribute.into(), test))
     }
 
     /// Creates a comparison such as `delay >= 60`. See [`ValueSet::compare`].

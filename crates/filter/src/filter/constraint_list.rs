@@ -10,27 +10,29 @@ use triomphe::ThinArc;
 
 /// The seed is random per process, so clients cannot craft constraints with colliding hashes.
 static HASHER: LazyLock<foldhash::quality::RandomState> = LazyLock::new(Default::default);
-static NONE: LazyLock<Constraints> = LazyLock::new(|| Constraints::from(Vec::new()));
+static NONE: LazyLock<ConstraintList> = LazyLock::new(|| ConstraintList::from(Vec::new()));
 
 /// Constraints with a cached hash, so that most comparisons need only the pointer or the hash.
 #[derive(Clone)]
-pub(crate) struct Constraints(ThinArc<u64, Constraint>);
+pub(crate) struct ConstraintList(ThinArc<u64, Constraint>);
 
-impl Default for Constraints {
-    fn default() -> Constraints {
+impl Default for ConstraintList {
+    fn default() -> ConstraintList {
         NONE.clone()
     }
 }
 
-impl From<Vec<Constraint>> for Constraints {
-    fn from(constraints: Vec<Constraint>) -> Constraints {
+impl From<Vec<Constraint>> for ConstraintList {
+    fn from(constraints: Vec<Constraint>) -> ConstraintList {
         let mut hasher = HASHER.build_hasher();
-        for constraint in &constraints { hasher.write_u32(constraint.0.hash); }
-        Constraints(ThinArc::from_header_and_iter(hasher.finish(), constraints.into_iter()))
+        for constraint in &constraints {
+            hasher.write_u32(constraint.0.hash);
+        }
+        ConstraintList(ThinArc::from_header_and_iter(hasher.finish(), constraints.into_iter()))
     }
 }
 
-impl Deref for Constraints {
+impl Deref for ConstraintList {
     type Target = [Constraint];
 
     #[inline]
@@ -39,33 +41,33 @@ impl Deref for Constraints {
     }
 }
 
-impl PartialEq for Constraints {
-    fn eq(&self, other: &Constraints) -> bool {
+impl PartialEq for ConstraintList {
+    fn eq(&self, other: &ConstraintList) -> bool {
         std::ptr::eq(&**self, &**other) || self.0.header.header == other.0.header.header && **self == **other
     }
 }
 
-impl Eq for Constraints {}
+impl Eq for ConstraintList {}
 
-impl Hash for Constraints {
+impl Hash for ConstraintList {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_u64(self.0.header.header);
     }
 }
 
-impl Ord for Constraints {
-    fn cmp(&self, other: &Constraints) -> Ordering {
+impl Ord for ConstraintList {
+    fn cmp(&self, other: &ConstraintList) -> Ordering {
         if std::ptr::eq(&**self, &**other) { Ordering::Equal } else { (**self).cmp(&**other) }
     }
 }
 
-impl PartialOrd for Constraints {
-    fn partial_cmp(&self, other: &Constraints) -> Option<Ordering> {
+impl PartialOrd for ConstraintList {
+    fn partial_cmp(&self, other: &ConstraintList) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl fmt::Debug for Constraints {
+impl fmt::Debug for ConstraintList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         (**self).fmt(f)
     }

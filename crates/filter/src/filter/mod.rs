@@ -10,9 +10,9 @@ pub use builder::FilterBuilder;
 pub use conjunction::Conjunction;
 pub use constraint::{Constraint, Test};
 
-use conjunction::{Pair, pairs};
-use crate::inline_vec::Few;
+use crate::inline_vec::InlineVec;
 use crate::{Event, Limit, LimitExceeded, Limits, ValueSet};
+use conjunction::{Pair, pairs};
 use enroute_tables::Order;
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use std::sync::Arc;
 /// attributes have no unique form, but the same parts always produce the same filter.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Filter {
-    conjunctions: Few<Conjunction>,
+    conjunctions: InlineVec<Conjunction>,
 }
 
 impl Filter {
@@ -35,7 +35,7 @@ impl Filter {
 
     /// Returns the filter that matches no event.
     pub fn never() -> Filter {
-        Filter { conjunctions: Few::none() }
+        Filter { conjunctions: InlineVec::none() }
     }
 
     /// Returns the OR of some conjunctions. The worst-case cost is quadratic in their number.
@@ -119,7 +119,7 @@ impl Filter {
 
 impl From<Conjunction> for Filter {
     fn from(conjunction: Conjunction) -> Filter {
-        Filter { conjunctions: Few::One(conjunction) }
+        Filter { conjunctions: InlineVec::One(conjunction) }
     }
 }
 

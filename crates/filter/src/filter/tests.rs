@@ -63,7 +63,7 @@ fn formula() -> impl Strategy<Value = Formula> {
 }
 
 fn event() -> impl Strategy<Value = Event> {
-samples::event(NAMES, candidates(), 0.8)
+    samples::event(NAMES, candidates(), 0.8)
 }
 
 /// Constraints on up to two attributes, without patterns.
@@ -91,7 +91,7 @@ proptest! {
     #![proptest_config(samples::cases(4_000))]
 
     #[test]
-    fn filters_match_what_their_formula_says(formula in formula(), events in proptest::collection::vec(event(), 12)) {
+    fn filters_agree_with_their_syntax_tree(formula in formula(), events in proptest::collection::vec(event(), 12)) {
         let filter = formula.filter();
         for event in events {
             prop_assert_eq!(filter.matches(&event), formula.holds(&event), "{:?} on {:?}", &filter, event);

@@ -4,7 +4,7 @@
 use libm::{asin, cos, sin};
 
 /// The mean radius of the Earth in kilometres.
-pub(super) const RADIUS: f64 = 6_371.0;
+pub(super) const EARTH_RADIUS_KM: f64 = 6_371.0;
 
 /// Returns the haversine distance in kilometres between two points given in degrees. The spherical model is accurate to
 /// 0.6 %. Returns `None` for a latitude beyond the poles or an infinite longitude.
@@ -18,5 +18,5 @@ pub(super) fn distance([latitude, longitude, other_latitude, other_longitude]: [
     let cosines = cos(latitude.to_radians()) * cos(other_latitude.to_radians());
     // Rounding can push antipodal points above 1, where the arcsine is undefined.
     let haversine = (north * north + cosines * east * east).min(1.0);
-    Some(2.0 * RADIUS * asin(haversine.sqrt()))
+    Some(2.0 * EARTH_RADIUS_KM * asin(haversine.sqrt()))
 }

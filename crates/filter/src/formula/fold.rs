@@ -1,6 +1,6 @@
 //! Constant folding, which brings formulas into canonical form.
 
-use super::eval::Quantity;
+use super::eval::StackValue;
 use super::{Constant, Formula, Operation, Step};
 use crate::{Class, LimitExceeded, Number, ValueRef};
 use enroute_tables::Order;
@@ -29,7 +29,7 @@ impl Formula {
             };
             let mut taken = results.split_off(results.len() - operation.arity());
             if let Some(constants) = constants(&taken) {
-                let values: Option<Vec<_>> = constants.iter().map(|constant| Quantity::of(*constant)).collect();
+                let values: Option<Vec<_>> = constants.iter().map(|constant| StackValue::of(*constant)).collect();
                 let result = values.and_then(|values| Constant::of(&operation.apply(&values)?.as_ref().to_value()));
                 let Some(result) = result else { return Ok(Folded::Unknown) };
                 // Infinity has no literal.
@@ -66,14 +66,14 @@ impl Formula {
                 Step::Constant(constant) => Some(constant.as_ref().class()),
                 Step::Apply(operation) => {
                     let taken = results.split_off(results.len().checked_sub(operation.arity())?);
-                    let class = operation.takes().or_else(|| taken.iter().find_map(|class| *class));
+                    let class = operation.operand_class().or_else(|| taken.iter().find_map(|class| *class));
                     let is_last = index + 1 == steps.len();
                     if !taken.iter().all(|taken| taken.is_none() || *taken == class)
-                        || (operation.gives() == Class::Bool && !is_last)
+                        || (operation.result_class() == Class::Bool && !is_last)
                     {
                         return None;
                     }
-                    Some(operation.gives())
+                    Some(operation.result_class())
                 }
             };
             results.push(class);
@@ -82,8 +82,8 @@ impl Formula {
             return None;
         }
         let formula = Formula::new(steps).ok()?;
-        let says_more = formula.negated().is_none() && formula.plus_nothing().is_none();
-        (says_more
+        let is_reduced = formula.negated().is_none() && formula.strip_unary_plus().is_none();
+        (is_reduced
             && formula.attributes().next().is_some()
             && formula.class().is_some()
             && formula.folded().ok()? == Folded::Open(formula.clone()))
@@ -112,7 +112,7 @@ impl Formula {
     }
 
     /// Returns `x` if this formula is `x + 0`, which is how unary plus is represented.
-    pub(crate) fn plus_nothing(&self) -> Option<Formula> {
+    pub(crate) fn strip_unary_plus(&self) -> Option<Formula> {
         let zero = Constant::Number(Number::from(0));
         match self.steps() {
             [steps @ .., Step::Constant(constant), Step::Apply(Operation::Add)] if *constant == zero => {

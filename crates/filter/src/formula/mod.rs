@@ -5,21 +5,21 @@
 //! dropping it needs no recursion.
 
 mod distance;
+mod eval;
 mod fold;
 mod order;
 mod outline;
-mod eval;
 mod predicate;
 
 use crate::{Class, Limit, LimitExceeded, Number, Timestamp, Value, ValueRef};
 pub(crate) use fold::Folded;
 pub(crate) use order::contradict_each_other;
-pub use outline::{Constants, Outline, Room};
-use std::sync::Arc;
+pub use outline::{Constants, Outline, OutlineScratch};
 pub use predicate::FormulaTest;
+use std::sync::Arc;
 
 /// Maximum number of intermediate results on the evaluation stack. `(a + b) * (c + d)` needs three.
-pub(crate) const HEIGHT: usize = 16;
+pub(crate) const MAX_STACK_DEPTH: usize = 16;
 
 /// An expression that is computed from an event's attributes, such as `price * quantity`.
 ///
@@ -70,67 +70,33 @@ pub(crate) enum Operation {
 use Operation::{Abs, Add, Distance, Divide, Equal, Length, Less, Lower, Multiply, Negate, Remainder, Subtract, Upper};
 
 impl Operation {
-    pub(crate) const ALL: [Operation; 13] = [
-        Add,
-        Subtract,
-        Multiply,
-        Divide,
-        Remainder,
-        Negate,
-        Abs,
-        Length,
-        Lower,
-        Upper,
-        Distance,
-        Equal,
-        Less,
-    ];
+    pub(crate) const ALL: [Operation; 13] =
+        [Add, Subtract, Multiply, Divide, Remainder, Negate, Abs, Length, Lower, Upper, Distance, Equal, Less];
 
     /// Returns the number of operands.
     pub(crate) fn arity(self) -> usize {
         match self {
             Negate | Abs | Length | Lower | Upper => 1,
             Distance => 4,
-            Add
-            | Subtract
-            | Multiply
-            | Divide
-            | Remainder
-            | Equal
-            | Less => 2,
+            Add | Subtract | Multiply | Divide | Remainder | Equal | Less => 2,
         }
     }
 
     /// Returns the required operand type, or `None` if the operands only need to have the same type.
-    pub(crate) fn takes(self) -> Option<Class> {
+    pub(crate) fn operand_class(self) -> Option<Class> {
         match self {
             Length | Lower | Upper => Some(Class::String),
             Equal | Less => None,
-            Add
-            | Subtract
-            | Multiply
-            | Divide
-            | Remainder
-            | Negate
-            | Abs
-            | Distance => Some(Class::Number),
+            Add | Subtract | Multiply | Divide | Remainder | Negate | Abs | Distance => Some(Class::Number),
         }
     }
 
     /// Returns the result type.
-    pub(crate) fn gives(self) -> Class {
+    pub(crate) fn result_class(self) -> Class {
         match self {
             Lower | Upper => Class::String,
             Equal | Less => Class::Bool,
-            Add
-            | Subtract
-            | Multiply
-            | Divide
-            | Remainder
-            | Negate
-            | Abs
-            | Length
-            | Distance => Class::Number,
+            Add | Subtract | Multiply | Divide | Remainder | Negate | Abs | Length | Distance => Class::Number,
         }
     }
 
@@ -142,14 +108,7 @@ impl Operation {
             Lower => Some("LOWER"),
             Upper => Some("UPPER"),
             Distance => Some("DISTANCE"),
-            Add
-            | Subtract
-            | Multiply
-            | Divide
-            | Remainder
-            | Negate
-            | Equal
-            | Less => None,
+            Add | Subtract | Multiply | Divide | Remainder | Negate | Equal | Less => None,
         }
     }
 }
@@ -166,8 +125,8 @@ impl Formula {
                 Step::Attribute(_) | Step::Constant(_) => height + 1,
                 Step::Apply(operation) => height + 1 - operation.arity(),
             };
-            if height > HEIGHT {
-                return Err(LimitExceeded { limit: Limit::Nesting, found: height, maximum: HEIGHT });
+            if height > MAX_STACK_DEPTH {
+                return Err(LimitExceeded { limit: Limit::Nesting, found: height, maximum: MAX_STACK_DEPTH });
             }
         }
         debug_assert_eq!(height, 1, "{steps:?}");
@@ -199,7 +158,7 @@ pub(crate) fn class_of(steps: &[Step]) -> Option<Class> {
     match steps.last()? {
         Step::Attribute(_) => None,
         Step::Constant(constant) => Some(constant.as_ref().class()),
-        Step::Apply(operation) => Some(operation.gives()),
+        Step::Apply(operation) => Some(operation.result_class()),
     }
 }
 

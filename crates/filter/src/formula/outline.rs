@@ -11,14 +11,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// Maximum number of intermediate results in an outline.
-const RESULTS: usize = 4;
+const MAX_STACK_DEPTH: usize = 4;
 /// Number of tests in a full batch.
-const MANY: usize = 64;
+const WIDE_LANES: usize = 64;
 /// Narrower batches, which are cheaper when there are only a few tests.
-const SOME: usize = 16;
-const FEW: usize = 4;
+const MEDIUM_LANES: usize = 16;
+const NARROW_LANES: usize = 4;
 /// Integers up to this magnitude are exact as floats.
-const EXACT: f64 = (1_u64 << 53) as f64;
+const MAX_EXACT_INTEGER: f64 = (1_u64 << 53) as f64;
 
 /// The shape of expression tests with their constants removed, such as `price * _ > qty + _`. Tests that share an
 /// outline can be evaluated as a batch.
@@ -55,7 +55,7 @@ pub struct Constants<'a> {
 
 /// A reusable buffer for intermediate results. It allocates on first use.
 #[derive(Clone, Debug, Default)]
-pub struct Room(Vec<[f64; MANY]>);
+pub struct OutlineScratch(Vec<[f64; WIDE_LANES]>);
 
 /// Steps that leave two numbers, the operator that compares them, and the required outcome.
 type Comparison = (Vec<Step>, Operation, bool);
@@ -82,7 +82,7 @@ impl FormulaTest {
                     }
                     Step::Constant(_) | Step::Apply(_) => return None,
                 });
-                if height > RESULTS {
+                if height > MAX_STACK_DEPTH {
                     return None;
                 }
             }
@@ -125,7 +125,7 @@ impl FormulaTest {
 /// Converts to a float, if that is exact.
 fn exact(number: Number) -> Option<f64> {
     match number.to_value() {
-        ValueRef::Int(int) if int.unsigned_abs() <= EXACT as u64 => Some(int as f64),
+        ValueRef::Int(int) if int.unsigned_abs() <= MAX_EXACT_INTEGER as u64 => Some(int as f64),
         ValueRef::Float(float) => Some(float),
         _ => None,
     }
@@ -207,20 +207,22 @@ impl Outline {
         &self,
         number_of: impl Fn(usize) -> Option<Number> + Copy,
         constants: Constants<'_>,
-        room: &mut Room,
+        room: &mut OutlineScratch,
         mut found: impl FnMut(usize, u64),
     ) {
         match constants.count {
             0 => {}
             1 => found(0, self.passes(number_of, constants.columns.iter().step_by(constants.room).copied()).into()),
-            2..=FEW => found(0, self.judge_all(&mut results::<FEW>(room), number_of, constants)),
-            count if count <= SOME => found(0, self.judge_all(&mut results::<SOME>(room), number_of, constants)),
+            2..=NARROW_LANES => found(0, self.evaluate_batch(&mut results::<NARROW_LANES>(room), number_of, constants)),
+            count if count <= MEDIUM_LANES => {
+                found(0, self.evaluate_batch(&mut results::<MEDIUM_LANES>(room), number_of, constants))
+            }
             _ => {
-                let mut results = results::<MANY>(room);
-                for from in (0..constants.count).step_by(MANY) {
-                    let (columns, count) = (&constants.columns[from..], MANY.min(constants.count - from));
+                let mut results = results::<WIDE_LANES>(room);
+                for from in (0..constants.count).step_by(WIDE_LANES) {
+                    let (columns, count) = (&constants.columns[from..], WIDE_LANES.min(constants.count - from));
                     let some = Constants { columns, count, ..constants };
-                    found(from, self.judge_all(&mut results, number_of, some));
+                    found(from, self.evaluate_batch(&mut results, number_of, some));
                 }
             }
         }
@@ -228,14 +230,14 @@ impl Outline {
 
     /// Evaluates up to `LANES` tests and returns one bit per passing test. Falls back to exact evaluation if necessary.
     #[inline(always)]
-    fn judge_all<'a, const LANES: usize>(
+    fn evaluate_batch<'a, const LANES: usize>(
         &self,
-        results: &mut [Results<'a, '_, LANES>; RESULTS],
+        results: &mut [LaneValues<'a, '_, LANES>; MAX_STACK_DEPTH],
         number_of: impl Fn(usize) -> Option<Number> + Copy,
         constants: Constants<'a>,
     ) -> u64 {
-        if let Some(passing) = self.judge(results, number_of, constants) {
-            return passing & u64::MAX >> (MANY - constants.count);
+        if let Some(passing) = self.evaluate_in_floats(results, number_of, constants) {
+            return passing & u64::MAX >> (WIDE_LANES - constants.count);
         }
         let passes =
             |lane: &usize| self.passes(number_of, constants.columns[*lane..].iter().step_by(constants.room).copied());
@@ -244,9 +246,9 @@ impl Outline {
 
     /// Evaluates a batch in floats and returns one bit per passing lane, or `None` if the result may be inexact.
     #[inline(always)]
-    fn judge<'a, const LANES: usize>(
+    fn evaluate_in_floats<'a, const LANES: usize>(
         &self,
-        results: &mut [Results<'a, '_, LANES>; RESULTS],
+        results: &mut [LaneValues<'a, '_, LANES>; MAX_STACK_DEPTH],
         number_of: impl Fn(usize) -> Option<Number> + Copy,
         constants: Constants<'a>,
     ) -> Option<u64> {
@@ -272,7 +274,7 @@ impl Outline {
                 Part::Apply(operation) => {
                     height -= operation.arity();
                     // The comparison is strict because a slightly larger value may have been rounded down to the bound.
-                    let is_exact = apply(*operation, &mut results[height..], constants.count) < EXACT;
+                    let is_exact = apply(*operation, &mut results[height..], constants.count) < MAX_EXACT_INTEGER;
                     if !is_exact {
                         return None;
                     }
@@ -309,7 +311,7 @@ impl Outline {
         number_of: impl Fn(usize) -> Option<Number> + Copy,
         mut constants: impl Iterator<Item = f64>,
     ) -> Option<bool> {
-        let (mut results, mut height, mut attributes) = ([0.0; RESULTS], 0, 0);
+        let (mut results, mut height, mut attributes) = ([0.0; MAX_STACK_DEPTH], 0, 0);
         for part in &self.parts {
             results[height] = match part {
                 Part::Attribute(_) => {
@@ -319,7 +321,8 @@ impl Outline {
                 Part::Constant => constants.next()?,
                 Part::Apply(operation) => {
                     height -= operation.arity();
-                    Some(operation.apply_to_floats(&results[height..])).filter(|result| result.abs() < EXACT)?
+                    Some(operation.apply_to_floats(&results[height..]))
+                        .filter(|result| result.abs() < MAX_EXACT_INTEGER)?
                 }
                 Part::Compare(operation, holds) => {
                     let [first, second, ..] = results;
@@ -343,7 +346,7 @@ impl Outline {
         constants: impl Iterator<Item = f64>,
     ) -> bool {
         let (mut numbers, mut constants) = ((0..).map(number_of), constants.map(Number::from_f64));
-        let (mut results, mut height) = ([Number::from(0); RESULTS], 0);
+        let (mut results, mut height) = ([Number::from(0); MAX_STACK_DEPTH], 0);
         for part in &self.parts {
             let result = match part {
                 Part::Attribute(_) => numbers.next().flatten(),
@@ -372,7 +375,7 @@ impl Outline {
 
 /// One intermediate result of a batch, with a lane per test.
 #[derive(Debug)]
-struct Results<'a, 'r, const LANES: usize> {
+struct LaneValues<'a, 'r, const LANES: usize> {
     lanes: Lanes<'a, LANES>,
     own: &'r mut [f64; LANES],
     /// Upper bound on the absolute value of the lanes.
@@ -390,18 +393,18 @@ enum Lanes<'a, const LANES: usize> {
 
 /// Returns a stack backed by the scratch buffer. The buffer is not cleared, as that would cost as much as many tests.
 #[inline(always)]
-fn results<const LANES: usize>(room: &mut Room) -> [Results<'_, '_, LANES>; RESULTS] {
+fn results<const LANES: usize>(room: &mut OutlineScratch) -> [LaneValues<'_, '_, LANES>; MAX_STACK_DEPTH] {
     if room.0.is_empty() {
-        room.0 = vec![[0.0; MANY]; RESULTS];
+        room.0 = vec![[0.0; WIDE_LANES]; MAX_STACK_DEPTH];
     }
-    let all: &mut [_; RESULTS] = room.0.first_chunk_mut().expect("it was made so");
+    let all: &mut [_; MAX_STACK_DEPTH] = room.0.first_chunk_mut().expect("it was made so");
     all.each_mut().map(|own| {
         let own = own.first_chunk_mut().expect("there are never more lanes");
-        Results { lanes: Lanes::One(0.0), own, largest: 0.0 }
+        LaneValues { lanes: Lanes::One(0.0), own, largest: 0.0 }
     })
 }
 
-impl<'a, const LANES: usize> Results<'a, '_, LANES> {
+impl<'a, const LANES: usize> LaneValues<'a, '_, LANES> {
     #[inline(always)]
     fn set_column(&mut self, column: &'a [f64], largest: f64) {
         self.largest = largest;
@@ -416,9 +419,9 @@ impl<'a, const LANES: usize> Results<'a, '_, LANES> {
 
     /// Combines each lane with the same lane of `other`.
     #[inline(always)]
-    fn join(&mut self, other: &Results<'_, '_, LANES>, operation: impl Fn(f64, f64) -> f64) {
+    fn zip_lanes(&mut self, other: &LaneValues<'_, '_, LANES>, operation: impl Fn(f64, f64) -> f64) {
         let theirs = match other.lanes {
-            Lanes::One(theirs) => return self.change(|mine| operation(mine, theirs)),
+            Lanes::One(theirs) => return self.map_lanes(|mine| operation(mine, theirs)),
             Lanes::Column(theirs) => theirs,
             Lanes::Own => &*other.own,
         };
@@ -434,7 +437,7 @@ impl<'a, const LANES: usize> Results<'a, '_, LANES> {
     }
 
     #[inline(always)]
-    fn change(&mut self, operation: impl Fn(f64) -> f64) {
+    fn map_lanes(&mut self, operation: impl Fn(f64) -> f64) {
         match &mut self.lanes {
             Lanes::One(one) => return *one = operation(*one),
             Lanes::Column(column) => {
@@ -470,7 +473,7 @@ impl<'a, const LANES: usize> Results<'a, '_, LANES> {
 
     /// Compares lane by lane with `other` and returns one bit per lane.
     #[inline(always)]
-    fn compare(&self, other: &Results<'_, '_, LANES>, compares: impl Fn(f64, f64) -> bool) -> u64 {
+    fn compare(&self, other: &LaneValues<'_, '_, LANES>, compares: impl Fn(f64, f64) -> bool) -> u64 {
         match (self.each(), other.each()) {
             (Err(mine), Err(theirs)) => truth(compares(mine, theirs)),
             (Ok(mine), Err(theirs)) => bits(mine.iter().map(|mine| compares(*mine, theirs))),
@@ -513,36 +516,36 @@ impl Operation {
 /// Applies the operation to the first entries of `results` and stores the outcome in the first. Returns a bound on the
 /// magnitude of the first `count` lanes, or NaN if one of them is undefined.
 #[inline(always)]
-fn apply<const LANES: usize>(operation: Operation, results: &mut [Results<'_, '_, LANES>], count: usize) -> f64 {
+fn apply<const LANES: usize>(operation: Operation, results: &mut [LaneValues<'_, '_, LANES>], count: usize) -> f64 {
     let [first, others @ ..] = results else { return f64::NAN };
     let largest = first.largest;
     first.largest = match (operation, others) {
         (Operation::Negate, _) => {
-            first.change(|number| -number);
+            first.map_lanes(|number| -number);
             largest
         }
         (Operation::Abs, _) => {
-            first.change(f64::abs);
+            first.map_lanes(f64::abs);
             largest
         }
         (Operation::Add, [other, ..]) => {
-            first.join(other, |left, right| left + right);
+            first.zip_lanes(other, |left, right| left + right);
             largest + other.largest
         }
         (Operation::Subtract, [other, ..]) => {
-            first.join(other, |left, right| left - right);
+            first.zip_lanes(other, |left, right| left - right);
             largest + other.largest
         }
         (Operation::Multiply, [other, ..]) => {
-            first.join(other, |left, right| left * right);
+            first.zip_lanes(other, |left, right| left * right);
             largest * other.largest
         }
         (Operation::Divide, [other, ..]) => {
-            first.join(other, |left, right| left / right);
+            first.zip_lanes(other, |left, right| left / right);
             first.sum(count)
         }
         (Operation::Remainder, [other, ..]) => {
-            first.join(other, |left, right| left % right);
+            first.zip_lanes(other, |left, right| left % right);
             first.sum(count)
         }
         (Operation::Distance, [b, c, d, ..]) => {

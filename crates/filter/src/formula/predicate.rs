@@ -1,6 +1,6 @@
 //! The test that a conjunction applies to a formula.
 
-use super::distance::RADIUS;
+use super::distance::EARTH_RADIUS_KM;
 use super::{Constant, Formula, Operation, Step, class_of};
 use crate::{Class, Constraint, Event, Test, ValueSet};
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl FormulaTest {
 
     /// Returns whether the expression has one of these values for the event. An unknown value does not pass.
     pub fn matches(&self, event: &Event) -> bool {
-        self.formula.quantity(event).is_some_and(|value| self.values.contains(value.as_ref()))
+        self.formula.evaluate_borrowed(event).is_some_and(|value| self.values.contains(value.as_ref()))
     }
 
     /// Returns whether every event that passes `other` passes this test. Only tests of the same formula are compared.
@@ -70,7 +70,7 @@ impl FormulaTest {
                 continue;
             };
             let taken = results.split_off(results.len() - operation.arity());
-            let class = operation.takes().or_else(|| taken.iter().find_map(|steps| class_of(steps)));
+            let class = operation.operand_class().or_else(|| taken.iter().find_map(|steps| class_of(steps)));
             implied.extend(taken.iter().filter_map(|steps| match steps {
                 [Step::Attribute(name)] => Some(Constraint::new(Arc::clone(name), present(class))),
                 _ => None,
@@ -78,12 +78,12 @@ impl FormulaTest {
             let length = 1 + taken.iter().map(|steps| steps.len()).sum::<usize>();
             results.push(&steps[index + 1 - length..=index]);
         }
-        implied.extend(self.nearby());
+        implied.extend(self.latitude_bound());
         implied
     }
 
     /// Turns a maximum distance from a fixed point into a latitude range, which an index can look up.
-    fn nearby(&self) -> Option<Constraint> {
+    fn latitude_bound(&self) -> Option<Constraint> {
         let [
             Step::Attribute(latitude),
             _,
@@ -96,7 +96,7 @@ impl FormulaTest {
         };
         let (_, farthest) = self.values.numbers().intervals().last()?;
         // The margin covers rounding errors.
-        let degrees = (farthest.to_f64_rounded() / RADIUS).to_degrees() * 1.000_001 + 0.000_001;
+        let degrees = (farthest.to_f64_rounded() / EARTH_RADIUS_KM).to_degrees() * 1.000_001 + 0.000_001;
         let place = place.to_f64_rounded();
         (degrees < 90.0).then(|| Constraint::new(latitude.clone(), Test::between(place - degrees, place + degrees)))
     }

@@ -1,16 +1,16 @@
 //! Lenient reading of many JSON events, with warnings instead of errors wherever the event can still be used.
 
-use super::{Found, JsonError, JsonReader, Leaf, Manner, shortened};
-use crate::event::ENTRY;
+use super::{Fields, JsonError, JsonReader, Leaf, Strictness, shortened};
+use crate::event::ENTRY_BYTES;
 use crate::{Event, Limit, Limits, Timestamp, TimestampError, ValueRef};
 use std::collections::HashSet;
 use std::mem::{Discriminant, discriminant};
 
 /// Maximum number of distinct warnings, which are remembered to suppress repeats. Further ones are not reported.
-const REMEMBERED: usize = 100;
+const MAX_WARNINGS: usize = 100;
 
 /// Minimum length in bytes of a string that may be dropped to make the rest of an event fit.
-const LONG: usize = 4 << 10;
+const MIN_DROPPABLE_STRING_BYTES: usize = 4 << 10;
 
 /// Reads a sequence of JSON objects as events, the way `enroute pub` does. A value that an attribute cannot represent
 /// is approximated or dropped, with one warning per attribute and cause. With [`JsonReader::strict`] it is an error
@@ -34,7 +34,7 @@ const LONG: usize = 4 << 10;
 #[derive(Clone, Debug)]
 pub struct JsonEvents {
     reader: JsonReader,
-    told: HashSet<(Discriminant<JsonWarning>, String)>,
+    reported: HashSet<(Discriminant<JsonWarning>, String)>,
     /// For each timestamp attribute: whether it has appeared, and whether it has been converted.
     times: Vec<(bool, bool)>,
 }
@@ -157,9 +157,9 @@ impl JsonWarning {
     }
 
     /// Returns whether the warning reports a dropped value other than an array.
-    pub(super) fn is_left_out(&self) -> bool {
-use JsonWarning::{LargeNumber, LongName, LongString, NoNumber};
-matches!(self, NoNumber { .. } | LargeNumber { .. } | LongName(_) | LongString { .. })
+    pub(super) fn is_dropped(&self) -> bool {
+        use JsonWarning::{LargeNumber, LongName, LongString, NoNumber};
+        matches!(self, NoNumber { .. } | LargeNumber { .. } | LongName(_) | LongString { .. })
     }
 
     /// Returns the name of the affected attribute.
@@ -185,7 +185,7 @@ impl JsonEvents {
     /// Creates a reader with the given settings.
     pub fn new(reader: JsonReader) -> JsonEvents {
         let times = vec![(false, false); reader.times.len()];
-        JsonEvents { reader, told: HashSet::new(), times }
+        JsonEvents { reader, reported: HashSet::new(), times }
     }
 
     /// Reads one JSON object.
@@ -193,27 +193,27 @@ impl JsonEvents {
     /// # Errors
     /// See [`JsonError`].
     pub fn read(&mut self, text: &str) -> Result<JsonEvent, JsonError> {
-        let manner = if self.reader.strict { Manner::Strict } else { Manner::Mending };
-        let mut read = self.reader.read_in(text, manner)?;
+        let strictness = if self.reader.strict { Strictness::Strict } else { Strictness::Lenient };
+        let mut read = self.reader.read_in(text, strictness)?;
         for (name, (was_there, was_read)) in self.reader.times.iter().zip(&mut self.times) {
             if !*was_read && let Some(value) = read.event.get(name) {
                 *was_there = true;
                 *was_read = matches!(value, ValueRef::Time(_));
             }
         }
-        self.drop_told(&mut read.warnings);
+        self.remove_reported(&mut read.warnings);
         Ok(read)
     }
 
     /// Removes the warnings that have already been reported.
-    fn drop_told(&mut self, warnings: &mut Vec<JsonWarning>) {
+    fn remove_reported(&mut self, warnings: &mut Vec<JsonWarning>) {
         warnings.retain_mut(|warning| {
-            if self.told.len() > REMEMBERED
-                || !self.told.insert((discriminant(warning), warning.attribute().to_owned()))
+            if self.reported.len() > MAX_WARNINGS
+                || !self.reported.insert((discriminant(warning), warning.attribute().to_owned()))
             {
                 return false;
             }
-            if self.told.len() > REMEMBERED {
+            if self.reported.len() > MAX_WARNINGS {
                 *warning = JsonWarning::More;
             }
             true
@@ -231,21 +231,22 @@ impl JsonEvents {
     }
 }
 
-impl Found<'_> {
+impl Fields<'_> {
     /// Drops the longest strings, as few as necessary, if the attributes exceed the size limit.
-    pub(super) fn fit(&mut self, limits: &Limits) {
+    pub(super) fn drop_long_strings(&mut self, limits: &Limits) {
         let text = |leaf: &Leaf<'_>| if let Leaf::String(string) = leaf { string.len() } else { 0 };
-        let mut sum: usize = self.leaves.iter().map(|(name, leaf)| ENTRY + name.len() + text(leaf)).sum();
+        let mut sum: usize = self.leaves.iter().map(|(name, leaf)| ENTRY_BYTES + name.len() + text(leaf)).sum();
         while limits.check(Limit::Attributes, self.leaves.len()).is_ok()
             && limits.check(Limit::AttributeData, sum).is_err()
         {
             let lengths = self.leaves.iter().map(|(_, leaf)| text(leaf)).enumerate();
-            let Some((longest, bytes)) = lengths.max_by_key(|&(_, bytes)| bytes).filter(|&(_, bytes)| bytes >= LONG)
+            let Some((longest, bytes)) =
+                lengths.max_by_key(|&(_, bytes)| bytes).filter(|&(_, bytes)| bytes >= MIN_DROPPABLE_STRING_BYTES)
             else {
                 return;
             };
             let (name, _) = self.leaves.swap_remove(longest);
-            sum -= ENTRY + name.len() + bytes;
+            sum -= ENTRY_BYTES + name.len() + bytes;
             self.warnings.push(JsonWarning::LongString { attribute: name.to_string(), bytes });
             self.valueless.push(name);
         }

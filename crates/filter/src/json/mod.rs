@@ -13,7 +13,7 @@ pub use scanner::JsonScanner;
 
 use crate::{Event, EventError, Limit, LimitExceeded, Limits, Timestamp, TimestampError, ValueRef};
 use enroute_tables::Order;
-use repair::Mended;
+use repair::RepairedText;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::value::RawValue;
@@ -120,31 +120,36 @@ impl JsonReader {
     /// # Errors
     /// See [`JsonError`].
     pub fn read(&self, text: &str) -> Result<(Event, usize), JsonError> {
-        self.read_in(text, Manner::Exact).map(|JsonEvent { event, arrays, .. }| (event, arrays))
+        self.read_in(text, Strictness::Exact).map(|JsonEvent { event, arrays, .. }| (event, arrays))
     }
 
-    fn read_in(&self, text: &str, manner: Manner) -> Result<JsonEvent, JsonError> {
-        let read = match self.attempt(text, None, manner) {
-            Err(JsonError::Syntax(error)) => match Mended::new(text) {
-                Some(mended) => self.attempt(&mended.text, Some(&mended), manner),
+    fn read_in(&self, text: &str, strictness: Strictness) -> Result<JsonEvent, JsonError> {
+        let read = match self.attempt(text, None, strictness) {
+            Err(JsonError::Syntax(error)) => match RepairedText::new(text) {
+                Some(repaired) => self.attempt(&repaired.text, Some(&repaired), strictness),
                 None => Err(error.into()),
             },
             other => other,
         };
         read.map_err(|error| match error {
-            JsonError::Syntax(error) => in_words(error, text).into(),
+            JsonError::Syntax(error) => explain_syntax_error(error, text).into(),
             other => other,
         })
     }
 
     /// Parses `text`, which is either the original or the text of `repaired`.
-    fn attempt(&self, text: &str, mended: Option<&Mended<'_>>, manner: Manner) -> Result<JsonEvent, JsonError> {
-        let mut walk = Walk { reader: self, mended, manner, found: Found::default() };
+    fn attempt(
+        &self,
+        text: &str,
+        repaired: Option<&RepairedText<'_>>,
+        strictness: Strictness,
+    ) -> Result<JsonEvent, JsonError> {
+        let mut walk = Flattener { reader: self, repaired, strictness, fields: Fields::default() };
         walk.object(text, "", 1)?;
-        if manner == Manner::Mending {
-            walk.found.fit(&self.limits);
+        if strictness == Strictness::Lenient {
+            walk.fields.drop_long_strings(&self.limits);
         }
-        let Found { leaves, mut valueless, arrays, warnings } = walk.found;
+        let Fields { leaves, mut valueless, arrays, warnings } = walk.fields;
         let mut attributes: Vec<_> = leaves.iter().map(|(name, leaf)| (name.as_ref(), leaf.as_value())).collect();
         let event = Event::encode(&mut attributes, &[], &self.limits)?;
         // Duplicate names are also an error among fields that produce no attribute.
@@ -153,7 +158,7 @@ impl JsonReader {
         match twice.or_else(|| valueless.iter().find(|name| event.get(name).is_some())) {
             Some(name) => Err(JsonError::Duplicate(name.to_string())),
             None => {
-                let left_out = warnings.iter().filter(|warning| warning.is_left_out()).count();
+                let left_out = warnings.iter().filter(|warning| warning.is_dropped()).count();
                 Ok(JsonEvent { event, arrays, left_out, warnings })
             }
         }
@@ -161,9 +166,9 @@ impl JsonReader {
 }
 
 /// Replaces serde_json's terse "expected value" and "expected ident" with a list of alternatives, keeping the position.
-fn in_words(error: serde_json::Error, text: &str) -> serde_json::Error {
-    let said = error.to_string();
-    let Some(place) = said.strip_prefix("expected value").or_else(|| said.strip_prefix("expected ident")) else {
+fn explain_syntax_error(error: serde_json::Error, text: &str) -> serde_json::Error {
+    let message = error.to_string();
+    let Some(place) = message.strip_prefix("expected value").or_else(|| message.strip_prefix("expected ident")) else {
         return error;
     };
     let expected = match text.trim_start().starts_with('{') {
@@ -174,64 +179,64 @@ fn in_words(error: serde_json::Error, text: &str) -> serde_json::Error {
 }
 
 /// Removes the position from an error in a nested fragment, where it would not be relative to the whole text.
-fn without_place(error: &serde_json::Error) -> serde_json::Error {
-    let said = error.to_string();
+fn without_position(error: &serde_json::Error) -> serde_json::Error {
+    let message = error.to_string();
     let place = format!(" at line {} column {}", error.line(), error.column());
-    serde_json::Error::custom(said.strip_suffix(&place).unwrap_or(&said))
+    serde_json::Error::custom(message.strip_suffix(&place).unwrap_or(&message))
 }
 
 /// The treatment of values that cannot become attributes unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Manner {
+enum Strictness {
     /// Rejects the event. Numbers stay numbers, even in timestamp attributes.
     Exact,
     /// Rejects the event, but converts epoch numbers in timestamp attributes.
     Strict,
     /// Approximates or drops the value, with a warning.
-    Mending,
+    Lenient,
 }
 
 /// The state of a traversal of one JSON text.
-struct Walk<'r, 't> {
+struct Flattener<'r, 't> {
     reader: &'r JsonReader,
     /// Set if the text being read is a repaired copy.
-    mended: Option<&'r Mended<'r>>,
-    manner: Manner,
-    found: Found<'t>,
+    repaired: Option<&'r RepairedText<'r>>,
+    strictness: Strictness,
+    fields: Fields<'t>,
 }
 
-impl<'t> Walk<'_, 't> {
+impl<'t> Flattener<'_, 't> {
     /// Collects the fields of an object. `prefix` is empty or the object's name followed by a dot. `depth` starts at 1.
     fn object(&mut self, text: &'t str, prefix: &str, depth: usize) -> Result<(), JsonError> {
         self.reader.limits.check(Limit::Nesting, depth)?;
         let mut deserializer = serde_json::Deserializer::from_str(text);
-        let members = deserializer.deserialize_map(Members);
-        let members = members.map_err(|error| if depth > 1 { without_place(&error) } else { error })?;
+        let members = deserializer.deserialize_map(FieldsVisitor);
+        let members = members.map_err(|error| if depth > 1 { without_position(&error) } else { error })?;
         deserializer.end()?;
-        self.found.leaves.reserve(members.len());
+        self.fields.leaves.reserve(members.len());
         for (key, raw) in members {
             let name = if prefix.is_empty() { key } else { Cow::Owned(format!("{prefix}{key}")) };
             // Check the length now, before nested fields extend the name.
             if let Err(excess) = self.reader.limits.check(Limit::AttributeName, name.len()) {
-                self.odd(JsonWarning::LongName(shortened(&name)), excess.into())?;
+                self.report(JsonWarning::LongName(shortened(&name)), excess.into())?;
                 continue;
             }
             let raw = raw.get();
             match raw.as_bytes().first() {
                 Some(b'{') => {
                     self.object(raw, &format!("{name}."), depth + 1)?;
-                    self.found.valueless.push(name);
+                    self.fields.valueless.push(name);
                 }
                 Some(b'[') if self.reader.strict => return Err(JsonError::Array(name.into_owned())),
                 Some(b'[') => {
-                    self.found.arrays += 1;
-                    self.found.warnings.push(JsonWarning::Array(name.to_string()));
-                    self.found.valueless.push(name);
+                    self.fields.arrays += 1;
+                    self.fields.warnings.push(JsonWarning::Array(name.to_string()));
+                    self.fields.valueless.push(name);
                 }
-                Some(b'n') => self.found.valueless.push(name),
+                Some(b'n') => self.fields.valueless.push(name),
                 _ => match self.leaf(&name, raw)? {
-                    Some(leaf) => self.found.leaves.push((name, leaf)),
-                    None => self.found.valueless.push(name),
+                    Some(leaf) => self.fields.leaves.push((name, leaf)),
+                    None => self.fields.valueless.push(name),
                 },
             }
         }
@@ -239,11 +244,11 @@ impl<'t> Walk<'_, 't> {
     }
 
     /// Reports an unrepresentable value: as a warning in lenient mode, and as an error otherwise.
-    fn odd(&mut self, warning: JsonWarning, error: JsonError) -> Result<(), JsonError> {
-        if self.manner != Manner::Mending {
+    fn report(&mut self, warning: JsonWarning, error: JsonError) -> Result<(), JsonError> {
+        if self.strictness != Strictness::Lenient {
             return Err(error);
         }
-        self.found.warnings.push(warning);
+        self.fields.warnings.push(warning);
         Ok(())
     }
 
@@ -257,22 +262,22 @@ impl<'t> Walk<'_, 't> {
                 if is_time { self.time(name, string).map(Some) } else { Ok(Some(Leaf::String(string))) }
             }
             Some(first @ (b't' | b'f')) => {
-                if is_time && self.manner == Manner::Mending {
-                    self.found.warnings.push(JsonWarning::no_time(name, raw, TimestampError::Malformed));
+                if is_time && self.strictness == Strictness::Lenient {
+                    self.fields.warnings.push(JsonWarning::no_time(name, raw, TimestampError::Malformed));
                 }
                 Ok(Some(Leaf::Bool(*first == b't')))
             }
             _ => {
-                if let Some(written) = self.mended.and_then(|mended| mended.written(raw)) {
+                if let Some(written) = self.repaired.and_then(|repaired| repaired.written(raw)) {
                     let error =
                         serde_json::Error::custom(format!("{name:?} is {written}, which is not a finite number"));
-                    self.odd(JsonWarning::no_number(name, written), error.into())?;
+                    self.report(JsonWarning::no_number(name, written), error.into())?;
                     return Ok(None);
                 }
-                if is_time && self.manner != Manner::Exact {
+                if is_time && self.strictness != Strictness::Exact {
                     match Timestamp::from_epoch(raw) {
                         Some(time) => return self.within_range(name, raw, time).map(Some),
-                        None => self.found.warnings.push(JsonWarning::no_time(name, raw, TimestampError::Malformed)),
+                        None => self.fields.warnings.push(JsonWarning::no_time(name, raw, TimestampError::Malformed)),
                     }
                 }
                 self.number(name, raw)
@@ -289,7 +294,7 @@ impl<'t> Walk<'_, 't> {
             Ok(string) => Ok(Cow::Owned(string)),
             Err(error) => {
                 let string = repair::string(raw)?;
-                self.odd(JsonWarning::HalfCharacter(name.to_owned()), without_place(&error).into())?;
+                self.report(JsonWarning::HalfCharacter(name.to_owned()), without_position(&error).into())?;
                 Ok(Cow::Owned(string))
             }
         }
@@ -302,21 +307,22 @@ impl<'t> Walk<'_, 't> {
         };
         // These are the lengths of a current epoch time in s, ms, µs and ns. Other digit strings may mean anything.
         let whole = string.split('.').next().unwrap_or_default();
-        if self.manner != Manner::Exact
+        if self.strictness != Strictness::Exact
             && [10, 13, 16, 19].contains(&whole.len())
             && let Some(time) = Timestamp::from_epoch(&string)
         {
             return self.within_range(name, &string, time);
         }
-        self.odd(JsonWarning::no_time(name, &string, error), JsonError::Time { attribute: name.to_owned(), error })?;
+        self.report(JsonWarning::no_time(name, &string, error), JsonError::Time { attribute: name.to_owned(), error })?;
         Ok(Leaf::String(string))
     }
 
     /// Reports a timestamp that was clamped to the supported range.
     fn within_range(&mut self, name: &str, written: &str, time: Timestamp) -> Result<Leaf<'t>, JsonError> {
-        if self.manner != Manner::Exact && [i64::MIN, i64::MAX].contains(&time.0) && time.to_string() != written {
+        if self.strictness != Strictness::Exact && [i64::MIN, i64::MAX].contains(&time.0) && time.to_string() != written
+        {
             let warning = JsonWarning::FarTime { attribute: name.to_owned(), value: shortened(written), read: time };
-            self.odd(warning, JsonError::Time { attribute: name.to_owned(), error: TimestampError::OutOfRange })?;
+            self.report(warning, JsonError::Time { attribute: name.to_owned(), error: TimestampError::OutOfRange })?;
         }
         Ok(Leaf::Time(time))
     }
@@ -334,12 +340,12 @@ impl<'t> Walk<'_, 't> {
         match raw.parse::<f64>() {
             Ok(float) if float.is_finite() => {
                 if is_integer {
-                    self.odd(JsonWarning::large_integer(name, raw, float), error)?;
+                    self.report(JsonWarning::large_integer(name, raw, float), error)?;
                 }
                 Ok(Some(Leaf::Float(float)))
             }
             Ok(_) | Err(_) => {
-                self.odd(JsonWarning::large_number(name, raw), error)?;
+                self.report(JsonWarning::large_number(name, raw), error)?;
                 Ok(None)
             }
         }
@@ -355,7 +361,7 @@ fn shortened(number: &str) -> String {
 
 /// The fields collected from one text, by flattened name.
 #[derive(Default)]
-struct Found<'t> {
+struct Fields<'t> {
     leaves: Vec<(Cow<'t, str>, Leaf<'t>)>,
     /// Fields that produce no attribute themselves: objects, arrays, nulls and dropped values.
     valueless: Vec<Cow<'t, str>>,
@@ -385,9 +391,9 @@ impl Leaf<'_> {
 }
 
 /// Reads the fields of one object and leaves their values unparsed, because serde's number parsing loses digits.
-struct Members;
+struct FieldsVisitor;
 
-impl<'t> Visitor<'t> for Members {
+impl<'t> Visitor<'t> for FieldsVisitor {
     type Value = Vec<(Cow<'t, str>, &'t RawValue)>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

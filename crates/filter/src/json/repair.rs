@@ -4,14 +4,14 @@ use serde::de::{Deserializer, Visitor};
 use std::fmt;
 
 /// A copy of a text in which `NaN` and infinities are overwritten with digits, so that it parses with the same offsets.
-pub(super) struct Mended<'t> {
+pub(super) struct RepairedText<'t> {
     original: &'t str,
     pub(super) text: String,
 }
 
-impl<'t> Mended<'t> {
+impl<'t> RepairedText<'t> {
     /// Returns `None` if the text has no non-finite numbers.
-    pub(super) fn new(original: &'t str) -> Option<Mended<'t>> {
+    pub(super) fn new(original: &'t str) -> Option<RepairedText<'t>> {
         let mut text = String::with_capacity(original.len());
         let mut rest = original;
         while let Some(first) = rest.chars().next() {
@@ -21,14 +21,14 @@ impl<'t> Mended<'t> {
                 _ => first.len_utf8(),
             };
             let (part, behind) = rest.split_at(length);
-            if is_no_number(part) {
+            if is_non_finite(part) {
                 text.extend(std::iter::repeat_n('1', length))
             } else {
                 text.push_str(part)
             }
             rest = behind;
         }
-        (text != original).then_some(Mended { original, text })
+        (text != original).then_some(RepairedText { original, text })
     }
 
     /// Returns the original text of `part`, a slice of the repaired text, if the repair changed it.
@@ -54,7 +54,7 @@ fn string_length(text: &str) -> usize {
 }
 
 /// Recognises NaN and infinity as Python, JavaScript and C print them.
-fn is_no_number(word: &str) -> bool {
+fn is_non_finite(word: &str) -> bool {
     let name = word.strip_prefix(['-', '+']).unwrap_or(word);
     ["NaN", "Infinity", "inf"].iter().any(|known| name.eq_ignore_ascii_case(known))
 }
@@ -62,12 +62,12 @@ fn is_no_number(word: &str) -> bool {
 /// Decodes a JSON string and replaces each unpaired surrogate with U+FFFD. Truncating a string in JavaScript leaves
 /// one.
 pub(super) fn string(raw: &str) -> Result<String, serde_json::Error> {
-    serde_json::Deserializer::from_str(raw).deserialize_bytes(Halves)
+    serde_json::Deserializer::from_str(raw).deserialize_bytes(SurrogateVisitor)
 }
 
-struct Halves;
+struct SurrogateVisitor;
 
-impl Visitor<'_> for Halves {
+impl Visitor<'_> for SurrogateVisitor {
     type Value = String;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -92,20 +92,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_numbers_outside_of_strings_are_mended() {
+    fn only_numbers_outside_strings_are_repaired() {
         let text = r#"{"NaN":NaN,"é\\":"\"NaN",a:-Infinity , [+inf,nano,1e5,-NAN]}"#;
-        let mended = Mended::new(text).unwrap();
-        assert_eq!(mended.text, r#"{"NaN":111,"é\\":"\"NaN",a:111111111 , [1111,nano,1e5,1111]}"#);
-        let start = mended.text.find("111111111").unwrap();
-        assert_eq!(mended.written(&mended.text[start..start + 9]), Some("-Infinity"));
-        assert_eq!(mended.written(&mended.text[..5]), None);
+        let repaired = RepairedText::new(text).unwrap();
+        assert_eq!(repaired.text, r#"{"NaN":111,"é\\":"\"NaN",a:111111111 , [1111,nano,1e5,1111]}"#);
+        let start = repaired.text.find("111111111").unwrap();
+        assert_eq!(repaired.written(&repaired.text[start..start + 9]), Some("-Infinity"));
+        assert_eq!(repaired.written(&repaired.text[..5]), None);
         for text in ["", "\"NaN", "{\"a\":1}", "nan1", "é"] {
-            assert!(Mended::new(text).is_none(), "{text}");
+            assert!(RepairedText::new(text).is_none(), "{text}");
         }
     }
 
     #[test]
-    fn halves_of_characters_are_replaced() {
+    fn unpaired_surrogates_are_replaced() {
         assert_eq!(string(r#""a\ud83d""#).unwrap(), "a\u{FFFD}");
         assert_eq!(string(r#""\ude80b\ud83d\u00e9\ud83d\ude80""#).unwrap(), "\u{FFFD}b\u{FFFD}é\u{1F680}");
         assert!(string(r#""\x41""#).is_err());

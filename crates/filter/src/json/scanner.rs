@@ -68,10 +68,10 @@ impl JsonScanner {
                 continue;
             }
             let rest = &bytes[next..];
-            let found =
+            let fields =
                 if self.in_string { memchr3(b'"', b'\\', b'\n', rest) } else { rest.iter().position(is_structural) };
-            let Some(found) = found else { break };
-            let at = next + found;
+            let Some(fields) = fields else { break };
+            let at = next + fields;
             next = at + 1;
             match bytes[at] {
                 b'"' => self.in_string = !self.in_string,

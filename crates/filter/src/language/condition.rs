@@ -21,7 +21,7 @@ pub(super) enum Condition {
     /// A test of one attribute.
     Constraint { attribute: String, operator: Operator },
     /// A test of a formula or a literal. Never `IS NULL`.
-    Reckoned { formula: Formula, operator: Operator },
+    Computed { formula: Formula, operator: Operator },
     /// A comparison in which neither side is a literal.
     Compared { left: Formula, comparison: Comparison, right: Formula },
 }
@@ -38,12 +38,12 @@ impl Condition {
             Condition::And(operands) => decide(operands.iter().map(|operand| operand.evaluate(event)), false),
             Condition::Or(operands) => decide(operands.iter().map(|operand| operand.evaluate(event)), true),
             Condition::Constraint { attribute, operator } => operator.evaluate(event.get(attribute)),
-            Condition::Reckoned { formula, operator } => {
-                let value: Value = reference::reckon(formula, event)?;
+            Condition::Computed { formula, operator } => {
+                let value: Value = reference::evaluate(formula, event)?;
                 operator.evaluate(Some(value.as_ref()))
             }
             Condition::Compared { left, comparison, right } => {
-                let (left, right) = (reference::reckon(left, event)?, reference::reckon(right, event)?);
+                let (left, right) = (reference::evaluate(left, event)?, reference::evaluate(right, event)?);
                 compare(left.as_ref(), *comparison, &right)
             }
         }

@@ -94,7 +94,7 @@ impl ParseErrorKind {
 }
 
 /// Number of source characters shown on either side of the error.
-const CONTEXT: usize = 60;
+const CONTEXT_CHARS: usize = 60;
 
 impl ParseError {
     pub(super) fn new(kind: ParseErrorKind, span: Range<usize>, expected: impl Into<String>) -> ParseError {
@@ -117,11 +117,11 @@ impl ParseError {
         let end = floor_boundary(source, self.span.end).clamp(start, line_end);
 
         let before = &source[line_start..start];
-        let shown_from = before.char_indices().rev().nth(CONTEXT - 1).map_or(0, |(at, _)| at);
+        let shown_from = before.char_indices().rev().nth(CONTEXT_CHARS - 1).map_or(0, |(at, _)| at);
         let marked = &source[start..end];
-        let marked_end = marked.char_indices().nth(CONTEXT).map_or(marked.len(), |(at, _)| at);
+        let marked_end = marked.char_indices().nth(CONTEXT_CHARS).map_or(marked.len(), |(at, _)| at);
         let after = &source[start + marked_end..line_end];
-        let after_end = after.char_indices().nth(CONTEXT).map_or(after.len(), |(at, _)| at);
+        let after_end = after.char_indices().nth(CONTEXT_CHARS).map_or(after.len(), |(at, _)| at);
 
         let line = source[..line_start].matches('\n').count() + 1;
         let column = before.chars().count() + 1;
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_caret_stands_under_the_place() {
+    fn caret_marks_the_error() {
         let expected = "\
 error: unexpected `x`: expected a literal
  --> line 2, column 6
@@ -209,8 +209,8 @@ error: unexpected `x`: expected a literal
         let source = "x".repeat(100_000);
         let text = at(50_000..90_000).render(&source);
         let lines: Vec<_> = text.lines().collect();
-        assert_eq!(lines[3], format!("1 | …{}…", "x".repeat(3 * CONTEXT)));
-        assert_eq!(lines[4], format!("  |  {}{}", " ".repeat(CONTEXT), "^".repeat(CONTEXT)));
+        assert_eq!(lines[3], format!("1 | …{}…", "x".repeat(3 * CONTEXT_CHARS)));
+        assert_eq!(lines[4], format!("  |  {}{}", " ".repeat(CONTEXT_CHARS), "^".repeat(CONTEXT_CHARS)));
     }
 
     #[test]

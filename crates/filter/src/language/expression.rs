@@ -110,7 +110,7 @@ impl Condition {
             Condition::And(operands) => Expression::And(all(operands)?),
             Condition::Or(operands) => Expression::Or(all(operands)?),
             Condition::Constraint { attribute, operator } => Expression::Constraint { attribute, operator },
-            Condition::Reckoned { .. } | Condition::Compared { .. } => return None,
+            Condition::Computed { .. } | Condition::Compared { .. } => return None,
         })
     }
 }
@@ -224,13 +224,19 @@ fn like(pattern: &str, escape: Option<char>, string: &str) -> bool {
     matched[0] = true;
     for element in elements {
         match element {
-            Element::Run => { for n in 1..matched.len() { matched[n] |= matched[n - 1]; } }
+            Element::Run => {
+                for n in 1..matched.len() {
+                    matched[n] |= matched[n - 1];
+                }
+            }
             Element::One => {
                 matched.rotate_right(1);
                 matched[0] = false;
             }
             Element::Character(character) => {
-                for n in (1..matched.len()).rev() { matched[n] = matched[n - 1] && string[n - 1] == character; }
+                for n in (1..matched.len()).rev() {
+                    matched[n] = matched[n - 1] && string[n - 1] == character;
+                }
                 matched[0] = false;
             }
         }

@@ -1,16 +1,14 @@
 //! Lints for unquoted strings that still parse. They work on tokens, because in the syntax tree `01234` is 1234 and
 //! `LAX` is `LAX = TRUE`.
 
-use super::lexer::TokenKind::{
-    self, Attribute, Close, Compare, End, Integer, Minus, Percent, Plus, Slash, Star,
-};
+use super::lexer::TokenKind::{self, Attribute, Close, Compare, End, Integer, Minus, Percent, Plus, Slash, Star};
 use super::lexer::{Keyword, Lexer, Token};
 use super::print::{attribute as named, string_literal};
 use crate::Comparison::{Eq, Ne};
 use crate::Limits;
 
 /// A plus sign followed by at least this many digits is probably a telephone number.
-const TELEPHONE: usize = 7;
+const MIN_PHONE_DIGITS: usize = 7;
 
 /// Returns the warnings for the text of a filter.
 pub(super) fn find(text: &str, limits: &Limits) -> Vec<String> {
@@ -19,7 +17,7 @@ pub(super) fn find(text: &str, limits: &Limits) -> Vec<String> {
     let mut found = Vec::new();
     let mut rest = tokens.as_slice();
     for part in tokens.chunk_by(|one, next| is_arithmetic(one) && is_arithmetic(next)) {
-        found.extend(code(part, text).or_else(|| further_values(rest)));
+        found.extend(identifier_digits(part, text).or_else(|| further_values(rest)));
         rest = &rest[part.len()..];
     }
     found
@@ -30,20 +28,21 @@ fn is_arithmetic(token: &Token<'_>) -> bool {
 }
 
 /// Checks for digits that look like an identifier rather than a number: `555-1234`, `01234`, `+15551234`.
-fn code(operand: &[Token<'_>], text: &str) -> Option<String> {
+fn identifier_digits(operand: &[Token<'_>], text: &str) -> Option<String> {
     let typed = &text[operand.first()?.span.start..operand.last()?.span.end];
     let unsigned = typed.strip_prefix('+').unwrap_or(typed);
     let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     let has_zero = |part: &str| part.len() > 1 && part.starts_with('0');
-    let read = if is_digits(unsigned) && (has_zero(unsigned) || (unsigned != typed && unsigned.len() >= TELEPHONE)) {
-        format!("the number {}", unsigned.parse::<u64>().ok()?)
-    } else if unsigned.contains('-') && unsigned.split('-').all(is_digits) {
-        format!("the difference {}", unsigned.replace('-', " - "))
-    } else if unsigned.split('/').all(is_digits) && unsigned.split('/').any(has_zero) {
-        format!("the quotient {}", unsigned.replace('/', " / "))
-    } else {
-        return None;
-    };
+    let read =
+        if is_digits(unsigned) && (has_zero(unsigned) || (unsigned != typed && unsigned.len() >= MIN_PHONE_DIGITS)) {
+            format!("the number {}", unsigned.parse::<u64>().ok()?)
+        } else if unsigned.contains('-') && unsigned.split('-').all(is_digits) {
+            format!("the difference {}", unsigned.replace('-', " - "))
+        } else if unsigned.split('/').all(is_digits) && unsigned.split('/').any(has_zero) {
+            format!("the quotient {}", unsigned.replace('/', " / "))
+        } else {
+            return None;
+        };
     Some(format!("{typed} is read as {read}; if it is a string, write '{typed}'"))
 }
 
@@ -54,7 +53,7 @@ fn further_values(tokens: &[Token<'_>]) -> Option<String> {
         return None;
     };
     let is_capitals = |word: &str| word.contains(char::is_uppercase) && !word.contains(char::is_lowercase);
-    let word_behind = |at: usize| {
+    let word_after = |at: usize| {
         let Attribute(word) = kind(at + 1) else { return None };
         let is_alone = matches!(kind(at + 2), End | Close | TokenKind::Keyword(Keyword::And | Keyword::Or));
         // `kind = 'flight' AND cancelled` is common, and means what it says.
@@ -62,7 +61,7 @@ fn further_values(tokens: &[Token<'_>]) -> Option<String> {
             || (*kind(at) == TokenKind::Keyword(Keyword::And) && is_capitals(first) && is_capitals(word));
         (is_alone && is_value).then_some(word)
     };
-    let words: Vec<_> = (3..tokens.len()).step_by(2).map_while(word_behind).collect();
+    let words: Vec<_> = (3..tokens.len()).step_by(2).map_while(word_after).collect();
     let (name, word) = (named(name), named(words.first()?));
     let values: Vec<_> = [&first].into_iter().chain(&words).map(|value| string_literal(value)).collect();
     let (not, values) = (if *kind(1) == Compare(Ne) { "NOT " } else { "" }, values.join(", "));

@@ -28,10 +28,10 @@ pub(super) fn lower(condition: &Condition, negated: bool, limits: &Limits) -> Re
             let constraint = Constraint::new(attribute.as_str(), test(operator, negated));
             Filter::any_of(Conjunction::new([constraint]), limits)
         }
-        (Condition::Reckoned { formula, operator }, _) => match (formula.folded()?, test(operator, negated)) {
+        (Condition::Computed { formula, operator }, _) => match (formula.folded()?, test(operator, negated)) {
             (Folded::Unknown, _) => Ok(Filter::never()),
             (Folded::Constant(constant), test) => Ok(always_if(test.matches(Some(constant.as_ref())))),
-            (Folded::Open(formula), Test::In(values)) => Filter::any_of(said_of(formula, values), limits),
+            (Folded::Open(formula), Test::In(values)) => Filter::any_of(apply_test(formula, values), limits),
             // The parser does not allow IS NULL on a formula.
             (Folded::Open(_), Test::Absent | Test::Present) => Ok(Filter::never()),
         },
@@ -55,8 +55,10 @@ fn compared(left: Folded, comparison: Comparison, right: Folded) -> Result<Optio
         (Folded::Constant(left), Folded::Constant(right)) => {
             with(&right, comparison).contains(left.as_ref()).then(Conjunction::always)
         }
-        (Folded::Open(formula), Folded::Constant(constant)) => said_of(formula, with(&constant, comparison)),
-        (Folded::Constant(constant), Folded::Open(formula)) => said_of(formula, with(&constant, comparison.flipped())),
+        (Folded::Open(formula), Folded::Constant(constant)) => apply_test(formula, with(&constant, comparison)),
+        (Folded::Constant(constant), Folded::Open(formula)) => {
+            apply_test(formula, with(&constant, comparison.flipped()))
+        }
         (Folded::Open(left), Folded::Open(right)) => {
             let (first, operation, second, holds) = match comparison {
                 Comparison::Eq => (left, Operation::Equal, right, true),
@@ -69,24 +71,24 @@ fn compared(left: Folded, comparison: Comparison, right: Folded) -> Result<Optio
             let (has_class, other) = (first.class(), second.class());
             let is_possible = has_class.is_none() || other.is_none() || has_class == other;
             let formula = first.compared_with(operation, &second)?;
-            said_of(formula, ValueSet::compare(Comparison::Eq, ValueRef::Bool(holds))).filter(|_| is_possible)
+            apply_test(formula, ValueSet::compare(Comparison::Eq, ValueRef::Bool(holds))).filter(|_| is_possible)
         }
     })
 }
 
 /// Lowers the test that a formula has one of `values`. A bare or merely signed attribute becomes a constraint.
-fn said_of(formula: Formula, values: ValueSet) -> Option<Conjunction> {
+fn apply_test(formula: Formula, values: ValueSet) -> Option<Conjunction> {
     if let Some(attribute) = formula.as_attribute() {
         return Conjunction::new([Constraint::new(attribute.clone(), Test::In(values))]);
     }
     let numbers = || ValueSet::from(values.numbers().clone());
-    if let Some(formula) = formula.plus_nothing() {
-        return said_of(formula, numbers());
+    if let Some(formula) = formula.strip_unary_plus() {
+        return apply_test(formula, numbers());
     }
     if let Some(formula) = formula.negated() {
-        return said_of(formula, ValueSet::from(values.numbers().negated()));
+        return apply_test(formula, ValueSet::from(values.numbers().negated()));
     }
-    Conjunction::of_formula(FormulaTest::new(formula, &values)?)
+    Conjunction::from_formula_test(FormulaTest::new(formula, &values)?)
 }
 
 /// Lowers the AND of the operands, or of their negations. It combines halves, because each AND compares the patterns of

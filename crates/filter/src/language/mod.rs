@@ -34,17 +34,17 @@
 //! events without `a`. `IS NULL` is never UNKNOWN.
 
 mod condition;
-mod suggest;
 mod error;
 mod explain;
 mod expression;
 mod lexer;
+mod lints;
 mod lower;
 mod parameters;
 mod parser;
-mod reference;
 mod print;
-mod lints;
+mod reference;
+mod suggest;
 
 pub use error::{ParseError, ParseErrorKind};
 pub use explain::{Explanation, Warning, WarningKind};

@@ -64,7 +64,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_text_is_only_ever_compared_with(text in any::<String>(), other in any::<String>()) {
+        fn parameter_values_are_never_parsed(text in any::<String>(), other in any::<String>()) {
             for (bound, built) in [
                 ("a = :text AND NOT b PREFIX :text", Filter::builder().eq("a", &text)),
                 (":text = a AND NOT b PREFIX :text", Filter::builder().eq("a", &text)),

@@ -4,7 +4,7 @@ use crate::formula::{Formula, Operation, Step};
 use crate::{Event, Value, ValueRef};
 
 /// Evaluates a formula for an event. Returns `None` if the value is unknown.
-pub(super) fn reckon(formula: &Formula, event: &Event) -> Option<Value> {
+pub(super) fn evaluate(formula: &Formula, event: &Event) -> Option<Value> {
     let mut stack: Vec<Value> = Vec::new();
     for step in formula.steps() {
         let value = match step {

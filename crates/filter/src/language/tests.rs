@@ -1,7 +1,7 @@
 //! Tests random filters with formulas against the reference evaluator.
 
 use super::*;
-use crate::{Conjunction, Constants, Event, Number, Room, Value, ValueRef};
+use crate::{Conjunction, Constants, Event, Number, OutlineScratch, Value, ValueRef};
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -68,14 +68,14 @@ fn event() -> impl Strategy<Value = Event> {
     let numbers = [0.0, 0.5, 2.5, -3.0, 1e300, f64::NAN, f64::INFINITY].map(Value::Float).into_iter();
     let whole = [0, 1, 2, -1, 3, i64::MAX, i64::MIN, 9_007_199_254_740_993].map(Value::Int);
     let others = [Value::from("a"), Value::from("A"), Value::from("ab"), Value::from(""), Value::Bool(true)];
-crate::samples::event(["a", "b", "c d"], numbers.chain(whole).chain(others).collect(), 0.95)
+    crate::samples::event(["a", "b", "c d"], numbers.chain(whole).chain(others).collect(), 0.95)
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(10_000))]
 
     #[test]
-    fn formulas_mean_what_plain_reckoning_says(text in filter(), events in proptest::collection::vec(event(), 30)) {
+    fn formulas_agree_with_the_reference(text in filter(), events in proptest::collection::vec(event(), 30)) {
         let condition = parse_condition(&text, &[], &Limits::default()).map_err(|error| TestCaseError::fail(format!("{text}: {error}")))?;
         let Ok(filter) = Filter::parse(&text) else { return Err(TestCaseError::reject("too large")) };
         let wider = filter.conjunctions().iter().map(Conjunction::without_formulas);
@@ -88,7 +88,7 @@ proptest! {
     }
 
     #[test]
-    fn many_tests_at_once_say_what_each_says(text in filter(), events in proptest::collection::vec(event(), 10)) {
+    fn batch_evaluation_agrees_with_single_tests(text in filter(), events in proptest::collection::vec(event(), 10)) {
         let Ok(filter) = Filter::parse(&text) else { return Err(TestCaseError::reject("too large")) };
         for test in filter.conjunctions().iter().flat_map(Conjunction::formulas) {
             let Some((outline, constants)) = test.outline() else { continue };
@@ -105,7 +105,7 @@ proptest! {
                 for alike in [0, 1, u64::MAX] {
                     let mut passing = 0;
                     let constants = Constants { columns: &columns, room: count + 1, count, largest, alike };
-                    let room = &mut Room::default();
+                    let room = &mut OutlineScratch::default();
                     outline.passing(number_of, constants, room, |_, bits| passing += bits.count_ones() as usize);
                     prop_assert_eq!(passing, expected, "{} of {} on {:?}", count, test, event);
                 }
@@ -128,7 +128,7 @@ proptest! {
 
 /// Samples a global grid and a dense grid around the reference point.
 #[test]
-fn distances_are_those_of_a_ball() {
+fn distances_agree_with_the_reference() {
     let places =
         (-18..=18).flat_map(|north| (-18..=18).map(move |east| (f64::from(north) * 5.0, f64::from(east) * 20.0)));
     let near = (-20..=20)

@@ -11,10 +11,10 @@ use std::mem::discriminant;
 
 /// Two patterns are not compared if the product of their lengths exceeds this. The limit decides which patterns count
 /// as covered, and therefore the canonical form, so it must be the same in all brokers.
-const MAX_COMPARED: usize = 1 << 14;
+const MAX_LENGTH_PRODUCT: usize = 1 << 14;
 
 /// Number of symbols that greedy matching may re-read before it switches to the linear search, which has a setup cost.
-const PATIENCE: usize = 1_024;
+const BACKTRACK_BUDGET: usize = 1_024;
 
 /// A string pattern in canonical form, so that equivalent patterns compare equal.
 ///
@@ -77,11 +77,12 @@ impl Hash for Shape {
         match self {
             Shape::Suffix(text) | Shape::Contains(text) => text.hash(state),
             Shape::Like(symbols) => {
-for chunk in symbols.chunks(TOGETHER) {
-let numbers: [u32; TOGETHER] = std::array::from_fn(|at| chunk.get(at).map_or(0, |symbol| symbol.number()));
-numbers.hash(state);
-}
-}
+                for chunk in symbols.chunks(CHUNK_SYMBOLS) {
+                    let numbers: [u32; CHUNK_SYMBOLS] =
+                        std::array::from_fn(|at| chunk.get(at).map_or(0, |symbol| symbol.number()));
+                    numbers.hash(state);
+                }
+            }
         }
     }
 }
@@ -100,7 +101,7 @@ impl Ord for Shape {
                 mine.cmp(theirs)
             }
             (Shape::Like(mine), Shape::Like(theirs)) => {
-                let alike = common_beginning(mine, theirs);
+                let alike = common_prefix_length(mine, theirs);
                 mine[alike..].cmp(&theirs[alike..])
             }
             (Shape::Suffix(_), _) | (Shape::Contains(_), Shape::Like(_)) => Ordering::Less,
@@ -110,21 +111,21 @@ impl Ord for Shape {
 }
 
 /// Number of symbols hashed or compared at a time. Long patterns may differ only at their end.
-const TOGETHER: usize = 64;
+const CHUNK_SYMBOLS: usize = 64;
 
 /// Returns the length of the common prefix, rounded down to whole chunks.
-fn common_beginning(mine: &[Symbol], theirs: &[Symbol]) -> usize {
-    let pieces = mine.chunks_exact(TOGETHER).zip(theirs.chunks_exact(TOGETHER));
+fn common_prefix_length(mine: &[Symbol], theirs: &[Symbol]) -> usize {
+    let pieces = mine.chunks_exact(CHUNK_SYMBOLS).zip(theirs.chunks_exact(CHUNK_SYMBOLS));
     let is_same = |(mine, theirs): &(&[Symbol], &[Symbol])| {
         mine.iter().zip(*theirs).fold(true, |same, (a, b)| same & (a.number() == b.number()))
     };
-    pieces.take_while(is_same).count() * TOGETHER
+    pieces.take_while(is_same).count() * CHUNK_SYMBOLS
 }
 
 impl Symbol {
     fn as_char(&self) -> Option<char> {
- if let Symbol::Char(char) = self { Some(*char) } else { None }
-}
+        if let Symbol::Char(char) = self { Some(*char) } else { None }
+    }
 
     /// Returns a number that identifies the symbol.
     fn number(self) -> u32 {
@@ -178,9 +179,7 @@ impl Pattern {
         }
         symbols.dedup_by(|a, b| *a == Symbol::Many && *b == Symbol::Many);
 
-        let literal = |symbols: &[Symbol]| -> Option<String> {
-            symbols.iter().map(Symbol::as_char).collect()
-        };
+        let literal = |symbols: &[Symbol]| -> Option<String> { symbols.iter().map(Symbol::as_char).collect() };
         if let Some(whole) = literal(&symbols) {
             return Like::Exactly(whole);
         }
@@ -233,8 +232,9 @@ impl Pattern {
             Shape::Contains(part) => text.contains(&**part),
             Shape::Like(symbols) => {
                 let text_symbols = text.chars().map(Symbol::Char);
-                fits_soon(symbols, text_symbols.clone()).unwrap_or_else(|| {
-                    has_all_literals(symbols, text) && search::fits(symbols, &text_symbols.collect::<Vec<_>>())
+                match_greedily(symbols, text_symbols.clone()).unwrap_or_else(|| {
+                    has_all_literals(symbols, text)
+                        && search::matches_symbols(symbols, &text_symbols.collect::<Vec<_>>())
                 })
             }
         }
@@ -244,10 +244,7 @@ impl Pattern {
     pub fn literal_prefix(&self) -> String {
         match &self.0 {
             Shape::Suffix(_) | Shape::Contains(_) => String::new(),
-            Shape::Like(symbols) => symbols
-                .iter()
-                .map_while(Symbol::as_char)
-                .collect(),
+            Shape::Like(symbols) => symbols.iter().map_while(Symbol::as_char).collect(),
         }
     }
 
@@ -259,31 +256,31 @@ impl Pattern {
     pub fn inclusion(&self, other: &Pattern) -> Option<bool> {
         match self.obvious_inclusion(other) {
             Some(included) => return Some(included),
-            None if self.is_surely_in(other) => return Some(true),
+            None if self.is_known_subset(other) => return Some(true),
             None => {}
         }
         let (mine, theirs) = (self.shared_symbols(), other.shared_symbols());
         let run = theirs.len() + 1;
-        if mine.len() * theirs.len() > MAX_COMPARED {
+        if mine.len() * theirs.len() > MAX_LENGTH_PRODUCT {
             return None;
         }
-        let strange = ('\u{E000}'..).find(|char| !theirs.contains(&Symbol::Char(*char)))?;
+        let unused = ('\u{E000}'..).find(|char| !theirs.contains(&Symbol::Char(*char)))?;
         let filled_in = |run: usize| {
             mine.iter().flat_map(move |symbol| match symbol {
                 Symbol::Char(_) => std::iter::repeat_n(*symbol, 1),
-                Symbol::One => std::iter::repeat_n(Symbol::Char(strange), 1),
-                Symbol::Many => std::iter::repeat_n(Symbol::Char(strange), run),
+                Symbol::One => std::iter::repeat_n(Symbol::Char(unused), 1),
+                Symbol::Many => std::iter::repeat_n(Symbol::Char(unused), run),
             })
         };
-        let refuted = !fits(&theirs, filled_in(0)) || !fits(&theirs, filled_in(run));
+        let refuted = !matches_symbols(&theirs, filled_in(0)) || !matches_symbols(&theirs, filled_in(run));
         refuted.then_some(false)
     }
 
     /// A faster test for [`inclusion`](Pattern::inclusion) returning `Some(true)`.
-    pub(crate) fn is_surely_in(&self, other: &Pattern) -> bool {
+    pub(crate) fn is_known_subset(&self, other: &Pattern) -> bool {
         self.obvious_inclusion(other).unwrap_or_else(|| {
             let (mine, theirs) = (self.shared_symbols(), other.shared_symbols());
-            mine.len() * theirs.len() <= MAX_COMPARED && fits(&theirs, mine.iter().copied())
+            mine.len() * theirs.len() <= MAX_LENGTH_PRODUCT && matches_symbols(&theirs, mine.iter().copied())
         })
     }
 
@@ -323,26 +320,25 @@ impl Pattern {
 /// Returns whether every literal run of the pattern occurs in the text. This quickly rejects most texts.
 fn has_all_literals(pattern: &[Symbol], text: &str) -> bool {
     pattern.chunk_by(|a, b| matches!((a, b), (Symbol::Char(_), Symbol::Char(_)))).all(|literal| {
-        let chars =
-            literal.iter().filter_map(Symbol::as_char);
+        let chars = literal.iter().filter_map(Symbol::as_char);
         text.contains(&*chars.collect::<String>())
     })
 }
 
 /// Returns whether `text` matches. The text may contain wildcards, which match only wildcards at least as general.
-fn fits(pattern: &[Symbol], text: impl Iterator<Item = Symbol> + Clone) -> bool {
-    fits_soon(pattern, text.clone()).unwrap_or_else(|| search::fits(pattern, &text.collect::<Vec<_>>()))
+fn matches_symbols(pattern: &[Symbol], text: impl Iterator<Item = Symbol> + Clone) -> bool {
+    match_greedily(pattern, text.clone()).unwrap_or_else(|| search::matches_symbols(pattern, &text.collect::<Vec<_>>()))
 }
 
 /// Like [`matches_symbols`], and the fastest method for nearly all texts. Returns `None` if it backtracks too much.
 ///
 /// After a mismatch, only the latest `Many` consumes one more symbol. An earlier one never needs to, because it stopped
 /// at the first position from which the pattern matches up to the latest.
-fn fits_soon(pattern: &[Symbol], mut text: impl Iterator<Item = Symbol> + Clone) -> Option<bool> {
+fn match_greedily(pattern: &[Symbol], mut text: impl Iterator<Item = Symbol> + Clone) -> Option<bool> {
     let mut next = 0;
     // The backtracking point: the pattern index after the latest `Many`, and the text it has not consumed yet.
     let mut retry = None;
-    let mut patience = PATIENCE;
+    let mut budget = BACKTRACK_BUDGET;
     loop {
         if pattern.get(next) == Some(&Symbol::Many) {
             next += 1;
@@ -364,13 +360,13 @@ fn fits_soon(pattern: &[Symbol], mut text: impl Iterator<Item = Symbol> + Clone)
             next += 1;
             continue;
         }
-        let Some((behind_many, rest)) = &mut retry else { return Some(false) };
+        let Some((after_many, rest)) = &mut retry else { return Some(false) };
         if rest.next().is_none() {
             return Some(false);
         }
         // Each retry earns two symbols, because reading the text twice is no slower than the linear search.
-        patience = (patience + 2).checked_sub(next - *behind_many)?;
-        next = *behind_many;
+        budget = (budget + 2).checked_sub(next - *after_many)?;
+        next = *after_many;
         text = rest.clone();
     }
 }

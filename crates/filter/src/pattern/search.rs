@@ -11,7 +11,7 @@ use std::collections::HashMap;
 /// Returns whether `text` matches. The text may contain wildcards, which match only wildcards at least as general.
 ///
 /// Each piece takes one pass over the text per `_` or per 512 symbols, whichever is fewer.
-pub(super) fn fits(pattern: &[Symbol], text: &[Symbol]) -> bool {
+pub(super) fn matches_symbols(pattern: &[Symbol], text: &[Symbol]) -> bool {
     let mut pieces = pattern.split(|symbol| *symbol == Symbol::Many);
     let (first, last) = (pieces.next().unwrap_or_default(), pieces.next_back());
     let Some(last) = last else { return text.len() == first.len() && begins_with(text, first) };
@@ -63,7 +63,7 @@ fn first_in_window(length: usize, parts: &[Part<'_>], window: &[Symbol]) -> Opti
     for (index, part) in parts.iter().enumerate() {
         let reach = &window[part.offset..part.offset + part.symbols.len() + in_place.len() - 1];
         let mut is_found = false;
-        part.each_place(reach, |at| {
+        part.for_each_match(reach, |at| {
             if in_place[at] == index {
                 in_place[at] += 1;
                 is_found = true;
@@ -101,17 +101,17 @@ fn parts(piece: &[Symbol]) -> Vec<Part<'_>> {
 
 impl Part<'_> {
     /// Reports each position at which the part matches, in ascending order. The text must not contain `%`.
-    fn each_place(&self, text: &[Symbol], found: impl FnMut(usize)) {
+    fn for_each_match(&self, text: &[Symbol], found: impl FnMut(usize)) {
         if self.is_literal {
-            each_place_of_literal(self.symbols, text, found)
+            kmp_search(self.symbols, text, found)
         } else {
-            each_place_by_bits(self.symbols, text, found)
+            shift_and_search(self.symbols, text, found)
         }
     }
 }
 
 /// Knuth-Morris-Pratt search.
-fn each_place_of_literal(literal: &[Symbol], text: &[Symbol], mut found: impl FnMut(usize)) {
+fn kmp_search(literal: &[Symbol], text: &[Symbol], mut found: impl FnMut(usize)) {
     // `borders[i]` is the length of the longest proper prefix of `literal[..=i]` that is also its suffix.
     let mut borders = vec![0; literal.len()];
     let grown = |borders: &[usize], mut read: usize, symbol: Symbol| {
@@ -155,9 +155,11 @@ impl Bits {
 }
 
 /// Shift-and search (Baeza-Yates and Gonnet), which tracks the prefixes of the chunk that end at the current position.
-fn each_place_by_bits(chunk: &[Symbol], text: &[Symbol], mut found: impl FnMut(usize)) {
+fn shift_and_search(chunk: &[Symbol], text: &[Symbol], mut found: impl FnMut(usize)) {
     let mut ones = Bits([0; 8]);
-for index in (0..chunk.len()).filter(|&index| chunk[index] == Symbol::One) { ones.set(index); }
+    for index in (0..chunk.len()).filter(|&index| chunk[index] == Symbol::One) {
+        ones.set(index);
+    }
     // For each character, the chunk positions that it matches. ASCII characters use the array.
     let mut common = [ones; 128];
     let mut others: HashMap<char, Bits> = HashMap::new();

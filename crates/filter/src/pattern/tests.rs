@@ -53,7 +53,7 @@ fn texts_are_read_into_their_simplest_form() {
 }
 
 #[test]
-fn an_escape_stands_before_what_it_escapes() {
+fn stray_escapes_are_errors() {
     for (text, at) in [(r"a\b", 1), (r"é\", 2), (r"\\\", 2)] {
         assert_eq!(Pattern::like(text, Some('\\')), Err(PatternError { at }), "{text}");
     }
@@ -99,13 +99,13 @@ fn no_text_is_read_more_than_a_few_times() {
         let Like::Pattern(pattern) = pattern else { panic!("no pattern") };
         let symbols = pattern.symbols();
         let steps = Cell::new(0);
-        assert!(!fits(&symbols, Counting(text.chars().map(Symbol::Char), &steps)));
+        assert!(!matches_symbols(&symbols, Counting(text.chars().map(Symbol::Char), &steps)));
         assert!(steps.get() <= 5 * text.len(), "{} steps for {part}", steps.get());
     }
 }
 
 /// Reference implementation by dynamic programming, which also handles wildcards in the text.
-fn fits_slowly(pattern: &[Symbol], text: &[Symbol]) -> bool {
+fn match_reference(pattern: &[Symbol], text: &[Symbol]) -> bool {
     let mut fitting = vec![false; text.len() + 1];
     fitting[0] = true;
     for symbol in pattern {
@@ -152,14 +152,14 @@ proptest! {
         let longer = pattern.replacen('a', &"a_".repeat(times * 20), usize::from(times > 30));
         if let Like::Pattern(pattern) = Pattern::from_symbols(symbols(&longer)) {
             let (pattern, text) = (pattern.symbols(), symbols(&text.replace('c', &"aab".repeat(times))));
-            let fitting = fits_slowly(&pattern, &text);
-            prop_assert_eq!(search::fits(&pattern, &text), fitting, "{:?} {:?}", pattern, text);
-            prop_assert_eq!(fits(&pattern, text.iter().copied()), fitting, "{:?} {:?}", pattern, text);
+            let fitting = match_reference(&pattern, &text);
+            prop_assert_eq!(search::matches_symbols(&pattern, &text), fitting, "{:?} {:?}", pattern, text);
+            prop_assert_eq!(matches_symbols(&pattern, text.iter().copied()), fitting, "{:?} {:?}", pattern, text);
         }
     }
 
     #[test]
-    fn printing_comes_back(text in r"([ab%_]|\\%|\\_|\\\\){1,6}") {
+    fn printing_round_trips(text in r"([ab%_]|\\%|\\_|\\\\){1,6}") {
         if let Some(read) = pattern(&text) {
             prop_assert_eq!(pattern(&read.to_string()), Some(read));
         }
@@ -185,7 +185,7 @@ proptest! {
 }
 
 #[test]
-fn comparing_decides_the_usual() {
+fn inclusion_decides_common_cases() {
     for (a, b, included) in [
         ("%ab", "%b", Some(true)),
         ("%b", "%ab", Some(false)),

@@ -1,12 +1,12 @@
 //! Sets over an ordered domain, stored as sorted intervals. Numbers, timestamps and strings all use this algebra.
 
-use crate::inline_vec::Few;
+use crate::inline_vec::InlineVec;
 use enroute_tables::Order;
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 
 /// An ordered domain in which every point but the last has a successor.
-pub(crate) trait Line: Ord + Clone {
+pub(crate) trait DiscreteOrder: Ord + Clone {
     /// Returns the least point.
     fn least() -> Self;
     /// Returns the next point, or `None` for the last.
@@ -26,7 +26,7 @@ pub(crate) struct Interval<P> {
 
 /// Intervals in ascending order that neither overlap nor touch: each set of points has exactly one such form.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) struct Intervals<P>(Few<Interval<P>>);
+pub(crate) struct Intervals<P>(InlineVec<Interval<P>>);
 
 /// Compares upper bounds, treating `None` as the greatest.
 fn compare_ends<P: Ord>(a: Option<&P>, b: Option<&P>) -> Ordering {
@@ -38,7 +38,7 @@ fn compare_ends<P: Ord>(a: Option<&P>, b: Option<&P>) -> Ordering {
     }
 }
 
-impl<P: Line> Interval<P> {
+impl<P: DiscreteOrder> Interval<P> {
     pub(crate) fn is_point(&self) -> bool {
         self.start.is_followed_by(self.end.as_ref())
     }
@@ -55,7 +55,7 @@ impl<P: Line> Interval<P> {
 impl<P> Intervals<P> {
     /// Returns the empty set.
     pub(crate) const fn none() -> Self {
-        Intervals(Few::none())
+        Intervals(InlineVec::none())
     }
 
     pub(crate) fn iter(&self) -> std::slice::Iter<'_, Interval<P>> {
@@ -67,7 +67,7 @@ impl<P> Intervals<P> {
     }
 }
 
-impl<P: Line> Intervals<P> {
+impl<P: DiscreteOrder> Intervals<P> {
     /// Returns the whole domain.
     pub(crate) fn all() -> Self {
         Intervals::from_start(P::least())
@@ -75,12 +75,12 @@ impl<P: Line> Intervals<P> {
 
     /// Returns the points at or above `start`.
     pub(crate) fn from_start(start: P) -> Self {
-        Intervals(Few::One(Interval { start, end: None }))
+        Intervals(InlineVec::One(Interval { start, end: None }))
     }
 
     /// Returns the points at or above `start` and below `end`.
     pub(crate) fn half_open(start: P, end: P) -> Self {
-        if start < end { Intervals(Few::One(Interval { start, end: Some(end) })) } else { Intervals::none() }
+        if start < end { Intervals(InlineVec::One(Interval { start, end: Some(end) })) } else { Intervals::none() }
     }
 
     /// Returns the points from `first` to `last`, inclusive.

@@ -4,7 +4,7 @@ mod intervals;
 mod strings;
 
 use crate::{Class, Number, Timestamp, ValueRef};
-pub(crate) use intervals::{Interval, Intervals, Line};
+pub(crate) use intervals::{DiscreteOrder, Interval, Intervals};
 use std::cmp::Ordering;
 pub(crate) use strings::prefix_interval;
 pub use strings::{StringSet, StringTerm};
@@ -100,7 +100,7 @@ impl Ord for ValueSet {
     }
 }
 
-impl Line for Number {
+impl DiscreteOrder for Number {
     fn least() -> Number {
         Number::MIN
     }
@@ -109,7 +109,7 @@ impl Line for Number {
     }
 }
 
-impl Line for Timestamp {
+impl DiscreteOrder for Timestamp {
     fn least() -> Timestamp {
         Timestamp(i64::MIN)
     }
@@ -217,7 +217,7 @@ impl ValueSet {
     }
 
     /// Returns the union of the four parts.
-    pub(crate) fn of_parts(bools: BoolSet, numbers: NumberSet, times: TimeSet, strings: StringSet) -> ValueSet {
+    pub(crate) fn from_parts(bools: BoolSet, numbers: NumberSet, times: TimeSet, strings: StringSet) -> ValueSet {
         match (bools.is_empty(), numbers.is_empty(), times.is_empty(), strings.is_empty()) {
             (_, true, true, true) => bools.into(),
             (true, false, true, true) => numbers.into(),
@@ -268,7 +268,7 @@ impl ValueSet {
                 ValueRef::String(string) => strings.push(Box::from(string)),
             }
         }
-        ValueSet::of_parts(
+        ValueSet::from_parts(
             bools,
             NumberSet(Intervals::points(numbers)),
             TimeSet(Intervals::points(times)),
@@ -382,7 +382,7 @@ impl ValueSet {
     /// Returns the union of several sets. This sorts their intervals and compares their patterns pairwise.
     pub fn union_of(sets: &[&ValueSet]) -> ValueSet {
         let no_bools = BoolSet::default();
-        ValueSet::of_parts(
+        ValueSet::from_parts(
             sets.iter().fold(no_bools, |all, set| all.combine(set.bools(), |all, one| all || one)),
             NumberSet(Intervals::union(sets.iter().map(|set| &set.numbers().0))),
             TimeSet(Intervals::union(sets.iter().map(|set| &set.times().0))),
@@ -392,7 +392,7 @@ impl ValueSet {
 
     /// Returns the intersection of two sets.
     pub fn intersection(&self, other: &ValueSet) -> ValueSet {
-        ValueSet::of_parts(
+        ValueSet::from_parts(
             self.bools().combine(other.bools(), |mine, theirs| mine && theirs),
             NumberSet(self.numbers().0.intersection(&other.numbers().0)),
             TimeSet(self.times().0.intersection(&other.times().0)),
@@ -412,7 +412,7 @@ impl ValueSet {
 }
 
 /// Returns the points for which the comparison with `operand` is true.
-fn compare_on<P: Line>(comparison: Comparison, operand: P) -> Intervals<P> {
+fn compare_on<P: DiscreteOrder>(comparison: Comparison, operand: P) -> Intervals<P> {
     match comparison {
         Comparison::Eq => Intervals::points([operand]),
         Comparison::Ne => Intervals::points([operand]).complement(),

@@ -1,6 +1,6 @@
 //! Sets of strings: intervals, and patterns where those do not suffice.
 
-use super::{Interval, Intervals, Line};
+use super::{DiscreteOrder, Interval, Intervals};
 use crate::Pattern;
 use crate::pattern::Like;
 use enroute_tables::Order;
@@ -26,7 +26,7 @@ pub struct StringTerm {
     pub(crate) within: Intervals<Box<str>>,
 }
 
-impl Line for Box<str> {
+impl DiscreteOrder for Box<str> {
     fn least() -> Box<str> {
         Box::from("")
     }
@@ -98,10 +98,10 @@ impl StringTerm {
     }
 
     fn contains(&self, string: &str) -> bool {
-        self.within.contains(string) && self.fits_patterns(string)
+        self.within.contains(string) && self.matches_patterns(string)
     }
 
-    fn fits_patterns(&self, string: &str) -> bool {
+    fn matches_patterns(&self, string: &str) -> bool {
         self.all_of.iter().all(|pattern| pattern.matches(string))
             && !self.none_of.iter().any(|pattern| pattern.matches(string))
     }
@@ -131,22 +131,22 @@ impl StringTerm {
         }
         let within = std::mem::replace(&mut self.within, Intervals::none());
         let (single, wide): (Vec<_>, Vec<_>) = within.into_iter().partition(Interval::is_point);
-        decided.extend(single.into_iter().filter(|interval| self.fits_patterns(&interval.start)));
+        decided.extend(single.into_iter().filter(|interval| self.matches_patterns(&interval.start)));
         self.within = Intervals::merged(wide);
 
-        keep_least_redundant(&mut self.all_of, |kept, dropped| kept.is_surely_in(dropped));
+        keep_least_redundant(&mut self.all_of, |kept, dropped| kept.is_known_subset(dropped));
         self.none_of.retain(|pattern| {
             prefix_interval(&pattern.literal_prefix()).overlaps(&self.within)
                 && !self.all_of.iter().any(|fitting| fitting.is_disjoint(pattern))
         });
-        keep_least_redundant(&mut self.none_of, |kept, dropped| dropped.is_surely_in(kept));
+        keep_least_redundant(&mut self.none_of, |kept, dropped| dropped.is_known_subset(kept));
 
         if self.all_of.is_empty() && self.none_of.is_empty() {
             decided.extend(self.within);
             return None;
         }
         let contradicts = self.all_of.iter().enumerate().any(|(index, pattern)| {
-            self.none_of.iter().any(|other| pattern.is_surely_in(other))
+            self.none_of.iter().any(|other| pattern.is_known_subset(other))
                 || self.all_of[index + 1..].iter().any(|other| pattern.is_disjoint(other))
         });
         (!self.within.is_empty() && !contradicts).then_some(self)
@@ -155,9 +155,9 @@ impl StringTerm {
     /// Returns whether `other` is a subset of this term, or `false` if that is undecided.
     fn covers(&self, other: &StringTerm) -> bool {
         self.within.covers(&other.within)
-            && self.all_of.iter().all(|mine| other.all_of.iter().any(|theirs| theirs.is_surely_in(mine)))
+            && self.all_of.iter().all(|mine| other.all_of.iter().any(|theirs| theirs.is_known_subset(mine)))
             && self.none_of.iter().all(|mine| {
-                other.none_of.iter().any(|theirs| mine.is_surely_in(theirs))
+                other.none_of.iter().any(|theirs| mine.is_known_subset(theirs))
                     || other.all_of.iter().any(|theirs| theirs.is_disjoint(mine))
                     || !prefix_interval(&mine.literal_prefix()).overlaps(&other.within)
             })

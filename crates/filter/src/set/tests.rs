@@ -85,7 +85,7 @@ fn single_strings_need_no_pattern() {
 }
 
 #[test]
-fn patterns_that_say_nothing_are_left_out() {
+fn redundant_patterns_are_removed() {
     let unlike = Test::like("a%b", None).unwrap().complement();
     let from_b = Test::compare(Comparison::Ge, "b");
     assert_eq!(unlike.intersection(&from_b), Some(from_b.clone()));
@@ -189,5 +189,5 @@ proptest! {
 
 #[test]
 fn a_constraint_is_a_pointer_to_80_bytes_with_their_count() {
-    assert_eq!((size_of::<crate::Constraint>(), size_of::<crate::pool::Said>()), (8, 72));
+    assert_eq!((size_of::<crate::Constraint>(), size_of::<crate::pool::ConstraintData>()), (8, 72));
 }

@@ -15,15 +15,15 @@ pub(super) struct Group<'v, 'de> {
 }
 
 /// The value of a field, or the whole event.
-pub(super) enum Member<'v, 'de> {
+pub(super) enum Field<'v, 'de> {
     Value(ValueRef<'de>),
     Object(Group<'v, 'de>),
 }
 
-impl<'v, 'de> Member<'v, 'de> {
+impl<'v, 'de> Field<'v, 'de> {
     /// Returns the root object of an event with these attributes.
-    pub(super) fn event(attributes: &'v [(&'de str, ValueRef<'de>)]) -> Member<'v, 'de> {
-        Member::Object(Group { attributes, prefix: 0 })
+    pub(super) fn event(attributes: &'v [(&'de str, ValueRef<'de>)]) -> Field<'v, 'de> {
+        Field::Object(Group { attributes, prefix: 0 })
     }
 }
 
@@ -38,7 +38,7 @@ impl<'v, 'de> Group<'v, 'de> {
         &self,
         rest: &'v [(&'de str, ValueRef<'de>)],
         fields: &[&str],
-    ) -> Option<(&'de str, Member<'v, 'de>, usize)> {
+    ) -> Option<(&'de str, Field<'v, 'de>, usize)> {
         let &(full, value) = rest.first()?;
         let name = &full[self.prefix..];
         let is_object = |field: &&&str| name.strip_prefix(**field).is_some_and(|more| more.starts_with('.'));
@@ -48,9 +48,9 @@ impl<'v, 'de> Group<'v, 'de> {
                 let prefix = self.prefix + object.len() + 1;
                 let is_in = |(other, _): &&(&str, ValueRef<'_>)| other.get(..prefix) == full.get(..prefix);
                 let count = rest.iter().take_while(is_in).count();
-                Some((&full[..prefix - 1], Member::Object(Group { attributes: &rest[..count], prefix }), count))
+                Some((&full[..prefix - 1], Field::Object(Group { attributes: &rest[..count], prefix }), count))
             }
-            Some(_) | None => Some((full, Member::Value(value), 1)),
+            Some(_) | None => Some((full, Field::Value(value), 1)),
         }
     }
 }
@@ -60,24 +60,24 @@ macro_rules! integers {
         /// Also accepts whole floats such as `3.0`.
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
             match self {
-                Member::Value(value) if let Some(integer) = value.as_i64() => visitor.visit_i64(integer),
-                Member::Value(_) | Member::Object(_) => self.deserialize_any(visitor),
+                Field::Value(value) if let Some(integer) = value.as_i64() => visitor.visit_i64(integer),
+                Field::Value(_) | Field::Object(_) => self.deserialize_any(visitor),
             }
         }
     )*};
 }
 
-impl<'de> Deserializer<'de> for Member<'_, 'de> {
+impl<'de> Deserializer<'de> for Field<'_, 'de> {
     type Error = ConvertError;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
         match self {
-            Member::Value(ValueRef::Bool(value)) => visitor.visit_bool(value),
-            Member::Value(ValueRef::Int(value)) => visitor.visit_i64(value),
-            Member::Value(ValueRef::Float(value)) => visitor.visit_f64(value),
-            Member::Value(ValueRef::String(value)) => visitor.visit_borrowed_str(value),
-            Member::Value(ValueRef::Time(value)) => visitor.visit_string(value.to_string()),
-            Member::Object(group) => visitor.visit_map(Members::of(group, &[])),
+            Field::Value(ValueRef::Bool(value)) => visitor.visit_bool(value),
+            Field::Value(ValueRef::Int(value)) => visitor.visit_i64(value),
+            Field::Value(ValueRef::Float(value)) => visitor.visit_f64(value),
+            Field::Value(ValueRef::String(value)) => visitor.visit_borrowed_str(value),
+            Field::Value(ValueRef::Time(value)) => visitor.visit_string(value.to_string()),
+            Field::Object(group) => visitor.visit_map(Fields::of(group, &[])),
         }
     }
 
@@ -88,8 +88,8 @@ impl<'de> Deserializer<'de> for Member<'_, 'de> {
         visitor: V,
     ) -> Result<V::Value, ConvertError> {
         match self {
-            Member::Value(_) => self.deserialize_any(visitor),
-            Member::Object(group) => visitor.visit_map(Members::of(group, fields)),
+            Field::Value(_) => self.deserialize_any(visitor),
+            Field::Object(group) => visitor.visit_map(Fields::of(group, fields)),
         }
     }
 
@@ -100,9 +100,9 @@ impl<'de> Deserializer<'de> for Member<'_, 'de> {
         visitor: V,
     ) -> Result<V::Value, ConvertError> {
         match self {
-            Member::Value(ValueRef::String(variant)) => visitor.visit_enum(BorrowedStrDeserializer::new(variant)),
-            Member::Value(_) => Err(ConvertError::new("expected the name of a variant")),
-            Member::Object(group) => visitor.visit_enum(MapAccessDeserializer::new(Members::of(group, &[]))),
+            Field::Value(ValueRef::String(variant)) => visitor.visit_enum(BorrowedStrDeserializer::new(variant)),
+            Field::Value(_) => Err(ConvertError::new("expected the name of a variant")),
+            Field::Object(group) => visitor.visit_enum(MapAccessDeserializer::new(Fields::of(group, &[]))),
         }
     }
 
@@ -129,21 +129,21 @@ impl<'de> Deserializer<'de> for Member<'_, 'de> {
 }
 
 /// Iterates over the fields of an object.
-struct Members<'v, 'de> {
+struct Fields<'v, 'de> {
     group: Group<'v, 'de>,
     rest: &'v [(&'de str, ValueRef<'de>)],
     fields: &'static [&'static str],
     /// The full name and the value that belong to the last key.
-    next: Option<(&'de str, Member<'v, 'de>)>,
+    next: Option<(&'de str, Field<'v, 'de>)>,
 }
 
-impl<'v, 'de> Members<'v, 'de> {
-    fn of(group: Group<'v, 'de>, fields: &'static [&'static str]) -> Members<'v, 'de> {
-        Members { group, rest: group.attributes, fields, next: None }
+impl<'v, 'de> Fields<'v, 'de> {
+    fn of(group: Group<'v, 'de>, fields: &'static [&'static str]) -> Fields<'v, 'de> {
+        Fields { group, rest: group.attributes, fields, next: None }
     }
 }
 
-impl<'de> MapAccess<'de> for Members<'_, 'de> {
+impl<'de> MapAccess<'de> for Fields<'_, 'de> {
     type Error = ConvertError;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, ConvertError> {

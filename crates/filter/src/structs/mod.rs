@@ -7,7 +7,7 @@ mod de;
 mod ser;
 
 use crate::{Event, EventBuilder, EventError, Limits, Timestamp, Value};
-use de::Member;
+use de::Field;
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, Visitor};
 use serde::ser::Serialize;
 use std::fmt::{self, Display};
@@ -98,7 +98,7 @@ impl Event {
     /// Fails if a field is a list or a byte array, an integer does not fit in an `i64`, or a limit is exceeded.
     pub fn from_serialize<T: Serialize + ?Sized>(value: &T) -> Result<Event, ConvertError> {
         let mut event = Event::builder();
-        value.serialize(Place::root(&mut event))?;
+        value.serialize(Slot::root(&mut event))?;
         Ok(event.build()?)
     }
 
@@ -109,7 +109,7 @@ impl Event {
     /// Returns a [`ConvertError`] that names the missing or mistyped attribute.
     pub fn deserialize<'e, T: Deserialize<'e>>(&'e self) -> Result<T, ConvertError> {
         let attributes: Vec<_> = self.attributes().collect();
-        T::deserialize(Member::event(&attributes))
+        T::deserialize(Field::event(&attributes))
     }
 }
 
@@ -136,7 +136,7 @@ impl<'de> Visitor<'de> for EventVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Event, A::Error> {
         let mut event = Event::builder();
-        Place::root(&mut event).visit_map(map)?;
+        Slot::root(&mut event).visit_map(map)?;
         event.build().map_err(serde::de::Error::custom)
     }
 
@@ -150,22 +150,22 @@ impl<'de> Visitor<'de> for EventVisitor {
 }
 
 /// The destination of a value: a named attribute, or the event itself.
-struct Place<'a> {
+struct Slot<'a> {
     name: Option<String>,
     event: &'a mut EventBuilder,
     /// Whether an integer is a [`Timestamp`].
     is_time: bool,
 }
 
-impl<'a> Place<'a> {
-    fn root(event: &'a mut EventBuilder) -> Place<'a> {
-        Place { name: None, event, is_time: false }
+impl<'a> Slot<'a> {
+    fn root(event: &'a mut EventBuilder) -> Slot<'a> {
+        Slot { name: None, event, is_time: false }
     }
 
     /// Returns the slot of a nested field.
-    fn below(&mut self, key: &str) -> Place<'_> {
+    fn field(&mut self, key: &str) -> Slot<'_> {
         let name = self.name.as_ref().map_or_else(|| key.to_owned(), |name| format!("{name}.{key}"));
-        Place { name: Some(name), event: self.event, is_time: false }
+        Slot { name: Some(name), event: self.event, is_time: false }
     }
 
     fn put<E: serde::de::Error>(self, value: impl Into<Value>) -> Result<(), E> {
@@ -181,7 +181,7 @@ impl<'a> Place<'a> {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Place<'_> {
+impl<'de> DeserializeSeed<'de> for Slot<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -189,7 +189,7 @@ impl<'de> DeserializeSeed<'de> for Place<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Place<'_> {
+impl<'de> Visitor<'de> for Slot<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -230,7 +230,7 @@ impl<'de> Visitor<'de> for Place<'_> {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<(), A::Error> {
         while let Some(key) = map.next_key::<String>()? {
-            map.next_value_seed(self.below(&key))?;
+            map.next_value_seed(self.field(&key))?;
         }
         Ok(())
     }

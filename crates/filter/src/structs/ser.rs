@@ -1,14 +1,14 @@
 //! Serialises structs into attributes.
 
-use super::{ConvertError, Place};
-use crate::timestamp::MARK;
+use super::{ConvertError, Slot};
+use crate::timestamp::NEWTYPE_NAME;
 use crate::{Event, Value};
 use serde::ser::{Impossible, Serialize, SerializeMap, SerializeStruct, SerializeStructVariant, Serializer};
 
-impl Place<'_> {
+impl Slot<'_> {
     /// Serialises a nested field.
-    fn put_member<T: Serialize + ?Sized>(&mut self, key: &str, value: &T) -> Result<(), ConvertError> {
-        value.serialize(self.below(key)).map_err(|error| error.of(self.below(key).name.as_deref().unwrap_or_default()))
+    fn put_field<T: Serialize + ?Sized>(&mut self, key: &str, value: &T) -> Result<(), ConvertError> {
+        value.serialize(self.field(key)).map_err(|error| error.of(self.field(key).name.as_deref().unwrap_or_default()))
     }
 }
 
@@ -28,16 +28,16 @@ macro_rules! scalars {
     )*)*};
 }
 
-impl<'a> Serializer for Place<'a> {
+impl<'a> Serializer for Slot<'a> {
     type Ok = ();
     type Error = ConvertError;
     type SerializeSeq = Impossible<(), ConvertError>;
     type SerializeTuple = Impossible<(), ConvertError>;
     type SerializeTupleStruct = Impossible<(), ConvertError>;
     type SerializeTupleVariant = Impossible<(), ConvertError>;
-    type SerializeMap = Members<'a>;
-    type SerializeStruct = Members<'a>;
-    type SerializeStructVariant = Members<'a>;
+    type SerializeMap = Fields<'a>;
+    type SerializeStruct = Fields<'a>;
+    type SerializeStructVariant = Fields<'a>;
 
     scalars! {
         put: serialize_bool bool, serialize_f32 f32, serialize_f64 f64, serialize_str &str;
@@ -82,7 +82,7 @@ impl<'a> Serializer for Place<'a> {
         name: &'static str,
         value: &T,
     ) -> Result<(), ConvertError> {
-        self.is_time = name == MARK;
+        self.is_time = name == NEWTYPE_NAME;
         value.serialize(self)
     }
 
@@ -93,7 +93,7 @@ impl<'a> Serializer for Place<'a> {
         variant: &'static str,
         value: &T,
     ) -> Result<(), ConvertError> {
-        self.put_member(variant, value)
+        self.put_field(variant, value)
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Self::SerializeSeq, ConvertError> {
@@ -118,11 +118,11 @@ impl<'a> Serializer for Place<'a> {
         refuse_list()
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Result<Members<'a>, ConvertError> {
-        Ok(Members { object: self, key: String::new() })
+    fn serialize_map(self, _: Option<usize>) -> Result<Fields<'a>, ConvertError> {
+        Ok(Fields { object: self, key: String::new() })
     }
 
-    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Members<'a>, ConvertError> {
+    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Fields<'a>, ConvertError> {
         self.serialize_map(None)
     }
 
@@ -132,26 +132,26 @@ impl<'a> Serializer for Place<'a> {
         _: u32,
         variant: &'static str,
         _: usize,
-    ) -> Result<Members<'a>, ConvertError> {
-        self.name = self.below(variant).name;
+    ) -> Result<Fields<'a>, ConvertError> {
+        self.name = self.field(variant).name;
         self.serialize_map(None)
     }
 }
 
 /// Serialises the fields of a struct or map.
-pub(super) struct Members<'a> {
-    object: Place<'a>,
+pub(super) struct Fields<'a> {
+    object: Slot<'a>,
     /// The key of the next map value.
     key: String,
 }
 
-impl SerializeMap for Members<'_> {
+impl SerializeMap for Fields<'_> {
     type Ok = ();
     type Error = ConvertError;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), ConvertError> {
         let mut named = Event::builder();
-        key.serialize(Place::root(&mut named).below("key"))?;
+        key.serialize(Slot::root(&mut named).field("key"))?;
         let Some((_, Value::String(key))) = named.attributes.pop() else {
             return refuse("map keys must be strings");
         };
@@ -160,7 +160,7 @@ impl SerializeMap for Members<'_> {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), ConvertError> {
-        self.object.put_member(&self.key, value)
+        self.object.put_field(&self.key, value)
     }
 
     fn end(self) -> Result<(), ConvertError> {
@@ -168,12 +168,12 @@ impl SerializeMap for Members<'_> {
     }
 }
 
-impl SerializeStruct for Members<'_> {
+impl SerializeStruct for Fields<'_> {
     type Ok = ();
     type Error = ConvertError;
 
     fn serialize_field<T: Serialize + ?Sized>(&mut self, key: &'static str, value: &T) -> Result<(), ConvertError> {
-        self.object.put_member(key, value)
+        self.object.put_field(key, value)
     }
 
     fn end(self) -> Result<(), ConvertError> {
@@ -181,7 +181,7 @@ impl SerializeStruct for Members<'_> {
     }
 }
 
-impl SerializeStructVariant for Members<'_> {
+impl SerializeStructVariant for Fields<'_> {
     type Ok = ();
     type Error = ConvertError;
 

@@ -56,14 +56,14 @@ fn readings() -> impl Strategy<Value = Reading> {
 
 proptest! {
     #[test]
-    fn structs_come_back(reading in readings()) {
+    fn structs_round_trip(reading in readings()) {
         let event = Event::from_serialize(&reading).unwrap();
         prop_assert_eq!(event.get("at"), Some(ValueRef::Time(reading.at)));
         prop_assert_eq!(event.deserialize::<Reading>().unwrap(), reading);
     }
 
     #[test]
-    fn events_come_back_from_json_but_for_times(reading in readings()) {
+    fn events_round_trip_through_json_except_timestamps(reading in readings()) {
         let event = Event::from_serialize(&reading).unwrap();
         let text = event.to_json();
         let read: Event = serde_json::from_str(&text).unwrap();
@@ -100,7 +100,7 @@ fn errors_name_the_attribute() {
 }
 
 #[test]
-fn numbers_are_taken_by_value_whoever_wrote_them() {
+fn integers_and_floats_convert_by_value() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Of<T> {
         n: T,
@@ -126,7 +126,7 @@ fn a_value_and_an_object_of_one_name_are_no_trouble() {
 }
 
 #[test]
-fn times_are_text_for_people() {
+fn timestamps_are_text_in_json() {
     let time: Timestamp = "2013-01-01T06:00:00.5Z".parse().unwrap();
     assert_eq!(serde_json::to_string(&time).unwrap(), r#""2013-01-01T06:00:00.5Z""#);
     assert_eq!(serde_json::from_str::<Timestamp>(r#""2013-01-01T07:00:00.5+01:00""#).unwrap(), time);

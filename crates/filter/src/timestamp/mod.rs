@@ -3,7 +3,7 @@
 mod clock;
 mod serialize;
 
-pub(crate) use serialize::MARK;
+pub(crate) use serialize::NEWTYPE_NAME;
 
 use std::fmt;
 use std::str::FromStr;
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn every_day_comes_back() {
+    fn dates_round_trip() {
         for day in -110_000..110_000 {
             let (year, month, of_month) = civil_date(day);
             assert_eq!(days_since_epoch(year, month, of_month), day);

@@ -7,11 +7,11 @@ use serde::ser::{Serialize, Serializer};
 use std::fmt;
 
 /// The newtype name by which the event serialiser recognises a timestamp.
-pub(crate) const MARK: &str = "$enroute::Timestamp";
+pub(crate) const NEWTYPE_NAME: &str = "$enroute::Timestamp";
 
 impl Serialize for Timestamp {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_newtype_struct(MARK, &Inner(*self))
+        serializer.serialize_newtype_struct(NEWTYPE_NAME, &Inner(*self))
     }
 }
 
@@ -29,7 +29,7 @@ impl Serialize for Inner {
 
 impl<'de> Deserialize<'de> for Timestamp {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Timestamp, D::Error> {
-        deserializer.deserialize_newtype_struct(MARK, TimeVisitor)
+        deserializer.deserialize_newtype_struct(NEWTYPE_NAME, TimeVisitor)
     }
 }
 

@@ -44,7 +44,7 @@ fn every_line_is_an_event_and_the_six_filters_count_as_expected() {
 }
 
 #[test]
-fn every_line_comes_back_from_bytes_and_from_json() {
+fn every_line_round_trips() {
     let reader = JsonReader { times: vec!["time_hour".to_owned()], ..JsonReader::default() };
     for line in lines() {
         let (event, _) = reader.read(&line).unwrap();

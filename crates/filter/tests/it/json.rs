@@ -108,7 +108,7 @@ fn strings_are_unescaped() {
 }
 
 #[test]
-fn what_is_no_object_is_refused() {
+fn non_objects_are_rejected() {
     for text in [
         "",
         " ",
@@ -208,7 +208,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(3_000))]
 
     #[test]
-    fn what_is_written_is_read_back(values in proptest::collection::btree_map("\\PC{1,9}|[a-c]\\.[a-c]", value(), 0..6)) {
+    fn json_round_trips(values in proptest::collection::btree_map("\\PC{1,9}|[a-c]\\.[a-c]", value(), 0..6)) {
         let is_time = |value: &Value| matches!(value, Value::Time(_));
         let times = values.iter().filter(|(_, value)| is_time(value)).map(|(name, _)| name.clone()).collect();
         let builder = values.into_iter().fold(Event::builder(), |builder, (name, value)| builder.attribute(name, value));
@@ -230,14 +230,14 @@ proptest! {
 
 /// Reads a text leniently, and returns the event as JSON with the warnings.
 #[track_caller]
-fn mended(times: &[&str], text: &str) -> (String, Vec<String>) {
+fn repaired(times: &[&str], text: &str) -> (String, Vec<String>) {
     let times = times.iter().map(|time| time.to_string()).collect();
     let read = JsonEvents::new(JsonReader { times, ..JsonReader::default() }).read(text).unwrap();
     (read.event.to_json(), read.warnings.iter().map(JsonWarning::to_string).collect())
 }
 
 #[test]
-fn one_odd_value_costs_no_event() {
+fn unrepresentable_values_only_warn() {
     for (text, event, warning) in [
         (r#"{"a":1,"x":NaN}"#, r#"{"a":1}"#, r#""x" is NaN and was dropped: JSON numbers must be finite"#),
         (
@@ -273,7 +273,7 @@ fn one_odd_value_costs_no_event() {
             r#""t" is 20130101, which was not read as a timestamp: not an RFC 3339 time; expected something like 2013-01-01T06:00:00Z"#,
         ),
     ] {
-        assert_eq!(mended(&["t"], text), (event.to_owned(), vec![warning.to_owned()]), "{text}");
+        assert_eq!(repaired(&["t"], text), (event.to_owned(), vec![warning.to_owned()]), "{text}");
         let strict = JsonReader { times: vec!["t".to_owned()], strict: true, ..JsonReader::default() };
         if !text.contains("20130101") {
             let error = JsonEvents::new(strict).read(text).unwrap_err().to_string();
@@ -282,7 +282,7 @@ fn one_odd_value_costs_no_event() {
     }
     let long = format!("{{\"a\":1,\"{}\":2,\"body\":\"{}\"}}", "n".repeat(300), "b".repeat(70_000));
     assert_eq!(JsonEvents::new(JsonReader::default()).read(&long).unwrap().left_out, 2);
-    let (event, warnings) = mended(&[], &long);
+    let (event, warnings) = repaired(&[], &long);
     assert_eq!(event, r#"{"a":1}"#);
     assert!(
         warnings[0].contains("nnn…\" ") && warnings[1].starts_with("\"body\" was dropped: its 70000"),
@@ -292,7 +292,7 @@ fn one_odd_value_costs_no_event() {
 
 #[test]
 fn times_may_count_from_the_epoch() {
-    let time = |text: &str| mended(&["t"], &format!("{{\"t\":{text}}}"));
+    let time = |text: &str| repaired(&["t"], &format!("{{\"t\":{text}}}"));
     for text in
         ["1357020000", "1357020000.0", "1357020000000", "1357020000000000000", "\"1357020000\"", "\"1357020000000\""]
     {
@@ -309,7 +309,7 @@ fn times_may_count_from_the_epoch() {
 }
 
 #[test]
-fn each_thing_is_said_once_and_unread_times_at_the_end() {
+fn warnings_are_not_repeated() {
     let times = ["here", "text", "nowhere"].map(str::to_owned).to_vec();
     let mut events = JsonEvents::new(JsonReader { times, ..JsonReader::default() });
     let text = r#"{"here":0,"text":"noon","a":[],"b":[]}"#;

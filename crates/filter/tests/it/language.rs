@@ -281,7 +281,7 @@ const TYPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/typed.txt");
 
 /// Each line holds an invalid text and, after an arrow, the suggested correction, which must parse.
 #[test]
-fn errors_hold_the_cure() {
+fn errors_suggest_a_valid_correction() {
     check_table(TYPED, " ⇒ ", |typed| {
         let message = Filter::parse(typed).expect_err(typed).message();
         let Some((_, hint)) = message.split_once(". Try: ") else { return typed.to_owned() };
@@ -291,7 +291,7 @@ fn errors_hold_the_cure() {
 }
 
 #[test]
-fn numbers_behind_an_operator_are_no_date() {
+fn arithmetic_is_not_mistaken_for_a_date() {
     for (short, long) in [("a*1000/12/30 > 5", "a * 1000 / 12 / 30 > 5"), ("b+5-1-2000 > 5", "b + 5 - 1 - 2000 > 5")] {
         assert_eq!(Filter::parse(short).unwrap(), Filter::parse(long).unwrap());
     }
@@ -299,7 +299,7 @@ fn numbers_behind_an_operator_are_no_date() {
 }
 
 #[test]
-fn a_short_text_of_a_filter_has_its_beginning_and_no_long_sets() {
+fn precision_abbreviates_long_sets() {
     let words: Vec<String> = (0..200).map(|number| format!("'{number}'")).collect();
     let filter = Filter::parse(&format!("word IN ({}) AND n > 1 AND name = 'ä{}'", words.join(", "), "b".repeat(90)));
     let [conjunction] = filter.as_ref().unwrap().conjunctions() else { panic!("one conjunction") };

@@ -223,7 +223,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(20_000))]
 
     #[test]
-    fn other_words_give_the_same_form(expression in one_attribute()) {
+    fn equivalent_texts_have_the_same_form(expression in one_attribute()) {
         let other = respelled(&expression);
         prop_assert_eq!(Filter::parse(&other.to_string()), Filter::parse(&expression.to_string()));
     }

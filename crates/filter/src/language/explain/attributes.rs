@@ -87,7 +87,7 @@ pub(super) fn check(condition: &Condition, usage: &Usage<'_>, limits: &Limits) -
         Condition::Constraint { attribute, .. } if !attribute.contains(char::is_lowercase) => {
             return sql_function(attribute, usage).into_iter().collect();
         }
-        Condition::Reckoned { formula, .. } => vec![formula],
+        Condition::Computed { formula, .. } => vec![formula],
         Condition::Compared { left, right, .. } => vec![left, right],
         _ => return Vec::new(),
     };

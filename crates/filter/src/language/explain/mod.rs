@@ -6,7 +6,7 @@ mod strings;
 #[cfg(test)]
 mod tests;
 
-use super::{ParseError, canonical, parse_condition, lints};
+use super::{ParseError, canonical, lints, parse_condition};
 use crate::{Filter, Limits, Value};
 use review::{Review, is_impossible};
 use serde::Serialize;

@@ -64,7 +64,7 @@ impl<'e> Review<'e> {
                     self.null_tested.insert(attribute);
                 }
             }
-            Condition::Reckoned { formula, .. } => self.mentioned.extend(formula.attributes().map(|name| &**name)),
+            Condition::Computed { formula, .. } => self.mentioned.extend(formula.attributes().map(|name| &**name)),
             Condition::Compared { left, right, .. } => {
                 self.mentioned.extend(left.attributes().chain(right.attributes()).map(|name| &**name));
             }
@@ -93,7 +93,7 @@ impl<'e> Review<'e> {
             (Condition::Or(operands), false) | (Condition::And(operands), true) => {
                 operands.iter().filter(|operand| self.part(operand, negated)).count() == operands.len()
             }
-            (Condition::Constraint { .. } | Condition::Reckoned { .. } | Condition::Compared { .. }, _) => {
+            (Condition::Constraint { .. } | Condition::Computed { .. } | Condition::Compared { .. }, _) => {
                 self.comparison(condition, negated, false)
             }
         }
@@ -111,7 +111,7 @@ impl<'e> Review<'e> {
                     self.warn(kind, message);
                 }
             }
-            Condition::Reckoned { formula, operator } if is_negation(operator, negated) => {
+            Condition::Computed { formula, operator } if is_negation(operator, negated) => {
                 for attribute in formula.attributes() {
                     self.skips(attribute, condition);
                 }

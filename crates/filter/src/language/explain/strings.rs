@@ -3,9 +3,9 @@
 
 use super::{Warning, WarningKind};
 use crate::language::condition::Condition;
-use crate::language::suggest::as_time;
 use crate::language::expression::Operator;
 use crate::language::print::{attribute as named, string_literal};
+use crate::language::suggest::as_time;
 use crate::{Comparison, Value};
 
 /// A string with wildcards that filters do not have.

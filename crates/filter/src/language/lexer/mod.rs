@@ -1,7 +1,7 @@
 //! The lexer, which produces one token at a time.
 
-use super::suggest;
 use super::error::{ParseError, ParseErrorKind};
+use super::suggest;
 use crate::{Comparison, Limit, Limits};
 use std::borrow::Cow;
 use std::ops::Range;
@@ -211,9 +211,9 @@ impl<'a> Lexer<'a> {
         let last = behind[more.len()..].strip_prefix(sign).map_or(0, digits);
         let is_number = digits(word) == word.len() && digits(more) == more.len();
         // Digits after an operator are arithmetic, as in a*1000/12/30.
-        let is_reckoned = before[..before.len() - word.len()].trim_end().ends_with(['+', '*', '/', '%']);
+        let follows_operator = before[..before.len() - word.len()].trim_end().ends_with(['+', '*', '/', '%']);
         let is_date = is_number
-            && !is_reckoned
+            && !follows_operator
             && matches!((word.len(), more.len(), last), (4, 1..=2, 1..=2) | (1..=2, 1..=2, 4));
         let expected = match (is_name, is_date) {
             (true, _) => {
@@ -263,14 +263,14 @@ impl<'a> Lexer<'a> {
         }
         let word = &self.source[start..self.position];
         match keyword(word) {
-            Some(keyword) if self.is_meant(keyword) => Ok(TokenKind::Keyword(keyword)),
+            Some(keyword) if self.is_keyword_here(keyword) => Ok(TokenKind::Keyword(keyword)),
             _ => self.attribute(start, Cow::Borrowed(word)),
         }
     }
 
     /// Decides from the following text whether a word is a keyword, because `timestamp` and `exists` are also common
     /// attribute names.
-    fn is_meant(&self, word: Keyword) -> bool {
+    fn is_keyword_here(&self, word: Keyword) -> bool {
         let next = self.rest().trim_start();
         match word {
             Keyword::Timestamp => next.starts_with(['\'', '"']),

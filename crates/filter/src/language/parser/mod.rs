@@ -11,7 +11,7 @@ use super::expression::Operator;
 use super::lexer::{Keyword, Lexer, Token, TokenKind};
 use super::parameters::Parameters;
 use crate::{Comparison, Limit, Limits, Test, Value};
-use operand::{Operand, compare, said_of};
+use operand::{Operand, apply_test, compare};
 use std::ops::Range;
 
 /// Parses a whole text, substituting parameters.
@@ -138,7 +138,7 @@ impl<'a> Parser<'a> {
             return self.exists().map(Node::Condition);
         }
         match self.sum()? {
-            Node::Operand(subject) => self.said_of(subject),
+            Node::Operand(subject) => self.apply_test(subject),
             condition @ Node::Condition(_) => Ok(condition),
         }
     }
@@ -185,11 +185,11 @@ impl<'a> Parser<'a> {
 
     fn attribute(&mut self, expected: &str) -> Result<(String, Range<usize>), ParseError> {
         let TokenKind::Attribute(text) = &self.token.kind else { return Err(self.unexpected(expected)) };
-Ok((text.to_string(), self.advance()?.span))
+        Ok((text.to_string(), self.advance()?.span))
     }
 
     /// Parses the test that follows an operand. Returns the operand unchanged if there is none.
-    fn said_of(&mut self, subject: Operand) -> Result<Node, ParseError> {
+    fn apply_test(&mut self, subject: Operand) -> Result<Node, ParseError> {
         if let TokenKind::Compare(comparison) = self.token.kind {
             self.advance()?;
             let other = self.operand()?;
@@ -205,10 +205,10 @@ Ok((text.to_string(), self.advance()?.span))
         let condition = match self.token.kind {
             TokenKind::Keyword(Keyword::In) => self.one_of(subject)?,
             TokenKind::Keyword(Keyword::Between) => self.between(subject)?,
-            TokenKind::Keyword(Keyword::Like) => said_of(subject, self.like()?)?,
-            TokenKind::Keyword(Keyword::Prefix) => said_of(subject, Operator::Prefix(self.operand_string()?))?,
-            TokenKind::Keyword(Keyword::Suffix) => said_of(subject, Operator::Suffix(self.operand_string()?))?,
-            TokenKind::Keyword(Keyword::Contains) => said_of(subject, Operator::Contains(self.operand_string()?))?,
+            TokenKind::Keyword(Keyword::Like) => apply_test(subject, self.like()?)?,
+            TokenKind::Keyword(Keyword::Prefix) => apply_test(subject, Operator::Prefix(self.operand_string()?))?,
+            TokenKind::Keyword(Keyword::Suffix) => apply_test(subject, Operator::Suffix(self.operand_string()?))?,
+            TokenKind::Keyword(Keyword::Contains) => apply_test(subject, Operator::Contains(self.operand_string()?))?,
             _ if negated => return Err(self.unexpected("IN, BETWEEN, LIKE, PREFIX, SUFFIX or CONTAINS")),
             _ => return Ok(Node::Operand(subject)),
         };
@@ -250,7 +250,7 @@ Ok((text.to_string(), self.advance()?.span))
             subject.check_not_a_name(&values.iter().collect::<Vec<_>>(), self.source)?;
         }
         if !values.is_empty() {
-            others.insert(0, said_of(subject, Operator::In(values))?);
+            others.insert(0, apply_test(subject, Operator::In(values))?);
         }
         Ok(if others.len() == 1 { others.remove(0) } else { Condition::Or(others) })
     }
@@ -267,7 +267,7 @@ Ok((text.to_string(), self.advance()?.span))
         }
         if let (Operand::Literal { value: low, .. }, Operand::Literal { value: high, .. }) = (&low, &high) {
             subject.check_not_a_name(&[low, high], self.source)?;
-            return said_of(subject, Operator::Between(low.clone(), high.clone()));
+            return apply_test(subject, Operator::Between(low.clone(), high.clone()));
         }
         let from = compare(subject.clone(), Comparison::Ge, low, self.source)?;
         Ok(Condition::And(vec![from, compare(subject, Comparison::Le, high, self.source)?]))
@@ -312,7 +312,7 @@ Ok((text.to_string(), self.advance()?.span))
 
     fn string(&mut self, expected: &str) -> Result<(String, Range<usize>), ParseError> {
         let TokenKind::String(text) = &self.token.kind else { return Err(self.unexpected(expected)) };
-Ok((text.to_string(), self.advance()?.span))
+        Ok((text.to_string(), self.advance()?.span))
     }
 }
 

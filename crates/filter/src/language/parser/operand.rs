@@ -1,13 +1,13 @@
 //! Operands: literals, attributes, and formulas computed from them.
 
+use super::{Node, Parser, order_of_booleans, quote};
+use crate::formula::{Constant, Formula, Operation, Step, class_of};
 use crate::language::condition::Condition;
 use crate::language::error::{ParseError, ParseErrorKind};
 use crate::language::expression::Operator;
 use crate::language::lexer::{Keyword, TokenKind};
 use crate::language::parameters;
 use crate::language::print::{attribute, string_literal};
-use super::{Node, Parser, order_of_booleans, quote};
-use crate::formula::{Constant, Formula, Operation, Step, class_of};
 use crate::{Class, Comparison, Number, Timestamp, Value};
 use std::ops::Range;
 
@@ -67,10 +67,10 @@ impl Operand {
 }
 
 /// Builds the condition that applies `operator` to `subject`.
-pub(super) fn said_of(subject: Operand, operator: Operator) -> Result<Condition, ParseError> {
+pub(super) fn apply_test(subject: Operand, operator: Operator) -> Result<Condition, ParseError> {
     Ok(match subject {
         Operand::Attribute { name, .. } => Condition::Constraint { attribute: name, operator },
-        subject => Condition::Reckoned { formula: subject.into_formula()?, operator },
+        subject => Condition::Computed { formula: subject.into_formula()?, operator },
     })
 }
 
@@ -92,7 +92,7 @@ pub(super) fn compare(
             if !has_order {
                 return Err(order_of_booleans(span));
             }
-            said_of(left, Operator::Compare(comparison, value))
+            apply_test(left, Operator::Compare(comparison, value))
         }
         (left @ Operand::Literal { .. }, right) => compare(right, comparison.flipped(), left, source),
         (left, right) => {
@@ -113,13 +113,13 @@ impl Parser<'_> {
             | TokenKind::Parameter(_)
             | TokenKind::Minus
             | TokenKind::Plus
-            | TokenKind::Keyword(_) => self.valued(Parser::sum),
+            | TokenKind::Keyword(_) => self.parse_operand_with(Parser::sum),
             _ => Err(self.unexpected("a value: an attribute, a number, a string in quotes, TRUE, FALSE or TIMESTAMP")),
         }
     }
 
     /// Parses with `part`, and fails if the result is a condition rather than an operand.
-    fn valued(&mut self, part: fn(&mut Self) -> Result<Node, ParseError>) -> Result<Operand, ParseError> {
+    fn parse_operand_with(&mut self, part: fn(&mut Self) -> Result<Node, ParseError>) -> Result<Operand, ParseError> {
         let unexpected = self.unexpected("a value, not a condition");
         match part(self)? {
             Node::Operand(operand) => Ok(operand),
@@ -128,7 +128,7 @@ impl Parser<'_> {
     }
 
     pub(super) fn sum(&mut self) -> Result<Node, ParseError> {
-        self.reckoned(Parser::product, |kind| match kind {
+        self.binary_chain(Parser::product, |kind| match kind {
             TokenKind::Plus => Some(Operation::Add),
             TokenKind::Minus => Some(Operation::Subtract),
             _ => None,
@@ -136,7 +136,7 @@ impl Parser<'_> {
     }
 
     fn product(&mut self) -> Result<Node, ParseError> {
-        self.reckoned(Parser::signed, |kind| match kind {
+        self.binary_chain(Parser::signed, |kind| match kind {
             TokenKind::Star => Some(Operation::Multiply),
             TokenKind::Slash => Some(Operation::Divide),
             TokenKind::Percent => Some(Operation::Remainder),
@@ -145,7 +145,7 @@ impl Parser<'_> {
     }
 
     /// Parses a left-associative chain of binary operations.
-    fn reckoned(
+    fn binary_chain(
         &mut self,
         part: fn(&mut Self) -> Result<Node, ParseError>,
         operation: fn(&TokenKind<'_>) -> Option<Operation>,
@@ -156,7 +156,7 @@ impl Parser<'_> {
         };
         while let Some(operation) = operation(&self.token.kind) {
             self.advance()?;
-            let right = self.valued(part)?;
+            let right = self.parse_operand_with(part)?;
             left = self.apply(operation, vec![left, right])?;
         }
         Ok(Node::Operand(left))
@@ -167,7 +167,7 @@ impl Parser<'_> {
         let mut span = operands[0].span();
         let mut steps = Vec::new();
         for operand in operands {
-            self.check_class(&operand, operation.takes())?;
+            self.check_class(&operand, operation.operand_class())?;
             span.end = span.end.max(operand.span().end);
             // The first operand may be long, so extend it in place.
             if steps.is_empty() { steps = operand.into_steps() } else { steps.extend(operand.into_steps()) }
@@ -207,7 +207,7 @@ impl Parser<'_> {
             TokenKind::Float(digits) => float(sign, digits, &span)?,
             _ if !is_signed => return self.atom(),
             _ => {
-                let operand = self.valued(Parser::atom)?;
+                let operand = self.parse_operand_with(Parser::atom)?;
                 let steps = if is_negative { vec![operand] } else { vec![operand, zero()] };
                 let operation = if is_negative { Operation::Negate } else { Operation::Add };
                 let mut signed = self.apply(operation, steps)?;

@@ -6,7 +6,7 @@ use crate::formula::{Formula, Operation, Step};
 
 /// Operator precedence, from loosest to tightest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+enum Precedence {
     Comparison,
     Sum,
     Product,
@@ -16,7 +16,7 @@ enum Rank {
 }
 
 /// A stack of printed subexpressions.
-type Parts = Vec<(String, Rank)>;
+type Parts = Vec<(String, Precedence)>;
 
 pub(super) fn text(formula: &Formula) -> String {
     let mut parts = parts(formula.steps());
@@ -48,11 +48,11 @@ fn parts(steps: &[Step]) -> Parts {
     let mut parts = Parts::new();
     for step in steps {
         let part = match step {
-            Step::Attribute(name) => (attribute(name), Rank::Atom),
+            Step::Attribute(name) => (attribute(name), Precedence::Atom),
             // No constant of a formula is infinite.
             Step::Constant(constant) => {
                 let text = literal(constant.as_ref()).unwrap_or_default();
-                let rank = if text.starts_with('-') { Rank::Signed } else { Rank::Atom };
+                let rank = if text.starts_with('-') { Precedence::Signed } else { Precedence::Atom };
                 (text, rank)
             }
             Step::Apply(operation) => {
@@ -65,31 +65,32 @@ fn parts(steps: &[Step]) -> Parts {
     parts
 }
 
-fn applied(operation: Operation, operands: Parts) -> (String, Rank) {
+fn applied(operation: Operation, operands: Parts) -> (String, Precedence) {
     if let Some(name) = operation.name() {
         let operands: Vec<_> = operands.into_iter().map(|(text, _)| text).collect();
-        return (format!("{name}({})", operands.join(", ")), Rank::Atom);
+        return (format!("{name}({})", operands.join(", ")), Precedence::Atom);
     }
     let (sign, rank) = match operation {
-        Operation::Add => ("+", Rank::Sum),
-        Operation::Subtract => ("-", Rank::Sum),
-        Operation::Multiply => ("*", Rank::Product),
-        Operation::Divide => ("/", Rank::Product),
-        Operation::Remainder => ("%", Rank::Product),
-        Operation::Equal => ("=", Rank::Comparison),
-        Operation::Less => ("<", Rank::Comparison),
+        Operation::Add => ("+", Precedence::Sum),
+        Operation::Subtract => ("-", Precedence::Sum),
+        Operation::Multiply => ("*", Precedence::Product),
+        Operation::Divide => ("/", Precedence::Product),
+        Operation::Remainder => ("%", Precedence::Product),
+        Operation::Equal => ("=", Precedence::Comparison),
+        Operation::Less => ("<", Precedence::Comparison),
         // Functions were handled above, which leaves negation.
-_ => ("-", Rank::Signed),
+        _ => ("-", Precedence::Signed),
     };
-    let part = |(text, own): &(String, Rank), least| if *own < least { format!("({text})") } else { text.clone() };
+    let part =
+        |(text, own): &(String, Precedence), least| if *own < least { format!("({text})") } else { text.clone() };
     match &operands[..] {
         // Operators are left-associative, so the right operand needs parentheses even at equal precedence.
         [left, right] => {
-            let least = if rank == Rank::Sum { Rank::Product } else { Rank::Signed };
+            let least = if rank == Precedence::Sum { Precedence::Product } else { Precedence::Signed };
             (format!("{} {sign} {}", part(left, rank), part(right, least)), rank)
         }
         // Without parentheses, a sign before digits would be parsed as part of the literal.
-        [operand] => (format!("{sign}{}", part(operand, Rank::Atom)), rank),
+        [operand] => (format!("{sign}{}", part(operand, Precedence::Atom)), rank),
         _ => (String::new(), rank),
     }
 }

@@ -11,7 +11,7 @@ use super::expression::Expression;
 use super::lexer::is_bare_name;
 use crate::formula::Formula;
 use crate::pattern::{Pattern, PatternKind, Symbol};
-use crate::set::{Interval, Intervals, Line, StringTerm, prefix_interval};
+use crate::set::{DiscreteOrder, Interval, Intervals, StringTerm, prefix_interval};
 use crate::{Conjunction, Constraint, Filter, FormulaTest, Limit, Number, Test, Timestamp, ValueRef, ValueSet};
 use std::fmt;
 
@@ -75,7 +75,7 @@ impl fmt::Display for Conjunction {
     /// A precision, as in `{:.500}`, truncates the text to that many characters and omits the contents of long sets,
     /// which keeps formatting fast for any conjunction.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let constraint = if f.precision().is_some() { in_short } else { constraint };
+        let constraint = if f.precision().is_some() { abbreviated } else { constraint };
         write_up_to_precision(&conjunction(self, constraint).text, f)
     }
 }
@@ -83,7 +83,7 @@ impl fmt::Display for Conjunction {
 impl fmt::Display for Constraint {
     /// A precision truncates the text, as it does for a [`Conjunction`].
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let constraint = if f.precision().is_some() { in_short } else { constraint };
+        let constraint = if f.precision().is_some() { abbreviated } else { constraint };
         write_up_to_precision(&constraint(self).text, f)
     }
 }
@@ -96,21 +96,21 @@ fn write_up_to_precision(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result 
 }
 
 /// Maximum number of ranges, values and patterns that abbreviated output lists for one attribute.
-const SHORT: usize = 64;
+const MAX_ABBREVIATED_ITEMS: usize = 64;
 /// Maximum length of a pattern in abbreviated output.
-const SHORT_PATTERN: usize = 1_000;
+const MAX_ABBREVIATED_PATTERN_LENGTH: usize = 1_000;
 
-fn in_short(of: &Constraint) -> Piece {
+fn abbreviated(of: &Constraint) -> Piece {
     let Test::In(set) = of.test() else { return constraint(of) };
     let terms = set.strings().terms();
     let patterns = || terms.iter().flat_map(|term| term.all_of().iter().chain(term.none_of()));
     let intervals = set.numbers().intervals().len() + set.times().intervals().len() + set.strings().intervals().len();
     let within = terms.iter().map(|term| term.within().len()).sum::<usize>();
     let is_long = |pattern: &Pattern| match pattern.kind() {
-        PatternKind::Suffix(text) | PatternKind::Contains(text) => text.len() > SHORT_PATTERN,
-        PatternKind::Like(symbols) => symbols.len() > SHORT_PATTERN,
+        PatternKind::Suffix(text) | PatternKind::Contains(text) => text.len() > MAX_ABBREVIATED_PATTERN_LENGTH,
+        PatternKind::Like(symbols) => symbols.len() > MAX_ABBREVIATED_PATTERN_LENGTH,
     };
-    if intervals + within + patterns().count() > SHORT || patterns().any(is_long) {
+    if intervals + within + patterns().count() > MAX_ABBREVIATED_ITEMS || patterns().any(is_long) {
         return Piece::tight(format!("{} …", attribute(of.attribute())));
     }
     constraint(of)
@@ -194,7 +194,7 @@ fn listed(attribute: &str, literals: &[String], [single, several]: [&str; 2]) ->
 }
 
 /// An ordered domain whose intervals can be printed.
-trait Printed: Line {
+trait Printable: DiscreteOrder {
     /// Returns the point as a literal, or `None` for an infinity, which has none.
     fn literal(&self) -> Option<String>;
     /// Returns the preceding point, if there is one.
@@ -211,7 +211,7 @@ struct Named {
     operand: String,
 }
 
-impl Printed for Number {
+impl Printable for Number {
     fn literal(&self) -> Option<String> {
         literal(self.to_value())
     }
@@ -227,7 +227,7 @@ impl Printed for Number {
     }
 }
 
-impl Printed for Timestamp {
+impl Printable for Timestamp {
     fn literal(&self) -> Option<String> {
         literal(ValueRef::Time(*self))
     }
@@ -242,7 +242,7 @@ impl Printed for Timestamp {
     }
 }
 
-impl Printed for Box<str> {
+impl Printable for Box<str> {
     fn literal(&self) -> Option<String> {
         literal(ValueRef::String(self))
     }
@@ -259,7 +259,7 @@ impl Printed for Box<str> {
 }
 
 /// Prints the intervals of one type. Single points go to `points`, so that all types share one IN list.
-fn line<P: Printed>(attribute: &str, intervals: &Intervals<P>, points: &mut Vec<String>) -> Vec<Piece> {
+fn line<P: Printable>(attribute: &str, intervals: &Intervals<P>, points: &mut Vec<String>) -> Vec<Piece> {
     if let Some(all_but) = all_but(attribute, &intervals.complement()) {
         return vec![all_but];
     }
@@ -269,7 +269,7 @@ fn line<P: Printed>(attribute: &str, intervals: &Intervals<P>, points: &mut Vec<
 
     // Intervals separated by single points are printed as one range that excludes those points.
     let missing = |last: &Interval<P>, next: &Interval<P>| {
-        last.end.as_ref().filter(|end| end.successor().as_ref() == Some(&next.start)).and_then(Printed::literal)
+        last.end.as_ref().filter(|end| end.successor().as_ref() == Some(&next.start)).and_then(Printable::literal)
     };
     let mut pieces = Vec::new();
     for group in wide.chunk_by(|last, next| missing(last, next).is_some()) {
@@ -287,7 +287,7 @@ fn line<P: Printed>(attribute: &str, intervals: &Intervals<P>, points: &mut Vec<
 }
 
 /// Prints the whole domain except for `missing`. Returns `None` unless that consists of points and named intervals.
-fn all_but<P: Printed>(attribute: &str, missing: &Intervals<P>) -> Option<Piece> {
+fn all_but<P: Printable>(attribute: &str, missing: &Intervals<P>) -> Option<Piece> {
     if missing.is_empty() {
         return Some(P::everything(attribute));
     }
@@ -310,7 +310,7 @@ fn all_but<P: Printed>(attribute: &str, missing: &Intervals<P>) -> Option<Piece>
 type End = (String, bool);
 
 /// Prints an interval that is not the whole domain.
-fn range<P: Printed>(attribute: &str, interval: &Interval<P>) -> Piece {
+fn range<P: Printable>(attribute: &str, interval: &Interval<P>) -> Piece {
     if let Some(Named { operator, operand }) = P::named(interval) {
         return Piece::tight(format!("{attribute} {operator} {operand}"));
     }

@@ -14,7 +14,7 @@ pub(super) fn condition(condition: &Condition) -> Piece {
         Condition::Constraint { attribute, operator } => {
             Piece::tight(self::operator(&self::attribute(attribute), "", operator))
         }
-        Condition::Reckoned { formula, operator } => Piece::tight(self::operator(&text(formula), "", operator)),
+        Condition::Computed { formula, operator } => Piece::tight(self::operator(&text(formula), "", operator)),
         Condition::Compared { left, comparison, right } => {
             Piece::tight(format!("{} {} {}", text(left), comparison_text(*comparison), text(right)))
         }
@@ -22,7 +22,7 @@ pub(super) fn condition(condition: &Condition) -> Piece {
             Condition::Constraint { attribute, operator } => {
                 self::operator(&self::attribute(attribute), "NOT ", operator)
             }
-            Condition::Reckoned { formula, operator } => self::operator(&text(formula), "NOT ", operator),
+            Condition::Computed { formula, operator } => self::operator(&text(formula), "NOT ", operator),
             operand => {
                 let piece = self::condition(operand);
                 // The parser would cancel NOT NOT.

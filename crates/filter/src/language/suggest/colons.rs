@@ -1,9 +1,9 @@
 //! Conditions in the style of search boxes, YAML and JSON: `dest: SFO`, `delay:>60`, `{"dest": "SFO"}`.
 
+use super::pieces::{Dates, Piece, tokenise};
+use super::spellings::{begins_condition, ends_condition, is};
 use crate::language::lexer::is_bare_name;
 use crate::language::print::string_literal;
-use super::pieces::{Dates, Piece, cut};
-use super::spellings::{begins_condition, ends_condition, is};
 
 /// Splits off each colon that ends the first name of a condition. In `dc:title = 'x'` the colon stays in the name.
 pub(super) fn split(pieces: &[Piece], dates: Dates) -> Vec<Piece> {
@@ -19,7 +19,7 @@ pub(super) fn split(pieces: &[Piece], dates: Dates) -> Vec<Piece> {
             if !pieces.get(at + 1).is_some_and(|next| is(next, "cmp")) {
                 split.push(Piece::Symbol(":".to_owned()));
             }
-            split.extend(cut(value, dates));
+            split.extend(tokenise(value, dates));
         } else {
             split.push(piece.clone());
         }

@@ -4,9 +4,9 @@
 //! and keyboards are replaced. The result is suggested only if it parses, so every suggestion is a valid filter.
 
 mod colons;
-mod unsupported;
 mod pieces;
 mod spellings;
+mod unsupported;
 
 pub(super) use pieces::{as_time, is_quote};
 pub(super) use spellings::character;
@@ -20,17 +20,17 @@ use pieces::{Dates, Piece};
 use spellings::{begins_condition, ends_condition};
 
 /// Maximum length in bytes of a text that gets a suggestion. A longer one would be unreadable in an error message.
-const LONGEST: usize = 1_000;
+const MAX_SOURCE_BYTES: usize = 1_000;
 
 /// Appends a suggested correction to the error, if there is one.
 pub(super) fn add(mut error: ParseError, source: &str, parameters: Parameters<'_>, limits: &Limits) -> ParseError {
-    if source.len() > LONGEST
+    if source.len() > MAX_SOURCE_BYTES
         || matches!(error.kind, ParseErrorKind::Limit(_))
-        || unsupported::has_unsupported_syntax(&pieces::cut(source, Dates::Times))
+        || unsupported::has_unsupported_syntax(&pieces::tokenise(source, Dates::Times))
     {
         return error;
     }
-    let pieces = meant(source, Dates::Times);
+    let pieces = corrected(source, Dates::Times);
     let text = pieces::join(&pieces);
     if parser::parse(&text, parameters, limits).is_ok()
         && !swallows_condition(&pieces, source)
@@ -40,7 +40,7 @@ pub(super) fn add(mut error: ParseError, source: &str, parameters: Parameters<'_
         if pieces.iter().any(is_odd) {
             error.expected.push_str(" (put a name with special characters in brackets or backticks)");
         }
-        let with_strings = pieces::join(&meant(source, Dates::Strings));
+        let with_strings = pieces::join(&corrected(source, Dates::Strings));
         if with_strings != text && parser::parse(&with_strings, parameters, limits).is_ok() {
             error.expected.push_str(". If the date is a string, as `enroute pub` sends it without --time, write ");
             error.expected.push_str(&with_strings);
@@ -60,8 +60,8 @@ fn misleads(suggestion: &str, parameters: Parameters<'_>, limits: &Limits) -> bo
     }
 }
 
-fn meant(source: &str, dates: Dates) -> Vec<Piece> {
-    let mut pieces = spellings::replace(colons::split(&pieces::cut(source, dates), dates));
+fn corrected(source: &str, dates: Dates) -> Vec<Piece> {
+    let mut pieces = spellings::replace(colons::split(&pieces::tokenise(source, dates), dates));
     colons::compare(&mut pieces);
     pieces
 }

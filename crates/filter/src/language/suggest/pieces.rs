@@ -1,8 +1,8 @@
 //! A tolerant tokeniser for filter-like text in any syntax, and its inverse.
 
+use crate::Timestamp;
 use crate::language::lexer::{is_bare_name, is_keyword};
 use crate::language::print::string_literal;
-use crate::Timestamp;
 
 /// A token, converted to the spelling of the filter language where one exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(in crate::language) fn is_quote(character: char) -> bool {
     QUOTES.iter().any(|family| family.contains(character))
 }
 
-pub(super) fn cut(text: &str, dates: Dates) -> Vec<Piece> {
+pub(super) fn tokenise(text: &str, dates: Dates) -> Vec<Piece> {
     let mut pieces: Vec<Piece> = Vec::new();
     // Inside an IN list a comma separates values, rather than being a decimal comma.
     let mut is_list = false;

@@ -1,8 +1,8 @@
 //! The table of foreign spellings and their replacements.
 
+use super::pieces::Piece;
 use crate::language::lexer::is_bare_name;
 use crate::language::print::string_literal;
-use super::pieces::Piece;
 
 /// Pairs of a typed spelling and its replacement. `name`, `value` and `cmp` match any attribute, literal and comparison
 /// operator. `$1` is the first matched piece, and `'$1'` is that piece as a string. A spelling must precede its
@@ -92,14 +92,14 @@ pub(super) fn replace(mut pieces: Vec<Piece>) -> Vec<Piece> {
     if let Some(at) = pieces.iter().position(|piece| is(piece, "WHERE")) {
         pieces.drain(..=at);
     }
-    name_by_place(&mut pieces);
+    recognise_names(&mut pieces);
     for (typed, meant) in SPELLINGS {
         let typed: Vec<&str> = typed.split(' ').collect();
         let mut rest = pieces.as_slice();
         let mut replaced = Vec::with_capacity(pieces.len());
         while let Some(first) = rest.first() {
             if rest.len() >= typed.len() && rest.iter().zip(&typed).all(|(piece, word)| is(piece, word)) {
-                replaced.extend(meant.split_whitespace().map(|word| written(word, rest)));
+                replaced.extend(meant.split_whitespace().map(|word| expand(word, rest)));
                 rest = &rest[typed.len()..];
             } else {
                 replaced.push(first.clone());
@@ -139,7 +139,7 @@ fn joins(piece: &Piece) -> bool {
 }
 
 /// Expands one word of a replacement, given the matched pieces.
-fn written(word: &str, typed: &[Piece]) -> Piece {
+fn expand(word: &str, typed: &[Piece]) -> Piece {
     let place = word.trim_matches('\'').strip_prefix('$').and_then(|place| place.parse::<usize>().ok());
     match place.map(|place| &typed[place - 1]) {
         Some(Piece::Name(name)) if word.starts_with('\'') => Piece::Value(string_literal(name)),
@@ -149,7 +149,7 @@ fn written(word: &str, typed: &[Piece]) -> Piece {
 }
 
 /// Recognises names by their position. SQL puts names in double quotes, and JSON names may be keywords.
-fn name_by_place(pieces: &mut [Piece]) {
+fn recognise_names(pieces: &mut [Piece]) {
     for at in 0..pieces.len().saturating_sub(1) {
         let (before, after) = (at.checked_sub(1).map(|before| &pieces[before]), &pieces[at + 1]);
         let is_first = before.is_none_or(|before| ["AND", "OR", "NOT", "("].iter().any(|word| is(before, word)));
