@@ -1,10 +1,10 @@
-//! Measures how many messages a second any broker of MQTT takes from one publisher to one subscriber, 300 bytes each.
+//! Measures the throughput of any MQTT broker, from one publisher to one subscriber, with 300-byte messages.
 //!
 //!     enroute run --mqtt
 //!     cargo run --release -p enroute-gateway --example mqtt -- 127.0.0.1:1883 0 1000000
 //!
-//! The numbers are the quality of service and how many messages. With `idle` and a number, it holds so many devices open that each have a
-//! subscription, until enter is pressed.
+//! The arguments are the QoS and the number of messages. With `idle` instead of a QoS, it keeps that many subscribed
+//! devices connected until Enter is pressed.
 
 use std::error::Error;
 use std::io::{self, Read, Write};
@@ -14,9 +14,9 @@ use std::thread;
 use std::time::Instant;
 
 const PAYLOAD: usize = 300;
-/// Messages that are written together.
+/// Number of messages per write.
 const TOGETHER: u64 = 50;
-/// Messages that may be on their way, so that none is dropped.
+/// Maximum messages in flight for each QoS, low enough that none is dropped.
 const AHEAD: [u64; 3] = [20_000, 500, 500];
 
 static SENT: AtomicU64 = AtomicU64::new(0);
@@ -102,7 +102,7 @@ fn subscriber(broker: &str, topic: &str, qos: u8) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Counts packets, and acknowledges messages that want it.
+/// Counts packets and acknowledges messages with a QoS above 0.
 fn read_packets(stream: &mut TcpStream, count: u64, counter: &AtomicU64) -> io::Result<()> {
     let (mut read, mut chunk) = (Vec::new(), vec![0; 256 << 10]);
     while counter.load(Relaxed) < count {
@@ -126,7 +126,7 @@ fn read_packets(stream: &mut TcpStream, count: u64, counter: &AtomicU64) -> io::
     Ok(())
 }
 
-/// The first packet, if it is there whole: its first byte, its content, and where it ends.
+/// Returns the header byte, content and total length of the first packet, if it is complete.
 fn next(bytes: &[u8]) -> Option<(u8, &[u8], usize)> {
     let low = usize::from(*bytes.get(1)?);
     let (length, begin) = if low < 128 { (low, 2) } else { (low & 0x7f | usize::from(*bytes.get(2)?) << 7, 3) };

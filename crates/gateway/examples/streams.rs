@@ -1,5 +1,4 @@
-//! Measures how long events take from a publisher to readers, all by HTTP: 1,000 streams with different filters, of which three match each
-//! event.
+//! Measures end-to-end latency over HTTP, with 1,000 streams whose filters differ. Each event matches three of them.
 //!
 //!     enroute run --http
 //!     cargo run --release -p enroute-gateway --example streams -- 127.0.0.1:7480 10000
@@ -13,7 +12,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 const STREAMS: u64 = 1_000;
 const SECONDS: u64 = 10;
-/// Events go out together so often.
+/// Interval between batches of events.
 const TICK: Duration = Duration::from_millis(1);
 
 #[tokio::main]
@@ -24,7 +23,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let events = rate * SECONDS;
     let mut readers = Vec::new();
     for number in 0..STREAMS {
-        // A stream ends by itself when it has its share.
+        // The `count` parameter ends a stream after its last event.
         let mine = |n: u64| (n..n + 3).any(|n| n % STREAMS == number);
         let count = (0..events).filter(|n| mine(n % STREAMS)).count();
         readers.push(tokio::spawn(read(open(&gateway, number, count).await?)));
@@ -54,7 +53,7 @@ fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_micros() as u64)
 }
 
-/// Opens a stream; its subscription is in force.
+/// Opens a stream and waits until its subscription is active.
 async fn open(gateway: &str, number: u64, count: usize) -> io::Result<BufReader<TcpStream>> {
     let mut stream = BufReader::new(TcpStream::connect(gateway).await?);
     let filter =
@@ -73,7 +72,7 @@ async fn open(gateway: &str, number: u64, count: usize) -> io::Result<BufReader<
     Ok(stream)
 }
 
-/// Reads to the end; how long each event took, in microseconds.
+/// Reads a stream to its end and returns each event's latency in microseconds.
 async fn read(mut stream: BufReader<TcpStream>) -> io::Result<Vec<u64>> {
     let (mut delays, mut line) = (Vec::new(), String::new());
     // The last chunk is empty.
@@ -90,7 +89,7 @@ async fn read(mut stream: BufReader<TcpStream>) -> io::Result<Vec<u64>> {
     Ok(delays)
 }
 
-/// Publishes at an even pace, in one request.
+/// Publishes at a constant rate, in one chunked request.
 async fn publish(gateway: &str, events: u64, rate: u64) -> io::Result<()> {
     let mut stream = BufReader::new(TcpStream::connect(gateway).await?);
     stream.get_ref().set_nodelay(true)?;

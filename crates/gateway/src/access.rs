@@ -1,4 +1,4 @@
-//! Who may do what.
+//! Authentication and authorisation of the gateway's users.
 
 use crate::config::{GatewayConfig, User};
 use crate::parameters::Parameters;
@@ -28,7 +28,7 @@ pub enum Behalf {
     Anybody,
 }
 
-/// Waits until the broker's access rules have ended a subscription; why.
+/// Waits until the broker's access rules end a subscription, and returns the refusal.
 pub(crate) async fn ended_by_rules(client: Option<Client>) -> ClientError {
     while let Some(notice) = async { client.as_ref()?.next_notice().await }.await {
         if let Notice::Resubscribed { result: Err(error @ ClientError::Refused(_)), .. } = notice {
@@ -38,7 +38,7 @@ pub(crate) async fn ended_by_rules(client: Option<Client>) -> ClientError {
     std::future::pending().await
 }
 
-/// The users, by their tokens.
+/// The configured users, by token hash.
 #[derive(Debug)]
 pub(crate) struct Access {
     users: HashMap<TokenHash, Caller>,
@@ -48,7 +48,7 @@ pub(crate) struct Access {
     is_explicitly_open: bool,
 }
 
-/// Who has sent a request, and what that one may do.
+/// The authenticated sender of a request, with its permissions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Caller {
     user: Option<Arc<User>>,
@@ -57,7 +57,7 @@ pub(crate) struct Caller {
     revoked: CancellationToken,
 }
 
-/// From where a request comes; beside each.
+/// The client's address, attached to each request as an extension.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Peer(pub(crate) IpAddr);
 
@@ -73,7 +73,8 @@ impl Access {
         Access { users, anonymous, is_explicitly_open: config.anonymous }
     }
 
-    /// The access after a reload. Callers whose entries are unchanged stay connected, and all others are revoked.
+    /// Returns the access after a reload. Callers whose entries are unchanged stay connected, and all others are
+    /// revoked.
     pub(crate) fn succeed(&self, config: &GatewayConfig) -> Access {
         let mut next = Access::of(config);
         // Removing the last user, or `anonymous = true`, must close the gateway and not let everybody in.
@@ -89,20 +90,20 @@ impl Access {
         next
     }
 
-    /// Whether somebody without a token is served.
+    /// Returns whether clients without a token are served.
     pub(crate) fn is_open(&self) -> bool {
         self.anonymous.is_some()
     }
 
-    /// The user whose token is in a request; nobody in particular if none need be.
+    /// Authenticates a request by its token, or as anonymous if that is allowed.
     pub(crate) fn caller(&self, request: &Request) -> Result<Caller, Problem> {
-        // A browser's EventSource sends no headers of its own.
+        // A browser's EventSource cannot set headers.
         let in_query = || Parameters::of(request.uri()).ok()?.all("token").last().map(str::to_owned);
         let token = token::in_headers(request.headers()).or_else(in_query);
         Ok(Caller { address: Caller::from(request).address, ..self.of_token(token.as_deref())? })
     }
 
-    /// Whoever has this token, from this address.
+    /// Authenticates a token that was presented from this address.
     pub(crate) fn bearer(&self, token: Option<&str>, address: IpAddr) -> Result<Caller, Problem> {
         Ok(Caller { address: Some(address), ..self.of_token(token)? })
     }
@@ -124,7 +125,7 @@ fn unauthorised(detail: &str) -> Problem {
 pub(crate) const REVOKED: &str = "the gateway's configuration was reloaded, and this user was changed or removed";
 
 impl Caller {
-    /// Somebody of whom nothing is known but the address.
+    /// Returns an unauthenticated caller with the request's address.
     pub(crate) fn from(request: &Request) -> Caller {
         Caller { address: request.extensions().get().map(|Peer(address)| *address), ..Caller::default() }
     }
@@ -149,7 +150,7 @@ impl Caller {
         self.address
     }
 
-    /// The user's name, if it is one.
+    /// Returns the user's name, or `None` for an anonymous caller.
     pub(crate) fn name(&self) -> Option<&str> {
         self.user.as_ref().map(|user| user.name.as_str())
     }
@@ -158,7 +159,7 @@ impl Caller {
         self.name().map_or(Behalf::Anybody, |name| Behalf::User(name.to_owned()))
     }
 
-    /// Whether this event may be published.
+    /// Checks that the caller may publish this event.
     pub(crate) fn publishes(&self, event: &Event) -> Result<(), Problem> {
         if self.revoked.is_cancelled() {
             return Err(unauthorised(REVOKED));
@@ -172,12 +173,13 @@ impl Caller {
         }
     }
 
-    /// Whether this event may be read. Stored events were selected by the rights of an earlier connection.
+    /// Returns whether the caller may read this event. Stored events were selected under an earlier connection's
+    /// permissions.
     pub(crate) fn may_read(&self, event: &Event) -> bool {
         self.user.as_ref().and_then(|user| user.subscribe.as_ref()).is_none_or(|right| right.matches(event))
     }
 
-    /// What of a filter may be subscribed to.
+    /// Narrows a filter to the events that the caller may receive.
     pub(crate) fn subscribes(&self, filter: Filter) -> Result<Filter, Problem> {
         match self.user.as_ref().and_then(|user| user.subscribe.as_ref()) {
             Some(right) => right.and(&filter, &Limits::default()).map_err(|excess| Problem::from(&excess)),
@@ -186,7 +188,7 @@ impl Caller {
     }
 }
 
-/// For the broker's status: the name, and the address.
+/// Prints the name and address, for the broker's status.
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Caller { user, address, .. } = self;
@@ -196,7 +198,7 @@ impl fmt::Display for Caller {
     }
 }
 
-/// As the guard has found out.
+/// Extracts the caller that the guard has authenticated.
 impl<S: Sync> FromRequestParts<S> for Caller {
     type Rejection = Infallible;
 

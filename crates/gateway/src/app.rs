@@ -1,4 +1,4 @@
-//! What all answers share.
+//! State shared by all requests and connections.
 
 use crate::access::{Behalf, Caller};
 use crate::observer::Observer;
@@ -13,16 +13,17 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-/// Streams at a time.
+/// Maximum number of concurrent streams.
 pub(crate) const STREAMS: usize = 1_000;
-/// Events that wait in a stream's session: few, as each may have a megabyte. The broker keeps the others, within its own bounds.
+/// Events buffered in a stream's session. It is small because each may be 1 MiB. The broker queues the rest, within its
+/// limits.
 const WINDOW: usize = 16;
 
-/// How to get a client of the broker.
+/// A function that connects a client to the broker.
 pub(crate) type Connect = dyn Fn(Behalf, Options) -> Connecting + Send + Sync;
 type Connecting = Pin<Box<dyn Future<Output = Result<Client, ClientError>> + Send>>;
 
-/// Cloning gives another handle to the same.
+/// A handle to the shared state. Cloning is cheap.
 #[derive(Clone)]
 pub(crate) struct App(Arc<Parts>);
 
@@ -30,9 +31,9 @@ struct Parts {
     connect: Box<Connect>,
     own: Client,
     observer: Observer,
-    /// For callers, by the names of users; those without a token share one.
+    /// Sessions by user name. All anonymous callers share one entry.
     seats: tokio::sync::Mutex<HashMap<Option<String>, Arc<Seat>>>,
-    /// Places for streams.
+    /// One permit per open stream.
     streams: Arc<Semaphore>,
     stopping: CancellationToken,
 }
@@ -43,7 +44,7 @@ pub(crate) struct Seat {
     pub(crate) observer: Observer,
 }
 
-/// Of a session that many share: that the broker cuts it off is not its end.
+/// Returns the options of a shared session, which reconnects if the broker closes it.
 fn lasting(who: &str) -> Options {
     Options { reconnect: true, software: software(who), ..Options::default() }
 }
@@ -54,22 +55,22 @@ impl App {
         let observer = Observer::new(connect(Behalf::Gateway, lasting("observer")).await?);
         let (seats, streams) = (tokio::sync::Mutex::default(), Arc::new(Semaphore::new(STREAMS)));
         let app = App(Arc::new(Parts { connect, own, observer, seats, streams, stopping }));
-        // Most callers have no token.
+        // Most callers have no token, so connect their sessions up front.
         app.seat(&Caller::default()).await?;
         Ok(app)
     }
 
-    /// For the gateway's own purposes.
+    /// Returns the gateway's own client, to which no access rule applies.
     pub(crate) fn own(&self) -> &Client {
         &self.0.own
     }
 
-    /// Looks after the broker for the gateway itself.
+    /// Returns the gateway's own status client, for health checks.
     pub(crate) fn observer(&self) -> &Observer {
         &self.0.observer
     }
 
-    /// What a caller publishes and asks by. Begun with the user's first request.
+    /// Returns the caller's shared sessions, connecting them on the user's first request.
     pub(crate) async fn seat(&self, caller: &Caller) -> Result<Arc<Seat>, ClientError> {
         let (key, name) = (caller.name().map(str::to_owned), caller.name().unwrap_or_default());
         let mut seats = self.0.seats.lock().await;
@@ -83,20 +84,20 @@ impl App {
         Ok(seat)
     }
 
-    /// Ends all streams.
+    /// Returns the token that is cancelled on shutdown.
     pub(crate) fn stopping(&self) -> CancellationToken {
         self.0.stopping.clone()
     }
 
-    /// A client of its own for somebody who speaks MQTT, with room for so many events.
+    /// Connects a dedicated client that buffers up to `window` events.
     pub(crate) async fn client(&self, behalf: Behalf, software: &str, window: usize) -> Result<Client, ClientError> {
         let options =
             Options { reconnect: true, delivery_window: window, software: software.to_owned(), ..Options::default() };
         (self.0.connect)(behalf, options).await
     }
 
-    /// A client of its own for a stream, and the place that it takes. So a slow reader holds up nobody, and the broker's status says
-    /// who it is.
+    /// Connects a dedicated client for a stream and returns it with the stream's permit. A slow reader then delays no
+    /// one else, and the broker's status identifies it.
     pub(crate) async fn stream(&self, caller: &Caller, agent: &str) -> Result<(Client, OwnedSemaphorePermit), Problem> {
         let place = Arc::clone(&self.0.streams).try_acquire_owned().map_err(|_| {
             let detail = format!("the limit of {STREAMS} streams is reached");
@@ -111,7 +112,7 @@ impl App {
     }
 }
 
-/// What the broker's status calls a client of the gateway.
+/// Returns the name of a gateway client in the broker's status.
 fn software(who: &str) -> String {
     format!("http {who}")
 }

@@ -1,4 +1,4 @@
-//! Events of one request on their way, and what has become of them.
+//! Publishes the events of one request and collects their receipts.
 
 use crate::access::Caller;
 use crate::problem::Problem;
@@ -11,31 +11,31 @@ use futures::FutureExt;
 use serde::Serialize;
 use std::collections::VecDeque;
 
-/// Receipts of one request that may be outstanding.
+/// Maximum outstanding receipts per request.
 const WINDOW: usize = 256;
-/// Receipts that an answer lists.
+/// Maximum receipts listed in a response.
 const LISTED: usize = 1_000;
 
-/// Publications in their order.
+/// The publications of one request, in order.
 pub(crate) struct Batch<'c> {
     client: &'c Client,
     caller: Caller,
     mode: Mode,
-    /// Those without a receipt, and the line in which each event begins.
+    /// Publications awaiting a receipt, each with the line on which its event starts.
     open: VecDeque<(u64, Publication)>,
     published: Published,
 }
 
-/// The answer.
+/// The response body.
 #[derive(Debug, Default, Serialize)]
 struct Published {
-    /// How many events were published.
+    /// Number of events published.
     published: u64,
-    /// Of these, those that went out before all brokers had said what they want.
+    /// Number of events published before subscriptions were synchronised with all brokers.
     incomplete: u64,
-    /// Those of the first events.
+    /// The receipts of the first events.
     receipts: Vec<ReceiptJson>,
-    /// What was not taken as it was written.
+    /// Values that were dropped or altered.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
@@ -43,7 +43,7 @@ struct Published {
 #[derive(Debug, Serialize)]
 struct ReceiptJson {
     id: String,
-    /// To how many other brokers it was sent.
+    /// Number of other brokers that the event was sent to.
     brokers: u32,
     complete: bool,
 }
@@ -53,7 +53,7 @@ impl Batch<'_> {
         Batch { client, caller, mode, open: VecDeque::new(), published: Published::default() }
     }
 
-    /// Publishes one more event, if its publisher may. Waits while too many have no receipt.
+    /// Authorises and publishes one event. Waits while too many receipts are outstanding.
     pub(crate) async fn add(&mut self, line: u64, event: Event) -> Result<(), Problem> {
         self.caller.publishes(&event).map_err(|problem| problem.with("line", line))?;
         if topics::is_contradictory(&event) {
@@ -67,12 +67,12 @@ impl Batch<'_> {
         self.settle(WINDOW).await
     }
 
-    /// Notes what was not taken as it was written.
+    /// Adds warnings to the response.
     pub(crate) fn warn(&mut self, warnings: impl IntoIterator<Item = String>) {
         self.published.warnings.extend(warnings);
     }
 
-    /// Waits for all receipts. What was handed over is published, whatever was wrong behind it.
+    /// Waits for all receipts. Events that were already added stay published, even if a later one failed.
     pub(crate) async fn finish(mut self, added: Result<(), Problem>) -> Result<Response, Problem> {
         let settled = self.settle(0).await;
         let published = self.published.published;
@@ -80,8 +80,8 @@ impl Batch<'_> {
         Ok(json(&self.published))
     }
 
-    /// Takes the receipts that are here, and waits until no more than so many are not; the first refusal, after which the others still
-    /// get theirs.
+    /// Collects the available receipts and waits until at most `limit` are outstanding. Returns the first refusal, but
+    /// keeps collecting after it.
     async fn settle(&mut self, most: usize) -> Result<(), Problem> {
         let mut refused = None;
         loop {

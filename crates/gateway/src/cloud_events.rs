@@ -1,6 +1,6 @@
-//! CloudEvents 1.0: one in a request's headers and body, or one or many in JSON.
+//! CloudEvents 1.0 over HTTP, in binary, structured and batch mode.
 //!
-//! A CloudEvent's attributes are the event's, and its data is the payload.
+//! The context attributes become the event's attributes, and the data becomes its payload.
 
 use crate::payload;
 use crate::problem::Problem;
@@ -14,19 +14,19 @@ use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// What every CloudEvent has.
+/// The attributes that every CloudEvent must have.
 const REQUIRED: [&str; 4] = ["id", "source", "specversion", "type"];
-/// These and the required ones are texts whatever they look like.
+/// These attributes and the required ones stay strings, even if they look like numbers.
 const TEXTS: [&str; 3] = ["datacontenttype", "dataschema", "subject"];
-/// What begins the names of headers.
+/// Prefix of the attribute headers in binary mode.
 const PREFIX: &str = "ce-";
 
-/// Whether a request's headers are those of a CloudEvent, and the body its data.
+/// Returns whether the request uses binary mode, with the attributes in headers and the data in the body.
 pub(crate) fn is_in_headers(headers: &HeaderMap) -> bool {
     headers.contains_key("ce-specversion") && !is_in_body(headers)
 }
 
-/// Whether a body has CloudEvents as JSON.
+/// Returns whether the request uses structured or batch mode, with JSON in the body.
 pub(crate) fn is_in_body(headers: &HeaderMap) -> bool {
     let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     content_type.trim_start().to_ascii_lowercase().starts_with("application/cloudevents")
@@ -69,7 +69,7 @@ pub(crate) fn from_json(text: &str) -> Result<Event, Problem> {
     event(attributes, data(&members)?)
 }
 
-/// The data as it would be in a body of its own.
+/// Returns the data as binary mode would carry it.
 fn data(members: &BTreeMap<Cow<'_, str>, &RawValue>) -> Result<Bytes, Problem> {
     let text = |name: &str| members.get(name).and_then(|value| serde_json::from_str::<String>(value.get()).ok());
     if let Some(encoded) = text("data_base64") {
@@ -81,7 +81,7 @@ fn data(members: &BTreeMap<Cow<'_, str>, &RawValue>) -> Result<Bytes, Problem> {
     Ok(text("data").filter(|_| !is_json).unwrap_or(data).into())
 }
 
-/// A header as it was written: in UTF-8, or else in what HTTP had before, which some programs still send.
+/// Decodes a header as UTF-8, or else as ISO 8859-1, which some programs still send.
 fn text_of(header: &HeaderValue) -> Cow<'_, str> {
     match std::str::from_utf8(header.as_bytes()) {
         Ok(text) => Cow::Borrowed(text),
@@ -89,7 +89,8 @@ fn text_of(header: &HeaderValue) -> Cow<'_, str> {
     }
 }
 
-/// An attribute that has come as text. In headers all do, so that a number there, and so anywhere, is whatever reads like one.
+/// Infers an attribute's type from its text. Headers are untyped, so for consistency anything that looks like a number
+/// is one in every mode.
 fn of_text(name: &str, text: &str) -> Value {
     let time = if name == "time" { text.parse::<Timestamp>().ok() } else { None };
     match time {

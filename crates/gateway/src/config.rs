@@ -106,7 +106,7 @@ pub(crate) fn check_users(users: &[User]) -> Result<(), String> {
     Ok(())
 }
 
-/// Browsers name a site with its scheme.
+/// Requires a scheme, because the `Origin` header always has one.
 fn origins<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     let origins = Vec::<String>::deserialize(deserializer)?;
     match origins.iter().find(|origin| *origin != "*" && !origin.contains("://")) {

@@ -1,4 +1,4 @@
-//! Events on their way to a reader, with what there is to know of those that do not come.
+//! The response body of a subscription: events, and notices about losses and gaps.
 
 use crate::access::{Caller, REVOKED, ended_by_rules};
 use crate::source::{Past, Source};
@@ -16,27 +16,27 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
 
-/// Bytes of events that are handed over together, if so many wait.
+/// Target size of a body chunk when many events are waiting.
 const TOGETHER: usize = 32 << 10;
-/// A stream on which nothing happens gives a sign of life so often.
+/// Interval between keepalives on an idle stream.
 pub(crate) const SIGNS: Duration = Duration::from_secs(15);
 
-/// How a stream is written.
+/// The output format of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     /// Server-sent events, for browsers.
     EventStream,
-    /// A JSON object a line.
+    /// One JSON object per line.
     JsonLines,
 }
 
-/// The events of one client. Dropping it ends the client's session, and with that its subscriptions.
+/// The event stream of one reader. Dropping it ends the broker session and its subscriptions.
 pub(crate) struct Deliveries {
     source: Source,
     form: Form,
-    /// How many events are still to come; none if there is no bound.
+    /// Number of events until the stream ends, or `None` if it is unlimited.
     remaining: Option<u64>,
-    /// Written, and not handed over yet.
+    /// Encoded output that has not been sent yet.
     written: Vec<u8>,
     losses: watch::Receiver<u64>,
     lost: u64,
@@ -68,7 +68,7 @@ impl Form {
         }
     }
 
-    /// Writes one object. What is no event of the network has a name.
+    /// Encodes one object. Notices have a `name`, and events have none.
     fn write(self, name: Option<&str>, value: &impl Serialize, written: &mut Vec<u8>) {
         if self == Form::EventStream {
             if let Some(name) = name {
@@ -76,7 +76,7 @@ impl Form {
             }
             written.extend_from_slice(b"data: ");
         }
-        // Into memory, and under string keys: this does not fail. It has no line ends in it.
+        // Writing string-keyed JSON to memory cannot fail, and the output has no line breaks.
         let _ = serde_json::to_writer(&mut *written, value);
         written.extend_from_slice(self.end());
     }
@@ -97,7 +97,7 @@ impl Form {
 }
 
 impl Deliveries {
-    /// Those brokers are `missing` that do not know of the subscriptions yet.
+    /// `missing` lists the brokers that the subscriptions have not reached yet.
     pub(crate) fn new(
         source: Source,
         form: Form,
@@ -126,12 +126,12 @@ impl Deliveries {
         }
     }
 
-    /// Tells the reader, ahead of all events, that something may not be as it was meant.
+    /// Sends a warning about the filter before any event.
     pub(crate) fn warn(&mut self, warning: &str) {
         self.form.write(Some("warning"), &json!({ "warning": warning }), &mut self.written);
     }
 
-    /// As the pieces of a body.
+    /// Converts to a stream of body chunks.
     pub(crate) fn into_stream(self) -> impl Stream<Item = Result<Vec<u8>, Infallible>> {
         unfold(self, |mut deliveries| async move {
             let written = deliveries.next().await?;
@@ -139,10 +139,10 @@ impl Deliveries {
         })
     }
 
-    /// Waits until there is something to hand over; none at the end.
+    /// Waits for the next chunk. Returns `None` at the end of the stream.
     async fn next(&mut self) -> Option<Vec<u8>> {
         let client = self.source.client().clone();
-        // This also covers what was reported while the subscriptions were placed, or after the last event.
+        // This also covers losses reported while subscribing, or after the last event.
         if !self.is_over {
             self.tell_losses();
             self.tell_gaps();
@@ -171,7 +171,7 @@ impl Deliveries {
         Some(std::mem::take(&mut self.written))
     }
 
-    /// Writes an event, and those that are here already.
+    /// Encodes an event and any others that are already available.
     fn write_all(&mut self, first: Delivery) {
         let mut next = Some(first);
         while let Some(delivery) = next {
@@ -195,7 +195,7 @@ impl Deliveries {
             payload_base64: payload.is_none().then(|| BASE64.encode(&bytes)),
         };
         if self.form == Form::EventStream {
-            // A browser that has lost its connection says which was the last.
+            // A reconnecting browser sends this id back in `Last-Event-ID`.
             self.written.extend_from_slice(format!("id: {}\n", Past::mark(delivery.id)).as_bytes());
         }
         self.form.write(None, &full, &mut self.written);

@@ -1,4 +1,4 @@
-//! `GET /v1/explain`: what a filter means, and whether an event matches it.
+//! `GET /v1/explain`: describes a filter, and optionally tests an event against it.
 
 use crate::filters::{Values, wrong};
 use crate::json;
@@ -20,13 +20,13 @@ struct Explained {
     is_match: Option<bool>,
 }
 
-/// What a filter consists of, each part a filter too.
+/// The top-level parts of a filter, each of which is itself a filter.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Parts {
-    /// All of these have to match.
+    /// All parts must match.
     AllOf(Vec<String>),
-    /// One of these is enough.
+    /// At least one part must match.
     AnyOf(Vec<String>),
 }
 

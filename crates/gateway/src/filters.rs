@@ -4,11 +4,11 @@ use crate::parameters::Parameters;
 use crate::problem::Problem;
 use enroute_filter::{Explanation, Filter, Limits, ParseError, Value};
 
-/// Values of a request's parameters that stand in its filters as `:name`. What users type is never text of a filter.
+/// The values bound to `:name` parameters in a request's filters. They are never parsed as filter text.
 pub(crate) struct Values<'p>(Vec<(&'p str, Value)>);
 
 impl<'p> Values<'p> {
-    /// `:name=text` is a text whatever is in it, `:name:=25` a number, true or false.
+    /// `:name=text` always binds a string, and `:name:=25` binds a number or a boolean.
     pub(crate) fn of(parameters: &'p Parameters) -> Result<Values<'p>, Problem> {
         let value = |(name, value): (&'p str, &'p str)| match name.strip_suffix(':') {
             None => Ok((name, value.into())),
@@ -24,7 +24,7 @@ impl<'p> Values<'p> {
         Filter::parse_bound(text, self.iter()).map_err(|error| wrong(&error, text))
     }
 
-    /// Why a filter may match less than was meant, if so.
+    /// Returns the warnings that a filter may match fewer events than intended.
     pub(crate) fn doubts(&self, text: &str) -> Vec<String> {
         let explanation = Explanation::of_bound(text, self.iter(), &Limits::default());
         let warnings = explanation.map_or_else(|_| Vec::new(), |it| it.warnings);
@@ -44,7 +44,7 @@ fn literal(text: &str) -> Option<Value> {
     }
 }
 
-/// What is wrong with the text of a filter.
+/// Converts a parse error to a problem that includes the filter's text.
 pub(crate) fn wrong(error: &ParseError, text: &str) -> Problem {
     Problem::from(error).with("filter", text)
 }

@@ -1,9 +1,9 @@
-//! What stands before all answers: whose request it is, and whether the page that sends it may.
+//! Middleware that authenticates requests and rejects cross-origin ones.
 //!
-//! A browser lets any web page send requests to any address, this machine's own included, and only keeps it from reading the answer. So
-//! requests from pages of other sites are refused, which browsers mark by `Origin`. A site may also have its own name lead to this
-//! machine, after its page has come (DNS rebinding): to the browser that is one site then. So who shows no token has to call this
-//! gateway by a name that it knows.
+//! A browser lets any web page send requests to any address, including localhost, and only hides the response. The
+//! gateway therefore rejects requests whose `Origin` is another site. A site can also point its own name at this
+//! machine after its page has loaded (DNS rebinding), which the browser treats as the same origin. Requests without a
+//! token must therefore use a host name that the gateway knows.
 
 use crate::access::Caller;
 use crate::policy::{Policy, SharedPolicy};
@@ -17,14 +17,14 @@ use axum::response::{IntoResponse, Response};
 use std::net::IpAddr;
 
 impl Policy {
-    /// Whether a request may go on; the other site whose page may read the answer, if it comes from one.
+    /// Admits or rejects a request. Returns the origin that may read the response, for an allowed cross-origin request.
     fn check(&self, request: &mut Request) -> Result<Option<HeaderValue>, Problem> {
         let host = host(request).to_ascii_lowercase();
         let foreign = self.foreign_origin(request.headers(), &host)?;
         if is_preflight(request) {
             return Ok(foreign);
         }
-        // A client of MQTT shows its token later, in a packet.
+        // An MQTT client sends its token later, in CONNECT.
         let comes_later = request.uri().path() == "/mqtt";
         let caller = if comes_later { Caller::from(request) } else { self.access.caller(request)? };
         if !caller.is_known() && !self.knows(&host) && (self.access.is_open() || !comes_later) {
@@ -37,7 +37,7 @@ impl Policy {
         Ok(foreign)
     }
 
-    /// The site of the page that has sent a request, if it is not this one.
+    /// Checks the request's origin, and returns it if it is an allowed foreign site.
     fn foreign_origin(&self, headers: &HeaderMap, host: &str) -> Result<Option<HeaderValue>, Problem> {
         let Some(value) = headers.get(header::ORIGIN) else {
             return if is_hidden(headers) { Err(refused("another site")) } else { Ok(None) };
@@ -52,10 +52,10 @@ impl Policy {
         Err(refused(&origin))
     }
 
-    /// Whether nobody else can have a browser call this gateway by that name.
+    /// Returns whether the host name is safe from DNS rebinding.
     fn knows(&self, host: &str) -> bool {
         let name = name(host);
-        // No browser goes without a host.
+        // Browsers always send a host.
         name.is_empty()
             || name == "localhost"
             || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
@@ -69,8 +69,8 @@ fn refused(origin: &str) -> Problem {
         .cure("to allow them, add the origin to `origins` in the gateway's configuration")
 }
 
-/// Whether a page of another site asks for something as if it were a picture or a script of its own: it could not read it, and could still
-/// open streams. Links may lead here.
+/// Returns whether another site embeds this URL, for example as an image or script. It could not read the response, but
+/// could still open streams. Following a link is allowed.
 fn is_hidden(headers: &HeaderMap) -> bool {
     let is = |name, value| headers.get(name).is_some_and(|header| header == value);
     is("sec-fetch-site", "cross-site") && !is("sec-fetch-mode", "navigate")
@@ -81,7 +81,7 @@ fn host(request: &Request) -> &str {
     request.uri().authority().map(|authority| authority.as_str()).or(header).unwrap_or_default()
 }
 
-/// A host without its port.
+/// Removes the port from a host.
 fn name(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
@@ -89,13 +89,13 @@ fn name(host: &str) -> &str {
     }
 }
 
-/// A host with its port only where that is not the usual one.
+/// Removes the port from a host if it is the scheme's default.
 fn site_of<'h>(scheme: &str, host: &'h str) -> &'h str {
     let usual = if scheme == "https" { ":443" } else { ":80" };
     host.strip_suffix(usual).unwrap_or(host)
 }
 
-/// A browser asks whether a page of another site may send a request.
+/// Returns whether this is a CORS preflight request.
 fn is_preflight(request: &Request) -> bool {
     request.method() == Method::OPTIONS && request.headers().contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
 }
@@ -105,7 +105,7 @@ pub(crate) async fn guard(State(policy): State<SharedPolicy>, mut request: Reque
     let foreign = match checked {
         Ok(foreign) => foreign,
         Err(problem) => {
-            // Who waits for a word before it sends the body need not send it.
+            // A client that waits for `100 Continue` has not sent its body, so there is nothing to drain.
             if !request.headers().contains_key(header::EXPECT) {
                 discard(request.into_body()).await;
             }
@@ -118,7 +118,7 @@ pub(crate) async fn guard(State(policy): State<SharedPolicy>, mut request: Reque
     safe(next.run(request).await, foreign)
 }
 
-/// Tells browsers who may read an answer, and to take it for nothing else than it is.
+/// Adds the CORS headers and disables content sniffing.
 fn safe(mut response: Response, reader: Option<HeaderValue>) -> Response {
     let mut set = |name: HeaderName, value: &'static str| {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
@@ -128,7 +128,7 @@ fn safe(mut response: Response, reader: Option<HeaderValue>) -> Response {
     if let Some(reader) = reader {
         set(header::ACCESS_CONTROL_ALLOW_METHODS, "GET, POST");
         set(header::ACCESS_CONTROL_ALLOW_HEADERS, "authorization, content-type, last-event-id");
-        // Seconds for which a browser need not ask again.
+        // Seconds for which a browser may cache the preflight result.
         set(header::ACCESS_CONTROL_MAX_AGE, "600");
         response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, reader);
     }

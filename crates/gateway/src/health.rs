@@ -1,4 +1,4 @@
-//! Whether the broker runs, is ready, and how it is.
+//! Liveness, readiness and status endpoints.
 
 use crate::access::Caller;
 use crate::app::App;
@@ -9,7 +9,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use std::sync::Arc;
 
-/// `GET /healthz`: whether there is a broker. Who watches over it may restart it if not.
+/// `GET /healthz`: the liveness probe, which fails if the gateway has no broker.
 pub(crate) async fn is_alive(State(app): State<App>) -> Result<&'static str, Problem> {
     if app.observer().is_connected() {
         return Ok("ok\n");
@@ -17,7 +17,7 @@ pub(crate) async fn is_alive(State(app): State<App>) -> Result<&'static str, Pro
     Err(not_ready("no_broker", "the gateway has no connection to its broker"))
 }
 
-/// `GET /readyz`: whether all brokers that can be reached have said what they want.
+/// `GET /readyz`: the readiness probe, which fails until subscriptions are synchronised with all reachable brokers.
 pub(crate) async fn is_ready(State(app): State<App>) -> Result<&'static str, Problem> {
     let broker = app.observer().report().await?.status.broker;
     if broker.starting {
@@ -29,7 +29,7 @@ pub(crate) async fn is_ready(State(app): State<App>) -> Result<&'static str, Pro
     Ok("ok\n")
 }
 
-/// `GET /status`: everything, as `enroute status --json` prints it.
+/// `GET /status`: the same report as `enroute status --json`.
 pub(crate) async fn status(State(app): State<App>, caller: Caller) -> Result<impl IntoResponse, Problem> {
     let seat = app.seat(&caller).await.map_err(|error| Problem::from(&error))?;
     let json: Arc<str> = seat.observer.status_json().await?;

@@ -25,25 +25,18 @@
 //! # }
 //! ```
 //!
-//! # The way of a request
+//! # Source layout
 //!
-//! | file | what it does |
+//! | path | purpose |
 //! | --- | --- |
-//! | `server.rs` | accepts connections, and ends them in good order |
-//! | `policy.rs` | the settings that a reload replaces |
-//! | `tls.rs` | encrypts them, if there is a certificate |
-//! | `guard.rs`, `access.rs`, `token.rs` | whose request it is, and whether it may come from where it comes |
-//! | `routes.rs` | what there is; `openapi.json` says the same to programs |
-//! | `publish.rs` | reads events: objects in a body (`records.rs`, `text.rs`), CloudEvents (`cloud_events.rs`) |
-//! | `topics.rs` | any body to a topic, and patterns of topics as filters |
-//! | `payload.rs` | what a payload says, as attributes |
-//! | `batch.rs` | publishes, and collects receipts |
-//! | `subscribe.rs`, `source.rs`, `deliveries.rs` | a stream: what is wanted, from when on, and how it is written |
-//! | `health.rs`, `metrics.rs`, `observer.rs` | how the broker is |
-//! | `explain.rs` | what a filter means |
-//! | `mqtt/` | all of MQTT; its page has the files |
-//!
-//! What is wrong with a request is a `Problem` (`problem.rs`), wherever that is noticed. `app.rs` has what all answers share.
+//! | `server.rs`, `tls.rs` | accepts connections and shuts them down |
+//! | `config.rs`, `policy.rs` | the configuration, and the part of it that a reload replaces |
+//! | `access.rs`, `token.rs` | authentication and permissions |
+//! | `app.rs` | the sessions with the broker |
+//! | `topics.rs`, `payload.rs` | topics and payloads as attributes, and topic filters as filters |
+//! | `problem.rs` | the error type of all requests |
+//! | `http/` | the HTTP API and the dashboard, described by `openapi.json` |
+//! | `mqtt/` | the MQTT server |
 
 #![warn(missing_debug_implementations)]
 
@@ -86,7 +79,7 @@ pub use config::{DEFAULT_ADDRESS, DEFAULT_MQTT_ADDRESS, GatewayConfig, User, Vie
 pub use server::{Gateway, GatewayError};
 pub use token::{TokenHash, new_token};
 
-/// An answer of one object, and a line end for whoever reads it in a terminal.
+/// Returns a JSON response, with a trailing line break for terminals.
 fn json(value: &impl Serialize) -> Response {
     // Plain structs under string keys always serialise.
     let text = serde_json::to_string(value).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `GET /metrics`: what the broker counts, in the form of Prometheus or as OpenMetrics.
+//! `GET /metrics`: the broker's metrics in the Prometheus or OpenMetrics text format.
 
 use crate::access::Caller;
 use crate::app::App;
@@ -15,7 +15,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-/// The most groups that have labelled series. The broker applies the same limit to durable subscriptions.
+/// Maximum number of groups with labelled series. The broker applies the same limit to durable subscriptions.
 const MAX_LABELLED: usize = 1_000;
 
 /// The help text of each of [`StatusReport::metrics`].
@@ -68,13 +68,13 @@ const HELP: &[(&str, &str)] = &[
     ("waiting_publications", "Events held until subscriptions are synchronized."),
 ];
 
-/// Something that is measured, in one or more places.
+/// A metric family: one metric with all its labelled series.
 struct Family {
-    /// Without the suffix that a counter has.
+    /// The name without the `_total` suffix of counters.
     name: String,
     help: &'static str,
     is_counter: bool,
-    /// Values by their labels, as they are written.
+    /// Values by their formatted labels.
     samples: BTreeMap<String, f64>,
 }
 
@@ -98,7 +98,7 @@ pub(crate) async fn metrics(
 
 fn families(report: &StatusReport) -> Vec<Family> {
     let status = &report.status;
-    // These only grow.
+    // The fields of these structs are monotonic counters.
     let counters = [
         serde_json::to_value(status.broker.counters),
         serde_json::to_value(report.extension.as_ref().map(|extension| extension.counters)),
@@ -125,7 +125,7 @@ fn families(report: &StatusReport) -> Vec<Family> {
     families
 }
 
-/// What is measured of each link. There may be two to one neighbour for a moment.
+/// Returns the series of each neighbour. A neighbour can briefly have two links, which are added up.
 fn of_links(status: &NodeStatus) -> [Family; 4] {
     let family =
         |name: &str, help, is_counter| Family { name: name.into(), help, is_counter, samples: BTreeMap::new() };
@@ -179,7 +179,7 @@ fn of_durable(subscriptions: &[DurableInfo]) -> [Family; 8] {
     ]
 }
 
-/// The series of each group that has members here. Of too many, those with the longest queues.
+/// Returns the series of each group with local members. Above the limit, the groups with the longest queues are kept.
 fn of_groups(status: &NodeStatus) -> [Family; 4] {
     let mut groups: Vec<&GroupStatus> = status.broker.groups.iter().collect();
     groups.sort_by_key(|group| Reverse(group.waiting));
@@ -214,7 +214,7 @@ fn write(families: &[Family], is_open: bool) -> String {
     let mut text = String::new();
     for Family { name, help, is_counter, samples } in families.iter().filter(|family| !family.samples.is_empty()) {
         let sample = if *is_counter { format!("enroute_{name}_total") } else { format!("enroute_{name}") };
-        // OpenMetrics calls a counter by its name without the suffix.
+        // OpenMetrics names a counter family without the suffix.
         let family = if is_open { format!("enroute_{name}") } else { sample.clone() };
         let kind = if *is_counter { "counter" } else { "gauge" };
         let _ = writeln!(text, "# HELP {family} {help}\n# TYPE {family} {kind}");

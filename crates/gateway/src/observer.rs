@@ -1,4 +1,4 @@
-//! How the broker is, for all who ask.
+//! Fetches the broker's status, sharing one answer among concurrent requests.
 
 use crate::problem::Problem;
 use axum::http::StatusCode;
@@ -8,17 +8,17 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-/// How long an answer may take.
+/// Time limit for a status request.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Asks the broker by a session of its own: it takes nothing else in while a question waits.
+/// A dedicated session for status requests, because the broker reads nothing else from a session while one is pending.
 #[derive(Debug)]
 pub(crate) struct Observer {
     client: Client,
     latest: Mutex<Option<Picture>>,
 }
 
-/// What the broker has said.
+/// A status report and the time at which it was requested.
 #[derive(Clone, Debug)]
 struct Picture {
     asked: Instant,
@@ -30,12 +30,12 @@ impl Observer {
         Observer { client, latest: Mutex::default() }
     }
 
-    /// Whether the broker is there at all.
+    /// Returns whether the broker is connected.
     pub(crate) fn is_connected(&self) -> bool {
         self.client.connection().borrow().is_connected()
     }
 
-    /// The broker's status in its own words, as it is now. A crowd that asks at once shares an answer.
+    /// Returns the broker's status as JSON, no older than this call. Concurrent callers share one request.
     pub(crate) async fn status_json(&self) -> Result<Arc<str>, Problem> {
         let come = Instant::now();
         let mut latest = self.latest.lock().await;

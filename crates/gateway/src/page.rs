@@ -1,7 +1,7 @@
-//! `GET /`: a page on which people see how the broker and its network are.
+//! `GET /`: the dashboard, which shows the state of the broker and its network.
 //!
-//! It is one document without anything from elsewhere, and the same for everybody: what it shows it asks for itself, with the token of
-//! whoever looks. Its parts stand in `crates/gateway/page`.
+//! It is one self-contained document, the same for every user, and fetches its data with the viewer's token. Its
+//! sources are in `crates/gateway/page`.
 
 use axum::http::header::{self, HeaderName};
 use axum::response::IntoResponse;
@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use std::sync::LazyLock;
 
 const STYLE: &str = include_str!("../page/style.css");
-/// One module: functions know each other wherever they stand, and constants those above them.
+/// The files form one module. Functions are hoisted, but a constant must precede its use.
 const SCRIPT: &str = concat!(
     include_str!("../page/dom.js"),
     include_str!("../page/words.js"),
@@ -33,8 +33,8 @@ const SCRIPT: &str = concat!(
 static PAGE: LazyLock<String> =
     LazyLock::new(|| include_str!("../page/page.html").replace("{{STYLE}}", STYLE).replace("{{SCRIPT}}", SCRIPT));
 
-/// What a browser lets the page do: run this script, use this style, and ask this gateway. So nothing that a user has named can do
-/// anything, however it were written into the page.
+/// The Content Security Policy allows only this script and style, and requests to this gateway. Even if a user-chosen
+/// name were injected into the page, it could not run.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
     let hash = |text: &str| BASE64.encode(&Sha256::digest(text));
     format!(

@@ -1,11 +1,11 @@
-//! What stands behind the `?` of a request.
+//! The query parameters of a request.
 
 use crate::problem::Problem;
 use axum::extract::{FromRequestParts, Query};
 use axum::http::Uri;
 use axum::http::request::Parts;
 
-/// Names and values in their order; a name may come several times.
+/// Names and values in order. A name may repeat.
 #[derive(Debug)]
 pub(crate) struct Parameters(Vec<(String, String)>);
 
@@ -25,8 +25,8 @@ impl Parameters {
         }
     }
 
-    /// Refuses all others than these: a misspelt one would change nothing, and nobody would notice. `:NAME` stands for any that gives
-    /// a filter a value.
+    /// Rejects unknown parameters, because a misspelt one would otherwise be silently ignored. `:NAME` in `known`
+    /// allows any filter parameter.
     pub(crate) fn only(&self, known: &[&str]) -> Result<(), Problem> {
         let is_known =
             |name: &str| name == "token" || known.contains(&if name.starts_with(':') { ":NAME" } else { name });
@@ -37,17 +37,17 @@ impl Parameters {
         }
     }
 
-    /// The values under one name.
+    /// Returns all values of a parameter.
     pub(crate) fn all<'p>(&'p self, name: &'p str) -> impl Iterator<Item = &'p str> {
         self.0.iter().filter(move |(other, _)| other == name).map(|(_, value)| value.as_str())
     }
 
-    /// Those that stand for values in filters, without the colon.
+    /// Returns the filter parameters, without their leading colon.
     pub(crate) fn bound(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().filter_map(|(name, value)| Some((name.strip_prefix(':')?, value.as_str())))
     }
 
-    /// A count from 1.
+    /// Parses a positive integer.
     pub(crate) fn number(&self, name: &str) -> Result<Option<u64>, Problem> {
         let number = |text: &str| match text.parse() {
             Ok(number) if number > 0 => Ok(number),
@@ -56,7 +56,7 @@ impl Parameters {
         self.all(name).last().map(number).transpose()
     }
 
-    /// Whether something is wanted: `?strict`, `?strict=true`.
+    /// Parses a flag such as `?strict` or `?strict=true`.
     pub(crate) fn flag(&self, name: &str) -> Result<bool, Problem> {
         match self.all(name).last() {
             None | Some("false" | "0") => Ok(false),

@@ -1,4 +1,4 @@
-//! Events that are a payload first of all: a body of any kind, with attributes beside it, and those that it has in itself.
+//! Builds events from opaque payloads, extracting attributes from JSON objects and short texts.
 
 use crate::problem::Problem;
 use crate::records::discard;
@@ -8,10 +8,10 @@ use enroute_filter::{Event, EventBuilder, JsonEvents, JsonReader, Limit, Value};
 use http_body_util::BodyExt;
 use std::collections::HashSet;
 
-/// Characters of a text that becomes an attribute as a whole.
+/// Maximum length of a text payload that becomes the attribute `value`.
 const SHORT: usize = 256;
 
-/// Reads a body whole.
+/// Reads a whole body, up to the payload limit.
 pub(crate) async fn read(mut body: Body) -> Result<Bytes, Problem> {
     let most = Limit::Payload.default_maximum();
     let mut read = Vec::new();
@@ -27,9 +27,9 @@ pub(crate) async fn read(mut body: Body) -> Result<Bytes, Problem> {
     Ok(read.into())
 }
 
-/// An event with this payload and these attributes, and with the fields of a payload that is a JSON object; a field whose name is taken is
-/// called `payload.NAME`. Of another payload that is short the attribute `value` says what it is. What is too much for an event's attributes stays
-/// in the payload alone.
+/// Builds an event from attributes and a payload. The fields of a JSON object payload become attributes too, as
+/// `payload.NAME` if the name is taken. Any other short payload becomes the attribute `value`. If the fields exceed a
+/// limit, they stay only in the payload.
 pub(crate) fn event(attributes: Vec<(String, Value)>, payload: Bytes) -> Result<Event, Problem> {
     let with = |builder: EventBuilder, attributes: &[(String, Value)]| {
         attributes.iter().fold(builder, |builder, (name, value)| builder.attribute(name, value.clone()))
@@ -46,19 +46,19 @@ pub(crate) fn event(attributes: Vec<(String, Value)>, payload: Bytes) -> Result<
     with(plain.clone(), &fields).build().or_else(|_| plain.build()).map_err(|error| Problem::from(&error))
 }
 
-/// Whether this name is for what a topic's event is, and no field of its payload may have it.
+/// Returns whether a name is reserved for topic levels and MQTT metadata.
 pub(crate) fn is_reserved(name: &str) -> bool {
     name.starts_with("topic.l") || name.starts_with("mqtt.")
 }
 
-/// Whether a payload may say what can be an attribute. Far cheaper than to find out.
+/// Returns whether a payload may yield attributes. This is much cheaper than extracting them.
 pub(crate) fn speaks(payload: &[u8]) -> bool {
     let text = payload.trim_ascii();
     let is_plain = |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii() && *byte != b'{');
     text.len() <= SHORT || !is_plain(text.first()) || !text.last().is_some_and(u8::is_ascii)
 }
 
-/// What a payload says that can be an attribute.
+/// Extracts the attributes of a payload.
 fn fields(payload: &[u8]) -> Vec<(String, Value)> {
     let Ok(text) = std::str::from_utf8(payload) else { return Vec::new() };
     let text = text.trim_start_matches('\u{feff}').trim();
@@ -72,7 +72,7 @@ fn fields(payload: &[u8]) -> Vec<(String, Value)> {
     is_short.then(|| ("value".to_owned(), value(text))).into_iter().collect()
 }
 
-/// What a text says: a number or a boolean if it is written like one.
+/// Converts a text to a number or boolean if it looks like one, and to a string otherwise.
 pub(crate) fn value(text: &str) -> Value {
     match serde_json::from_str(text) {
         Ok(serde_json::Value::Bool(value)) => value.into(),

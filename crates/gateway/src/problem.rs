@@ -1,4 +1,4 @@
-//! What is wrong with a request, as RFC 9457 has it: for programs a kind, for people the cause and the cure.
+//! Error responses in the format of RFC 9457, with a kind for programs and a cause and hint for people.
 
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
@@ -7,7 +7,7 @@ use enroute_filter::{EventError, JsonError, LimitExceeded, ParseError};
 use enroute_session::ClientError;
 use serde_json::{Map, Value};
 
-/// An answer that says why there is no other.
+/// An error response.
 #[derive(Debug)]
 pub(crate) struct Problem {
     status: StatusCode,
@@ -15,7 +15,7 @@ pub(crate) struct Problem {
 }
 
 impl Problem {
-    /// `kind` is its name for programs, `detail` says in one sentence what is wrong.
+    /// `kind` is the machine-readable name, and `detail` describes the error in one sentence.
     pub(crate) fn new(status: StatusCode, kind: impl Into<String>, detail: impl Into<String>) -> Problem {
         let members = Map::from_iter([
             ("title".to_owned(), status.canonical_reason().unwrap_or_default().into()),
@@ -26,17 +26,17 @@ impl Problem {
         Problem { status, members }
     }
 
-    /// A request that makes no sense.
+    /// Creates a 400 Bad Request.
     pub(crate) fn bad(kind: &str, detail: impl Into<String>) -> Problem {
         Problem::new(StatusCode::BAD_REQUEST, kind, detail)
     }
 
-    /// What is wrong, in one sentence.
+    /// Returns the description of the error.
     pub(crate) fn detail(&self) -> &str {
         self.members.get("detail").and_then(Value::as_str).unwrap_or_default()
     }
 
-    /// Adds what to do about it.
+    /// Adds a suggested remedy.
     #[must_use]
     pub(crate) fn cure(self, cure: impl Into<String>) -> Problem {
         // `cure` is the name under which earlier releases sent the hint.
@@ -44,7 +44,7 @@ impl Problem {
         self.with("hint", hint.clone()).with("cure", hint)
     }
 
-    /// Adds something for programs.
+    /// Adds a machine-readable field.
     #[must_use]
     pub(crate) fn with(mut self, name: &str, value: impl Into<Value>) -> Problem {
         self.members.insert(name.to_owned(), value.into());
@@ -61,14 +61,14 @@ impl IntoResponse for Problem {
             headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
         if self.status == StatusCode::UNAUTHORIZED {
-            // Not Basic, which a browser would remember and send along for the pages of other sites.
+            // Not Basic, because a browser would cache the credentials and attach them to cross-site requests.
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
         response
     }
 }
 
-/// A bound that was passed; the message names it.
+/// The message names the exceeded limit.
 impl From<&LimitExceeded> for Problem {
     fn from(excess: &LimitExceeded) -> Problem {
         let kind = format!("limit_{}", excess.limit.name());
@@ -96,7 +96,7 @@ impl From<&JsonError> for Problem {
     }
 }
 
-/// What is wrong with a filter; `span` counts bytes of its text.
+/// `span` is the byte range of the error in the filter's text.
 impl From<&ParseError> for Problem {
     fn from(error: &ParseError) -> Problem {
         Problem::bad(&error.kind.name(), error.message()).with("span", vec![error.span.start, error.span.end])

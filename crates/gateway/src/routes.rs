@@ -1,4 +1,4 @@
-//! What there is, and who answers.
+//! The HTTP API: its routes and their handlers.
 
 use crate::app::App;
 use crate::guard;
@@ -12,7 +12,7 @@ use axum::middleware;
 use axum::response::IntoResponse;
 use axum::routing::{MethodRouter, get, post};
 
-/// Paths, and who answers there.
+/// Paths with their handlers.
 type Routes = Vec<(&'static str, MethodRouter<App>)>;
 
 fn routes() -> Routes {
@@ -28,7 +28,8 @@ fn routes() -> Routes {
     ]
 }
 
-/// Those for everybody: who watches over a broker has no token, and learns nothing else. The page asks for one.
+/// Returns the routes that need no token. Health probes have none and reveal little, and the dashboard asks for one
+/// itself.
 fn open_routes() -> Routes {
     vec![("/", get(page::page)), ("/healthz", get(health::is_alive)), ("/readyz", get(health::is_ready))]
 }
@@ -44,12 +45,12 @@ fn router_of(routes: Routes) -> Router<App> {
     router.method_not_allowed_fallback(no_such_method)
 }
 
-/// Where there is something, with `{topic}` for what varies.
+/// Returns all paths, with `{topic}` as the placeholder.
 fn paths() -> Vec<String> {
     routes().iter().chain(&open_routes()).map(|(path, _)| path.replace("{*", "{")).collect()
 }
 
-/// All this for programs. A test compares it with what is here.
+/// Serves the OpenAPI description. A test compares it with the routes.
 async fn describe() -> impl IntoResponse {
     ([(CONTENT_TYPE, "application/json")], include_str!("openapi.json"))
 }

@@ -1,4 +1,4 @@
-//! Connections: accepted, bounded, and ended in good order.
+//! Accepts connections, limits their number, and shuts them down gracefully.
 
 use crate::access::{Behalf, Peer};
 use crate::app::{App, Connect};
@@ -25,17 +25,17 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Connections at a time. Further ones wait until one of them ends.
+/// Maximum concurrent HTTP connections. Further ones wait in the listen backlog.
 pub(crate) const CONNECTIONS: usize = 2_048;
-/// Those of MQTT, whose clients stay.
+/// Maximum concurrent MQTT connections, which are long-lived.
 const MQTT_CONNECTIONS: usize = 50_000;
-/// How long a connection may be without a request, and a request's head may take.
+/// Time limit for an idle connection, and for receiving a request's headers.
 pub(crate) const IDLE: Duration = Duration::from_secs(65);
-/// Bytes of a request's head, and of what waits to be written to a connection.
+/// Maximum size of a request's headers and of a connection's write buffer.
 pub(crate) const HEAD: usize = 64 << 10;
-/// How long a gateway that shuts down waits for answers under way.
+/// Time that shutdown waits for requests in progress.
 const SHUTDOWN: Duration = Duration::from_secs(5);
-/// How long it accepts nobody when the system lets it accept nobody.
+/// Delay after a failed accept.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// A running gateway. Dropping it begins to shut it down; [`Gateway::shutdown`] also waits for that.
@@ -94,11 +94,12 @@ impl std::panic::UnwindSafe for Gateway {}
 impl std::panic::RefUnwindSafe for Gateway {}
 
 impl Gateway {
-    /// Starts a gateway on the current tokio runtime. `connect` gives a client of the broker with such options, for somebody whose
-    /// [rule](Behalf) applies; it is called now, and again for each stream. The gateway accepts requests when this returns.
+    /// Starts a gateway on the current tokio runtime, and returns once it accepts requests. `connect` creates a broker
+    /// client with the given options, under the access rule that [`Behalf`] selects. It is called at startup and again
+    /// for each stream.
     ///
     /// # Errors
-    /// See [`GatewayError`]; nothing is left running then.
+    /// See [`GatewayError`]. After a failure, nothing is left running.
     pub async fn start<C, F>(config: GatewayConfig, connect: C) -> Result<Gateway, GatewayError>
     where
         C: Fn(Behalf, Options) -> F + Send + Sync + 'static,
@@ -107,7 +108,8 @@ impl Gateway {
         Gateway::start_boxed(config, Box::new(move |behalf, options| Box::pin(connect(behalf, options)))).await
     }
 
-    /// In a box, so that all that serves requests is compiled with this crate, and not anew with each program that starts a gateway.
+    /// Not generic, so that the request handlers are compiled once with this crate instead of in every program that
+    /// uses it.
     fn start_boxed(config: GatewayConfig, connect: Box<Connect>) -> BoxFuture<'static, Result<Gateway, GatewayError>> {
         Box::pin(Gateway::start_here(config, connect))
     }
@@ -137,14 +139,14 @@ impl Gateway {
             let router = routes::router(app, policy).layer(Extension(service));
             let stopping = gateway.stopping.clone();
             gateway.accept(listener, CONNECTIONS, move |stream, address, place| {
-                // Each request says where it comes from.
+                // Attach the client's address to each request.
                 answer(stream, router.clone().layer(Extension(Peer(address))), stopping.clone(), place)
             });
         }
         Ok(gateway)
     }
 
-    /// Accepts connections until the end, so many at a time.
+    /// Spawns a task that accepts connections until shutdown, at most `limit` at a time.
     fn accept<F: Future<Output = ()> + Send + 'static>(
         &self,
         listener: TcpListener,
@@ -207,7 +209,7 @@ impl Gateway {
     pub async fn shutdown(&self) {
         self.stopping.cancel();
         self.connections.close();
-        // Whoever still sends or reads then is cut off with the process.
+        // Connections that are still open after the timeout end with the process.
         let _ = tokio::time::timeout(SHUTDOWN, self.connections.wait()).await;
     }
 }
@@ -224,7 +226,7 @@ impl fmt::Debug for Gateway {
     }
 }
 
-/// Listens at an address, if there is one, that nobody can reach who should not.
+/// Binds an address if one is given. Refuses to expose the gateway to remote clients without authentication.
 async fn listen(address: Option<SocketAddr>, config: &GatewayConfig) -> Result<Option<TcpListener>, GatewayError> {
     let Some(address) = address else { return Ok(None) };
     if config.is_open(address) {
@@ -237,13 +239,13 @@ async fn listen(address: Option<SocketAddr>, config: &GatewayConfig) -> Result<O
     listener.map(Some).map_err(|reason| GatewayError::Listen { address, reason })
 }
 
-/// Hands over each connection with its place.
+/// Passes each accepted connection to `serve`, with its permit.
 async fn accept(listener: TcpListener, most: usize, serve: impl Fn(TcpStream, IpAddr, OwnedSemaphorePermit)) {
     let places = Arc::new(Semaphore::new(most));
     while let Ok(place) = Arc::clone(&places).acquire_owned().await {
         match listener.accept().await {
             Ok((stream, peer)) => {
-                // Events are small, and should not wait for more.
+                // Events are small and should not wait for Nagle's algorithm.
                 let _ = stream.set_nodelay(true);
                 serve(stream, peer.ip().to_canonical(), place);
             }
@@ -255,7 +257,7 @@ async fn accept(listener: TcpListener, most: usize, serve: impl Fn(TcpStream, Ip
     }
 }
 
-/// Answers the requests of one connection.
+/// Serves the requests of one HTTP connection.
 async fn answer(
     stream: Box<dyn Bytestream>,
     router: Router,

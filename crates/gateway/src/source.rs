@@ -1,4 +1,4 @@
-//! Where a stream's events come from: new ones, or those of the past first.
+//! The source of a stream's events: live subscriptions, or a replay that continues live.
 
 use crate::parameters::Parameters;
 use crate::problem::Problem;
@@ -10,31 +10,31 @@ use futures::future::try_join_all;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// What may have been on its way when a reader's connection was lost comes again.
+/// A resumed stream replays this much extra, to cover events that were in flight when the connection was lost.
 const ON_THE_WAY: Duration = Duration::from_secs(10);
 
-/// Longer than any broker keeps events, and short enough to reckon with.
+/// Longer than any retention, but small enough for time arithmetic not to overflow.
 const LONGEST: Duration = Duration::from_secs(100 * 365 * 86_400);
 
-/// From when on a stream brings durable events.
+/// The position from which a stream replays durable events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Past {
     since: Duration,
-    /// From its broker only what follows this one.
+    /// From this event's broker, only later events are replayed.
     after: Option<EventId>,
-    /// Whether a browser wants to go on by itself, which should not fail for want of a past.
+    /// Whether a browser is reconnecting automatically. Its stream must not fail if replay is unavailable.
     is_resumed: bool,
 }
 
-/// The subscriptions of a stream, called 1, 2, …
+/// The subscriptions of a stream, named 1, 2, …
 pub(crate) enum Source {
     New(Client),
-    /// All filters are one subscription.
+    /// A replay of the union of all filters.
     Past(Client, Replay, Vec<Filter>),
 }
 
 impl Past {
-    /// `?since=2h`, `?since=EVENT`, or where a browser was that has lost its connection.
+    /// Parses `?since=2h`, `?since=EVENT`, or the `Last-Event-ID` of a reconnecting browser.
     pub(crate) fn of(parameters: &Parameters, headers: &HeaderMap) -> Result<Option<Past>, Problem> {
         let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()).and_then(Past::of_mark);
         match parameters.all("since").last() {
@@ -63,7 +63,7 @@ impl Past {
         (since <= LONGEST).then_some(Past { since, after: None, is_resumed: false })
     }
 
-    /// Marks an event for a reader that may have to go on behind it: its id, and when it was written.
+    /// Returns the SSE id from which a reader can resume: the event's id and the time it was sent.
     pub(crate) fn mark(id: EventId) -> String {
         format!("{id}@{}", now().as_millis())
     }
@@ -81,7 +81,7 @@ fn now() -> Duration {
 }
 
 impl Source {
-    /// Places the subscriptions; which brokers do not know of them yet.
+    /// Subscribes, and also returns the brokers that the subscriptions have not reached yet.
     pub(crate) async fn begin(
         client: Client,
         filters: Vec<Filter>,
@@ -111,7 +111,7 @@ impl Source {
         }
     }
 
-    /// Waits for the next event; `None` when there will be no more.
+    /// Waits for the next event. Returns `None` at the end.
     pub(crate) async fn next(&mut self) -> Option<Delivery> {
         match self {
             Source::New(client) => client.next().await,
@@ -119,7 +119,7 @@ impl Source {
         }
     }
 
-    /// The next event if it is here already.
+    /// Returns the next event, if one is available.
     pub(crate) fn try_next(&mut self) -> Option<Delivery> {
         match self {
             Source::New(client) => client.try_next(),
@@ -127,7 +127,7 @@ impl Source {
         }
     }
 
-    /// Why there are no more events, if that is known.
+    /// Returns the reason why the source ended, if known.
     pub(crate) fn ended(&self) -> Option<ClientError> {
         match self {
             Source::New(client) => client.connection().borrow().last_error().cloned(),
@@ -147,7 +147,7 @@ fn names() -> impl Iterator<Item = String> {
     (1..).map(|number: usize| number.to_string())
 }
 
-/// With the names of the filters that match, as if each were a subscription.
+/// Labels a replayed event with the filters that it matches, as if each were a separate subscription.
 fn named(delivery: Delivery, filters: &[Filter]) -> Delivery {
     let matching = names().zip(filters).filter(|(_, filter)| filter.matches(&delivery.event));
     let subscriptions = matching.map(|(name, _)| Arc::from(name)).collect();

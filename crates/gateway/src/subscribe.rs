@@ -1,4 +1,4 @@
-//! `GET /v1/events`: a stream of what matches.
+//! `GET /v1/events`: streams the events that match the request's filters.
 
 use crate::access::Caller;
 use crate::app::App;
@@ -15,9 +15,9 @@ use axum::http::{HeaderMap, HeaderName};
 use axum::response::{IntoResponse, Response};
 use enroute_filter::{Filter, Limits};
 
-/// With "no", nginx passes events on as they come.
+/// The value "no" disables response buffering in nginx.
 const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
-/// Filters of one stream.
+/// Maximum filters per stream.
 pub(crate) const FILTERS: usize = 100;
 
 pub(crate) async fn subscribe(
@@ -33,7 +33,7 @@ pub(crate) async fn subscribe(
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let form = if text(ACCEPT).contains("text/event-stream") { Form::EventStream } else { Form::JsonLines };
     let (client, place) = app.stream(&caller, text(USER_AGENT)).await?;
-    // A subscription that nobody waits for any more goes with its client.
+    // If the request is cancelled here, dropping the client removes its subscriptions.
     let (source, missing) = Source::begin(client, filters, past).await?;
     let mut deliveries = Deliveries::new(source, form, count, missing, &caller, app.stopping(), place);
     deliveries.checks_topics = parameters.all("topic").next().is_some();
@@ -58,7 +58,7 @@ fn filters(parameters: &Parameters, values: &Values<'_>, caller: &Caller) -> Res
     }
 }
 
-/// What of a filter belongs to any of these topics, if there are some.
+/// Restricts a filter to any of the given topics, if there are some.
 fn within(filter: Filter, topics: &[Filter]) -> Result<Filter, Problem> {
     let limits = Limits::default();
     let any = topics.iter().try_fold(Filter::never(), |any, topic| any.or(topic, &limits));

@@ -1,21 +1,21 @@
-//! Bodies as text, in whichever characters they were saved.
+//! Decodes request bodies from their charset to UTF-8.
 
 use crate::problem::Problem;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
-/// How a compressed file begins, as far as it is text.
+/// The first byte of a gzip file, which is also valid text.
 const GZIP: char = '\x1f';
 
-/// Makes UTF-8 of what comes, piece by piece. A byte-order mark says more than the content type.
+/// An incremental decoder. A byte-order mark overrides the charset in the content type.
 pub(crate) struct Text {
     decoder: Decoder,
     encoding: &'static Encoding,
 }
 
 impl Text {
-    /// Of a request with these headers.
+    /// Selects the decoder from a request's headers.
     pub(crate) fn of(headers: &HeaderMap) -> Result<Text, Problem> {
         if let Some(coding) = headers.get(CONTENT_ENCODING).filter(|coding| *coding != "identity") {
             return Err(compressed(&String::from_utf8_lossy(coding.as_bytes())));
@@ -29,7 +29,7 @@ impl Text {
         Ok(Text { decoder: encoding.new_decoder(), encoding })
     }
 
-    /// Appends what the next piece says; the last one may be empty.
+    /// Decodes the next chunk and appends it to `text`. The last chunk may be empty.
     pub(crate) fn decode(&mut self, mut bytes: &[u8], is_last: bool, text: &mut String) -> Result<(), Problem> {
         loop {
             text.reserve(self.decoder.max_utf8_buffer_length_without_replacement(bytes.len()).unwrap_or(bytes.len()));
@@ -59,7 +59,7 @@ fn compressed(how: &str) -> Problem {
         .cure("send it uncompressed: gunzip -c FILE | curl --data-binary @- URL")
 }
 
-/// The charset that a content type names.
+/// Returns the charset parameter of a content type.
 fn charset(content_type: &str) -> Option<&str> {
     let parameters = content_type.split(';').skip(1).filter_map(|parameter| parameter.split_once('='));
     let mut charsets = parameters.filter(|(name, _)| name.trim().eq_ignore_ascii_case("charset"));
@@ -74,7 +74,7 @@ mod tests {
     fn decode(content_type: &'static str, bytes: &[u8]) -> Option<String> {
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(content_type))]);
         let (mut text, mut decoded) = (Text::of(&headers).ok()?, String::new());
-        // One byte at a time: characters come in pieces too.
+        // Feed single bytes, because chunks may split characters.
         bytes.iter().try_for_each(|byte| text.decode(&[*byte], false, &mut decoded)).ok()?;
         text.decode(&[], true, &mut decoded).ok()?;
         Some(decoded)

@@ -1,4 +1,4 @@
-//! Connections, in clear or encrypted.
+//! Optional TLS for HTTP and MQTT connections.
 
 use crate::config::GatewayConfig;
 use crate::server::GatewayError;
@@ -14,13 +14,13 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-/// How long a client may take to agree on a key.
+/// Time limit for the TLS handshake.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
-/// How long before a certificate expires there are warnings.
+/// Warnings start this long before a certificate expires.
 const SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 
-/// What a connection is, however its bytes come.
+/// A connection over any transport.
 pub(crate) trait Bytestream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Bytestream for S {}
 
@@ -35,7 +35,7 @@ struct Identity {
 }
 
 impl Tls {
-    /// The log warns of a certificate that has expired or soon will. The gateway starts with it all the same.
+    /// Loads the certificate. One that has expired or soon will is accepted with a warning in the log.
     pub(crate) fn of(config: &GatewayConfig) -> Result<Tls, GatewayError> {
         let Some((file, certificate, server)) = read(config)? else { return Ok(Tls(None)) };
         if let Some(warning) = check_time(file, &certificate, Timestamp::now()) {
@@ -55,7 +55,7 @@ impl Tls {
         check_time(file, certificate, Timestamp::now())
     }
 
-    /// Agrees on a key if need be; none if that fails.
+    /// Performs the handshake if TLS is enabled. Returns `None` if it fails.
     pub(crate) async fn accept(&self, stream: TcpStream) -> Option<Box<dyn Bytestream>> {
         let Some(Identity { acceptor, .. }) = self.0.as_deref() else { return Some(Box::new(stream)) };
         match timeout(HANDSHAKE, acceptor.accept(stream)).await {
@@ -70,8 +70,8 @@ impl Tls {
 }
 
 impl GatewayConfig {
-    /// Reads the certificate and its key as a gateway does that starts. Gives a warning if the certificate has expired or will within 14
-    /// days.
+    /// Loads the certificate and key as a starting gateway would. Returns a warning if the certificate has expired or
+    /// expires within 14 days.
     ///
     /// # Errors
     /// [`GatewayError::Certificate`] if they cannot be used.
@@ -80,7 +80,7 @@ impl GatewayConfig {
     }
 }
 
-/// The certificate's file, the certificate, and what encrypts with it, if there is one.
+/// Loads the configured certificate, and returns its path, the leaf certificate and the server configuration.
 fn read(config: &GatewayConfig) -> Result<Option<(&Path, CertificateDer<'static>, ServerConfig)>, GatewayError> {
     let (certificate, key) = match (&config.certificate, &config.key) {
         (Some(certificate), Some(key)) => (certificate, key),

@@ -1,4 +1,4 @@
-//! Tokens, by which users are known. Configurations hold their hashes alone.
+//! The tokens that identify users. Configurations store only their hashes.
 
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer};
 use sha2::{Digest, Sha256};
 use std::fmt;
 
-/// What stands before the hash.
+/// Prefix of a hash in its text form.
 const PREFIX: &str = "sha256:";
 
 /// The SHA-256 of a token, written `sha256:` and 64 hexadecimal digits.
@@ -26,7 +26,7 @@ pub fn new_token() -> String {
     BASE64URL_NOPAD.encode(&rand::random::<[u8; 24]>())
 }
 
-/// The token in a request: `Authorization: Bearer TOKEN`, or the password of `Basic`.
+/// Returns the token from `Authorization: Bearer TOKEN`, or the password from `Basic`.
 pub(crate) fn in_headers(headers: &HeaderMap) -> Option<String> {
     let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let token = token.trim();
@@ -54,7 +54,7 @@ impl<'de> Deserialize<'de> for TokenHash {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<TokenHash, D::Error> {
         let text = String::deserialize(deserializer)?;
         let hash = text.strip_prefix(PREFIX).and_then(|hash| HEXLOWER_PERMISSIVE.decode(hash.trim().as_bytes()).ok());
-        // Not repeated: somebody may have written the token itself.
+        // The error omits the text, which may be the token itself.
         hash.and_then(|hash| hash.try_into().ok()).map(TokenHash).ok_or_else(|| {
             serde::de::Error::custom(
                 "expected the token's hash (sha256: and 64 hex digits), as printed by `enroute token`",

@@ -1,4 +1,4 @@
-//! Topics, as MQTT has them: levels with slashes between them, each an attribute of its own.
+//! MQTT-style topics: levels separated by slashes, each of which becomes an attribute.
 
 use crate::access::Caller;
 use crate::app::App;
@@ -14,10 +14,10 @@ use axum::response::Response;
 use enroute_filter::{Event, Filter, Value, ValueRef};
 use std::sync::LazyLock;
 
-/// Levels of a topic.
+/// Maximum levels in a topic.
 pub(crate) const LEVELS: usize = 32;
 
-/// `POST /v1/topics/a/b`: any body.
+/// `POST /v1/topics/a/b`: publishes any body under a topic.
 pub(crate) async fn publish(
     State(app): State<App>,
     caller: Caller,
@@ -35,7 +35,7 @@ pub(crate) async fn publish(
     batch.finish(added).await
 }
 
-/// What says to which topic an event belongs: all of it, and its levels.
+/// Returns the attributes for a topic: `topic` itself, and one per level.
 pub(crate) fn attributes(topic: &str) -> Result<Vec<(String, Value)>, Problem> {
     if topic.contains(['+', '#', '\0']) {
         return Err(Problem::bad("topic", format!("invalid topic {topic:?}: + and # are wildcards")));
@@ -47,7 +47,7 @@ pub(crate) fn attributes(topic: &str) -> Result<Vec<(String, Value)>, Problem> {
 
 /// Whether an event has a `topic` and exactly the levels of that topic.
 ///
-/// Rights and subscriptions may test either form. If the two differed, a right to one topic would reach another.
+/// Permissions and subscriptions may test either form. If the two differed, access to one topic would reach another.
 pub(crate) fn is_consistent(event: &Event) -> bool {
     static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| (0..=LEVELS).map(level_name).collect());
     let Some(topic) = event.get("topic").and_then(ValueRef::as_str) else { return false };
@@ -61,7 +61,7 @@ pub(crate) fn is_contradictory(event: &Event) -> bool {
     event.get("topic.l1").is_some() && event.get("topic").is_some() && !is_consistent(event)
 }
 
-/// The filter of the topics that match a pattern: `+` is any one level, `#` at the end any others.
+/// Converts an MQTT topic filter, in which `+` matches one level and a final `#` matches any number.
 pub(crate) fn filter(pattern: &str) -> Result<Filter, Problem> {
     let (levels, is_open): (Vec<&str>, bool) = match pattern.strip_suffix('#') {
         Some("") => (Vec::new(), true),
@@ -81,7 +81,7 @@ pub(crate) fn filter(pattern: &str) -> Result<Filter, Problem> {
         let name = level_name(level);
         tests.push(if *text == "+" { format!("{name} IS NOT NULL") } else { format!("{name} = :l{level}") });
     }
-    // What begins with $ is a broker's own, and wanted only by name.
+    // Topics that start with $ are reserved, and wildcards do not match them.
     if levels.first().is_none_or(|first| *first == "+") {
         tests.push(format!("NOT {} PREFIX '$'", level_name(0)));
     }
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
     use axum::body::Bytes;
 
-    /// What MQTT 5 says in section 4.7, read off level by level.
+    /// Reference implementation of section 4.7 of MQTT 5.
     fn matches(pattern: &str, topic: &str) -> bool {
         let (mut pattern, mut topic) = (pattern.split('/').peekable(), topic.split('/').peekable());
         if topic.peek().is_some_and(|first| first.starts_with('$')) && matches!(pattern.peek(), Some(&"+" | &"#")) {
@@ -121,7 +121,7 @@ mod tests {
         }
     }
 
-    /// All texts of up to so many levels.
+    /// Returns all topics with up to `limit` of these levels.
     fn all(levels: &[&str], most: usize) -> Vec<String> {
         let mut all: Vec<String> = levels.iter().map(|level| (*level).to_owned()).collect();
         let mut longest = all.clone();

@@ -1,4 +1,4 @@
-//! `GET /v1/trace`: where an event would go.
+//! `GET /v1/trace`: shows where an event would be routed.
 
 use crate::access::Caller;
 use crate::app::App;
@@ -15,7 +15,7 @@ pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Pa
         return Err(Problem::bad("no_event", "the parameter `event` is missing").cure(r#"add ?event={"dest":"SFO"}"#));
     };
     let event = read_event(&parameters, event)?;
-    // One that publishes nothing else, and is gone with the answer.
+    // A temporary client, so that the trace does not share a session with publications.
     let client = app.client(caller.behalf(), "http trace", 1).await.map_err(|error| Problem::from(&error))?;
     Ok(json(&client.trace(event).await.map_err(|error| Problem::from(&error))?))
 }

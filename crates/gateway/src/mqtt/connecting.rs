@@ -1,4 +1,4 @@
-//! The whole life of a connection: CONNECT, whose it is, what happens on it, and what is left when it is over.
+//! The lifecycle of a connection: CONNECT, authentication, session takeover, the will and session expiry.
 
 use super::connection::{Aliases, Connection, End};
 use super::incoming::{ALIASES, Incoming, RECEIVE_MAXIMUM};
@@ -21,17 +21,17 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// How long a client may take for its first packet, and for the last ones to it.
+/// Time limits for receiving CONNECT, and for flushing the last packets on close.
 const FIRST: Duration = Duration::from_secs(10);
 const LAST: Duration = Duration::from_secs(5);
-/// Seconds for which a session is kept at most: as long as brokers keep events if nothing else is said.
+/// Maximum session expiry interval in seconds. It equals the broker's default retention.
 const LONGEST_STAY: u32 = 7 * 86_400;
 
-/// What a client has asked for that concerns the time after its connection.
+/// The CONNECT settings that take effect after the connection ends.
 struct Legacy {
     will: Option<Publish>,
     will_delay: u32,
-    /// Seconds for which the session is kept.
+    /// The session expiry interval in seconds.
     stay: u32,
 }
 
@@ -75,7 +75,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     attend(service, wire, *connect, caller, claim).await;
 }
 
-/// The first packet, which has to be CONNECT.
+/// Reads the first packet, which must be CONNECT.
 async fn first<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     wire: &mut Wire<S>,
 ) -> Result<Box<Connect>, Malformed> {
@@ -95,13 +95,13 @@ async fn refuse<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
 ) {
     let plain = ConnectAck { reason_code: reason, ..ConnectAck::default() };
     if wire.put(ConnectAck { reason_string: Some(detail.into()), ..plain.clone() }.into()).is_err() {
-        // The client takes no packets that are so long. Whoever does not take this one either has had it.
+        // The reason string exceeds the client's maximum packet size. If the bare CONNACK does too, just close.
         let _ = wire.put(plain.into());
     }
     let _ = timeout(LAST, wire.finish()).await;
 }
 
-/// Serves a client that may be here, and keeps what is to be kept of it.
+/// Serves an authenticated client, and then keeps its session until it expires.
 async fn attend<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     service: Arc<Service>,
     wire: Wire<S>,
@@ -118,7 +118,7 @@ async fn attend<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
             (Session::default(), false)
         }
     };
-    // Its client is back in time.
+    // The client reconnected within the will delay, which cancels the will.
     session.will = None;
     let mut legacy = Legacy {
         stay: connect.session_expiry_interval_secs.min(LONGEST_STAY),
@@ -147,7 +147,7 @@ async fn attend<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
 }
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
-    /// Has the broker send again what a client wants that is back.
+    /// Restores the subscriptions of a resumed session at the broker.
     async fn resume(&mut self) {
         if self.session.client.is_none() && !self.session.subscriptions.is_empty() {
             self.session.client = self.service.client(&self.caller, &self.software).await.ok();
@@ -171,7 +171,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         }
     }
 
-    /// The answer to CONNECT, and what the client had not acknowledged.
+    /// Sends CONNACK and retransmits the unacknowledged messages.
     fn welcome(&mut self, connect: &Connect, is_present: bool, legacy: &Legacy) {
         let is_other = legacy.stay != connect.session_expiry_interval_secs;
         self.put(Packet::from(ConnectAck {
@@ -187,7 +187,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         again.into_iter().for_each(|packet| self.put(packet));
     }
 
-    /// Says why the connection ends, if the client does not know; the session, and what is left to do.
+    /// Closes the connection, with DISCONNECT if the server ends it. Updates `teardown` and returns the session.
     async fn finish(mut self, over: End, legacy: &mut Legacy) -> Session {
         let reason = match over {
             End::Left(Disconnect { reason_code, session_expiry_interval_secs, .. }) => {
@@ -220,12 +220,12 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
             self.put(Packet::Disconnect(Disconnect { reason_string, ..Disconnect::new(reason) }));
         }
         let mut wire = self.wire;
-        // A client that takes nothing more is gone.
+        // The timeout covers a client that has stopped reading.
         let goodbye = async move { drop(timeout(LAST, wire.finish()).await) };
         if self.service.stopping().is_cancelled() {
             goodbye.await;
         } else {
-            // It may be back already, and should not wait for its own lost connection.
+            // The client may have reconnected already, and must not wait for its old connection to close.
             tokio::spawn(goodbye);
         }
         self.session.received = self.incoming.received;
@@ -233,7 +233,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
     }
 }
 
-/// Keeps a session until its client comes back, or for as long as it has said.
+/// Keeps a disconnected session until the client returns or it expires, and publishes the will after its delay.
 async fn rest(service: &Service, mut session: Session, legacy: Legacy, caller: &Caller, claim: Claim) {
     let gone = Instant::now();
     let after = |seconds: u32| gone + Duration::from_secs(seconds.into());
@@ -262,7 +262,7 @@ async fn rest(service: &Service, mut session: Session, legacy: Legacy, caller: &
     end(service, session, caller).await;
 }
 
-/// Ends a session for good.
+/// Ends a session permanently.
 async fn end(service: &Service, mut session: Session, caller: &Caller) {
     publish_will(service, &mut session, caller).await;
     service.forget(&session).await;

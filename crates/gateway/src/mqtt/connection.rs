@@ -1,4 +1,4 @@
-//! A connection: packets in, packets out, until it ends.
+//! The packet loop of an established connection.
 
 use super::incoming::Incoming;
 use super::message;
@@ -21,19 +21,19 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep_until};
 
-/// Packets about subscriptions that may wait for their answers.
+/// Maximum SUBSCRIBE and UNSUBSCRIBE packets awaiting their acknowledgement.
 const PLACING: usize = 64;
-/// Topics that a client gets by a number, if it takes as many.
+/// Maximum topic aliases towards a client. The client may allow fewer.
 const ALIASES: u16 = 32;
-/// Long enough to be for ever.
+/// The timeout used when keep-alive is disabled.
 const FOR_EVER: Duration = Duration::from_secs(365 * 86_400);
 
-/// A client that is here.
+/// A connected client.
 pub(super) struct Connection<S> {
-    /// What the broker's status calls it.
+    /// The client's name in the broker's status and in logs.
     pub(super) software: String,
     pub(super) key: Key,
-    /// Whether the session outlasts it.
+    /// Whether the session outlasts the connection.
     pub(super) is_kept: bool,
     pub(super) wire: Wire<S>,
     pub(super) service: Arc<Service>,
@@ -41,27 +41,27 @@ pub(super) struct Connection<S> {
     pub(super) session: Session,
     pub(super) incoming: Incoming,
     pub(super) aliases: Aliases,
-    /// Subscriptions that are being made and withdrawn.
+    /// SUBSCRIBE and UNSUBSCRIBE requests that the broker has not answered yet.
     pub(super) placing: FuturesUnordered<BoxFuture<'static, Placed>>,
-    /// How long the client may be silent.
+    /// One and a half times the keep-alive interval, if the client set one.
     pub(super) patience: Option<Duration>,
 }
 
-/// Numbers that stand for topics, towards the client.
+/// The topic aliases assigned towards the client.
 #[derive(Debug, Default)]
 pub(super) struct Aliases {
     numbers: HashMap<String, NonZeroU16>,
     most: u16,
 }
 
-/// Why a connection is over.
+/// The reason why a connection ended.
 #[derive(Debug)]
 pub(super) enum End {
-    /// The client has said so.
+    /// The client sent DISCONNECT.
     Left(Disconnect),
     Lost(std::io::Error),
     Wrong(Malformed),
-    /// Another connection is this client now.
+    /// Another connection claimed the same client id.
     TakenOver,
     Stopping,
 }
@@ -73,7 +73,7 @@ impl From<Malformed> for End {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
-    /// Runs until the end.
+    /// Exchanges packets until the connection ends.
     pub(super) async fn run(&mut self, claim: &Claim) -> End {
         let stopping = self.service.stopping();
         let revoked = self.caller.revoked().clone();
@@ -118,12 +118,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
     }
 
-    /// Whether the broker stores what comes in this quality while the client is away.
+    /// Returns whether a subscription with this QoS is backed by a durable subscription.
     pub(super) fn gathers(&self, qos: QoS) -> bool {
         self.is_kept && qos > QoS::AtMostOnce && self.service.gathers()
     }
 
-    /// Does all that can be done without a wait for anybody else.
+    /// Processes the packets, receipts and events that are already available.
     async fn take_all(&mut self) -> Result<(), End> {
         while self.listens() {
             let Some(packet) = self.wire.take()? else { break };
@@ -140,7 +140,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         Ok(())
     }
 
-    /// Whether anything more is taken from the client just now.
+    /// Returns whether more packets may be read. Not reading applies backpressure to the client.
     fn listens(&self) -> bool {
         !self.wire.is_choked() && !self.incoming.is_full() && self.placing.len() < PLACING
     }
@@ -186,14 +186,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         self.session.done(origin);
     }
 
-    /// Has a packet written that is no message. One that is larger than the client takes has explanations, which it can do without.
+    /// Queues a control packet. One that exceeds the client's maximum packet size is dropped.
     pub(super) fn put(&mut self, packet: Packet) {
         if let Err(error) = self.wire.put(packet) {
             tracing::debug!(caller = %self.caller, ?error, "a packet exceeds the client's maximum packet size");
         }
     }
 
-    /// Sends an event, if it still is one for this client.
+    /// Sends an event, unless it no longer applies to this client.
     fn send(&mut self, came: Came) {
         let came = self.session.keep_apart(came);
         let origin = match came.why {
@@ -205,7 +205,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
     }
 
-    /// False if there is nothing to wait for.
+    /// Returns whether the message now awaits an acknowledgement.
     fn try_send(&mut self, came: &Came, origin: Option<Origin>) -> bool {
         if !self.caller.may_read(&came.event) {
             return false;
@@ -237,7 +237,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         if self.wire.put(publish.into()).is_ok() {
             return qos > QoS::AtMostOnce;
         }
-        // Larger than the client takes: it is to be as if it had got it.
+        // The message exceeds the client's maximum packet size, so MQTT requires treating it as delivered.
         self.aliases.numbers.remove(&*topic);
         if qos > QoS::AtMostOnce {
             self.session.outgoing.unsend();
@@ -251,7 +251,7 @@ impl Aliases {
         Aliases { numbers: HashMap::new(), most: most.min(ALIASES) }
     }
 
-    /// Puts a number in place of a topic that the client knows, or has it learn one.
+    /// Replaces the topic with its alias, or assigns a new alias if one is free.
     fn shorten(&mut self, publish: &mut Publish) {
         if self.most == 0 {
             return;

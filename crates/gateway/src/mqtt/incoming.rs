@@ -1,4 +1,4 @@
-//! Messages from a client, until they are acknowledged.
+//! Messages from a client, tracked until they are acknowledged.
 
 use super::message::Writer;
 use super::packet::{Malformed, Packet, Publish, PublishAckReason, QoS, Reason, ack};
@@ -12,19 +12,19 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
-/// Messages of QoS 1 and 2 that a client may have open.
+/// Maximum unacknowledged QoS 1 and 2 messages from a client.
 pub(super) const RECEIVE_MAXIMUM: u16 = 1_024;
-/// Topics for which a client may have a number.
+/// Maximum topic aliases that a client may assign.
 pub(super) const ALIASES: u16 = 64;
 
-/// Of one connection.
+/// The inbound state of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Incoming {
     pub(super) writer: Writer,
-    /// Ids of messages of QoS 2 that the client has not released.
+    /// Packet ids of QoS 2 messages that the client has not released.
     pub(super) received: BTreeSet<NonZeroU16>,
     aliases: HashMap<u16, String>,
-    /// In the order in which they came, which is that of the acknowledgements.
+    /// Messages in order of arrival, which is also the order of their acknowledgements.
     open: VecDeque<Open>,
 }
 
@@ -33,7 +33,7 @@ struct Open {
     id: NonZeroU16,
     qos: QoS,
     state: State,
-    /// Kept for later subscribers when it is published.
+    /// Stored as the retained message once the broker accepts it.
     retained: Option<(Arc<Retained>, Event)>,
 }
 
@@ -41,22 +41,22 @@ struct Open {
 enum State {
     Published(Publication),
     Refused(PublishAckReason, String),
-    /// It came again, and is published already.
+    /// A retransmission of a message that is already published.
     Known,
 }
 
 impl Incoming {
-    /// With what the client has not released since it was here last.
+    /// `received` carries the unreleased QoS 2 ids over from the previous connection.
     pub(super) fn new(received: BTreeSet<NonZeroU16>) -> Incoming {
         Incoming { received, ..Incoming::default() }
     }
 
-    /// Whether the client should send no more for now.
+    /// Returns whether the receive maximum is reached.
     pub(super) fn is_full(&self) -> bool {
         self.open.len() >= usize::from(RECEIVE_MAXIMUM)
     }
 
-    /// Publishes a message, if its sender may. `client` is what the log calls that one.
+    /// Authorises and publishes a message. `client` names the sender in the log.
     pub(super) async fn publish(
         &mut self,
         mut publish: Publish,
@@ -113,7 +113,7 @@ impl Incoming {
         Ok(event)
     }
 
-    /// Gives a message its topic if the client has sent a number instead.
+    /// Resolves or records the message's topic alias.
     fn name_topic(&mut self, publish: &mut Publish) -> Result<(), Malformed> {
         let alias = publish.properties.as_ref().and_then(|properties| properties.topic_alias).map(NonZeroU16::get);
         match alias {
@@ -137,7 +137,8 @@ impl Incoming {
         }
     }
 
-    /// Waits for the answer to the oldest message; its acknowledgement. Never ends if there is none. Cancelling it loses nothing.
+    /// Waits for the outcome of the oldest message and returns its acknowledgement. Pends forever if there is no
+    /// message. Cancel safe.
     pub(super) async fn acknowledgement(&mut self) -> Result<Packet, ClientError> {
         let Some(oldest) = self.open.front_mut() else { return std::future::pending().await };
         let answer = match &mut oldest.state {
@@ -163,7 +164,7 @@ impl Incoming {
     }
 }
 
-/// Whether a message is one that a client may send.
+/// Checks the protocol rules for a client's PUBLISH.
 fn check(publish: &Publish) -> Result<(), Malformed> {
     let is_pattern = |topic: &str| topic.contains(['+', '#', '\0']);
     let properties = publish.properties.as_ref();
@@ -182,7 +183,8 @@ fn check(publish: &Publish) -> Result<(), Malformed> {
     Err(Malformed::new(reason, detail))
 }
 
-/// An event that cannot be had now is to be sent again; that needs a new connection.
+/// Maps the broker's answer to a reason code. A transient error closes the connection instead, because MQTT clients
+/// retransmit only after reconnecting.
 fn published(answer: Result<Receipt, ClientError>) -> Result<(PublishAckReason, Option<String>), ClientError> {
     match answer {
         Ok(_) => Ok((PublishAckReason::Success, None)),

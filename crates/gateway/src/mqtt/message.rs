@@ -1,15 +1,15 @@
-//! Messages of MQTT as events, and events as messages.
+//! Conversion between MQTT messages and events.
 //!
-//! | of a message | attribute |
+//! | part of the message | attribute |
 //! | --- | --- |
 //! | topic | `topic` and its levels, see [`topics`] |
-//! | payload | what it says, see [`payload`] |
-//! | user properties | their names, where these are free |
+//! | payload | its fields, see [`payload`] |
+//! | user properties | their own names, unless these are taken |
 //! | QoS above 0, retain | `mqtt.qos`, `mqtt.retain` |
-//! | expiry | `enroute.ttl`, in seconds |
-//! | when it came, if it is retained or expires | `mqtt.at`, in microseconds since 1970 |
-//! | all other properties, and the user's in their order | `mqtt.properties`, as JSON |
-//! | who sent it, if that one does not want it back | `mqtt.client` |
+//! | expiry interval | `enroute.ttl`, in seconds |
+//! | arrival time, if it is retained or expires | `mqtt.at`, in microseconds since 1970 |
+//! | all other properties, and the user properties in order | `mqtt.properties`, as JSON |
+//! | the sender, if it has a No Local subscription | `mqtt.client` |
 
 use super::packet::{Publish, PublishProperties, QoS};
 use crate::problem::Problem;
@@ -31,7 +31,7 @@ const PROPERTIES: &str = "mqtt.properties";
 const TTL: &str = "enroute.ttl";
 const SECOND: i64 = 1_000_000;
 
-/// Properties that are no attributes of their own.
+/// The content of the `mqtt.properties` attribute.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Properties {
@@ -48,16 +48,17 @@ struct Properties {
     user: Vec<(String, String)>,
 }
 
-/// Makes events of one client's messages.
+/// Converts one client's messages to events.
 #[derive(Debug, Default)]
 pub(super) struct Writer {
-    /// What the client is called on its events, if it does not want them back.
+    /// The random id that marks the client's events, if it has a No Local subscription.
     pub(super) client: Option<i64>,
-    /// The last message that had nothing but its topic and a payload that says nothing. Mostly the next one is like it.
+    /// The last message without properties or payload fields. The next one usually differs only in its payload, and can
+    /// reuse the encoded attributes.
     plain: Option<Box<(Publish, Event)>>,
 }
 
-/// Microseconds since 1970, and each time more than before.
+/// Returns microseconds since 1970, strictly increasing between calls.
 pub(super) fn now() -> i64 {
     static LAST: AtomicI64 = AtomicI64::new(0);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_micros() as i64);
@@ -146,7 +147,8 @@ fn add_properties(properties: &PublishProperties, attributes: &mut Vec<(String, 
     Ok(())
 }
 
-/// What an event is to a subscriber, before that one's own wishes. None if it has no topic of its own or is given none, or has expired.
+/// Converts an event to a message, before subscription options apply. `topic` overrides the event's own. Returns `None`
+/// if there is no valid topic or the event has expired.
 pub(super) fn publish(event: &Event, topic: Option<&str>) -> Option<Publish> {
     let text = |name| event.get(name).and_then(ValueRef::as_str);
     let topic = match topic {
@@ -160,7 +162,7 @@ pub(super) fn publish(event: &Event, topic: Option<&str>) -> Option<Publish> {
     let mut payload = event.payload();
     match written {
         Some(written) => written.restore(&mut properties),
-        // What was published as attributes alone.
+        // The event consists only of attributes, so send those as the payload.
         None if payload.is_empty() && says_more(event) => payload = event.to_json().into(),
         None => {}
     }
@@ -199,12 +201,12 @@ fn qos(event: &Event) -> QoS {
     }
 }
 
-/// Whether an event has attributes besides those that a message without payload has.
+/// Returns whether an event has attributes other than those of an empty MQTT message.
 fn says_more(event: &Event) -> bool {
     event.attributes().any(|(name, _)| name != "topic" && name != TTL && !payload::is_reserved(name))
 }
 
-/// Whether others than publishers of MQTT have taken care, too.
+/// Returns whether a topic is valid in MQTT. Publishers that do not use MQTT can set any string.
 fn is_topic(topic: &str) -> bool {
     !topic.is_empty() && topic.len() <= usize::from(u16::MAX) && !topic.contains(['+', '#', '\0'])
 }

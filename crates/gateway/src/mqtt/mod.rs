@@ -1,20 +1,18 @@
-//! MQTT 3.1.1 and 5, for devices and programs that speak it already.
+//! An MQTT 3.1.1 and 5 server.
 //!
-//! | file | what it does |
+//! | file | purpose |
 //! | --- | --- |
-//! | `connecting.rs` | the whole life of a connection: CONNECT, whose it is, and what is left of it |
-//! | `connection.rs` | packets in and packets out; `subscribing.rs` has SUBSCRIBE and UNSUBSCRIBE |
-//! | `wire.rs`, `packet.rs` | a connection as packets; their bytes |
-//! | `incoming.rs`, `outgoing.rs` | messages in both directions, until they are acknowledged |
-//! | `refusals.rs` | messages that are not published |
-//! | `losses.rs` | logs the messages that a client has missed |
-//! | `message.rs` | messages as events, and back |
-//! | `subscription.rs` | patterns of topics as filters, and views |
-//! | `session.rs`, `stored.rs` | what waits for a client, also while it is away |
-//! | `sessions.rs` | one connection at a time for each client |
-//! | `retained.rs` | the latest retained message of each topic |
-//! | `socket.rs` | MQTT over WebSocket |
-//! | `service.rs` | what all connections share |
+//! | `lifecycle.rs` | CONNECT, authentication, the will and session expiry |
+//! | `connection.rs`, `subscribe.rs` | the packet loop; SUBSCRIBE and UNSUBSCRIBE |
+//! | `wire.rs`, `packet.rs`, `websocket.rs` | buffered I/O, the codec, and the WebSocket transport |
+//! | `incoming.rs`, `outgoing.rs` | unacknowledged messages in each direction |
+//! | `refusals.rs`, `losses.rs` | logs of rejected and missed messages |
+//! | `message.rs` | conversion between messages and events |
+//! | `subscription.rs` | topic filters and views as filters |
+//! | `session.rs`, `consumer.rs` | session state, and its durable and shared subscriptions |
+//! | `registry.rs` | session takeover: one connection per client id |
+//! | `retained.rs` | the retained message of each topic |
+//! | `service.rs` | state shared by all connections |
 
 mod connecting;
 mod connection;
@@ -44,7 +42,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
 use wire::Wire;
 
-/// Serves clients of MQTT over whatever brings their bytes.
+/// Serves MQTT clients over any byte stream.
 #[derive(Clone)]
 pub(crate) struct Mqtt(Arc<Service>);
 
@@ -55,17 +53,17 @@ impl Mqtt {
         Service::start(app, policy).await.map(Mqtt)
     }
 
-    /// How many messages were not published, as their clients may not or as they make no sense.
+    /// Returns the number of messages rejected as unauthorised or invalid.
     pub(crate) fn refused_messages(&self) -> u64 {
         self.0.refusals.count()
     }
 
-    /// A place for a connection that comes by HTTP, if there is one.
+    /// Acquires a permit for a WebSocket connection, if one is free.
     fn place(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.0.sockets).try_acquire_owned().ok()
     }
 
-    /// Serves one client, until it is gone and nothing is left of it. The place is free when its connection ends.
+    /// Serves one client until its session ends. The permit is released when the connection closes.
     pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
         &self,
         stream: S,

@@ -1,39 +1,39 @@
-//! Messages to a client that it has not acknowledged.
+//! Messages sent to a client and not yet acknowledged.
 
 use super::packet::{Packet, Publish, QoS, ack_2};
 use enroute_protocol::EventId;
 use std::collections::VecDeque;
 use std::num::NonZeroU16;
 
-/// Messages without acknowledgement, if the client does not want fewer.
+/// Maximum unacknowledged messages. The client may ask for fewer.
 const MOST: usize = 512;
-/// Bytes of them, beyond which there is no other.
+/// Sending pauses once the unacknowledged payloads reach this size.
 const BYTES: usize = 4 << 20;
 
-/// In their order.
+/// The unacknowledged messages, in the order they were sent.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     sent: VecDeque<Sent>,
     bytes: usize,
     last: u16,
-    /// What the client takes at a time.
+    /// The effective receive maximum of the client.
     most: usize,
 }
 
-/// A message on its way.
+/// An unacknowledged message.
 #[derive(Debug)]
 struct Sent {
     publish: Publish,
-    /// Of QoS 2: the client has said that it has it.
+    /// Whether the client has sent PUBREC (QoS 2 only).
     is_received: bool,
     origin: Option<Origin>,
 }
 
-/// The durable subscription from which an event comes, by its number.
+/// The subscription number and event id to acknowledge at the broker.
 pub(super) type Origin = (u32, EventId);
 
 impl Outgoing {
-    /// The client is here, and takes so many at a time; what it gets again.
+    /// Starts a connection with the client's receive maximum. Returns the packets to retransmit.
     pub(super) fn begin(&mut self, most: Option<NonZeroU16>) -> Vec<Packet> {
         self.most = most.map_or(MOST, |most| usize::from(most.get()).min(MOST));
         let again = |sent: &Sent| match (sent.publish.packet_id, sent.is_received) {
@@ -43,12 +43,12 @@ impl Outgoing {
         self.sent.iter().map(again).collect()
     }
 
-    /// Whether one more may be sent.
+    /// Returns whether another message may be sent.
     pub(super) fn has_room(&self) -> bool {
         self.sent.len() < self.most && self.bytes < BYTES
     }
 
-    /// Gives a message an id, and keeps it until it is acknowledged.
+    /// Assigns a packet id and keeps the message until it is acknowledged.
     pub(super) fn send(&mut self, publish: &mut Publish, origin: Option<Origin>) {
         if publish.qos == QoS::AtMostOnce {
             return;
@@ -58,18 +58,18 @@ impl Outgoing {
         self.sent.push_back(Sent { publish: publish.clone(), is_received: false, origin });
     }
 
-    /// The last one cannot be sent.
+    /// Withdraws the last message, which could not be sent.
     pub(super) fn unsend(&mut self) -> Option<Origin> {
         self.remove(self.sent.len().checked_sub(1)?)
     }
 
-    /// The client has said that it has a message of QoS 2; whether there is one of that id.
+    /// Records the PUBREC of a QoS 2 message.
     pub(super) fn received(&mut self, id: NonZeroU16) -> bool {
         let place = self.place(id);
         place.and_then(|place| self.sent.get_mut(place)).map(|sent| sent.is_received = true).is_some()
     }
 
-    /// A message is done with.
+    /// Removes an acknowledged message.
     pub(super) fn done(&mut self, id: NonZeroU16) -> Option<Origin> {
         self.remove(self.place(id)?)
     }
@@ -87,7 +87,7 @@ impl Outgoing {
     fn free_id(&mut self) -> NonZeroU16 {
         loop {
             self.last = self.last.wrapping_add(1);
-            // There are far more than may be taken.
+            // This terminates, because there are far more ids than messages in flight.
             if let Some(id) = NonZeroU16::new(self.last).filter(|id| self.place(*id).is_none()) {
                 return id;
             }

@@ -1,5 +1,5 @@
-//! Packets and their bytes. This file alone knows the codec, `rmqtt-codec`. Its packets of MQTT 5 are what the other files speak: here
-//! those of 3.1.1 become such packets, and back.
+//! Packet encoding and decoding, the only user of `rmqtt-codec`. The other modules work with MQTT 5 packets, and this
+//! one translates 3.1.1 packets to and from them.
 
 use bytes::BytesMut;
 use rmqtt_codec::error::DecodeError;
@@ -17,14 +17,14 @@ pub(super) use rmqtt_codec::v5::{
     SubscribeAckReason, SubscriptionOptions, Unsubscribe, UnsubscribeAck, UnsubscribeAckReason,
 };
 
-/// What a first packet begins with.
+/// The first byte of a CONNECT packet.
 const CONNECT: u8 = 0x10;
-/// Bytes that a first packet may have: nobody is known yet.
+/// Maximum size of the first packet. It is small because the client is not authenticated yet.
 const FIRST: usize = 64 << 10;
-/// Bytes of any other: a payload of 1 MiB, and what stands before it.
+/// Maximum size of later packets: a 1 MiB payload plus headers.
 pub(super) const LONGEST: usize = (1 << 20) + (64 << 10);
 
-/// Bytes to packets and back, in the version that the first packet names.
+/// A codec for the protocol version that CONNECT names.
 #[derive(Debug)]
 pub(super) enum Codec {
     /// Before the first packet.
@@ -33,12 +33,12 @@ pub(super) enum Codec {
     V5(rmqtt_codec::v5::Codec),
 }
 
-/// What is no packet, or none that belongs here.
+/// An invalid or unexpected packet, or another reason to disconnect the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{detail}")]
 pub(super) struct Malformed {
     pub(super) reason: Reason,
-    /// The answer, if it is a first packet.
+    /// The CONNACK reason to use if this was the first packet.
     pub(super) refusal: ConnectAckReason,
     pub(super) detail: String,
 }
@@ -50,12 +50,12 @@ impl Malformed {
 }
 
 impl Codec {
-    /// Whether it speaks MQTT 5.
+    /// Returns whether the client uses MQTT 5.
     pub(super) fn is_5(&self) -> bool {
         matches!(self, Codec::V5(_))
     }
 
-    /// Takes the next packet, if all of it is there. Whatever a header claims, nothing is reserved for it.
+    /// Removes and decodes the next packet, if it is complete. It never allocates based on the length in a header.
     pub(super) fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Packet>, Malformed> {
         let most = if matches!(self, Codec::New) { FIRST } else { LONGEST };
         let Some(length) = length(input, most)? else { return Ok(None) };
@@ -67,7 +67,7 @@ impl Codec {
         if matches!(self, Codec::New) {
             let codec = Codec::of(&mut packet);
             if codec.is_err() && packet.first() == Some(&CONNECT) {
-                // Who speaks a version that is not known here is told so in the latest that is.
+                // Reject an unknown protocol version in MQTT 5, the latest supported one.
                 *self = Codec::V5(rmqtt_codec::v5::Codec::new(0, 0));
             }
             *self = codec?;
@@ -98,12 +98,13 @@ impl Codec {
         }
     }
 
-    /// The flag "clean start" of a first packet, set from now on: without it the codec refuses clients of MQTT 5 that want to be given an id.
+    /// Returns the Clean Start flag of an MQTT 5 CONNECT and sets it in the bytes. Without it, the codec rejects
+    /// clients that ask for an assigned id.
     fn clean_start(&self, first: &mut BytesMut) -> Result<Option<bool>, Malformed> {
         const CLEAN_START: u8 = 2;
         const WILL: u8 = 4;
         const ABOUT_WILL: u8 = 0b11_1000;
-        // The flags stand behind the length, the protocol's name and its version.
+        // The flags follow the remaining length, the protocol name and the version.
         let name = 1 + first.iter().skip(1).take_while(|byte| **byte & 0x80 != 0).count() + 1;
         let length = first.get(name + 1).copied().unwrap_or_default();
         let Some(flags) = first.get_mut(name + 2 + usize::from(length) + 1) else { return Ok(None) };
@@ -117,17 +118,17 @@ impl Codec {
         Ok(self.is_5().then_some(is_clean))
     }
 
-    /// Sends the client no larger packets than it wants.
+    /// Applies the client's maximum packet size.
     pub(super) fn limit_output(&mut self, most: u32) {
         if let Codec::V5(codec) = self {
             codec.set_max_outbound_size(most);
         }
     }
 
-    /// Appends a packet, or nothing: what 3.1.1 does not know is left out.
+    /// Appends a packet. For a 3.1.1 client, packets that only MQTT 5 has are skipped.
     ///
     /// # Errors
-    /// If it is too large for the client, or for MQTT; nothing is appended then.
+    /// Fails without appending anything if the packet is too large for the client or for MQTT.
     pub(super) fn encode(&mut self, packet: Packet, output: &mut BytesMut) -> Result<(), EncodeError> {
         let begin = output.len();
         let encoded = match self {
@@ -142,7 +143,7 @@ impl Codec {
     }
 }
 
-/// How long the packet is that begins here, header and all; none if that is not known yet.
+/// Returns the total length of the packet at the start of `input`, or `None` if its header is incomplete.
 fn length(input: &[u8], most: usize) -> Result<Option<usize>, Malformed> {
     let mut length = 0;
     for place in 0..4 {
@@ -175,7 +176,7 @@ fn malformed(error: &DecodeError) -> Malformed {
     Malformed { refusal, ..Malformed::new(reason, error) }
 }
 
-/// A packet of 3.1.1 as one of 5; none if no client sends such a one.
+/// Translates a 3.1.1 packet to MQTT 5. Returns `None` for packets that only servers send.
 fn to_5(packet: v3::Packet) -> Option<Packet> {
     Some(match packet {
         v3::Packet::Connect(connect) => connect_to_5(*connect).into(),
@@ -218,7 +219,7 @@ fn connect_to_5(connect: v3::Connect) -> Connect {
     Connect {
         clean_start: connect.clean_session,
         keep_alive: connect.keep_alive,
-        // A session that is not clean lasts.
+        // A 3.1.1 session without Clean Session never expires.
         session_expiry_interval_secs: if connect.clean_session { 0 } else { u32::MAX },
         client_id: connect.client_id,
         username: connect.username,
@@ -228,7 +229,7 @@ fn connect_to_5(connect: v3::Connect) -> Connect {
     }
 }
 
-/// A packet of 5 as one of 3.1.1; none if that has none like it.
+/// Translates an MQTT 5 packet to 3.1.1. Returns `None` if a 3.1.1 server never sends it.
 fn to_3(packet: Packet) -> Option<v3::Packet> {
     Some(match packet {
         Packet::ConnectAck(ack) => v3::Packet::ConnectAck(v3::ConnectAck {
@@ -282,7 +283,7 @@ pub(super) fn ack_2(packet_id: NonZeroU16) -> PublishAck2 {
     PublishAck2 { packet_id, reason_code, properties: Vec::new(), reason_string: None }
 }
 
-/// A will as the message that it becomes.
+/// Converts a will to the message that it publishes.
 pub(super) fn will_to_publish(will: LastWill) -> AnyPublish {
     let properties = PublishProperties {
         topic_alias: None,

@@ -1,4 +1,4 @@
-//! Messages that are not published. In MQTT 3.1.1 a client is not told, and in MQTT 5 not of those with QoS 0: so the log says it.
+//! Counts and logs rejected messages. MQTT 3.1.1 cannot report a rejection to the client, nor can MQTT 5 for QoS 0.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,18 +6,18 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// For so long the log says nothing more of a client.
+/// Minimum time between two log lines about one client.
 const PAUSE: Duration = Duration::from_secs(60);
-/// Clients of which it speaks in that time.
+/// Maximum number of clients logged per interval.
 const CLIENTS: usize = 1_024;
-/// Characters of a topic in the log.
+/// Topics are truncated to this many characters in the log.
 const SHOWN: usize = 200;
 
-/// Counts them, and writes some of them down.
+/// A counter of rejected messages, with rate-limited logging.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     count: AtomicU64,
-    /// When the log has spoken of a client.
+    /// The time of the last log line about each client.
     told: Mutex<HashMap<String, Instant>>,
 }
 

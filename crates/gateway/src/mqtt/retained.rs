@@ -1,4 +1,4 @@
-//! The latest retained message of each topic, for those who subscribe later.
+//! The latest retained message of each topic, which new subscribers receive.
 
 use super::message;
 use crate::topics;
@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Topics, and bytes of all their events. Beyond, the oldest go.
+/// Limits on the number of topics and the total size of their events. The oldest are evicted first.
 const TOPICS: usize = 100_000;
 const BYTES: usize = 64 << 20;
 
 /// Microseconds by which another gateway's clock may plausibly be ahead of this one.
 const MAX_CLOCK_SKEW: i64 = 60_000_000;
 
-/// All of them, by topic.
+/// The retained messages, by topic.
 #[derive(Debug, Default)]
 pub(super) struct Retained(Mutex<Store>);
 
@@ -27,9 +27,9 @@ struct Store {
 
 #[derive(Debug)]
 struct Kept {
-    /// When it was published, by the clock of that gateway.
+    /// The publication time, by the publishing gateway's clock.
     at: i64,
-    /// None if the topic was cleared: an older message may still be on its way.
+    /// `None` marks a cleared topic, because an older message may still arrive.
     event: Option<Event>,
 }
 
@@ -40,7 +40,7 @@ impl Kept {
 }
 
 impl Retained {
-    /// Takes in a retained message, unless there is a newer one. One without payload clears its topic.
+    /// Stores a retained message, unless a newer one exists. An empty payload clears the topic.
     pub(super) fn put(&self, event: &Event) {
         let Some(topic) = event.get("topic").and_then(ValueRef::as_str).filter(|_| topics::is_consistent(event)) else {
             return;
@@ -68,11 +68,11 @@ impl Retained {
         }
     }
 
-    /// Those that match a filter, whose topics all match this pattern if there is one.
+    /// Returns the messages that match `filter`. If given, `pattern` narrows the range of topics to scan.
     pub(super) fn find(&self, pattern: Option<&str>, filter: &Filter) -> Vec<Event> {
         let pattern = pattern.unwrap_or("#");
         let start = pattern.split(['+', '#']).next().unwrap_or_default();
-        // `a/#` is `a` too.
+        // `a/#` also matches `a`.
         let start = if start.len() < pattern.len() { start.trim_end_matches('/') } else { start };
         let store = self.lock();
         let near = store.topics.range::<str, _>((Bound::Included(start), Bound::Unbounded));

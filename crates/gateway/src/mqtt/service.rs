@@ -1,4 +1,4 @@
-//! What all connections share.
+//! State shared by all MQTT connections.
 
 use super::losses::log_losses;
 use super::message::{self, Writer};
@@ -21,30 +21,30 @@ use tokio_util::sync::CancellationToken;
 
 /// Retained messages are read from all that the logs retain. A shorter window would lose them after a long downtime.
 const PAST: Duration = Duration::from_secs(100 * 365 * 86_400);
-/// How long the first clients wait for them.
+/// Maximum time that startup waits for the replay of retained messages.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Connections over WebSocket.
+/// Maximum number of WebSocket connections.
 const SOCKETS: usize = 2_000;
-/// Events that wait in a client's session. The broker keeps the others, within its own bounds.
+/// Events buffered in a client's session. The broker queues the rest, within its limits.
 const WINDOW: usize = 256;
 
-/// The part of a gateway that speaks MQTT.
+/// The MQTT part of a gateway.
 pub(super) struct Service {
     app: App,
     pub(super) policy: SharedPolicy,
     pub(super) sessions: Arc<Sessions>,
     pub(super) retained: Arc<Retained>,
     pub(super) refusals: Refusals,
-    /// Places for connections over WebSocket.
+    /// One permit per WebSocket connection.
     pub(super) sockets: Arc<Semaphore>,
-    /// Whether the broker stores what is published here, and what waits for clients that are away.
+    /// Whether the broker accepts durable events, and whether it supports durable subscriptions.
     stores: bool,
     gathers: bool,
 }
 
 impl Service {
     pub(super) async fn start(app: App, policy: SharedPolicy) -> Result<Arc<Service>, ClientError> {
-        // There is none of this name. A broker that stores nothing says so first.
+        // No subscription has this name, but a broker without storage reports that first.
         let probe = app.own().forget_durable("mqtt").await;
         let gathers = !matches!(probe, Err(ClientError::Refused(Refusal::NothingStored)));
         let is_leaf = app.own().status().await?.broker.uplink.is_some();
@@ -69,14 +69,14 @@ impl Service {
         self.app.seat(caller).await
     }
 
-    /// A session with the broker for one client.
+    /// Connects a broker session for one MQTT client.
     pub(super) async fn client(&self, caller: &Caller, software: &str) -> Result<Client, ClientError> {
         let client = self.app.client(caller.behalf(), software, WINDOW).await?;
         tokio::spawn(log_losses(client.connection(), software.to_owned()));
         Ok(client)
     }
 
-    /// What is promised for a message. One that is retained should be there after the next start, too.
+    /// Returns the delivery guarantee for a message. Retained messages are durable so that they survive a restart.
     pub(super) fn mode(&self, publish: &Publish) -> Mode {
         let is_to_last = publish.retain || publish.qos > QoS::AtMostOnce;
         if is_to_last && self.stores { Mode::Durable } else { Mode::BestEffort }
@@ -91,7 +91,7 @@ impl Service {
         self.app.stopping()
     }
 
-    /// Ends what the broker stores for a session.
+    /// Deletes the durable subscriptions of a session.
     pub(super) async fn forget(&self, session: &Session) {
         for stored in session.subscriptions.iter().filter_map(|(_, subscription)| subscription.stored.as_ref()) {
             stored.forget(self.app.own()).await;
@@ -122,7 +122,7 @@ impl Service {
     }
 }
 
-/// Collects retained messages until the end. Returns when those of the past are here, or have taken too long.
+/// Starts collecting retained messages until shutdown. Returns when the replay has caught up or timed out.
 async fn keep_retained(
     client: Client,
     retained: Arc<Retained>,
@@ -146,7 +146,7 @@ async fn keep_retained(
             {
                 retained.put(&delivery.event);
             }
-            // Nobody may wait any more.
+            // Startup may have stopped waiting.
             let _ = sender.send(());
             while let Some(delivery) = next(&mut past, &client).await {
                 retained.put(&delivery.event);

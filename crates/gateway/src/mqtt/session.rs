@@ -1,4 +1,4 @@
-//! What there is to know of a client, also while it is away.
+//! The state of an MQTT session, which can outlast its connection.
 
 use super::message;
 use super::outgoing::{Origin, Outgoing};
@@ -12,45 +12,45 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::{Arc, LazyLock};
 
-/// Retained messages that may wait for one client: twice as many as there are.
+/// Maximum retained messages queued for one client: twice the size of the store.
 const RETAINED: usize = 200_000;
 
-/// A session, as MQTT calls it.
+/// An MQTT session.
 #[derive(Debug, Default)]
 pub(super) struct Session {
-    /// A session with the broker, from the first subscription on.
+    /// The broker session, connected on the first subscription.
     pub(super) client: Option<Client>,
     pub(super) subscriptions: Subscriptions,
     pub(super) outgoing: Outgoing,
-    /// Ids of messages of QoS 2 that the client has not released.
+    /// Packet ids of QoS 2 messages that the client has not released.
     pub(super) received: BTreeSet<NonZeroU16>,
-    /// Further copies of the last event, for subscriptions that the client tells apart.
+    /// Further copies of the last event, for subscriptions that the client distinguishes.
     copies: VecDeque<Came>,
-    /// Retained messages that are still to be sent, and for which subscriptions.
+    /// Retained messages waiting to be sent, each with its subscription number.
     retained: VecDeque<(Event, u32)>,
-    /// To be published if the client does not come back in time.
+    /// Published unless the client reconnects within the will delay.
     pub(super) will: Option<Box<Publish>>,
 }
 
-/// An event for the client.
+/// An event waiting to be sent to the client.
 #[derive(Debug)]
 pub(super) struct Came {
     pub(super) event: Event,
     pub(super) why: Why,
 }
 
-/// Why an event comes.
+/// The reason why an event is sent.
 #[derive(Debug)]
 pub(super) enum Why {
-    /// It matches subscriptions of these names.
+    /// A live event that matches the subscriptions with these names.
     New(Arc<[Arc<str>]>),
-    /// It was retained when this subscription was made.
+    /// A retained message for this new subscription.
     Retained(u32),
-    /// The broker has stored it.
+    /// An event from a durable or shared subscription, which must be acknowledged at the broker.
     Stored(Origin),
 }
 
-/// Those that have a QoS above 0, and those that have none.
+/// Filters for events with a QoS above 0, and with QoS 0.
 static ASSURED: LazyLock<Filter> = LazyLock::new(|| quality("IS NOT NULL"));
 static UNASSURED: LazyLock<Filter> = LazyLock::new(|| quality("IS NULL"));
 
@@ -58,18 +58,18 @@ fn quality(is: &str) -> Filter {
     Filter::parse(&format!("{} {is}", message::QOS)).unwrap_or_else(|_| Filter::always())
 }
 
-/// What of a filter a client gets only while it is here, if it also comes back for the rest.
+/// Restricts a filter to QoS 0 events, which a client receives only while it is connected.
 pub(super) fn unassured(filter: &Filter) -> Filter {
     filter.and(&UNASSURED, &Limits::default()).unwrap_or_else(|_| filter.clone())
 }
 
-/// What of a filter waits for a client that is away.
+/// Restricts a filter to events with a QoS above 0, which are kept for a disconnected client.
 pub(super) fn assured(filter: &Filter) -> Filter {
     filter.and(&ASSURED, &Limits::default()).unwrap_or_else(|_| filter.clone())
 }
 
 impl Session {
-    /// Has retained messages sent for a subscription, in place of those that it still waits for.
+    /// Queues retained messages for a subscription, replacing any that are still queued for it.
     pub(super) fn send_retained(&mut self, number: u32, events: Vec<Event>) {
         self.retained.retain(|(_, other)| *other != number);
         let room = RETAINED.saturating_sub(self.retained.len());
@@ -79,13 +79,12 @@ impl Session {
         self.retained.extend(events.into_iter().take(room).map(|event| (event, number)));
     }
 
-    /// Drops the retained messages that are still to be sent, because the rights that selected them have changed.
+    /// Drops the queued retained messages, because the permissions that selected them have changed.
     pub(super) fn discard_retained(&mut self) {
         self.retained.clear();
     }
 
-    /// An event comes once for all subscriptions that it matches, but again for those that the client knows by another number, or that give it
-    /// another topic.
+    /// Splits an event into one copy per subscription identifier and view topic. Returns the first and queues the rest.
     pub(super) fn keep_apart(&mut self, came: Came) -> Came {
         let Why::New(names) = &came.why else { return came };
         if names.len() < 2 {
@@ -101,7 +100,7 @@ impl Session {
         self.copies.pop_front().unwrap_or(came)
     }
 
-    /// The next event, if it is here.
+    /// Returns the next event, if one is available.
     pub(super) fn try_next(&mut self) -> Option<Came> {
         if let Some(copy) = self.copies.pop_front() {
             return Some(copy);
@@ -119,7 +118,7 @@ impl Session {
         self.client.as_ref().and_then(Client::try_next).map(Came::new)
     }
 
-    /// Waits for it; none if the broker has ended the session.
+    /// Waits for the next event. Returns `None` if the broker has ended the session.
     pub(super) async fn next(&mut self) -> Option<Came> {
         if let Some(came) = self.try_next() {
             return Some(came);
@@ -142,7 +141,8 @@ impl Session {
         }
     }
 
-    /// The client is away. What has a QoS above 0 waits for it: in the broker's log, or else in this session with the broker.
+    /// Prepares for the client's absence. Events with a QoS above 0 wait in the broker's log if `is_durable`, and in
+    /// the broker session otherwise.
     pub(super) async fn rest(&mut self, gathers: bool) {
         if gathers {
             self.subscriptions
@@ -152,7 +152,7 @@ impl Session {
             self.client = None;
             return;
         }
-        // What falls to a member of a group is for others meanwhile.
+        // Detaching lets the other members of a group take over this client's share.
         self.subscriptions.iter_mut().filter_map(|(_, it)| it.stored.as_mut()).for_each(|stored| stored.taking = None);
         let Some(client) = &self.client else { return };
         let narrow = self.subscriptions.iter().map(|(number, subscription)| async move {
@@ -162,11 +162,11 @@ impl Session {
                 _ => client.subscribe(&number.to_string(), assured(&subscription.wanted.filter)).await.map(drop),
             }
         });
-        // If the broker does not know, more waits than need be.
+        // If narrowing fails, the session merely buffers more events than necessary.
         join_all(narrow).await;
     }
 
-    /// An event of a durable subscription is done with.
+    /// Acknowledges an event of a durable or shared subscription.
     pub(super) fn done(&mut self, origin: Option<Origin>) {
         if let Some((number, event)) = origin
             && let Some(stored) =

@@ -1,4 +1,4 @@
-//! Who is who: one session for each user and client id, and one connection at a time for each session.
+//! Session takeover: one session per user and client id, and at most one connection per session.
 
 use super::session::Session;
 use std::collections::HashMap;
@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::CancellationToken;
 
-/// Sessions at a time, with a connection or without.
+/// Maximum number of sessions, connected or not.
 const SESSIONS: usize = 100_000;
 
-/// The name of a user, if there are users, and the client's id.
+/// The user's name, if any, and the client id.
 pub(super) type Key = (Option<String>, String);
 
 /// All sessions.
@@ -18,13 +18,13 @@ pub(super) struct Sessions(Mutex<HashMap<Key, Place>>);
 
 #[derive(Debug, Default)]
 struct Place {
-    /// What the last holder has left for the next one.
+    /// The session that the previous owner handed over.
     left: Arc<tokio::sync::Mutex<Option<Session>>>,
-    /// Tells the holder to go.
+    /// Cancelled to evict the current owner.
     leave: CancellationToken,
 }
 
-/// The right to be a client, until another one asks for it.
+/// Ownership of a client id, until another connection claims it.
 #[derive(Debug)]
 pub(super) struct Claim {
     sessions: Arc<Sessions>,
@@ -34,7 +34,8 @@ pub(super) struct Claim {
 }
 
 impl Sessions {
-    /// Takes the place of whoever has it, and waits until that one has left; none if there are too many.
+    /// Evicts the current owner of a client id and waits for it to release the session. Returns `None` at the session
+    /// limit.
     pub(super) async fn claim(self: &Arc<Sessions>, key: Key) -> Option<Claim> {
         let leave = CancellationToken::new();
         let left = {
@@ -59,17 +60,17 @@ impl Claim {
         &self.key
     }
 
-    /// Waits until another connection wants to be this client.
+    /// Waits until another connection claims this client id.
     pub(super) async fn is_claimed(&self) {
         self.leave.cancelled().await;
     }
 
-    /// What the one before has left.
+    /// Takes the session that the previous owner handed over.
     pub(super) fn take(&mut self) -> Option<Session> {
         self.left.take()
     }
 
-    /// Leaves a session for the next one.
+    /// Hands a session over to the next owner.
     pub(super) fn leave(mut self, session: Session) {
         *self.left = Some(session);
     }
@@ -78,7 +79,7 @@ impl Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         let mut places = self.sessions.lock();
-        // Nobody waits for what is left here.
+        // If the claim is not cancelled, no other connection is waiting for the entry.
         if !self.leave.is_cancelled() {
             places.remove(&self.key);
         }

@@ -1,4 +1,4 @@
-//! `GET /mqtt`: MQTT over WebSocket, for browsers and for networks that let nothing else through.
+//! `GET /mqtt`: MQTT over WebSocket, for browsers and for networks that allow only HTTP.
 
 use super::Mqtt;
 use super::packet::LONGEST;
@@ -16,7 +16,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Bytes that are read at a time.
+/// Size of the read buffer.
 const CHUNK: usize = 8 << 10;
 
 pub(crate) async fn upgrade(
@@ -35,7 +35,7 @@ pub(crate) async fn upgrade(
     let Some(place) = mqtt.place() else {
         return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "limit_connections", "too many connections"));
     };
-    // An aggregate of packets may come in one message.
+    // One WebSocket message may carry several packets.
     let upgrade = upgrade.protocols(["mqtt", "mqttv3.1"]).max_message_size(2 * LONGEST).max_frame_size(2 * LONGEST);
     Ok(upgrade.read_buffer_size(CHUNK).write_buffer_size(0).on_upgrade(async move |socket| {
         let from = caller.address().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
@@ -43,10 +43,10 @@ pub(crate) async fn upgrade(
     }))
 }
 
-/// A WebSocket as a stream of bytes: where its messages begin and end means nothing.
+/// Adapts a WebSocket to a byte stream, ignoring message boundaries.
 struct Socket {
     socket: WebSocket,
-    /// What has come and is not read yet.
+    /// Bytes received and not yet read.
     read: Bytes,
 }
 

@@ -1,4 +1,4 @@
-//! Subscriptions whose events are acknowledged to the broker: durable ones, for a client that comes back, and shared ones.
+//! Subscriptions whose events are acknowledged at the broker: durable ones for persistent sessions, and shared ones.
 
 use super::sessions::Key;
 use data_encoding::HEXLOWER;
@@ -7,10 +7,10 @@ use enroute_session::{Client, Delivery, DurableSubscription, Job, Member};
 use sha2::{Digest, Sha256};
 use std::collections::VecDeque;
 
-/// Bytes that a name may have.
+/// Maximum length of a durable subscription's name.
 const LONGEST: usize = 256;
 
-/// What the broker calls it.
+/// The name of the durable subscription or group at the broker.
 #[derive(Clone, Debug)]
 pub(super) enum Place {
     Durable(String),
@@ -24,28 +24,28 @@ impl Place {
     }
 }
 
-/// Where its events come from.
+/// The handle from which a consumer receives events.
 #[derive(Debug)]
 pub(super) enum Taking {
     Durable(DurableSubscription),
-    /// With what the client has still to acknowledge.
+    /// A group member, with the events that the client has not acknowledged.
     Group(Member, Vec<Job>),
 }
 
-/// Events that the client acknowledges, and how far it has.
+/// A durable or shared subscription, with its acknowledgement state.
 #[derive(Debug)]
 pub(super) struct Stored {
     place: Place,
-    /// None while the client is away: what it has not acknowledged then comes again, or to others.
+    /// `None` while the client is disconnected. Its unacknowledged events are then redelivered, or go to other members.
     pub(super) taking: Option<Taking>,
-    /// Those that it has been given, in their order, and whether it has acknowledged them.
+    /// The events passed to the client in order, each with whether it is acknowledged.
     given: VecDeque<(EventId, bool)>,
 }
 
 impl Stored {
-    /// Of the client and the pattern that it has subscribed to.
+    /// Creates the durable consumer for one client and topic filter.
     pub(super) fn new((user, client): &Key, pattern: &str) -> Stored {
-        // Quoted, so that no client can have the name of another.
+        // Quoting keeps one client from forging the name of another.
         let mut name = format!("mqtt {:?} {client:?} {pattern:?}", user.as_deref().unwrap_or_default());
         if name.len() > LONGEST {
             name = format!("mqtt {}", HEXLOWER.encode(&Sha256::digest(name.as_bytes())));
@@ -53,7 +53,7 @@ impl Stored {
         Stored { place: Place::Durable(name), taking: None, given: VecDeque::new() }
     }
 
-    /// Of a member of a group.
+    /// Creates the consumer for a shared subscription.
     pub(super) fn shared(group: String) -> Stored {
         Stored { place: Place::Group(group), taking: None, given: VecDeque::new() }
     }
@@ -62,7 +62,7 @@ impl Stored {
         &self.place
     }
 
-    /// Ends it for good.
+    /// Deletes the durable subscription, if this is one.
     pub(super) async fn forget(&self, client: &Client) {
         if let Place::Durable(name) = &self.place
             && let Err(error) = client.forget_durable(name).await
@@ -71,7 +71,7 @@ impl Stored {
         }
     }
 
-    /// The next event that the client has not been given, if it is here.
+    /// Returns the next available event that the client has not received yet.
     pub(super) fn try_next(&mut self) -> Option<Delivery> {
         loop {
             let delivery = match self.taking.as_mut()? {
@@ -84,7 +84,7 @@ impl Stored {
         }
     }
 
-    /// Waits for it; never ends.
+    /// Waits for the next event. Pends forever if the consumer is detached or has ended.
     pub(super) async fn next(&mut self) -> Delivery {
         loop {
             let delivery = match &mut self.taking {
@@ -115,7 +115,7 @@ impl Stored {
         Some(delivery)
     }
 
-    /// The client has acknowledged an event, or there was no need to give it.
+    /// Records that the client acknowledged an event, or that it was skipped.
     pub(super) fn done(&mut self, event: EventId) {
         if let Some(Taking::Group(_, jobs)) = &mut self.taking {
             return jobs.retain(|job| job.id != event);
@@ -126,11 +126,11 @@ impl Stored {
         self.acknowledge();
     }
 
-    /// Tells the broker up to where all is done.
+    /// Acknowledges the longest fully acknowledged prefix at the broker.
     fn acknowledge(&mut self) {
         let done = self.given.iter().take_while(|(_, is_done)| *is_done).count();
         let Some((last, _)) = done.checked_sub(1).and_then(|last| self.given.get(last)) else { return };
-        // What has not come again yet is acknowledged when it has.
+        // After a reconnect, an event can be acknowledged only once the broker has redelivered it.
         let durable = match &mut self.taking {
             Some(Taking::Durable(durable)) => durable,
             _ => return,
@@ -141,7 +141,7 @@ impl Stored {
     }
 }
 
-/// Holds an event until the client has acknowledged it: then its member of the group has room for another one.
+/// Holds a group event until the client acknowledges it, which frees the member's capacity for another.
 fn keep(jobs: &mut Vec<Job>, job: Job) -> Delivery {
     let delivery = Delivery::clone(&job);
     jobs.push(job);

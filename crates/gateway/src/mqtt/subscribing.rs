@@ -1,5 +1,5 @@
-//! SUBSCRIBE and UNSUBSCRIBE. The client gets its answer when a subscription is in force everywhere, or after a few seconds; meanwhile all
-//! else goes on.
+//! SUBSCRIBE and UNSUBSCRIBE. SUBACK is sent once the subscription has reached all brokers, or after a few seconds.
+//! Other packets are processed meanwhile.
 
 use super::connection::{Connection, End};
 use super::packet::{
@@ -19,10 +19,10 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
-/// How long a subscription may take. Some clients give up after ten seconds.
+/// Maximum wait for a subscription to propagate. Some clients give up after ten seconds.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// What has become of a packet's subscriptions.
+/// The outcome of a SUBSCRIBE or UNSUBSCRIBE packet.
 #[derive(Debug)]
 pub(super) enum Placed {
     Subscribed(NonZeroU16, Vec<Result<Attempt, Refused>>),
@@ -94,7 +94,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 let (Some((number, subscription)), Some(client)) = (removed, client) else {
                     return UnsubscribeAckReason::NoSubscriptionExisted;
                 };
-                // Either way nothing is left of it here.
+                // The subscription is gone locally, whatever the broker answers.
                 let _ = client.unsubscribe(&number.to_string()).await;
                 if let Some(stored) = subscription.stored {
                     stored.forget(&client).await;
@@ -109,7 +109,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }));
     }
 
-    /// Answers, and gets the retained messages ready.
+    /// Sends the acknowledgement and queues the retained messages.
     pub(super) fn placed(&mut self, placed: Placed) {
         let (packet_id, results) = match placed {
             Placed::Unsubscribed(ack) => return self.put(Packet::UnsubscribeAck(ack)),
@@ -140,7 +140,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     fn made(&mut self, number: u32, is_new: bool, taking: Option<Taking>) -> SubscribeAckReason {
-        // It may be withdrawn already.
+        // The client may have unsubscribed already.
         let Some(subscription) = self.session.subscriptions.get_mut(number) else {
             return SubscribeAckReason::GrantedQos0;
         };
@@ -153,7 +153,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             QoS::ExactlyOnce => SubscribeAckReason::GrantedQos2,
         };
         let is_retained_wanted = match subscription.options.retain_handling {
-            // Who shares gets what is new.
+            // Shared subscriptions receive no retained messages.
             _ if subscription.wanted.group.is_some() => false,
             RetainHandling::AtSubscribe => true,
             RetainHandling::AtSubscribeNew => is_new,
@@ -162,7 +162,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         if is_retained_wanted {
             let pattern = Some(subscription.pattern.as_str()).filter(|_| !subscription.wanted.is_view);
             let mut retained = self.service.retained.find(pattern, &subscription.wanted.filter);
-            // The broker's access rules may have left a part of it, under each name that it knows.
+            // The broker's access rules may have narrowed the live and the durable subscription.
             let narrowed = |name: &str| self.session.client.as_ref()?.narrowed(name);
             let stored = subscription.stored.as_ref().and_then(|stored| narrowed(stored.place().name()));
             let left: Vec<Filter> = stored.into_iter().chain(narrowed(&number.to_string())).collect();
@@ -173,7 +173,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 }
 
-/// Places a subscription, or joins a group; where there is a durable one, that one too, for all that has a QoS above 0.
+/// Subscribes at the broker, or joins a group. With a durable subscription, that takes the events with a QoS above 0
+/// and a live subscription takes the rest.
 pub(super) async fn place(
     client: Client,
     number: u32,
@@ -212,7 +213,7 @@ async fn attach(client: &Client, name: &str, filter: Filter) -> Result<DurableSu
     }
 }
 
-/// Subscribes, and waits until the broker has approved the filter. Other brokers that are slow follow by themselves.
+/// Subscribes, and waits until the broker has approved the filter. Propagation to slow brokers continues afterwards.
 async fn subscribe_live(client: &Client, name: &str, filter: Filter) -> Result<(), ClientError> {
     let mut subscribing = std::pin::pin!(client.subscribe(name, filter));
     if let Ok(answer) = timeout(PATIENCE, &mut subscribing).await {

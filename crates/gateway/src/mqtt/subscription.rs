@@ -1,4 +1,4 @@
-//! What a client has subscribed to, as filters.
+//! A client's subscriptions, translated to filters.
 
 use super::packet::{SubscribeAckReason, SubscriptionOptions};
 use super::stored::{Place, Stored};
@@ -10,59 +10,59 @@ use enroute_filter::{Filter, Limits};
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
-/// The user property of SUBSCRIBE that has a filter in it.
+/// The SUBSCRIBE user property that carries a filter.
 const WHERE: &str = "$where";
 
-/// What patterns of shared subscriptions begin with.
+/// Prefix of shared subscriptions.
 pub(super) const SHARED: &str = "$share/";
 
 /// One subscription of a client.
 #[derive(Debug)]
 pub(super) struct Subscription {
-    /// The pattern of topics, as the client wrote it.
+    /// The topic filter as the client wrote it.
     pub(super) pattern: String,
     pub(super) wanted: Wanted,
     pub(super) options: SubscriptionOptions,
-    /// What the client calls it.
+    /// The client's subscription identifier.
     pub(super) id: Option<NonZeroU32>,
-    /// Where its events come from, if it is durable or shared.
+    /// The consumer, if the subscription is durable or shared.
     pub(super) stored: Option<Stored>,
 }
 
 impl Subscription {
-    /// By what its client tells it from others: the topic that it gives to events, if it is a view's, and its number.
+    /// Returns what distinguishes this subscription's messages for the client: a view's topic, and the identifier.
     pub(super) fn face(&self) -> (Option<&str>, Option<NonZeroU32>) {
         (self.wanted.is_view.then_some(&self.pattern), self.id)
     }
 
-    /// The durable subscription or group behind it, if there is one.
+    /// Returns the underlying durable subscription or group, if any.
     pub(super) fn place(&self) -> Option<Place> {
         self.stored.as_ref().map(|stored| stored.place().clone())
     }
 }
 
-/// What matches.
+/// The events that a subscription selects.
 #[derive(Clone, Debug)]
 pub(super) struct Wanted {
-    /// The part of `requested` that the user's rights allow.
+    /// The part of `requested` that the user's permissions allow.
     pub(super) filter: Filter,
     pub(super) requested: Filter,
-    /// Whether it is a view's: its events are delivered under the pattern, whatever topic they have.
+    /// Whether this is a view, whose events are delivered under the view's topic instead of their own.
     pub(super) is_view: bool,
     /// The group whose members share its events.
     pub(super) group: Option<String>,
 }
 
-/// All of a client, by numbers, which are also the names that the broker knows.
+/// A client's subscriptions by number. The number is also the subscription's name at the broker.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     all: BTreeMap<u32, Subscription>,
     last: u32,
-    /// Whether there may be stored events: else nobody need look through all of them for each event.
+    /// Whether any subscription may have a consumer. If not, fetching an event skips the scan over all of them.
     pub(super) any_stored: bool,
 }
 
-/// Why there is no subscription.
+/// The reason why a subscription was refused.
 #[derive(Debug)]
 pub(super) struct Refused {
     pub(super) reason: SubscribeAckReason,
@@ -80,7 +80,7 @@ impl Refused {
 }
 
 impl Wanted {
-    /// Reads a pattern of topics and the filters beside it, within what the client may see.
+    /// Combines a topic filter with the `$where` filters, and narrows the result to the caller's permissions.
     pub(super) fn of(pattern: &str, filters: &[&str], caller: &Caller, views: &[View]) -> Result<Wanted, Refused> {
         let wrong = |detail: &str| Refused::new(SubscribeAckReason::TopicFilterInvalid, detail);
         let (pattern, group) = match pattern.strip_prefix(SHARED) {
@@ -118,14 +118,14 @@ impl Wanted {
     }
 }
 
-/// The filters among the user properties of SUBSCRIBE.
+/// Returns the `$where` filters among the user properties of SUBSCRIBE.
 pub(super) fn filters<T: AsRef<str>>(properties: &[(T, T)]) -> Vec<&str> {
     let filters = properties.iter().filter(|(name, _)| name.as_ref() == WHERE);
     filters.map(|(_, filter)| filter.as_ref()).collect()
 }
 
 impl Subscriptions {
-    /// Adds a subscription, or replaces the one with the same pattern; its number.
+    /// Adds a subscription, or replaces the one with the same topic filter. Returns its number.
     pub(super) fn put(&mut self, mut subscription: Subscription) -> u32 {
         let number = self.number(&subscription.pattern);
         if let Some(older) = number.and_then(|number| self.all.get_mut(&number)) {
@@ -150,7 +150,7 @@ impl Subscriptions {
         self.get(self.number(pattern)?).map(|subscription| &subscription.wanted)
     }
 
-    /// Undoes a subscription that the broker has refused, given what its pattern had before.
+    /// Undoes a subscription that the broker refused, restoring the one that it replaced.
     pub(super) fn restore(&mut self, number: u32, previous: Option<Wanted>) {
         match (self.all.get_mut(&number), previous) {
             (Some(subscription), Some(previous)) => subscription.wanted = previous,
@@ -170,7 +170,7 @@ impl Subscriptions {
         self.all.get_mut(&number)
     }
 
-    /// The one that the broker calls so.
+    /// Looks up a subscription by its name at the broker.
     pub(super) fn named(&self, name: &str) -> Option<&Subscription> {
         self.all.get(&name.parse().ok()?)
     }

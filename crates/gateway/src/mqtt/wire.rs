@@ -1,4 +1,4 @@
-//! A client's connection as packets: what has come, and what is still to be written.
+//! Buffered packet I/O on a client's connection.
 
 use super::packet::{Codec, EncodeError, Malformed, Packet};
 use bytes::{Buf, BytesMut};
@@ -10,20 +10,20 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Bytes read at a time.
+/// Size of one read.
 const CHUNK: usize = 32 << 10;
-/// With so many bytes to write, the client gets no further messages.
+/// No more messages are queued once this many bytes are waiting to be written.
 const FULL: usize = 64 << 10;
-/// With so many, nothing more is taken from it either: it asks and does not read.
+/// Reading also stops at this backlog, which means that the client sends requests without reading the responses.
 const CHOKED: usize = 256 << 10;
 
-/// Holds no memory while nothing happens.
+/// A packet stream that holds no buffers while it is idle.
 pub(super) struct Wire<S> {
     stream: S,
     pub(super) codec: Codec,
     input: BytesMut,
     output: BytesMut,
-    /// Whether something is written that may not have left yet.
+    /// Whether written bytes still need a flush.
     is_unflushed: bool,
     _place: OwnedSemaphorePermit,
 }
@@ -34,7 +34,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         Wire { stream, codec: Codec::New, input, output, is_unflushed: false, _place: place }
     }
 
-    /// The next packet, if it is here.
+    /// Returns the next packet, if it has been received completely.
     pub(super) fn take(&mut self) -> Result<Option<Packet>, Malformed> {
         let packet = self.codec.decode(&mut self.input);
         if self.input.is_empty() {
@@ -43,26 +43,26 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         packet
     }
 
-    /// Has a packet written.
+    /// Queues a packet for writing.
     ///
     /// # Errors
-    /// If it is larger than the client takes.
+    /// Fails if the packet exceeds the client's maximum packet size.
     pub(super) fn put(&mut self, packet: Packet) -> Result<(), EncodeError> {
         self.codec.encode(packet, &mut self.output)
     }
 
-    /// Whether the client should get no more messages just now.
+    /// Returns whether sending messages should pause.
     pub(super) fn is_full(&self) -> bool {
         self.output.len() >= FULL
     }
 
-    /// Whether nothing more should be taken from the client just now.
+    /// Returns whether reading should pause.
     pub(super) fn is_choked(&self) -> bool {
         self.output.len() >= CHOKED
     }
 
-    /// Writes what waits, and reads if that is wanted. Returns when all is written, or something read: then it is true. Cancelling it loses
-    /// nothing.
+    /// Writes the queued output, and reads if `reads` is set. Returns `true` when bytes were read, or `false` when the
+    /// output is flushed. Cancel safe.
     pub(super) async fn go(&mut self, reads: bool) -> io::Result<bool> {
         poll_fn(|context| {
             let is_written = self.poll_write(context)?.is_ready();
@@ -72,7 +72,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         .await
     }
 
-    /// Writes all that waits, and says goodbye. Then it reads until the client is gone, too: whoever still sends might not see the goodbye else.
+    /// Flushes and shuts down the stream, then drains the input. A client that is still sending might otherwise miss
+    /// the last packets.
     pub(super) async fn finish(&mut self) -> io::Result<()> {
         while !self.output.is_empty() || self.is_unflushed {
             self.go(false).await?;
@@ -84,7 +85,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         Ok(())
     }
 
-    /// Ready when something was written and nothing is left.
+    /// Is ready when pending output has been flushed, and stays pending if there was none.
     fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.output.is_empty() {
             let count = ready!(Pin::new(&mut self.stream).poll_write(context, &self.output))?;
@@ -104,7 +105,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     }
 
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // On the stack: of ten thousand clients that say nothing, none needs a buffer.
+        // Reading into the stack means that idle clients need no buffer.
         let mut chunk = [MaybeUninit::uninit(); CHUNK];
         let mut chunk = ReadBuf::uninit(&mut chunk);
         ready!(Pin::new(&mut self.stream).poll_read(context, &mut chunk))?;

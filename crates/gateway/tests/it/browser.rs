@@ -1,4 +1,5 @@
-//! The page as people use it, in a browser without a window. Where `PATH` has none, there is nothing to test with.
+//! Tests the dashboard in a headless browser. Without a browser on `PATH` the tests are skipped, or fail if
+//! `ENROUTE_REQUIRE_TOOLS` is set.
 
 use crate::site::{Site, soon};
 use enroute_gateway::TokenHash;
@@ -14,14 +15,14 @@ use tokio::process::{Child, Command};
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async};
 
-/// A browser, and a page in it.
+/// A browser with one open page, controlled through the DevTools protocol.
 struct Browser {
     process: Child,
     socket: WebSocketStream<MaybeTlsStream<TcpStream>>,
-    /// Numbers what is asked of it.
+    /// The id of the last request.
     last: u64,
     session: Value,
-    /// Whether the page has come whole.
+    /// Whether the page has finished loading.
     is_loaded: bool,
     profile: PathBuf,
 }
@@ -33,14 +34,14 @@ fn find() -> Option<PathBuf> {
 }
 
 impl Browser {
-    /// None if there is no browser here.
+    /// Returns `None` if no browser is installed.
     async fn open(site: &Site, name: &str) -> Option<Browser> {
         let program = find()?;
         let profile = std::env::temp_dir().join(format!("enroute-page-{name}-{}", std::process::id()));
         let mut command = Command::new(program);
         command.args(["--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--remote-debugging-port=0"]);
         command.args(["--disable-background-networking", "--disable-component-update", "--disable-sync"]);
-        // It does not start as root otherwise.
+        // Chromium refuses to run as root with its sandbox.
         if std::fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0) {
             command.arg("--no-sandbox");
         }
@@ -53,7 +54,7 @@ impl Browser {
                 break address.to_owned();
             }
         };
-        // It goes on to speak, and must not be held up.
+        // Keep draining stderr, so that the browser does not block on it.
         tokio::spawn(async move { while let Ok(Some(_)) = said.next_line().await {} });
         let (socket, _) = soon(connect_async(address)).await.unwrap();
         let mut browser = Browser { process, socket, last: 0, session: Value::Null, is_loaded: false, profile };
@@ -85,7 +86,7 @@ impl Browser {
         }
     }
 
-    /// What the browser says next.
+    /// Reads the next DevTools message.
     async fn hear(&mut self) -> Value {
         let message = soon(self.socket.next()).await.unwrap().unwrap();
         let said: Value = serde_json::from_str(message.to_text().unwrap()).unwrap();
@@ -93,7 +94,7 @@ impl Browser {
         said
     }
 
-    /// What an expression in JavaScript gives.
+    /// Evaluates a JavaScript expression.
     async fn get(&mut self, expression: &str) -> Value {
         let question = json!({ "expression": expression, "awaitPromise": true, "returnByValue": true });
         let mut answer = self.call("Runtime.evaluate", question).await;
@@ -101,7 +102,7 @@ impl Browser {
         answer["result"]["value"].take()
     }
 
-    /// Waits until something is seen that has these words.
+    /// Waits until the element is visible and contains the text.
     async fn shows(&mut self, element: &str, words: &str) {
         let question = format!(
             "new Promise((done) => {{
@@ -126,7 +127,7 @@ impl Browser {
         self.get(&format!("document.querySelector({element:?}).click()")).await;
     }
 
-    /// Types over what stands in a field.
+    /// Replaces the text of an input field.
     async fn write(&mut self, field: &str, text: &str) {
         self.get(&format!("document.querySelector({field:?}).select()")).await;
         self.call("Input.insertText", json!({ "text": text })).await;
@@ -140,13 +141,13 @@ async fn people_see_the_network_and_try_a_filter() {
     soon(site.node.joined(1)).await.unwrap();
     let client = hall.client().await.unwrap();
     client.subscribe("late", "dep_delay >= 60".parse().unwrap()).await.unwrap();
-    // Others say what they want where somebody publishes.
+    // Brokers announce their subscriptions only to brokers that have publishers.
     site.call("POST /v1/events", "", "{}").await;
     let Some(mut browser) = Browser::open(&site, "network").await else { return };
 
     browser.shows("#name", "desk").await;
     browser.shows("#about", "Broker in a network of 2. Health: healthy.").await;
-    // What others are called is text.
+    // Broker names must be shown as text, not as HTML.
     browser.shows("#map", "<b>hall</b>").await;
     browser.click("#chosen-links button").await;
     browser.shows("#chosen-name", "<b>hall</b>").await;

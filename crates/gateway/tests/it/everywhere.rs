@@ -1,4 +1,4 @@
-//! A device, a browser and a program in Rust, each at a broker of its own.
+//! An MQTT device, a browser and a Rust program, each connected to a different broker.
 
 use crate::mqtt::client::{Client, message};
 use crate::site::{Site, Stream, soon};
@@ -10,7 +10,7 @@ use serde_json::Value;
 #[tokio::test]
 async fn what_a_device_publishes_reaches_a_browser_and_a_program_that_was_away() {
     let data = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("everywhere");
-    // What an earlier run has left, if there was one.
+    // Remove the data of an earlier run.
     let _ = std::fs::remove_dir_all(&data);
     let broker = |name: &str| Node::builder().name(name).data_dir(data.join(name)).listen("/memory/0".parse().unwrap());
     let beside = |node: NodeBuilder, other: &Node| node.peer(other.addresses()[0].clone());

@@ -1,4 +1,4 @@
-//! Events that are no plain JSON: any body to a topic, and CloudEvents.
+//! Input formats other than plain JSON: topic bodies and CloudEvents.
 
 use crate::site::{Site, Stream, soon};
 use serde_json::json;

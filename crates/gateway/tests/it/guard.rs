@@ -1,4 +1,4 @@
-//! Whose requests are answered.
+//! Authentication and cross-origin protection.
 
 use crate::site::{Site, Stream};
 use enroute_gateway::TokenHash;
@@ -19,7 +19,7 @@ async fn pages_of_other_sites_are_kept_out() {
         ("origin: http://localhost:1".into(), 403, "origin"),
         ("origin: null".into(), 403, "origin"),
         ("sec-fetch-site: cross-site\nsec-fetch-mode: no-cors".into(), 403, "origin"),
-        // DNS rebinding: to the browser page and broker are of one site.
+        // DNS rebinding: the browser sees the page and the broker as one origin.
         ("host: evil.example:7480\norigin: http://evil.example:7480".into(), 421, "host"),
         ("host: evil.example:7480".into(), 421, "host"),
     ] {

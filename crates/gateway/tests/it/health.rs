@@ -1,4 +1,4 @@
-//! How the broker is.
+//! Health, status and metrics endpoints.
 
 use crate::site::{Site, soon};
 use enroute_gateway::TokenHash;

@@ -1,4 +1,4 @@
-//! Whatever comes, nothing panics, no answer says that the gateway is at fault, and others notice nothing.
+//! Malformed requests cause no panic and no 5xx response, and do not affect other clients.
 
 use crate::site::{Site, Stream, soon};
 use enroute_gateway::Gateway;
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-/// In whatever task: that of a connection would end without a word.
+/// Counts panics in all tasks, because a connection's task would otherwise die silently.
 static PANICS: AtomicUsize = AtomicUsize::new(0);
 
 /// Counts panics from now on.
@@ -30,7 +30,7 @@ pub(crate) fn has_panicked() -> bool {
     PANICS.load(Relaxed) > 0
 }
 
-/// What requests are made of, well or badly.
+/// Valid and invalid fragments from which requests are assembled.
 const TARGETS: &[&str] = &[
     "/v1/events",
     "/v1/events?filter=TRUE&count=1&since=1d",
@@ -112,14 +112,14 @@ fn request(random: &mut SmallRng) -> Vec<u8> {
     request
 }
 
-/// The first line of the answer; empty if the connection is closed without one, as where a request is cut short.
+/// Returns the status line, or an empty string if the connection closes without one, as after a truncated request.
 async fn answer(gateway: &Gateway, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(gateway.address()).await.unwrap();
-    // Who is refused early may not be able to send all.
+    // The write may fail if the request is rejected early.
     let _ = stream.write_all(request).await;
     let _ = stream.shutdown().await;
     let mut answer = Vec::new();
-    // Streams go on behind it.
+    // Read only the first line, because a stream never ends.
     let _ = soon(BufReader::new(stream).read_until(b'\n', &mut answer)).await;
     String::from_utf8_lossy(&answer).trim_end().to_owned()
 }

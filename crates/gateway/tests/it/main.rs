@@ -1,4 +1,4 @@
-//! A broker, a gateway, and what clients of HTTP and MQTT make of them.
+//! Tests a gateway and its broker through HTTP and MQTT clients.
 
 mod browser;
 mod everywhere;

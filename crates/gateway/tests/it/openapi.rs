@@ -1,4 +1,4 @@
-//! `GET /openapi.json` says what there is.
+//! `GET /openapi.json` matches the actual routes.
 
 use crate::site::Site;
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ async fn methods_and_parameters_are_as_described() {
             let operation = &methods[method.to_lowercase()];
             let answer = site.call(&format!("{method} {address}?bogus"), "", "").await;
             assert_eq!(answer.status == 405, operation.is_null(), "{method} {path}: {answer:?}");
-            // Who takes parameters says which.
+            // An endpoint that takes parameters lists them when it rejects an unknown one.
             let parameters = operation["parameters"].as_array().into_iter().flatten();
             let described: BTreeSet<&str> =
                 parameters.filter(|it| it["in"] == "query").map(|it| it["name"].as_str().unwrap()).collect();

@@ -1,11 +1,11 @@
-//! `GET /`: the page for people.
+//! `GET /`: the dashboard.
 
 use crate::site::Site;
 use data_encoding::BASE64;
 use enroute_gateway::TokenHash;
 use sha2::{Digest, Sha256};
 
-/// What stands between two tags.
+/// Returns the text between two tags.
 fn between<'a>(page: &'a str, before: &str, after: &str) -> &'a str {
     let (_, rest) = page.split_once(before).expect(before);
     rest.split_once(after).expect(after).0

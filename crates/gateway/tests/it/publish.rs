@@ -20,7 +20,7 @@ async fn next(client: &Client) -> String {
 async fn an_event_is_published_and_has_a_receipt() {
     let site = Site::start().await;
     let client = everything(&site).await;
-    // What `curl -d` says of its body.
+    // The content type that `curl -d` sends.
     let form = "content-type: application/x-www-form-urlencoded";
     let answer = site.call("POST /v1/events", form, r#"{"kind":"flight","wind":{"gust":41}}"#).await;
     let delivery = soon(client.next()).await.unwrap();

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 const RULES: &str = "[[access.rule]]\nname = 'ann'\nwho = ['user:ann']\npublish = 'n < 10'\nsubscribe = 'n > 0'\n";
 
-/// With a user ann, who has a token, and others who have none.
+/// Starts a gateway with the user ann that also serves anonymous clients.
 async fn site(rules: &Arc<Mutex<String>>) -> Site {
     let rules = Arc::clone(rules);
     let read = move || AccessRules::from_toml(&rules.lock().unwrap()).map_err(|error| error.to_string());

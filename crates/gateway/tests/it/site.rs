@@ -1,4 +1,4 @@
-//! A broker with a gateway, and a client of HTTP.
+//! The test fixture: a broker with a gateway, and an HTTP client.
 
 use enroute_gateway::{Behalf, Gateway, GatewayConfig};
 use enroute_node::{Node, NodeBuilder};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 
-/// Longer than anything here takes; a test that waits for it has failed.
+/// Far longer than any step takes. Reaching it fails the test.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 pub(crate) struct Site {
@@ -20,7 +20,7 @@ pub(crate) struct Site {
     pub(crate) gateway: Gateway,
 }
 
-/// An answer that has come whole.
+/// A complete response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -33,12 +33,12 @@ impl Site {
         Site::with("").await
     }
 
-    /// One that speaks MQTT, too.
+    /// Starts a gateway that also serves MQTT.
     pub(crate) async fn mqtt(settings: &str) -> Site {
         Site::with(&format!("mqtt = '127.0.0.1:0'\n{settings}")).await
     }
 
-    /// With settings of the gateway.
+    /// Starts a gateway with these TOML settings.
     pub(crate) async fn with(settings: &str) -> Site {
         Site::of(Node::builder(), settings).await
     }
@@ -61,7 +61,7 @@ impl Site {
         Site { gateway: Gateway::start(config, connect).await.unwrap(), node }
     }
 
-    /// Asks, and gives the answer as soon as it begins.
+    /// Sends a request and returns as soon as the response headers arrive.
     pub(crate) async fn ask(&self, request: Request<Full<Bytes>>) -> Response<Incoming> {
         let stream = TcpStream::connect(self.gateway.address()).await.unwrap();
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.unwrap();
@@ -69,7 +69,7 @@ impl Site {
         soon(sender.send_request(request)).await.unwrap()
     }
 
-    /// `GET /path` or `POST /path`, with headers a line each and a body.
+    /// Sends `GET /path` or `POST /path`, with one header per line of `headers`.
     pub(crate) async fn call(&self, line: &str, headers: &str, body: impl Into<Bytes>) -> Answer {
         Answer::of(self.ask(self.request(line, headers, body)).await).await
     }
@@ -99,7 +99,7 @@ impl Answer {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// A problem as RFC 9457 has it; its kind.
+    /// Checks that the response is an RFC 9457 problem, and returns its kind.
     pub(crate) fn problem(&self) -> String {
         let problem = self.json();
         assert_eq!(self.headers["content-type"], "application/problem+json", "{self:?}");
@@ -109,7 +109,7 @@ impl Answer {
     }
 }
 
-/// An answer that comes line by line.
+/// A streaming response, read line by line.
 pub(crate) struct Stream {
     pub(crate) head: hyper::http::response::Parts,
     body: Incoming,
@@ -126,7 +126,7 @@ impl Stream {
         Stream { head, body, read: Vec::new() }
     }
 
-    /// The next line; none at the end.
+    /// Returns the next line, or `None` at the end.
     pub(crate) async fn line(&mut self) -> Option<String> {
         loop {
             if let Some(end) = self.read.iter().position(|&byte| byte == b'\n') {
@@ -143,7 +143,7 @@ impl Stream {
     }
 }
 
-/// Waits for what has to come.
+/// Awaits a future, and fails the test after the deadline.
 pub(crate) async fn soon<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(DEADLINE, work).await.expect("it does not come")
 }

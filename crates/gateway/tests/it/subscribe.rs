@@ -14,7 +14,7 @@ async fn a_stream_has_what_its_filters_match() {
     let client = site.node.client().await.unwrap();
     let mut stream = Stream::open(&site, "/v1/events?filter=n%20%3E%201&filter=n%20=%20:n&:n:=3&count=3", "").await;
     assert_eq!(stream.head.headers["content-type"], "application/x-ndjson");
-    // The answer has begun: nothing from here on is missed.
+    // Once the response has started, no later event is missed.
     for n in 1..=3 {
         client.publish(event(n)).await.unwrap();
     }
@@ -72,7 +72,7 @@ async fn a_slow_reader_is_told_what_it_has_lost_and_holds_up_nobody() {
     let site = Site::of(Node::builder().config(config), "").await;
     let mut stream = Stream::open(&site, "/v1/events?filter=TRUE", "").await;
     let client = site.node.client().await.unwrap();
-    // More than all buffers between here and there hold.
+    // More than all buffers along the way can hold.
     let (large, many) = (vec![b'x'; 500_000], 100);
     for n in 0..many {
         let event = Event::builder().attribute("n", n).payload(large.clone()).build().unwrap();
@@ -111,7 +111,7 @@ async fn what_is_wrong_with_a_filter_is_told() {
 #[tokio::test]
 async fn a_browser_that_comes_back_goes_on_behind_the_last_event() {
     let data = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("resume");
-    // What an earlier run has left, if there was one.
+    // Remove the data of an earlier run.
     let _ = std::fs::remove_dir_all(&data);
     let site = Site::of(Node::builder().data_dir(&data), "").await;
     let path = "/v1/events?filter=n%20%3E%201&filter=n%20%3E%203";

@@ -1,4 +1,4 @@
-//! A client of MQTT that sends exactly what a test says, and shows exactly what comes.
+//! A low-level MQTT client that gives tests full control over each packet.
 
 use crate::site::{Site, soon};
 use bytes::BytesMut;
@@ -22,7 +22,7 @@ pub(super) fn id(id: u16) -> NonZeroU16 {
     NonZeroU16::new(id).unwrap()
 }
 
-/// A message as tests write it.
+/// Creates a message with default properties.
 pub(crate) fn message(topic: &str, payload: &str, qos: QoS) -> Publish {
     let packet_id = (qos > QoS::AtMostOnce).then_some(id(1));
     let (topic, payload) = (topic.into(), payload.to_owned().into());
@@ -40,7 +40,7 @@ impl Client {
         Client { stream, codec: Codec::default(), read: BytesMut::new() }
     }
 
-    /// Connects, and gives the answer too.
+    /// Connects, and also returns the CONNACK.
     pub(crate) async fn connect(site: &Site, connect: Connect) -> (Client, ConnectAck) {
         let mut client = Client::open(site).await;
         client.send(connect).await;
@@ -50,7 +50,7 @@ impl Client {
         }
     }
 
-    /// A client that leaves nothing behind.
+    /// Connects with a clean session.
     pub(crate) async fn new(site: &Site, name: &str) -> Client {
         Client::connect(site, Connect { clean_start: true, ..Connect::default() }.client_id(name.to_owned())).await.0
     }
@@ -65,7 +65,7 @@ impl Client {
         self.stream.write_all(bytes).await.unwrap();
     }
 
-    /// The next packet; panics if the connection ends.
+    /// Returns the next packet. Panics if the connection ends.
     pub(crate) async fn next(&mut self) -> Packet {
         self.next_or_end().await.expect("the connection has ended")
     }
@@ -81,7 +81,7 @@ impl Client {
         }
     }
 
-    /// The next packet, which has to be a message.
+    /// Returns the next packet, which must be a PUBLISH.
     pub(super) async fn message(&mut self) -> Publish {
         match self.next().await {
             Packet::Publish(publish) => *publish,
@@ -89,12 +89,12 @@ impl Client {
         }
     }
 
-    /// Subscribes; the answer as numbers.
+    /// Subscribes and returns the reason codes.
     pub(super) async fn subscribe(&mut self, pattern: &str, options: SubscriptionOptions) -> Vec<u8> {
         self.subscribe_where(pattern, options, &[]).await.0
     }
 
-    /// With filters as user properties; with what the answer explains.
+    /// Subscribes with `$where` filters. Returns the reason codes and the reason string.
     pub(super) async fn subscribe_where(
         &mut self,
         pattern: &str,

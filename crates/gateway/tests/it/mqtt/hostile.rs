@@ -1,4 +1,4 @@
-//! Whatever bytes come, nothing panics, and others notice nothing.
+//! Malformed packets cause no panic and do not affect other clients.
 
 use super::client::{Client, message, with_qos};
 use crate::site::Site;
@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_util::codec::Encoder;
 
-/// Packets that make sense, one after the other.
+/// Returns a valid sequence of encoded packets.
 fn packets() -> Vec<Vec<u8>> {
     let subscribe = Subscribe {
         packet_id: super::client::id(1),
@@ -39,7 +39,7 @@ fn packets() -> Vec<Vec<u8>> {
     packets.into_iter().map(encode).collect()
 }
 
-/// Some of them with some bytes changed, left out or put in.
+/// Concatenates random packets and corrupts some of their bytes.
 fn nonsense(random: &mut SmallRng, packets: &[Vec<u8>]) -> Vec<u8> {
     let mut bytes = if random.random_bool(0.8) { packets[0].clone() } else { Vec::new() };
     for _ in 0..random.random_range(0..5) {
@@ -66,7 +66,7 @@ async fn nonsense_disturbs_nobody() {
     for seed in 0..1_000 {
         let bytes = nonsense(&mut SmallRng::seed_from_u64(seed), &packets);
         let mut stream = TcpStream::connect(site.gateway.mqtt_address().unwrap()).await.unwrap();
-        // Who is cut off early cannot send all.
+        // The write may fail if the client is disconnected early.
         let _ = stream.write_all(&bytes).await;
         let _ = stream.shutdown().await;
         let _ = crate::site::soon(stream.read_to_end(&mut Vec::new())).await;
@@ -90,7 +90,7 @@ async fn what_a_header_claims_is_not_believed() {
     assert!(matches!(known.next().await, Packet::Disconnect(over) if over.reason_code as u8 == 0x95));
 }
 
-/// What the standard forbids ends the connection, with a reason.
+/// A protocol violation ends the connection with a reason code.
 #[tokio::test]
 async fn what_no_client_may_send_ends_its_connection() {
     let site = Site::mqtt("").await;

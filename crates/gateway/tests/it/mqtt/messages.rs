@@ -1,4 +1,4 @@
-//! What becomes of a message.
+//! Message conversion, QoS and retained messages.
 
 use super::client::{Client, message, with_qos};
 use crate::site::{Site, Stream};

@@ -1,4 +1,4 @@
-//! Clients of MQTT.
+//! Tests with MQTT clients.
 
 pub(crate) mod client;
 mod hostile;

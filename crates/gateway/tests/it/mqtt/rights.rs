@@ -1,4 +1,4 @@
-//! Rights apply to retained messages and persistent sessions too.
+//! Permissions also apply to retained messages and persistent sessions.
 
 use super::client::{Client, id, message, with_qos};
 use crate::site::{Site, Stream};
@@ -8,7 +8,7 @@ use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{Connect, Disconnect, Packet, Subscribe};
 use std::sync::{Arc, Mutex};
 
-/// A broker at which everybody may publish, and subscribe as the mutex says.
+/// Returns a broker that lets everyone publish, and reads the subscribe rule from the mutex.
 fn node(rights: &Arc<Mutex<&'static str>>) -> NodeBuilder {
     let rights = Arc::clone(rights);
     Node::builder().access(move || {

@@ -1,4 +1,4 @@
-//! Clients that come and go.
+//! Persistent sessions, wills and keep-alive.
 
 use super::client::{Client, message, with_qos};
 use crate::site::Site;
@@ -10,13 +10,13 @@ fn connect(client: &str, clean_start: bool, session_expiry_interval_secs: u32) -
     Connect { clean_start, session_expiry_interval_secs, ..Connect::default() }.client_id(client.to_owned())
 }
 
-/// What is published while a client is away waits for it.
+/// Checks that messages published while a client is disconnected are delivered when it resumes.
 async fn comes_back(site: &Site) {
     let (mut away, ack) = Client::connect(site, connect("a", true, 100)).await;
     assert!(!ack.session_present);
     away.subscribe("a/+", with_qos(QoS::AtLeastOnce)).await;
     away.send(message("a/0", "0", QoS::AtLeastOnce)).await;
-    // The message and its acknowledgement; it is not acknowledged in turn.
+    // The PUBLISH and the PUBACK arrive in either order. The PUBLISH is left unacknowledged.
     let packets = [away.next().await, away.next().await];
     assert!(packets.iter().any(|packet| matches!(packet, Packet::Publish(_))), "{packets:?}");
     away.send(Packet::Disconnect(Disconnect::default())).await;

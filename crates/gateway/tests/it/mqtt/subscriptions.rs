@@ -1,4 +1,4 @@
-//! What a client may ask for, and what comes.
+//! Subscription filters, options and permissions.
 
 use super::client::{Client, id, message, with_qos};
 use crate::site::Site;
@@ -25,7 +25,7 @@ async fn a_filter_beside_the_topic_says_more() {
     }
 }
 
-/// Clients find whom a message is for by that number.
+/// Clients dispatch messages by their subscription identifier.
 #[tokio::test]
 async fn a_message_comes_again_for_each_number_that_the_client_has_given_and_for_views() {
     let site = Site::mqtt("[[views]]\ntopic = 'hot'\nfilter = 'value > 30'").await;

@@ -1,4 +1,4 @@
-//! MQTT in WebSocket, and in TLS.
+//! MQTT over WebSocket and TLS.
 
 use super::client::{Client, message, with_qos};
 use crate::site::{Site, soon};
