@@ -1,7 +1,7 @@
 //! Authentication and authorisation of the gateway's users.
 
 use crate::config::{GatewayConfig, User};
-use crate::parameters::Parameters;
+use crate::http::Parameters;
 use crate::problem::Problem;
 use crate::token::{self, TokenHash};
 use axum::extract::{FromRequestParts, Request};

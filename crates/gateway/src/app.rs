@@ -1,8 +1,8 @@
 //! State shared by all requests and connections.
 
 use crate::access::{Behalf, Caller};
-use crate::observer::Observer;
 use crate::problem::Problem;
+use crate::status::Observer;
 use axum::http::StatusCode;
 use enroute_session::{Client, ClientError, Options};
 use std::collections::HashMap;

@@ -42,46 +42,19 @@
 
 mod access;
 mod app;
-mod batch;
-mod cloud_events;
 mod config;
-mod deliveries;
-mod explain;
-mod filters;
-mod guard;
-mod health;
-mod metrics;
+mod http;
 mod mqtt;
-mod observer;
-mod page;
-mod parameters;
 mod payload;
 mod policy;
 mod problem;
-mod publish;
-mod records;
-mod routes;
 mod server;
-mod source;
-mod subscribe;
-mod text;
+mod status;
 mod tls;
 mod token;
 mod topics;
-mod trace;
-
-use axum::http::header::CONTENT_TYPE;
-use axum::response::{IntoResponse, Response};
-use serde::Serialize;
 
 pub use access::Behalf;
 pub use config::{DEFAULT_ADDRESS, DEFAULT_MQTT_ADDRESS, GatewayConfig, User, View, parse_address, parse_mqtt_address};
 pub use server::{Gateway, GatewayError};
 pub use token::{TokenHash, new_token};
-
-/// Returns a JSON response, with a trailing line break for terminals.
-fn json(value: &impl Serialize) -> Response {
-    // Plain structs under string keys always serialise.
-    let text = serde_json::to_string(value).unwrap_or_default();
-    ([(CONTENT_TYPE, "application/json")], text + "\n").into_response()
-}

@@ -1,31 +1,12 @@
 //! Builds events from opaque payloads, extracting attributes from JSON objects and short texts.
 
 use crate::problem::Problem;
-use crate::records::discard;
-use axum::body::{Body, Bytes};
-use axum::http::StatusCode;
-use enroute_filter::{Event, EventBuilder, JsonEvents, JsonReader, Limit, Value};
-use http_body_util::BodyExt;
+use bytes::Bytes;
+use enroute_filter::{Event, EventBuilder, JsonEvents, JsonReader, Value};
 use std::collections::HashSet;
 
 /// Maximum length of a text payload that becomes the attribute `value`.
 const SHORT: usize = 256;
-
-/// Reads a whole body, up to the payload limit.
-pub(crate) async fn read(mut body: Body) -> Result<Bytes, Problem> {
-    let most = Limit::Payload.default_maximum();
-    let mut read = Vec::new();
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| Problem::bad("body", format!("cannot read the body: {error}")))?;
-        read.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
-        if read.len() > most {
-            discard(body).await;
-            let detail = format!("the body exceeds the payload limit of {most} bytes");
-            return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "limit_payload", detail).with("limit", most));
-        }
-    }
-    Ok(read.into())
-}
 
 /// Builds an event from attributes and a payload. The fields of a JSON object payload become attributes too, as
 /// `payload.NAME` if the name is taken. Any other short payload becomes the attribute `value`. If the fields exceed a

@@ -5,7 +5,6 @@ use crate::app::{App, Connect};
 use crate::config::{DEFAULT_ADDRESS, GatewayConfig, check_users};
 use crate::mqtt::Mqtt;
 use crate::policy::SharedPolicy;
-use crate::routes;
 use crate::tls::{Bytestream, Tls};
 use axum::{Extension, Router};
 use enroute_session::{Client, ClientError, Options};
@@ -136,7 +135,7 @@ impl Gateway {
             });
         }
         if let Some(listener) = http {
-            let router = routes::router(app, policy).layer(Extension(service));
+            let router = crate::http::router(app, policy).layer(Extension(service));
             let stopping = gateway.stopping.clone();
             gateway.accept(listener, CONNECTIONS, move |stream, address, place| {
                 // Attach the client's address to each request.

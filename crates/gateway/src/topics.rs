@@ -1,39 +1,11 @@
 //! MQTT-style topics: levels separated by slashes, each of which becomes an attribute.
 
-use crate::access::Caller;
-use crate::app::App;
-use crate::batch::Batch;
-use crate::parameters::Parameters;
-use crate::payload;
 use crate::problem::Problem;
-use crate::publish::mode;
-use axum::body::Body;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
-use axum::response::Response;
 use enroute_filter::{Event, Filter, Value, ValueRef};
 use std::sync::LazyLock;
 
 /// Maximum levels in a topic.
 pub(crate) const LEVELS: usize = 32;
-
-/// `POST /v1/topics/a/b`: publishes any body under a topic.
-pub(crate) async fn publish(
-    State(app): State<App>,
-    caller: Caller,
-    topic: Result<Path<String>, PathRejection>,
-    parameters: Parameters,
-    body: Body,
-) -> Result<Response, Problem> {
-    let Path(topic) = topic.map_err(|error| Problem::bad("topic", error.body_text()))?;
-    parameters.only(&["reliable", "durable"])?;
-    let seat = app.seat(&caller).await.map_err(|error| Problem::from(&error))?;
-    let mut batch = Batch::new(&seat.publisher, caller, mode(&parameters)?);
-    let attributes = attributes(&topic)?;
-    let event = payload::event(attributes, payload::read(body).await?)?;
-    let added = batch.add(1, event).await;
-    batch.finish(added).await
-}
 
 /// Returns the attributes for a topic: `topic` itself, and one per level.
 pub(crate) fn attributes(topic: &str) -> Result<Vec<(String, Value)>, Problem> {
@@ -103,6 +75,7 @@ fn too_deep() -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::payload;
     use axum::body::Bytes;
 
     /// Reference implementation of section 4.7 of MQTT 5.

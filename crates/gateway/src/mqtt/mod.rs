@@ -14,22 +14,22 @@
 //! | `retained.rs` | the retained message of each topic |
 //! | `service.rs` | state shared by all connections |
 
-mod connecting;
 mod connection;
+mod consumer;
 mod incoming;
+mod lifecycle;
 mod losses;
 mod message;
 mod outgoing;
 mod packet;
 mod refusals;
+mod registry;
 mod retained;
 mod service;
 mod session;
-mod sessions;
-mod socket;
-mod stored;
-mod subscribing;
+mod subscribe;
 mod subscription;
+mod websocket;
 mod wire;
 
 use crate::app::App;
@@ -46,7 +46,7 @@ use wire::Wire;
 #[derive(Clone)]
 pub(crate) struct Mqtt(Arc<Service>);
 
-pub(crate) use socket::upgrade;
+pub(crate) use websocket::upgrade;
 
 impl Mqtt {
     pub(crate) async fn start(app: App, policy: SharedPolicy) -> Result<Mqtt, ClientError> {
@@ -70,6 +70,6 @@ impl Mqtt {
         from: IpAddr,
         place: OwnedSemaphorePermit,
     ) {
-        connecting::serve(Arc::clone(&self.0), Wire::new(stream, place), from).await;
+        lifecycle::serve(Arc::clone(&self.0), Wire::new(stream, place), from).await;
     }
 }

@@ -1,9 +1,9 @@
 //! The state of an MQTT session, which can outlast its connection.
 
+use super::consumer::Stored;
 use super::message;
 use super::outgoing::{Origin, Outgoing};
 use super::packet::{Publish, QoS};
-use super::stored::Stored;
 use super::subscription::{Subscription, Subscriptions};
 use enroute_filter::{Event, Filter, Limits};
 use enroute_session::{Client, Delivery};

@@ -1,7 +1,7 @@
 //! A client's subscriptions, translated to filters.
 
+use super::consumer::{Place, Stored};
 use super::packet::{SubscribeAckReason, SubscriptionOptions};
-use super::stored::{Place, Stored};
 use crate::access::Caller;
 use crate::config::View;
 use crate::problem::Problem;

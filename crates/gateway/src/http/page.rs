@@ -9,29 +9,29 @@ use data_encoding::BASE64;
 use sha2::{Digest, Sha256};
 use std::sync::LazyLock;
 
-const STYLE: &str = include_str!("../page/style.css");
+const STYLE: &str = include_str!("../../page/style.css");
 /// The files form one module. Functions are hoisted, but a constant must precede its use.
 const SCRIPT: &str = concat!(
-    include_str!("../page/dom.js"),
-    include_str!("../page/words.js"),
-    include_str!("../page/meters.js"),
-    include_str!("../page/ask.js"),
-    include_str!("../page/network.js"),
-    include_str!("../page/trouble.js"),
-    include_str!("../page/rates.js"),
-    include_str!("../page/places.js"),
-    include_str!("../page/labels.js"),
-    include_str!("../page/map.js"),
-    include_str!("../page/chosen.js"),
-    include_str!("../page/covering.js"),
-    include_str!("../page/filter.js"),
-    include_str!("../page/trace.js"),
-    include_str!("../page/tables.js"),
-    include_str!("../page/main.js"),
+    include_str!("../../page/dom.js"),
+    include_str!("../../page/words.js"),
+    include_str!("../../page/meters.js"),
+    include_str!("../../page/ask.js"),
+    include_str!("../../page/network.js"),
+    include_str!("../../page/trouble.js"),
+    include_str!("../../page/rates.js"),
+    include_str!("../../page/places.js"),
+    include_str!("../../page/labels.js"),
+    include_str!("../../page/map.js"),
+    include_str!("../../page/chosen.js"),
+    include_str!("../../page/covering.js"),
+    include_str!("../../page/filter.js"),
+    include_str!("../../page/trace.js"),
+    include_str!("../../page/tables.js"),
+    include_str!("../../page/main.js"),
 );
 
 static PAGE: LazyLock<String> =
-    LazyLock::new(|| include_str!("../page/page.html").replace("{{STYLE}}", STYLE).replace("{{SCRIPT}}", SCRIPT));
+    LazyLock::new(|| include_str!("../../page/page.html").replace("{{STYLE}}", STYLE).replace("{{SCRIPT}}", SCRIPT));
 
 /// The Content Security Policy allows only this script and style, and requests to this gateway. Even if a user-chosen
 /// name were injected into the page, it could not run.

@@ -2,12 +2,12 @@
 //! Other packets are processed meanwhile.
 
 use super::connection::{Connection, End};
+use super::consumer::{Place, Stored, Taking};
 use super::packet::{
     Malformed, Packet, QoS, Reason, RetainHandling, Subscribe, SubscribeAck, SubscribeAckReason, Unsubscribe,
     UnsubscribeAck, UnsubscribeAckReason,
 };
 use super::session::{assured, unassured};
-use super::stored::{Place, Stored, Taking};
 use super::subscription::{Refused, SHARED, Subscription, Wanted, filters};
 use enroute_filter::Filter;
 use enroute_protocol::{Refusal, RejectionKind};

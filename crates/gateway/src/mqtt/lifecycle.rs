@@ -5,10 +5,10 @@ use super::incoming::{ALIASES, Incoming, RECEIVE_MAXIMUM};
 use super::packet::{
     Connect, ConnectAck, ConnectAckReason, Disconnect, LONGEST, Malformed, Packet, Publish, Reason, will_to_publish,
 };
+use super::registry::{Claim, Key};
 use super::service::Service;
 use super::session::Session;
-use super::sessions::{Claim, Key};
-use super::subscribing::place;
+use super::subscribe::place;
 use super::wire::Wire;
 use crate::access::Caller;
 use enroute_filter::Filter;

@@ -1,19 +1,27 @@
-//! `POST /v1/events`: publishes JSON objects, and CloudEvents in binary, structured or batch mode.
+//! Publishing: JSON objects and CloudEvents at `POST /v1/events`, and any body at `POST /v1/topics/…`.
+
+mod batch;
+mod charset;
+mod cloud_events;
+mod records;
+
+pub(super) use records::discard;
 
 use crate::access::Caller;
 use crate::app::App;
-use crate::batch::Batch;
-use crate::cloud_events;
-use crate::parameters::Parameters;
-use crate::payload;
+use crate::http::parameters::Parameters;
 use crate::problem::Problem;
-use crate::records::{Record, Records};
-use axum::body::Body;
-use axum::extract::State;
-use axum::http::HeaderMap;
+use crate::{payload, topics};
+use axum::body::{Body, Bytes};
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use enroute_filter::{Event, JsonEvents, JsonReader, Limits};
+use batch::Batch;
+use enroute_filter::{Event, JsonEvents, JsonReader, Limit, Limits};
 use enroute_session::Mode;
+use http_body_util::BodyExt;
+use records::{Record, Records};
 
 /// The format of the objects in a request body.
 enum Reader {
@@ -32,7 +40,7 @@ pub(crate) async fn publish(
     let mut batch = Batch::new(&seat.publisher, caller, mode(&parameters)?);
     if cloud_events::is_in_headers(&headers) {
         parameters.only(&["reliable", "durable"])?;
-        let event = cloud_events::from_headers(&headers, payload::read(body).await?)?;
+        let event = cloud_events::from_headers(&headers, read_body(body).await?)?;
         let added = batch.add(1, event).await;
         return batch.finish(added).await;
     }
@@ -46,6 +54,40 @@ pub(crate) async fn publish(
     answer
 }
 
+/// `POST /v1/topics/a/b`: publishes any body under a topic.
+pub(crate) async fn publish_to_topic(
+    State(app): State<App>,
+    caller: Caller,
+    topic: Result<Path<String>, PathRejection>,
+    parameters: Parameters,
+    body: Body,
+) -> Result<Response, Problem> {
+    let Path(topic) = topic.map_err(|error| Problem::bad("topic", error.body_text()))?;
+    parameters.only(&["reliable", "durable"])?;
+    let seat = app.seat(&caller).await.map_err(|error| Problem::from(&error))?;
+    let mut batch = Batch::new(&seat.publisher, caller, mode(&parameters)?);
+    let attributes = topics::attributes(&topic)?;
+    let event = payload::event(attributes, read_body(body).await?)?;
+    let added = batch.add(1, event).await;
+    batch.finish(added).await
+}
+
+/// Reads a whole body, up to the payload limit.
+async fn read_body(mut body: Body) -> Result<Bytes, Problem> {
+    let most = Limit::Payload.default_maximum();
+    let mut read = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| Problem::bad("body", format!("cannot read the body: {error}")))?;
+        read.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
+        if read.len() > most {
+            discard(body).await;
+            let detail = format!("the body exceeds the payload limit of {most} bytes");
+            return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "limit_payload", detail).with("limit", most));
+        }
+    }
+    Ok(read.into())
+}
+
 fn json_reader(parameters: &Parameters) -> Result<JsonEvents, Problem> {
     let times = parameters.all("time").map(str::to_owned).collect();
     Ok(JsonEvents::new(JsonReader { times, strict: parameters.flag("strict")?, ..JsonReader::default() }))
@@ -57,7 +99,7 @@ pub(crate) fn read_event(parameters: &Parameters, json: &str) -> Result<Event, P
 }
 
 /// Returns the delivery guarantee that a request asks for.
-pub(crate) fn mode(parameters: &Parameters) -> Result<Mode, Problem> {
+fn mode(parameters: &Parameters) -> Result<Mode, Problem> {
     Ok(match (parameters.flag("durable")?, parameters.flag("reliable")?) {
         (true, _) => Mode::Durable,
         (false, true) => Mode::Reliable,

@@ -1,7 +1,7 @@
 //! The response body of a subscription: events, and notices about losses and gaps.
 
+use super::source::{Past, Source};
 use crate::access::{Caller, REVOKED, ended_by_rules};
-use crate::source::{Past, Source};
 use crate::topics;
 use data_encoding::BASE64;
 use enroute_filter::Event;

@@ -1,19 +1,22 @@
 //! `GET /v1/events`: streams the events that match the request's filters.
 
+mod deliveries;
+mod source;
+
 use crate::access::Caller;
 use crate::app::App;
-use crate::deliveries::{Deliveries, Form};
-use crate::filters::Values;
-use crate::parameters::Parameters;
+use crate::http::filters::Values;
+use crate::http::parameters::Parameters;
 use crate::problem::Problem;
-use crate::source::{Past, Source};
 use crate::topics;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, USER_AGENT};
 use axum::http::{HeaderMap, HeaderName};
 use axum::response::{IntoResponse, Response};
+use deliveries::{Deliveries, Form};
 use enroute_filter::{Filter, Limits};
+use source::{Past, Source};
 
 /// The value "no" disables response buffering in nginx.
 const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");

@@ -1,10 +1,10 @@
 //! `GET /v1/explain`: describes a filter, and optionally tests an event against it.
 
-use crate::filters::{Values, wrong};
-use crate::json;
-use crate::parameters::Parameters;
+use crate::http::filters::{Values, wrong};
+use crate::http::json;
+use crate::http::parameters::Parameters;
+use crate::http::publish::read_event;
 use crate::problem::Problem;
-use crate::publish::read_event;
 use axum::response::Response;
 use enroute_filter::{Explanation, Filter, Limits};
 use serde::Serialize;

@@ -5,10 +5,10 @@
 //! machine after its page has loaded (DNS rebinding), which the browser treats as the same origin. Requests without a
 //! token must therefore use a host name that the gateway knows.
 
+use super::publish::discard;
 use crate::access::Caller;
 use crate::policy::{Policy, SharedPolicy};
 use crate::problem::Problem;
-use crate::records::discard;
 use axum::extract::{Request, State};
 use axum::http::header::{self, HeaderName};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};

@@ -1,7 +1,7 @@
 //! Splits a request body into JSON objects: one per line, spanning several lines, in an array, or concatenated.
 
+use super::charset::Text;
 use crate::problem::Problem;
-use crate::text::Text;
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
 use enroute_filter::JsonScanner;

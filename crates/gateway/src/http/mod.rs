@@ -1,16 +1,29 @@
 //! The HTTP API: its routes and their handlers.
 
+mod explain;
+mod filters;
+mod guard;
+mod health;
+mod metrics;
+mod page;
+mod parameters;
+mod publish;
+mod subscribe;
+mod trace;
+
+pub(crate) use parameters::Parameters;
+
 use crate::app::App;
-use crate::guard;
+use crate::mqtt;
 use crate::policy::SharedPolicy;
 use crate::problem::Problem;
-use crate::{explain, health, metrics, mqtt, page, publish, subscribe, topics, trace};
 use axum::Router;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode, Uri};
 use axum::middleware;
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get, post};
+use serde::Serialize;
 
 /// Paths with their handlers.
 type Routes = Vec<(&'static str, MethodRouter<App>)>;
@@ -18,7 +31,7 @@ type Routes = Vec<(&'static str, MethodRouter<App>)>;
 fn routes() -> Routes {
     vec![
         ("/v1/events", get(subscribe::subscribe).post(publish::publish)),
-        ("/v1/topics/{*topic}", post(topics::publish)),
+        ("/v1/topics/{*topic}", post(publish::publish_to_topic)),
         ("/v1/explain", get(explain::explain)),
         ("/v1/trace", get(trace::trace)),
         ("/mqtt", get(mqtt::upgrade)),
@@ -52,7 +65,7 @@ fn paths() -> Vec<String> {
 
 /// Serves the OpenAPI description. A test compares it with the routes.
 async fn describe() -> impl IntoResponse {
-    ([(CONTENT_TYPE, "application/json")], include_str!("openapi.json"))
+    ([(CONTENT_TYPE, "application/json")], include_str!("../openapi.json"))
 }
 
 async fn nothing(uri: Uri) -> Problem {
@@ -66,6 +79,13 @@ async fn no_such_method(method: Method, uri: Uri) -> Problem {
     Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method", detail).cure("the Allow header lists the supported methods")
 }
 
+/// Returns a JSON response, with a trailing line break for terminals.
+fn json(value: &impl Serialize) -> Response {
+    // Plain structs under string keys always serialise.
+    let text = serde_json::to_string(value).unwrap_or_default();
+    ([(CONTENT_TYPE, "application/json")], text + "\n").into_response()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -73,7 +93,7 @@ mod tests {
 
     #[test]
     fn every_path_is_described_and_no_other() {
-        let description: Value = serde_json::from_str(include_str!("openapi.json")).unwrap();
+        let description: Value = serde_json::from_str(include_str!("../openapi.json")).unwrap();
         let described = description["paths"].as_object().unwrap().keys().cloned();
         let mut there = paths();
         there.sort_unstable();

@@ -1,6 +1,6 @@
 //! Subscriptions whose events are acknowledged at the broker: durable ones for persistent sessions, and shared ones.
 
-use super::sessions::Key;
+use super::registry::Key;
 use data_encoding::HEXLOWER;
 use enroute_protocol::EventId;
 use enroute_session::{Client, Delivery, DurableSubscription, Job, Member};

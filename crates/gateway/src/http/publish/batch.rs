@@ -1,8 +1,9 @@
 //! Publishes the events of one request and collects their receipts.
 
 use crate::access::Caller;
+use crate::http::json;
 use crate::problem::Problem;
-use crate::{json, topics};
+use crate::topics;
 use axum::response::Response;
 use enroute_filter::Event;
 use enroute_protocol::Receipt;

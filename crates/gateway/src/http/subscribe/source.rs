@@ -1,6 +1,6 @@
 //! The source of a stream's events: live subscriptions, or a replay that continues live.
 
-use crate::parameters::Parameters;
+use crate::http::parameters::Parameters;
 use crate::problem::Problem;
 use axum::http::HeaderMap;
 use enroute_filter::{Filter, Limits};

@@ -1,6 +1,6 @@
 //! Filters in requests: `?filter=owner = :owner&:owner=ann`.
 
-use crate::parameters::Parameters;
+use crate::http::parameters::Parameters;
 use crate::problem::Problem;
 use enroute_filter::{Explanation, Filter, Limits, ParseError, Value};
 

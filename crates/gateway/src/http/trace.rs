@@ -2,10 +2,10 @@
 
 use crate::access::Caller;
 use crate::app::App;
-use crate::json;
-use crate::parameters::Parameters;
+use crate::http::json;
+use crate::http::parameters::Parameters;
+use crate::http::publish::read_event;
 use crate::problem::Problem;
-use crate::publish::read_event;
 use axum::extract::State;
 use axum::response::Response;
 
