@@ -182,7 +182,7 @@ impl Caller {
     /// Narrows a filter to the events that the caller may receive.
     pub(crate) fn subscribes(&self, filter: Filter) -> Result<Filter, Problem> {
         match self.user.as_ref().and_then(|user| user.subscribe.as_ref()) {
-            Some(right) => right.and(&filter, &Limits::default()).map_err(|excess| Problem::from(&excess)),
+            Some(right) => right.and(&filter, &Limits::default()).map_err(Problem::from),
             None => Ok(filter),
         }
     }

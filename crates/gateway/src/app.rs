@@ -107,7 +107,7 @@ impl App {
         })?;
         let options =
             Options { delivery_window: WINDOW, software: software(&format!("{caller} {agent}")), ..Options::default() };
-        let client = (self.0.connect)(caller.behalf(), options).await.map_err(|error| Problem::from(&error))?;
+        let client = (self.0.connect)(caller.behalf(), options).await?;
         Ok((client, place))
     }
 }

@@ -24,7 +24,7 @@ pub(crate) fn event(attributes: Vec<(String, Value)>, payload: Bytes) -> Result<
         }
     }
     let plain = with(Event::builder().payload(payload), &attributes);
-    with(plain.clone(), &fields).build().or_else(|_| plain.build()).map_err(|error| Problem::from(&error))
+    with(plain.clone(), &fields).build().or_else(|_| plain.build()).map_err(Problem::from)
 }
 
 /// Returns whether a name is reserved for topic levels and MQTT metadata.

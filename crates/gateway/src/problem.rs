@@ -69,26 +69,24 @@ impl IntoResponse for Problem {
 }
 
 /// The message names the exceeded limit.
-impl From<&LimitExceeded> for Problem {
-    fn from(excess: &LimitExceeded) -> Problem {
+impl From<LimitExceeded> for Problem {
+    fn from(excess: LimitExceeded) -> Problem {
         let kind = format!("limit_{}", excess.limit.name());
         Problem::new(StatusCode::PAYLOAD_TOO_LARGE, kind, excess.to_string()).with("limit", excess.maximum)
     }
 }
 
-impl From<&EventError> for Problem {
-    fn from(error: &EventError) -> Problem {
+impl From<EventError> for Problem {
+    fn from(error: EventError) -> Problem {
         match error {
             EventError::Limit(excess) => excess.into(),
-            EventError::DuplicateAttribute(_) | EventError::EmptyName | EventError::Malformed(_) => {
-                Problem::bad("event", error.to_string())
-            }
+            _ => Problem::bad("event", error.to_string()),
         }
     }
 }
 
-impl From<&JsonError> for Problem {
-    fn from(error: &JsonError) -> Problem {
+impl From<JsonError> for Problem {
+    fn from(error: JsonError) -> Problem {
         match error {
             JsonError::Limit(excess) => excess.into(),
             _ => Problem::bad(&error.name(), error.to_string()),
@@ -97,15 +95,15 @@ impl From<&JsonError> for Problem {
 }
 
 /// `span` is the byte range of the error in the filter's text.
-impl From<&ParseError> for Problem {
-    fn from(error: &ParseError) -> Problem {
+impl From<ParseError> for Problem {
+    fn from(error: ParseError) -> Problem {
         Problem::bad(&error.kind.name(), error.message()).with("span", vec![error.span.start, error.span.end])
     }
 }
 
-impl From<&ClientError> for Problem {
-    fn from(error: &ClientError) -> Problem {
-        let (status, kind) = match error {
+impl From<ClientError> for Problem {
+    fn from(error: ClientError) -> Problem {
+        let (status, kind) = match &error {
             ClientError::Refused(refusal) => refused(refusal),
             ClientError::Unsendable(_) => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
             ClientError::HelloRefused(_) => (StatusCode::SERVICE_UNAVAILABLE, "broker_refuses"),

@@ -250,7 +250,7 @@ async fn accept(listener: TcpListener, most: usize, serve: impl Fn(TcpStream, Ip
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(PAUSE).await; // sleep: the system has no room, and would say so again at once
+                tokio::time::sleep(PAUSE).await; // sleep: an immediate retry would fail again
             }
         }
     }

@@ -44,7 +44,7 @@ impl Observer {
         }
         let asked = Instant::now();
         let json = timeout(PATIENCE, self.client.status_json()).await.map_err(|_| busy())?;
-        let json: Arc<str> = json.map_err(|error| Problem::from(&error))?.into();
+        let json: Arc<str> = json?.into();
         *latest = Some(Picture { asked, json: Arc::clone(&json) });
         Ok(json)
     }

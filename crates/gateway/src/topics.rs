@@ -61,7 +61,7 @@ pub(crate) fn filter(pattern: &str) -> Result<Filter, Problem> {
         tests.push(format!("{} IS NULL", level_name(levels.len())));
     }
     let values = names.iter().map(String::as_str).zip(levels.iter().map(|level| Value::from(*level)));
-    Filter::parse_bound(&tests.join(" AND "), values).map_err(|error| Problem::from(&error))
+    Filter::parse_bound(&tests.join(" AND "), values).map_err(Problem::from)
 }
 
 fn level_name(level: usize) -> String {

@@ -47,7 +47,7 @@ pub(crate) async fn explain(parameters: Parameters) -> Result<Response, Problem>
         return Err(Problem::bad("no_filter", "the parameter `filter` is missing").cure("add ?filter=dep_delay >= 60"));
     };
     let explanation = Explanation::of_bound(text, values.iter(), &Limits::default());
-    let explanation = explanation.map_err(|error| wrong(&error, text))?;
+    let explanation = explanation.map_err(|error| wrong(error, text))?;
     let event = parameters.all("event").last().map(|event| read_event(&parameters, event)).transpose()?;
     let filter = values.parse(text)?;
     let is_match = event.map(|event| filter.matches(&event));

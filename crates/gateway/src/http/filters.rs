@@ -21,7 +21,7 @@ impl<'p> Values<'p> {
     }
 
     pub(crate) fn parse(&self, text: &str) -> Result<Filter, Problem> {
-        Filter::parse_bound(text, self.iter()).map_err(|error| wrong(&error, text))
+        Filter::parse_bound(text, self.iter()).map_err(|error| wrong(error, text))
     }
 
     /// Returns the warnings that a filter may match fewer events than intended.
@@ -45,6 +45,6 @@ fn literal(text: &str) -> Option<Value> {
 }
 
 /// Converts a parse error to a problem that includes the filter's text.
-pub(crate) fn wrong(error: &ParseError, text: &str) -> Problem {
+pub(crate) fn wrong(error: ParseError, text: &str) -> Problem {
     Problem::from(error).with("filter", text)
 }

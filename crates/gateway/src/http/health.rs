@@ -31,7 +31,7 @@ pub(crate) async fn is_ready(State(app): State<App>) -> Result<&'static str, Pro
 
 /// `GET /status`: the same report as `enroute status --json`.
 pub(crate) async fn status(State(app): State<App>, caller: Caller) -> Result<impl IntoResponse, Problem> {
-    let seat = app.seat(&caller).await.map_err(|error| Problem::from(&error))?;
+    let seat = app.seat(&caller).await?;
     let json: Arc<str> = seat.observer.status_json().await?;
     Ok(([(CONTENT_TYPE, "application/json")], json.to_string()))
 }

@@ -2,6 +2,7 @@
 
 use crate::access::Caller;
 use crate::app::App;
+use crate::http::header_text;
 use crate::mqtt::Mqtt;
 use crate::problem::Problem;
 use axum::Extension;
@@ -78,16 +79,22 @@ struct Family {
     samples: BTreeMap<String, f64>,
 }
 
+impl Family {
+    fn new(name: &str, help: &'static str, is_counter: bool, samples: impl Into<BTreeMap<String, f64>>) -> Family {
+        Family { name: name.into(), help, is_counter, samples: samples.into() }
+    }
+}
+
 pub(crate) async fn metrics(
     State(app): State<App>,
     Extension(mqtt): Extension<Option<Mqtt>>,
     caller: Caller,
     headers: HeaderMap,
 ) -> Result<impl IntoResponse, Problem> {
-    let seat = app.seat(&caller).await.map_err(|error| Problem::from(&error))?;
+    let seat = app.seat(&caller).await?;
     let mut families = families(&seat.observer.report().await?);
     families.extend(mqtt.map(|mqtt| refused_messages(&mqtt)));
-    let accepted = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
+    let accepted = header_text(&headers, ACCEPT);
     let is_open = accepted.contains("application/openmetrics-text");
     let content_type = match is_open {
         true => "application/openmetrics-text; version=1.0.0; charset=utf-8",
@@ -115,20 +122,14 @@ fn families(report: &StatusReport) -> Vec<Family> {
     families.extend(report.extension.iter().flat_map(|extension| of_durable(&extension.durable)));
     families.extend(of_links(status));
     families.extend(of_groups(status));
-    let software = BTreeMap::from([(label("software", &status.software), 1.0)]);
-    families.push(Family {
-        name: "build_info".into(),
-        help: "The broker's software version and name.",
-        is_counter: false,
-        samples: software,
-    });
+    let software = [(label("software", &status.software), 1.0)];
+    families.push(Family::new("build_info", "The broker's software version and name.", false, software));
     families
 }
 
 /// Returns the series of each neighbour. A neighbour can briefly have two links, which are added up.
 fn of_links(status: &NodeStatus) -> [Family; 4] {
-    let family =
-        |name: &str, help, is_counter| Family { name: name.into(), help, is_counter, samples: BTreeMap::new() };
+    let family = |name, help, is_counter| Family::new(name, help, is_counter, []);
     let mut events = family("link_events", "Events sent and received over a link.", true);
     let mut bytes = family("link_event_bytes", "Bytes of events sent and received over a link.", true);
     let mut waiting = family("link_events_waiting", "Events queued for a link.", false);
@@ -197,12 +198,8 @@ fn of_groups(status: &NodeStatus) -> [Family; 4] {
 }
 
 fn refused_messages(mqtt: &Mqtt) -> Family {
-    Family {
-        name: "refused_messages".into(),
-        help: "MQTT messages not published because they were denied or invalid.",
-        is_counter: true,
-        samples: BTreeMap::from([(String::new(), mqtt.refused_messages() as f64)]),
-    }
+    let help = "MQTT messages not published because they were denied or invalid.";
+    Family::new("refused_messages", help, true, [(String::new(), mqtt.refused_messages() as f64)])
 }
 
 fn label(name: &str, value: &str) -> String {

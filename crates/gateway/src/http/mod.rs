@@ -18,8 +18,8 @@ use crate::mqtt;
 use crate::policy::SharedPolicy;
 use crate::problem::Problem;
 use axum::Router;
-use axum::http::header::CONTENT_TYPE;
-use axum::http::{Method, StatusCode, Uri};
+use axum::http::header::{AsHeaderName, CONTENT_TYPE};
+use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get, post};
@@ -77,6 +77,11 @@ async fn nothing(uri: Uri) -> Problem {
 async fn no_such_method(method: Method, uri: Uri) -> Problem {
     let detail = format!("{} does not support {method}", uri.path());
     Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method", detail).cure("the Allow header lists the supported methods")
+}
+
+/// Returns the value of a header, or an empty string if it is missing or not ASCII.
+fn header_text(headers: &HeaderMap, name: impl AsHeaderName) -> &str {
+    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
 /// Returns a JSON response, with a trailing line break for terminals.

@@ -16,6 +16,6 @@ pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Pa
     };
     let event = read_event(&parameters, event)?;
     // A temporary client, so that the trace does not share a session with publications.
-    let client = app.client(caller.behalf(), "http trace", 1).await.map_err(|error| Problem::from(&error))?;
-    Ok(json(&client.trace(event).await.map_err(|error| Problem::from(&error))?))
+    let client = app.client(caller.behalf(), "http trace", 1).await?;
+    Ok(json(&client.trace(event).await?))
 }

@@ -18,7 +18,6 @@ use std::collections::HashMap;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep_until};
 
 /// Maximum SUBSCRIBE and UNSUBSCRIBE packets awaiting their acknowledgement.
@@ -29,13 +28,13 @@ const ALIASES: u16 = 32;
 const FOR_EVER: Duration = Duration::from_secs(365 * 86_400);
 
 /// A connected client.
-pub(super) struct Connection<S> {
+pub(super) struct Connection {
     /// The client's name in the broker's status and in logs.
     pub(super) software: String,
     pub(super) key: Key,
     /// Whether the session outlasts the connection.
     pub(super) is_kept: bool,
-    pub(super) wire: Wire<S>,
+    pub(super) wire: Wire,
     pub(super) service: Arc<Service>,
     pub(super) caller: Caller,
     pub(super) session: Session,
@@ -72,10 +71,10 @@ impl From<Malformed> for End {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
+impl Connection {
     /// Exchanges packets until the connection ends.
     pub(super) async fn run(&mut self, claim: &Claim) -> End {
-        let stopping = self.service.stopping();
+        let stopping = self.service.app.stopping();
         let revoked = self.caller.revoked().clone();
         let mut heard = Instant::now();
         let mut silence = std::pin::pin!(sleep_until(heard + self.patience.unwrap_or(FOR_EVER)));
@@ -120,7 +119,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Returns whether a subscription with this QoS is backed by a durable subscription.
     pub(super) fn gathers(&self, qos: QoS) -> bool {
-        self.is_kept && qos > QoS::AtMostOnce && self.service.gathers()
+        self.is_kept && qos > QoS::AtMostOnce && self.service.gathers
     }
 
     /// Processes the packets, receipts and events that are already available.
@@ -169,14 +168,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             Packet::Unsubscribe(unsubscribe) => self.unsubscribe(unsubscribe),
             Packet::PingRequest => self.put(Packet::PingResponse),
             Packet::Disconnect(disconnect) => return Err(End::Left(disconnect)),
-            Packet::Connect(_)
-            | Packet::ConnectAck(_)
-            | Packet::SubscribeAck(_)
-            | Packet::UnsubscribeAck(_)
-            | Packet::PingResponse
-            | Packet::Auth(_) => {
-                return Err(Malformed::new(Reason::ProtocolError, "unexpected packet type").into());
-            }
+            _ => return Err(Malformed::new(Reason::ProtocolError, "unexpected packet type").into()),
         }
         Ok(())
     }

@@ -95,13 +95,9 @@ impl Stored {
                 },
                 None => None,
             };
-            match delivery {
-                None => std::future::pending().await,
-                Some(delivery) => {
-                    if let Some(delivery) = self.give(delivery) {
-                        return delivery;
-                    }
-                }
+            let Some(delivery) = delivery else { return std::future::pending().await };
+            if let Some(delivery) = self.give(delivery) {
+                return delivery;
             }
         }
     }
@@ -131,10 +127,7 @@ impl Stored {
         let done = self.given.iter().take_while(|(_, is_done)| *is_done).count();
         let Some((last, _)) = done.checked_sub(1).and_then(|last| self.given.get(last)) else { return };
         // After a reconnect, an event can be acknowledged only once the broker has redelivered it.
-        let durable = match &mut self.taking {
-            Some(Taking::Durable(durable)) => durable,
-            _ => return,
-        };
+        let Some(Taking::Durable(durable)) = &mut self.taking else { return };
         if durable.acknowledge_nowait(*last) {
             self.given.drain(..done);
         }

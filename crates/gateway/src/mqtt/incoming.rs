@@ -5,6 +5,7 @@ use super::packet::{Malformed, Packet, Publish, PublishAckReason, QoS, Reason, a
 use super::retained::Retained;
 use super::service::Service;
 use crate::access::Caller;
+use crate::problem::Problem;
 use enroute_filter::Event;
 use enroute_protocol::{Receipt, Refusal};
 use enroute_session::{ClientError, Publication};
@@ -85,7 +86,7 @@ impl Incoming {
             }
             Ok(event) => {
                 retained = publish.retain.then(|| (Arc::clone(&service.retained), event.clone()));
-                let seat = service.seat(caller).await.map_err(|error| broken(&error))?;
+                let seat = service.app.seat(caller).await.map_err(|error| broken(&error))?;
                 let publication = seat.publisher.publish_as_nowait(service.mode(&publish), event).await;
                 State::Published(publication.map_err(|error| broken(&error))?)
             }
@@ -105,10 +106,9 @@ impl Incoming {
     }
 
     fn event(&mut self, publish: &Publish, caller: &Caller) -> Result<Event, (PublishAckReason, String)> {
-        let invalid =
-            |problem: crate::problem::Problem| (PublishAckReason::TopicNameInvalid, problem.detail().to_owned());
+        let invalid = |problem: Problem| (PublishAckReason::TopicNameInvalid, problem.detail().to_owned());
         let event = self.writer.event(publish).map_err(invalid)?;
-        let denied = |problem: crate::problem::Problem| (PublishAckReason::NotAuthorized, problem.detail().to_owned());
+        let denied = |problem: Problem| (PublishAckReason::NotAuthorized, problem.detail().to_owned());
         caller.publishes(&event).map_err(denied)?;
         Ok(event)
     }
@@ -116,25 +116,22 @@ impl Incoming {
     /// Resolves or records the message's topic alias.
     fn name_topic(&mut self, publish: &mut Publish) -> Result<(), Malformed> {
         let alias = publish.properties.as_ref().and_then(|properties| properties.topic_alias).map(NonZeroU16::get);
+        let invalid = |detail| Malformed::new(Reason::TopicAliasInvalid, detail);
         match alias {
-            Some(alias) if alias > ALIASES => Err(Malformed::new(
-                Reason::TopicAliasInvalid,
-                format!("topic alias {alias}, at most {ALIASES} allowed"),
-            )),
-            Some(alias) if publish.topic.is_empty() => match self.aliases.get(&alias) {
-                Some(topic) => {
-                    publish.topic = topic.as_str().into();
-                    Ok(())
-                }
-                None => Err(Malformed::new(Reason::TopicAliasInvalid, format!("unknown topic alias {alias}"))),
-            },
-            Some(alias) => {
-                self.aliases.insert(alias, publish.topic.to_string());
-                Ok(())
+            Some(alias) if alias > ALIASES => {
+                return Err(invalid(format!("topic alias {alias}, at most {ALIASES} allowed")));
             }
-            None if publish.topic.is_empty() => Err(Malformed::new(Reason::TopicNameInvalid, "the topic is empty")),
-            None => Ok(()),
+            Some(alias) if publish.topic.is_empty() => {
+                let topic = self.aliases.get(&alias).ok_or_else(|| invalid(format!("unknown topic alias {alias}")))?;
+                publish.topic = topic.as_str().into();
+            }
+            Some(alias) => drop(self.aliases.insert(alias, publish.topic.to_string())),
+            None if publish.topic.is_empty() => {
+                return Err(Malformed::new(Reason::TopicNameInvalid, "the topic is empty"));
+            }
+            None => {}
         }
+        Ok(())
     }
 
     /// Waits for the outcome of the oldest message and returns its acknowledgement. Pends forever if there is no

@@ -18,7 +18,6 @@ use std::net::IpAddr;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// Time limits for receiving CONNECT, and for flushing the last packets on close.
@@ -36,11 +35,7 @@ struct Legacy {
 }
 
 /// Serves one client.
-pub(super) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
-    service: Arc<Service>,
-    mut wire: Wire<S>,
-    address: IpAddr,
-) {
+pub(super) async fn serve(service: Arc<Service>, mut wire: Wire, address: IpAddr) {
     let connect = match timeout(FIRST, first(&mut wire)).await {
         Ok(Ok(connect)) => connect,
         Ok(Err(malformed)) => {
@@ -76,9 +71,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
 }
 
 /// Reads the first packet, which must be CONNECT.
-async fn first<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
-    wire: &mut Wire<S>,
-) -> Result<Box<Connect>, Malformed> {
+async fn first(wire: &mut Wire) -> Result<Box<Connect>, Malformed> {
     loop {
         match wire.take()? {
             Some(Packet::Connect(connect)) => return Ok(connect),
@@ -88,11 +81,7 @@ async fn first<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     }
 }
 
-async fn refuse<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
-    mut wire: Wire<S>,
-    reason: ConnectAckReason,
-    detail: &str,
-) {
+async fn refuse(mut wire: Wire, reason: ConnectAckReason, detail: &str) {
     let plain = ConnectAck { reason_code: reason, ..ConnectAck::default() };
     if wire.put(ConnectAck { reason_string: Some(detail.into()), ..plain.clone() }.into()).is_err() {
         // The reason string exceeds the client's maximum packet size. If the bare CONNACK does too, just close.
@@ -102,13 +91,7 @@ async fn refuse<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
 }
 
 /// Serves an authenticated client, and then keeps its session until it expires.
-async fn attend<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
-    service: Arc<Service>,
-    wire: Wire<S>,
-    connect: Connect,
-    caller: Caller,
-    mut claim: Claim,
-) {
+async fn attend(service: Arc<Service>, wire: Wire, connect: Connect, caller: Caller, mut claim: Claim) {
     let (mut session, is_present) = match claim.take() {
         Some(session) if !connect.clean_start => (session, true),
         left => {
@@ -146,7 +129,7 @@ async fn attend<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     rest(&service, session, legacy, &caller, claim).await;
 }
 
-impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
+impl Connection {
     /// Restores the subscriptions of a resumed session at the broker.
     async fn resume(&mut self) {
         if self.session.client.is_none() && !self.session.subscriptions.is_empty() {
@@ -183,8 +166,9 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
             topic_alias_max: ALIASES,
             ..ConnectAck::default()
         }));
-        let again = self.session.outgoing.begin(connect.receive_max);
-        again.into_iter().for_each(|packet| self.put(packet));
+        for packet in self.session.outgoing.begin(connect.receive_max) {
+            self.put(packet);
+        }
     }
 
     /// Closes the connection, with DISCONNECT if the server ends it. Updates `teardown` and returns the session.
@@ -222,7 +206,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let mut wire = self.wire;
         // The timeout covers a client that has stopped reading.
         let goodbye = async move { drop(timeout(LAST, wire.finish()).await) };
-        if self.service.stopping().is_cancelled() {
+        if self.service.app.stopping().is_cancelled() {
             goodbye.await;
         } else {
             // The client may have reconnected already, and must not wait for its old connection to close.
@@ -237,9 +221,9 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
 async fn rest(service: &Service, mut session: Session, legacy: Legacy, caller: &Caller, claim: Claim) {
     let gone = Instant::now();
     let after = |seconds: u32| gone + Duration::from_secs(seconds.into());
-    let stopping = service.stopping();
+    let stopping = service.app.stopping();
     if legacy.stay > 0 {
-        session.rest(service.gathers()).await;
+        session.rest(service.gathers).await;
     }
     session.will = legacy.will.map(Box::new);
     if session.will.is_some() {

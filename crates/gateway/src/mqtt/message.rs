@@ -73,7 +73,7 @@ impl Writer {
             && (&plain.0.topic, plain.0.qos) == (&publish.topic, publish.qos)
             && !payload::speaks(&publish.payload)
         {
-            return plain.1.with_payload(&publish.payload, &Limits::default()).map_err(|error| Problem::from(&error));
+            return plain.1.with_payload(&publish.payload, &Limits::default()).map_err(Problem::from);
         }
         let event = payload::event(self.attributes(publish)?, publish.payload.clone())?;
         if is_plain && !payload::speaks(&publish.payload) {

@@ -34,11 +34,11 @@ mod wire;
 
 use crate::app::App;
 use crate::policy::SharedPolicy;
+use crate::tls::Bytestream;
 use enroute_session::ClientError;
 use service::Service;
 use std::net::IpAddr;
 use std::sync::Arc;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
 use wire::Wire;
 
@@ -64,12 +64,7 @@ impl Mqtt {
     }
 
     /// Serves one client until its session ends. The permit is released when the connection closes.
-    pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
-        &self,
-        stream: S,
-        from: IpAddr,
-        place: OwnedSemaphorePermit,
-    ) {
+    pub(crate) async fn serve(&self, stream: Box<dyn Bytestream>, from: IpAddr, place: OwnedSemaphorePermit) {
         lifecycle::serve(Arc::clone(&self.0), Wire::new(stream, place), from).await;
     }
 }

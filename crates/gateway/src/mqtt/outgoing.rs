@@ -64,9 +64,10 @@ impl Outgoing {
     }
 
     /// Records the PUBREC of a QoS 2 message.
-    pub(super) fn received(&mut self, id: NonZeroU16) -> bool {
-        let place = self.place(id);
-        place.and_then(|place| self.sent.get_mut(place)).map(|sent| sent.is_received = true).is_some()
+    pub(super) fn received(&mut self, id: NonZeroU16) {
+        if let Some(place) = self.place(id) {
+            self.sent[place].is_received = true;
+        }
     }
 
     /// Removes an acknowledged message.

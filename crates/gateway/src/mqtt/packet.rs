@@ -3,7 +3,6 @@
 
 use bytes::BytesMut;
 use rmqtt_codec::error::DecodeError;
-use rmqtt_codec::types::Publish as AnyPublish;
 use rmqtt_codec::v3;
 use rmqtt_codec::version::{ProtocolVersion, VersionCodec};
 use std::num::NonZeroU16;
@@ -195,10 +194,7 @@ fn to_5(packet: v3::Packet) -> Option<Packet> {
         }
         v3::Packet::PingRequest => Packet::PingRequest,
         v3::Packet::Disconnect => Packet::Disconnect(Disconnect::default()),
-        v3::Packet::ConnectAck(_)
-        | v3::Packet::SubscribeAck { .. }
-        | v3::Packet::UnsubscribeAck { .. }
-        | v3::Packet::PingResponse => return None,
+        _ => return None,
     })
 }
 
@@ -252,12 +248,7 @@ fn to_3(packet: Packet) -> Option<v3::Packet> {
         }
         Packet::UnsubscribeAck(ack) => v3::Packet::UnsubscribeAck { packet_id: ack.packet_id },
         Packet::PingResponse => v3::Packet::PingResponse,
-        Packet::Connect(_)
-        | Packet::Subscribe(_)
-        | Packet::Unsubscribe(_)
-        | Packet::PingRequest
-        | Packet::Disconnect(_)
-        | Packet::Auth(_) => return None,
+        _ => return None,
     })
 }
 
@@ -284,7 +275,7 @@ pub(super) fn ack_2(packet_id: NonZeroU16) -> PublishAck2 {
 }
 
 /// Converts a will to the message that it publishes.
-pub(super) fn will_to_publish(will: LastWill) -> AnyPublish {
+pub(super) fn will_to_publish(will: LastWill) -> Publish {
     let properties = PublishProperties {
         topic_alias: None,
         correlation_data: will.correlation_data,
@@ -295,7 +286,7 @@ pub(super) fn will_to_publish(will: LastWill) -> AnyPublish {
         response_topic: will.response_topic,
         subscription_ids: Vec::new(),
     };
-    AnyPublish {
+    Publish {
         dup: false,
         retain: will.retain,
         qos: will.qos,

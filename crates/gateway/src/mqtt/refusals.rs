@@ -1,8 +1,8 @@
 //! Counts and logs rejected messages. MQTT 3.1.1 cannot report a rejection to the client, nor can MQTT 5 for QoS 0.
 
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -35,7 +35,7 @@ impl Refusals {
     }
 
     fn is_to_be_told(&self, client: &str, now: Instant) -> bool {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.told.lock();
         let is_new = |at: &Instant| now.duration_since(*at) < PAUSE;
         if told.get(client).is_some_and(is_new) {
             return false;
@@ -62,6 +62,6 @@ mod tests {
             .map(|(client, second)| refusals.is_to_be_told(client, start + Duration::from_secs(second)));
         assert_eq!(told, [true, false, true, true, false]);
         let crowd = (0..5_000).filter(|client| refusals.is_to_be_told(&client.to_string(), start + PAUSE)).count();
-        assert!(crowd < CLIENTS && refusals.told.lock().unwrap().len() == CLIENTS, "{crowd}");
+        assert!(crowd < CLIENTS && refusals.told.lock().len() == CLIENTS, "{crowd}");
     }
 }

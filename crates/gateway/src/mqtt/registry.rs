@@ -1,8 +1,9 @@
 //! Session takeover: one session per user and client id, and at most one connection per session.
 
 use super::session::Session;
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::CancellationToken;
 
@@ -39,7 +40,7 @@ impl Sessions {
     pub(super) async fn claim(self: &Arc<Sessions>, key: Key) -> Option<Claim> {
         let leave = CancellationToken::new();
         let left = {
-            let mut places = self.lock();
+            let mut places = self.0.lock();
             if places.len() >= SESSIONS && !places.contains_key(&key) {
                 return None;
             }
@@ -48,10 +49,6 @@ impl Sessions {
             Arc::clone(&place.left)
         };
         Some(Claim { sessions: Arc::clone(self), key, left: left.lock_owned().await, leave })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Key, Place>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -78,7 +75,7 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        let mut places = self.sessions.lock();
+        let mut places = self.sessions.0.lock();
         // If the claim is not cancelled, no other connection is waiting for the entry.
         if !self.leave.is_cancelled() {
             places.remove(&self.key);

@@ -3,9 +3,10 @@
 use super::message;
 use crate::topics;
 use enroute_filter::{Event, Filter, ValueRef};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Limits on the number of topics and the total size of their events. The oldest are evicted first.
 const TOPICS: usize = 100_000;
@@ -46,7 +47,7 @@ impl Retained {
             return;
         };
         let (claimed, now) = (event.get(message::AT).and_then(ValueRef::as_i64), message::now());
-        let mut store = self.lock();
+        let mut store = self.0.lock();
         let previous = store.topics.get(topic).map(|kept| kept.at);
         // Any publisher can set the time, and one in the future would make its message irreplaceable.
         let at = match claimed.filter(|at| *at <= now + MAX_CLOCK_SKEW) {
@@ -74,14 +75,10 @@ impl Retained {
         let start = pattern.split(['+', '#']).next().unwrap_or_default();
         // `a/#` also matches `a`.
         let start = if start.len() < pattern.len() { start.trim_end_matches('/') } else { start };
-        let store = self.lock();
+        let store = self.0.lock();
         let near = store.topics.range::<str, _>((Bound::Included(start), Bound::Unbounded));
         let near = near.take_while(|(topic, _)| topic.starts_with(start));
         near.filter_map(|(_, kept)| kept.event.clone()).filter(|event| filter.matches(event)).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Store> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -154,8 +151,10 @@ mod tests {
     fn there_is_a_bound() {
         let retained = Retained::default();
         let payload = "x".repeat(1 << 20);
-        (0..70).for_each(|n| retained.put(&event(&format!("t/{n}"), n, &payload)));
-        let store = retained.lock();
+        for n in 0..70 {
+            retained.put(&event(&format!("t/{n}"), n, &payload));
+        }
+        let store = retained.0.lock();
         assert!(store.bytes <= BYTES && store.topics.len() == 63 && store.ages.len() == 63);
         assert!(store.topics.contains_key("t/69"));
     }

@@ -8,7 +8,7 @@ use super::registry::Sessions;
 use super::retained::Retained;
 use super::session::Session;
 use crate::access::{Behalf, Caller};
-use crate::app::{App, Seat};
+use crate::app::App;
 use crate::policy::SharedPolicy;
 use enroute_filter::{Event, Filter};
 use enroute_protocol::Refusal;
@@ -30,7 +30,7 @@ const WINDOW: usize = 256;
 
 /// The MQTT part of a gateway.
 pub(super) struct Service {
-    app: App,
+    pub(super) app: App,
     pub(super) policy: SharedPolicy,
     pub(super) sessions: Arc<Sessions>,
     pub(super) retained: Arc<Retained>,
@@ -39,7 +39,7 @@ pub(super) struct Service {
     pub(super) sockets: Arc<Semaphore>,
     /// Whether the broker accepts durable events, and whether it supports durable subscriptions.
     stores: bool,
-    gathers: bool,
+    pub(super) gathers: bool,
 }
 
 impl Service {
@@ -64,11 +64,6 @@ impl Service {
         }))
     }
 
-    /// What messages of a caller are published by.
-    pub(super) async fn seat(&self, caller: &Caller) -> Result<Arc<Seat>, ClientError> {
-        self.app.seat(caller).await
-    }
-
     /// Connects a broker session for one MQTT client.
     pub(super) async fn client(&self, caller: &Caller, software: &str) -> Result<Client, ClientError> {
         let client = self.app.client(caller.behalf(), software, WINDOW).await?;
@@ -82,15 +77,6 @@ impl Service {
         if is_to_last && self.stores { Mode::Durable } else { Mode::BestEffort }
     }
 
-    /// Whether the broker gathers what comes while a client is away.
-    pub(super) fn gathers(&self) -> bool {
-        self.gathers
-    }
-
-    pub(super) fn stopping(&self) -> CancellationToken {
-        self.app.stopping()
-    }
-
     /// Deletes the durable subscriptions of a session.
     pub(super) async fn forget(&self, session: &Session) {
         for stored in session.subscriptions.iter().filter_map(|(_, subscription)| subscription.stored.as_ref()) {
@@ -99,7 +85,7 @@ impl Service {
     }
 
     async fn publish(&self, will: &Publish, caller: &Caller, event: Event) -> Result<(), ClientError> {
-        let seat = self.seat(caller).await?;
+        let seat = self.app.seat(caller).await?;
         seat.publisher.publish_as(self.mode(will), event.clone()).await?;
         if will.retain {
             self.retained.put(&event);

@@ -132,28 +132,23 @@ impl Session {
             Some(Box::pin(async move { Came::stored(number, stored.next().await) }))
         });
         let stored: Vec<_> = stored.collect();
-        if stored.is_empty() {
-            return client.next().await.map(Came::new);
-        }
+        let has_stored = !stored.is_empty();
         tokio::select! {
-            (came, ..) = select_all(stored) => Some(came),
+            (came, ..) = async { select_all(stored).await }, if has_stored => Some(came),
             delivery = client.next() => delivery.map(Came::new),
         }
     }
 
     /// Prepares for the client's absence. Events with a QoS above 0 wait in the broker's log if `is_durable`, and in
     /// the broker session otherwise.
-    pub(super) async fn rest(&mut self, gathers: bool) {
-        if gathers {
-            self.subscriptions
-                .iter_mut()
-                .filter_map(|(_, it)| it.stored.as_mut())
-                .for_each(|stored| stored.taking = None);
-            self.client = None;
-            return;
-        }
+    pub(super) async fn rest(&mut self, is_durable: bool) {
         // Detaching lets the other members of a group take over this client's share.
-        self.subscriptions.iter_mut().filter_map(|(_, it)| it.stored.as_mut()).for_each(|stored| stored.taking = None);
+        for stored in self.subscriptions.iter_mut().filter_map(|(_, it)| it.stored.as_mut()) {
+            stored.taking = None;
+        }
+        if is_durable {
+            self.client = None;
+        }
         let Some(client) = &self.client else { return };
         let narrow = self.subscriptions.iter().map(|(number, subscription)| async move {
             match subscription.options.qos {

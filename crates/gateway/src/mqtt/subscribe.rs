@@ -16,7 +16,6 @@ use futures::future::{join, join_all};
 use futures::{FutureExt, StreamExt};
 use std::num::NonZeroU16;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
 /// Maximum wait for a subscription to propagate. Some clients give up after ten seconds.
@@ -38,7 +37,7 @@ pub(super) struct Attempt {
     result: Result<Option<Taking>, ClientError>,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
+impl Connection {
     pub(super) async fn subscribe(&mut self, subscribe: Subscribe) -> Result<(), End> {
         if self.session.client.is_none() {
             let client = self.service.client(&self.caller, &self.software).await;

@@ -4,7 +4,6 @@ use super::consumer::{Place, Stored};
 use super::packet::{SubscribeAckReason, SubscriptionOptions};
 use crate::access::Caller;
 use crate::config::View;
-use crate::problem::Problem;
 use crate::topics;
 use enroute_filter::{Filter, Limits};
 use std::collections::BTreeMap;
@@ -73,10 +72,6 @@ impl Refused {
     pub(super) fn new(reason: SubscribeAckReason, detail: impl Into<String>) -> Refused {
         Refused { reason, detail: detail.into() }
     }
-
-    fn of(reason: SubscribeAckReason) -> impl Fn(Problem) -> Refused {
-        move |problem| Refused::new(reason, problem.detail())
-    }
 }
 
 impl Wanted {
@@ -99,9 +94,8 @@ impl Wanted {
         }
         let limits = Limits::default();
         let view = views.iter().find(|view| view.topic == pattern);
-        let invalid = Refused::of(SubscribeAckReason::TopicFilterInvalid);
-        let mut filter =
-            view.map_or_else(|| topics::filter(pattern), |view| Ok(view.filter.clone())).map_err(invalid)?;
+        let filter = view.map_or_else(|| topics::filter(pattern), |view| Ok(view.filter.clone()));
+        let mut filter = filter.map_err(|problem| wrong(problem.detail()))?;
         let unclear = |detail: String| Refused::new(SubscribeAckReason::ImplementationSpecificError, detail);
         for text in filters {
             let own = Filter::parse(text).map_err(|error| unclear(format!("{WHERE}: {error}")))?;

@@ -39,7 +39,7 @@ pub(crate) async fn upgrade(
     let upgrade = upgrade.protocols(["mqtt", "mqttv3.1"]).max_message_size(2 * LONGEST).max_frame_size(2 * LONGEST);
     Ok(upgrade.read_buffer_size(CHUNK).write_buffer_size(0).on_upgrade(async move |socket| {
         let from = caller.address().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-        mqtt.serve(Socket { socket, read: Bytes::new() }, from, place).await;
+        mqtt.serve(Box::new(Socket { socket, read: Bytes::new() }), from, place).await;
     }))
 }
 

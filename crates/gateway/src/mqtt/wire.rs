@@ -1,6 +1,7 @@
 //! Buffered packet I/O on a client's connection.
 
 use super::packet::{Codec, EncodeError, Malformed, Packet};
+use crate::tls::Bytestream;
 use bytes::{Buf, BytesMut};
 use std::future::poll_fn;
 use std::io;
@@ -18,8 +19,8 @@ const FULL: usize = 64 << 10;
 const CHOKED: usize = 256 << 10;
 
 /// A packet stream that holds no buffers while it is idle.
-pub(super) struct Wire<S> {
-    stream: S,
+pub(super) struct Wire {
+    stream: Box<dyn Bytestream>,
     pub(super) codec: Codec,
     input: BytesMut,
     output: BytesMut,
@@ -28,8 +29,8 @@ pub(super) struct Wire<S> {
     _place: OwnedSemaphorePermit,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
-    pub(super) fn new(stream: S, place: OwnedSemaphorePermit) -> Wire<S> {
+impl Wire {
+    pub(super) fn new(stream: Box<dyn Bytestream>, place: OwnedSemaphorePermit) -> Wire {
         let (input, output) = (BytesMut::new(), BytesMut::new());
         Wire { stream, codec: Codec::New, input, output, is_unflushed: false, _place: place }
     }

@@ -1,8 +1,7 @@
 //! Tests the dashboard in a headless browser. Without a browser on `PATH` the tests are skipped, or fail if
 //! `ENROUTE_REQUIRE_TOOLS` is set.
 
-use crate::site::{Site, soon};
-use enroute_gateway::TokenHash;
+use crate::site::{Site, soon, user};
 use enroute_node::Node;
 use futures::{SinkExt, StreamExt};
 use serde_json::{Value, json};
@@ -205,7 +204,7 @@ async fn the_dashboard_shows_the_health_that_the_broker_reports() {
 
 #[tokio::test]
 async fn users_show_their_token() {
-    let site = Site::with(&format!("[[users]]\nname = 'ann'\ntoken = '{}'", TokenHash::of("ann's"))).await;
+    let site = Site::with(&user("ann", "ann's")).await;
     let Some(mut browser) = Browser::open(&site, "token").await else { return };
     browser.shows("#login", "requires a token").await;
     browser.write("#token", "bob's").await;

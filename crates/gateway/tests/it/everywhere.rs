@@ -1,17 +1,14 @@
 //! An MQTT device, a browser and a Rust program, each connected to a different broker.
 
 use crate::mqtt::client::{Client, message};
-use crate::site::{Site, Stream, soon};
+use crate::site::{Site, Stream, scratch, soon};
 use enroute_node::{Node, NodeBuilder};
 use rmqtt_codec::types::QoS;
-use rmqtt_codec::v5::{Packet, PublishAckReason};
 use serde_json::Value;
 
 #[tokio::test]
 async fn what_a_device_publishes_reaches_a_browser_and_a_program_that_was_away() {
-    let data = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("everywhere");
-    // Remove the data of an earlier run.
-    let _ = std::fs::remove_dir_all(&data);
+    let data = scratch("everywhere");
     let broker = |name: &str| Node::builder().name(name).data_dir(data.join(name)).listen("/memory/0".parse().unwrap());
     let beside = |node: NodeBuilder, other: &Node| node.peer(other.addresses()[0].clone());
     let archive = broker("archive").start().await.unwrap();
@@ -28,9 +25,7 @@ async fn what_a_device_publishes_reaches_a_browser_and_a_program_that_was_away()
 
     let mut device = Client::new(&plant, "boiler").await;
     for value in ["21.5", "31.5"] {
-        device.send(message("site7/boiler/temp", value, QoS::AtLeastOnce)).await;
-        let Packet::PublishAck(ack) = device.next().await else { panic!("no acknowledgement") };
-        assert_eq!(ack.reason_code, PublishAckReason::Success);
+        device.publish(message("site7/boiler/temp", value, QoS::AtLeastOnce)).await;
     }
 
     let id = browser.line().await.unwrap();

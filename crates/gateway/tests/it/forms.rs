@@ -65,18 +65,13 @@ async fn a_cloud_event_is_the_same_in_all_its_forms() {
 #[tokio::test]
 async fn what_is_no_cloud_event_is_refused() {
     let site = Site::start().await;
+    let json = "content-type: application/cloudevents+json";
     for (headers, body) in [
         ("ce-specversion: 1.0\nce-id: 1\nce-source: /a", "x"),
         ("ce-specversion: 1.0\nce-id: 1\nce-source: /%ff\nce-type: a", "x"),
-        ("content-type: application/cloudevents+json", r#"{"specversion":"1.0","id":"1","source":"/a"}"#),
-        (
-            "content-type: application/cloudevents+json",
-            r#"{"specversion":"1.0","id":"1","source":"/a","type":"b","x":[]}"#,
-        ),
-        (
-            "content-type: application/cloudevents+json",
-            r#"{"specversion":"1.0","id":"1","source":"/a","type":"b","data_base64":"?"}"#,
-        ),
+        (json, r#"{"specversion":"1.0","id":"1","source":"/a"}"#),
+        (json, r#"{"specversion":"1.0","id":"1","source":"/a","type":"b","x":[]}"#),
+        (json, r#"{"specversion":"1.0","id":"1","source":"/a","type":"b","data_base64":"?"}"#),
     ] {
         let answer = site.call("POST /v1/events", headers, body).await;
         assert_eq!((answer.status, answer.problem().as_str()), (400, "cloud_event"), "{body}");

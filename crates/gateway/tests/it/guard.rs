@@ -1,7 +1,6 @@
 //! Authentication and cross-origin protection.
 
-use crate::site::{Site, Stream};
-use enroute_gateway::TokenHash;
+use crate::site::{Site, Stream, user};
 use serde_json::json;
 
 #[tokio::test]
@@ -41,11 +40,8 @@ async fn pages_of_other_sites_are_kept_out() {
 
 #[tokio::test]
 async fn users_show_their_token_and_do_what_they_may() {
-    let user = |name: &str, rights: &str| {
-        format!("[[users]]\nname = '{name}'\ntoken = '{}'\n{rights}\n", TokenHash::of(&format!("{name}'s")))
-    };
     let rights = "publish = 'n < 10'\nsubscribe = 'n > 1'";
-    let site = Site::with(&(user("ann", "") + &user("esp", rights))).await;
+    let site = Site::with(&(user("ann", "ann's") + &user("esp", "esp's") + rights)).await;
     for headers in ["", "authorization: Bearer bob's", "authorization: Basic bob's"] {
         let answer = site.call("POST /v1/events", headers, "{}").await;
         assert_eq!((answer.status, answer.problem().as_str()), (401, "token"), "{headers}");

@@ -1,12 +1,11 @@
 //! Health, status and metrics endpoints.
 
-use crate::site::{Site, soon};
-use enroute_gateway::TokenHash;
+use crate::site::{Site, soon, user};
 use enroute_node::{Node, NodeStatus};
 
 #[tokio::test]
 async fn a_broker_is_alive_and_ready_for_everybody() {
-    let site = Site::with(&format!("[[users]]\nname = 'ann'\ntoken = '{}'", TokenHash::of("ann's"))).await;
+    let site = Site::with(&user("ann", "ann's")).await;
     for path in ["/healthz", "/readyz"] {
         let answer = site.call(&format!("GET {path}"), "host: pod.example", "").await;
         assert_eq!((answer.status, answer.body.as_str()), (200, "ok\n"), "{path}");

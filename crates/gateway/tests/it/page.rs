@@ -1,8 +1,7 @@
 //! `GET /`: the dashboard.
 
-use crate::site::Site;
+use crate::site::{Site, user};
 use data_encoding::BASE64;
-use enroute_gateway::TokenHash;
 use sha2::{Digest, Sha256};
 
 /// Returns the text between two tags.
@@ -13,7 +12,7 @@ fn between<'a>(page: &'a str, before: &str, after: &str) -> &'a str {
 
 #[tokio::test]
 async fn the_page_is_for_everybody_and_may_run_its_own_script_alone() {
-    let site = Site::with(&format!("[[users]]\nname = 'ann'\ntoken = '{}'", TokenHash::of("ann's"))).await;
+    let site = Site::with(&user("ann", "ann's")).await;
     let page = site.call("GET /", "", "").await;
     assert_eq!((page.status, &page.headers["content-type"]), (200, &"text/html; charset=utf-8".parse().unwrap()));
     let policy = page.headers["content-security-policy"].to_str().unwrap();

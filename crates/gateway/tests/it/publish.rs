@@ -71,23 +71,16 @@ async fn parameters_are_those_of_the_command() {
 async fn the_first_bad_event_ends_it_and_the_answer_says_which() {
     let site = Site::start().await;
     let client = everything(&site).await;
-    for (line, headers, body, status, kind, at) in [
-        ("POST /v1/events", "", "{\"n\":1}\n\n{\"n\":}\n{\"n\":3}".to_owned(), 400, "event_syntax", 3),
-        ("POST /v1/events", "", "{\"n\":1}\nkind=flight\n{\"n\":3}".to_owned(), 400, "event_syntax", 2),
-        ("POST /v1/events", "", "{\"n\":1}\n{\"n\":2\n{\"n\":3}".to_owned(), 400, "event_syntax", 2),
-        ("POST /v1/events", "", "{\"n\":1}\n{\"n\":2".to_owned(), 400, "event_syntax", 2),
-        ("POST /v1/events", "", "{\"n\":1}\n{\"a\":1,\"a\":2}".to_owned(), 400, "event_duplicate", 2),
-        ("POST /v1/events", "", format!("{{\"n\":1}}\n{{\"a\":\"{}", "x".repeat(3 << 20)), 413, "limit_object", 2),
-        (
-            "POST /v1/events",
-            "",
-            format!("{{\"n\":1}}\n{}1{}", "{\"a\":".repeat(99), "}".repeat(99)),
-            413,
-            "limit_nesting",
-            2,
-        ),
+    for (body, status, kind, at) in [
+        ("{\"n\":1}\n\n{\"n\":}\n{\"n\":3}".to_owned(), 400, "event_syntax", 3),
+        ("{\"n\":1}\nkind=flight\n{\"n\":3}".to_owned(), 400, "event_syntax", 2),
+        ("{\"n\":1}\n{\"n\":2\n{\"n\":3}".to_owned(), 400, "event_syntax", 2),
+        ("{\"n\":1}\n{\"n\":2".to_owned(), 400, "event_syntax", 2),
+        ("{\"n\":1}\n{\"a\":1,\"a\":2}".to_owned(), 400, "event_duplicate", 2),
+        (format!("{{\"n\":1}}\n{{\"a\":\"{}", "x".repeat(3 << 20)), 413, "limit_object", 2),
+        (format!("{{\"n\":1}}\n{}1{}", "{\"a\":".repeat(99), "}".repeat(99)), 413, "limit_nesting", 2),
     ] {
-        let answer = site.call(line, headers, body).await;
+        let answer = site.call("POST /v1/events", "", body).await;
         assert_eq!((answer.status, answer.problem().as_str()), (status, kind), "{answer:?}");
         assert_eq!((&answer.json()["line"], &answer.json()["published"]), (&json!(at), &json!(1)), "{answer:?}");
         assert_eq!(next(&client).await, r#"{"n":1}"#, "what stood before it is published");
@@ -125,7 +118,7 @@ async fn a_compressed_file_is_told_from_broken_text() {
 async fn a_gateway_without_a_broker_says_so() {
     let site = Site::start().await;
     site.node.shutdown().await;
-    let answer = site.call("POST /v1/events", "", "{}").await;
+    let answer = site.call("{}").await;
     assert_eq!((answer.status, answer.problem().as_str()), (503, "no_broker"));
     assert_eq!(answer.headers["retry-after"], "1");
     site.gateway.shutdown().await;

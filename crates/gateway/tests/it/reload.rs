@@ -2,11 +2,11 @@
 
 use crate::mqtt::client::Client;
 use crate::site::{Site, Stream};
-use enroute_gateway::{GatewayConfig, TokenHash};
+use enroute_gateway::GatewayConfig;
 use rmqtt_codec::v5::{Connect, DisconnectReasonCode, Packet};
 
 fn user(name: &str) -> String {
-    format!("[[users]]\nname = '{name}'\ntoken = '{}'\n", TokenHash::of(name))
+    crate::site::user(name, name)
 }
 
 fn config(settings: &str) -> GatewayConfig {

@@ -1,7 +1,6 @@
 //! Users of the gateway, and the broker's access rules.
 
-use crate::site::{Site, Stream, soon};
-use enroute_gateway::TokenHash;
+use crate::site::{Site, Stream, soon, user};
 use enroute_node::{AccessRules, Node};
 use serde_json::json;
 use std::sync::{Arc, Mutex};
@@ -12,8 +11,7 @@ const RULES: &str = "[[access.rule]]\nname = 'ann'\nwho = ['user:ann']\npublish 
 async fn site(rules: &Arc<Mutex<String>>) -> Site {
     let rules = Arc::clone(rules);
     let read = move || AccessRules::from_toml(&rules.lock().unwrap()).map_err(|error| error.to_string());
-    let token = TokenHash::of("secret");
-    let users = format!("anonymous = true\n[[users]]\nname = 'ann'\ntoken = '{token}'");
+    let users = format!("anonymous = true\n{}", user("ann", "secret"));
     Site::of(Node::builder().access(read), &users).await
 }
 

@@ -1,6 +1,6 @@
 //! The test fixture: a broker with a gateway, and an HTTP client.
 
-use enroute_gateway::{Behalf, Gateway, GatewayConfig};
+use enroute_gateway::{Behalf, Gateway, GatewayConfig, TokenHash};
 use enroute_node::{Node, NodeBuilder};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
@@ -8,12 +8,26 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use std::future::Future;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 
 /// Far longer than any step takes. Reaching it fails the test.
 const DEADLINE: Duration = Duration::from_secs(60);
+
+/// Returns the TOML entry of a user.
+pub(crate) fn user(name: &str, token: &str) -> String {
+    format!("[[users]]\nname = '{name}'\ntoken = '{}'\n", TokenHash::of(token))
+}
+
+/// Returns a scratch directory without the data of earlier runs.
+pub(crate) fn scratch(name: &str) -> PathBuf {
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    let _ = std::fs::remove_dir_all(&directory);
+    std::fs::create_dir_all(&directory).unwrap();
+    directory
+}
 
 pub(crate) struct Site {
     pub(crate) node: Arc<Node>,

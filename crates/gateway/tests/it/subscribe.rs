@@ -1,6 +1,6 @@
 //! `GET /v1/events`.
 
-use crate::site::{Site, Stream, soon};
+use crate::site::{Site, Stream, scratch, soon};
 use enroute_node::{Event, Interested, Node, NodeConfig};
 use serde_json::json;
 
@@ -110,9 +110,7 @@ async fn what_is_wrong_with_a_filter_is_told() {
 
 #[tokio::test]
 async fn a_browser_that_comes_back_goes_on_behind_the_last_event() {
-    let data = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("resume");
-    // Remove the data of an earlier run.
-    let _ = std::fs::remove_dir_all(&data);
+    let data = scratch("resume");
     let site = Site::of(Node::builder().data_dir(&data), "").await;
     let path = "/v1/events?filter=n%20%3E%201&filter=n%20%3E%203";
     let mut stream = Stream::open(&site, path, "accept: text/event-stream").await;
@@ -142,8 +140,7 @@ async fn a_broker_that_stores_nothing_says_so_and_streams_go_on_all_the_same() {
 
 #[tokio::test]
 async fn a_replay_from_an_unreachable_broker_reports_the_gap() {
-    let site =
-        Site::of(Node::builder().data_dir(std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("gap")), "").await;
+    let site = Site::of(Node::builder().data_dir(scratch("gap")), "").await;
     let event = "eb24c97cd14991e5-1797912809028-1";
     let mut stream = Stream::open(&site, &format!("/v1/events?filter=TRUE&since={event}"), "").await;
     let notice = stream.json().await;

@@ -63,7 +63,7 @@ impl Batch<'_> {
             return Err(problem.cure("use POST /v1/topics/TOPIC, which sets both").with("line", line));
         }
         let publication = self.client.publish_as_nowait(self.mode, event).await;
-        let publication = publication.map_err(|error| Problem::from(&error).with("line", line))?;
+        let publication = publication.map_err(|error| Problem::from(error).with("line", line))?;
         self.open.push_back((line, publication));
         self.settle(WINDOW).await
     }
@@ -95,7 +95,7 @@ impl Batch<'_> {
             };
             match answer {
                 Ok(receipt) => self.published.add(&receipt),
-                Err(error) => refused = refused.or(Some(Problem::from(&error).with("line", *line))),
+                Err(error) => refused = refused.or(Some(Problem::from(error).with("line", *line))),
             }
             self.open.pop_front();
         }

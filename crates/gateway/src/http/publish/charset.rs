@@ -1,5 +1,6 @@
 //! Decodes request bodies from their charset to UTF-8.
 
+use crate::http::header_text;
 use crate::problem::Problem;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
@@ -20,7 +21,7 @@ impl Text {
         if let Some(coding) = headers.get(CONTENT_ENCODING).filter(|coding| *coding != "identity") {
             return Err(compressed(&String::from_utf8_lossy(coding.as_bytes())));
         }
-        let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let content_type = header_text(headers, CONTENT_TYPE);
         let encoding = match charset(content_type) {
             None => UTF_8,
             Some(name) => Encoding::for_label(name.as_bytes())

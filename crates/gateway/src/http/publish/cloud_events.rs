@@ -2,6 +2,7 @@
 //!
 //! The context attributes become the event's attributes, and the data becomes its payload.
 
+use crate::http::header_text;
 use crate::payload;
 use crate::problem::Problem;
 use axum::body::Bytes;
@@ -28,7 +29,7 @@ pub(crate) fn is_in_headers(headers: &HeaderMap) -> bool {
 
 /// Returns whether the request uses structured or batch mode, with JSON in the body.
 pub(crate) fn is_in_body(headers: &HeaderMap) -> bool {
-    let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let content_type = header_text(headers, CONTENT_TYPE);
     content_type.trim_start().to_ascii_lowercase().starts_with("application/cloudevents")
 }
 

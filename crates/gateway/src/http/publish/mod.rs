@@ -36,7 +36,7 @@ pub(crate) async fn publish(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    let seat = app.seat(&caller).await.map_err(|error| Problem::from(&error))?;
+    let seat = app.seat(&caller).await?;
     let mut batch = Batch::new(&seat.publisher, caller, mode(&parameters)?);
     if cloud_events::is_in_headers(&headers) {
         parameters.only(&["reliable", "durable"])?;
@@ -64,7 +64,7 @@ pub(crate) async fn publish_to_topic(
 ) -> Result<Response, Problem> {
     let Path(topic) = topic.map_err(|error| Problem::bad("topic", error.body_text()))?;
     parameters.only(&["reliable", "durable"])?;
-    let seat = app.seat(&caller).await.map_err(|error| Problem::from(&error))?;
+    let seat = app.seat(&caller).await?;
     let mut batch = Batch::new(&seat.publisher, caller, mode(&parameters)?);
     let attributes = topics::attributes(&topic)?;
     let event = payload::event(attributes, read_body(body).await?)?;
@@ -95,7 +95,7 @@ fn json_reader(parameters: &Parameters) -> Result<JsonEvents, Problem> {
 
 /// Reads one event exactly as publishing it would.
 pub(crate) fn read_event(parameters: &Parameters, json: &str) -> Result<Event, Problem> {
-    json_reader(parameters)?.read(json).map(|read| read.event).map_err(|error| Problem::from(&error))
+    json_reader(parameters)?.read(json).map(|read| read.event).map_err(Problem::from)
 }
 
 /// Returns the delivery guarantee that a request asks for.
@@ -137,12 +137,12 @@ impl Reader {
             Reader::CloudEvents => return Ok((cloud_events::from_json(record.json)?, Vec::new())),
             Reader::Json { events, payload } => (events, *payload),
         };
-        let read = events.read(record.json).map_err(|error| Problem::from(&error))?;
+        let read = events.read(record.json)?;
         let warnings = read.warnings.iter().map(|warning| format!("line {}: {warning}", record.line)).collect();
         if !payload {
             return Ok((read.event, warnings));
         }
         let event = read.event.with_payload(record.json.as_bytes(), &Limits::default());
-        Ok((event.map_err(|error| Problem::from(&error))?, warnings))
+        Ok((event?, warnings))
     }
 }

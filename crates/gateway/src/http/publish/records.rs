@@ -208,7 +208,7 @@ mod tests {
             all
         };
         let whole = read(usize::MAX);
-        (1..10).for_each(|piece| assert_eq!(read(piece).len(), whole.len(), "{text}"));
+        assert!((1..10).all(|piece| read(piece).len() == whole.len()), "{text}");
         whole
     }
 

@@ -78,14 +78,7 @@ impl Form {
         }
         // Writing string-keyed JSON to memory cannot fail, and the output has no line breaks.
         let _ = serde_json::to_writer(&mut *written, value);
-        written.extend_from_slice(self.end());
-    }
-
-    fn end(self) -> &'static [u8] {
-        match self {
-            Form::EventStream => b"\n\n",
-            Form::JsonLines => b"\n",
-        }
+        written.extend_from_slice(if self == Form::EventStream { b"\n\n" } else { b"\n" });
     }
 
     fn sign_of_life(self) -> &'static [u8] {
@@ -165,7 +158,7 @@ impl Deliveries {
                         self.end(reason.as_deref().unwrap_or("the broker closed the session"));
                     }
                 },
-                () = tokio::time::sleep(SIGNS) => self.written.extend_from_slice(self.form.sign_of_life()), // sleep: a sign of life
+                () = tokio::time::sleep(SIGNS) => self.written.extend_from_slice(self.form.sign_of_life()), // sleep: keepalive
             }
         }
         Some(std::mem::take(&mut self.written))

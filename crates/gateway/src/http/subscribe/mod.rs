@@ -6,6 +6,7 @@ mod source;
 use crate::access::Caller;
 use crate::app::App;
 use crate::http::filters::Values;
+use crate::http::header_text;
 use crate::http::parameters::Parameters;
 use crate::problem::Problem;
 use crate::topics;
@@ -33,14 +34,16 @@ pub(crate) async fn subscribe(
     let values = Values::of(&parameters)?;
     let (filters, count) = (filters(&parameters, &values, &caller)?, parameters.number("count")?);
     let past = Past::of(&parameters, &headers)?;
-    let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let form = if text(ACCEPT).contains("text/event-stream") { Form::EventStream } else { Form::JsonLines };
-    let (client, place) = app.stream(&caller, text(USER_AGENT)).await?;
+    let form =
+        if header_text(&headers, ACCEPT).contains("text/event-stream") { Form::EventStream } else { Form::JsonLines };
+    let (client, place) = app.stream(&caller, header_text(&headers, USER_AGENT)).await?;
     // If the request is cancelled here, dropping the client removes its subscriptions.
     let (source, missing) = Source::begin(client, filters, past).await?;
     let mut deliveries = Deliveries::new(source, form, count, missing, &caller, app.stopping(), place);
     deliveries.checks_topics = parameters.all("topic").next().is_some();
-    parameters.all("filter").flat_map(|text| values.doubts(text)).for_each(|doubt| deliveries.warn(&doubt));
+    for warning in parameters.all("filter").flat_map(|text| values.doubts(text)) {
+        deliveries.warn(&warning);
+    }
     let headers = [(CONTENT_TYPE, form.content_type()), (CACHE_CONTROL, "no-store"), (ACCEL_BUFFERING, "no")];
     Ok((headers, Body::from_stream(deliveries.into_stream())).into_response())
 }
@@ -66,5 +69,5 @@ fn within(filter: Filter, topics: &[Filter]) -> Result<Filter, Problem> {
     let limits = Limits::default();
     let any = topics.iter().try_fold(Filter::never(), |any, topic| any.or(topic, &limits));
     let within = if topics.is_empty() { Ok(filter) } else { any.and_then(|any| any.and(&filter, &limits)) };
-    within.map_err(|excess| Problem::from(&excess))
+    within.map_err(Problem::from)
 }

@@ -101,7 +101,7 @@ impl Source {
             let client = &client;
             async move { client.subscribe(&name, filter).await }
         };
-        let placed = try_join_all(names().zip(filters).map(place)).await.map_err(|error| Problem::from(&error))?;
+        let placed = try_join_all(names().zip(filters).map(place)).await?;
         Ok((Source::New(client), missing(placed)))
     }
 
@@ -139,8 +139,8 @@ impl Source {
 async fn replay(client: &Client, filters: &[Filter], past: Past) -> Result<Replay, Problem> {
     let limits = Limits::default();
     let any = filters.iter().try_fold(Filter::never(), |any, filter| any.or(filter, &limits));
-    let any = any.map_err(|excess| Problem::from(&excess))?;
-    client.replay("1", any, past.since, past.after).await.map_err(|error| Problem::from(&error))
+    let any = any?;
+    client.replay("1", any, past.since, past.after).await.map_err(Problem::from)
 }
 
 fn names() -> impl Iterator<Item = String> {

@@ -61,6 +61,18 @@ impl Client {
         self.send_bytes(&bytes).await;
     }
 
+    /// Publishes a QoS 1 message and checks that the next packet is a successful PUBACK.
+    pub(crate) async fn publish(&mut self, publish: Publish) {
+        self.send(publish).await;
+        assert!(matches!(self.next().await, Packet::PublishAck(ack) if ack.reason_code as u8 == 0));
+    }
+
+    /// Sends DISCONNECT and waits for the connection to close.
+    pub(super) async fn disconnect(mut self) {
+        self.send(Packet::Disconnect(Default::default())).await;
+        assert!(self.next_or_end().await.is_none());
+    }
+
     pub(super) async fn send_bytes(&mut self, bytes: &[u8]) {
         self.stream.write_all(bytes).await.unwrap();
     }

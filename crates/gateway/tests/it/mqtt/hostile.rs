@@ -50,7 +50,8 @@ fn nonsense(random: &mut SmallRng, packets: &[Vec<u8>]) -> Vec<u8> {
         match random.random_range(0..3) {
             0 => bytes.truncate(at),
             1 => bytes.insert(at, random.random()),
-            _ => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte = random.random()),
+            _ if at < bytes.len() => bytes[at] = random.random(),
+            _ => {}
         }
     }
     bytes

@@ -49,8 +49,7 @@ async fn each_quality_of_service_has_its_packets() {
     let site = Site::mqtt("").await;
     let (mut sender, mut reader) = (Client::new(&site, "a").await, Client::new(&site, "b").await);
     assert_eq!(reader.subscribe("a", with_qos(QoS::ExactlyOnce)).await, [2]);
-    sender.send(message("a", "1", QoS::AtLeastOnce)).await;
-    assert!(matches!(sender.next().await, Packet::PublishAck(_)));
+    sender.publish(message("a", "1", QoS::AtLeastOnce)).await;
     let publish = reader.message().await;
     assert_eq!((publish.qos, &publish.payload[..]), (QoS::AtLeastOnce, &b"1"[..]));
     let twice = message("a", "2", QoS::ExactlyOnce);
@@ -71,8 +70,7 @@ async fn retained_messages_wait_for_subscribers() {
     let retained = |topic, payload| Publish { retain: true, ..message(topic, payload, QoS::AtLeastOnce) };
     let mut client = Client::new(&site, "a").await;
     for (topic, payload) in [("a/1", "old"), ("a/1", "new"), ("a/2", "2"), ("a/2", ""), ("b", "3")] {
-        client.send(retained(topic, payload)).await;
-        assert!(matches!(client.next().await, Packet::PublishAck(_)));
+        client.publish(retained(topic, payload)).await;
     }
     client.subscribe("a/#", with_qos(QoS::AtMostOnce)).await;
     let first = client.message().await;

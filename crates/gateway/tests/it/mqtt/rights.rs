@@ -1,11 +1,11 @@
 //! Permissions also apply to retained messages and persistent sessions.
 
 use super::client::{Client, id, message, with_qos};
-use crate::site::{Site, Stream};
+use crate::site::{Site, Stream, scratch};
 use enroute_filter::Event;
 use enroute_node::{AccessRules, Node, NodeBuilder};
 use rmqtt_codec::types::{Publish, QoS};
-use rmqtt_codec::v5::{Connect, Disconnect, Packet, Subscribe};
+use rmqtt_codec::v5::{Connect, Packet, Subscribe};
 use std::sync::{Arc, Mutex};
 
 /// Returns a broker that lets everyone publish, and reads the subscribe rule from the mutex.
@@ -18,8 +18,7 @@ fn node(rights: &Arc<Mutex<&'static str>>) -> NodeBuilder {
 }
 
 async fn publish(sender: &mut Client, topic: &str, retain: bool) {
-    sender.send(Publish { retain, ..message(topic, "1", QoS::AtLeastOnce) }).await;
-    assert!(matches!(sender.next().await, Packet::PublishAck(_)));
+    sender.publish(Publish { retain, ..message(topic, "1", QoS::AtLeastOnce) }).await;
 }
 
 #[tokio::test]
@@ -66,14 +65,13 @@ async fn an_event_whose_topic_contradicts_its_levels_reaches_no_topic_subscriber
 
 #[tokio::test]
 async fn a_persistent_session_continues_with_a_narrower_rule_or_filter() {
-    let directory = std::env::temp_dir().join(format!("enroute-gateway-narrowed-{}", std::process::id()));
+    let directory = scratch("gateway-narrowed");
     let rights = Arc::new(Mutex::new("subscribe = 'TRUE'"));
     let site = Site::of(node(&rights).data_dir(&directory), "mqtt = '127.0.0.1:0'").await;
     let connect = || Connect { session_expiry_interval_secs: 100, ..Connect::default() }.client_id("a".to_owned());
     let (mut reader, _) = Client::connect(&site, connect()).await;
     assert_eq!(reader.subscribe("a/+", with_qos(QoS::AtLeastOnce)).await, [1]);
-    reader.send(Packet::Disconnect(Disconnect::default())).await;
-    assert!(reader.next_or_end().await.is_none());
+    reader.disconnect().await;
     let mut sender = Client::new(&site, "sender").await;
     publish(&mut sender, "a/private", false).await;
     publish(&mut sender, "a/public", false).await;
@@ -85,5 +83,4 @@ async fn a_persistent_session_continues_with_a_narrower_rule_or_filter() {
     // That message is unacknowledged, and the new filter does not match it.
     assert_eq!(reader.subscribe_where("a/+", with_qos(QoS::AtLeastOnce), &["value > 1"]).await.0, [1]);
     site.node.shutdown().await;
-    std::fs::remove_dir_all(directory).unwrap();
 }

@@ -1,10 +1,10 @@
 //! Persistent sessions, wills and keep-alive.
 
 use super::client::{Client, message, with_qos};
-use crate::site::Site;
+use crate::site::{Site, scratch};
 use enroute_node::Node;
 use rmqtt_codec::types::{Publish, QoS};
-use rmqtt_codec::v5::{Connect, Disconnect, DisconnectReasonCode, LastWill, Packet};
+use rmqtt_codec::v5::{Connect, DisconnectReasonCode, LastWill, Packet};
 
 fn connect(client: &str, clean_start: bool, session_expiry_interval_secs: u32) -> Connect {
     Connect { clean_start, session_expiry_interval_secs, ..Connect::default() }.client_id(client.to_owned())
@@ -19,12 +19,10 @@ async fn comes_back(site: &Site) {
     // The PUBLISH and the PUBACK arrive in either order. The PUBLISH is left unacknowledged.
     let packets = [away.next().await, away.next().await];
     assert!(packets.iter().any(|packet| matches!(packet, Packet::Publish(_))), "{packets:?}");
-    away.send(Packet::Disconnect(Disconnect::default())).await;
-    assert!(away.next_or_end().await.is_none());
+    away.disconnect().await;
     let mut sender = Client::new(site, "b").await;
     for payload in ["1", "2"] {
-        sender.send(message("a/b", payload, QoS::AtLeastOnce)).await;
-        assert!(matches!(sender.next().await, Packet::PublishAck(_)));
+        sender.publish(message("a/b", payload, QoS::AtLeastOnce)).await;
     }
     let (mut back, ack) = Client::connect(site, connect("a", false, 100)).await;
     assert!(ack.session_present);
@@ -46,13 +44,12 @@ async fn a_session_waits_in_memory() {
 
 #[tokio::test]
 async fn a_session_waits_on_disk() {
-    let directory = std::env::temp_dir().join(format!("enroute-gateway-mqtt-{}", std::process::id()));
+    let directory = scratch("gateway-mqtt");
     let site = Site::of(Node::builder().data_dir(&directory), "mqtt = '127.0.0.1:0'").await;
     comes_back(&site).await;
     let mut sender = Client::new(&site, "b").await;
     sender.send(Publish { retain: true, ..message("state", "on", QoS::AtMostOnce) }).await;
-    sender.send(message("state", "", QoS::AtLeastOnce)).await;
-    assert!(matches!(sender.next().await, Packet::PublishAck(_)));
+    sender.publish(message("state", "", QoS::AtLeastOnce)).await;
     site.gateway.shutdown().await;
     site.node.shutdown().await;
     drop(site);
@@ -62,7 +59,6 @@ async fn a_session_waits_on_disk() {
     client.subscribe("state", with_qos(QoS::AtMostOnce)).await;
     assert_eq!(client.message().await.payload, "on", "it has outlived the broker");
     site.node.shutdown().await;
-    std::fs::remove_dir_all(directory).unwrap();
 }
 
 #[tokio::test]
@@ -85,10 +81,9 @@ async fn a_will_is_published_for_whoever_is_lost() {
             response_topic: None,
         };
         let connect = Connect { last_will: Some(will), ..connect(name, true, 0) };
-        let (mut client, _) = Client::connect(&site, connect).await;
+        let (client, _) = Client::connect(&site, connect).await;
         if says_goodbye {
-            client.send(Packet::Disconnect(Disconnect::default())).await;
-            assert!(client.next_or_end().await.is_none());
+            client.disconnect().await;
         }
     }
     assert_eq!(heir.message().await, message("wills/lost", "gone", QoS::AtMostOnce));

@@ -1,8 +1,7 @@
 //! Subscription filters, options and permissions.
 
 use super::client::{Client, id, message, with_qos};
-use crate::site::Site;
-use enroute_gateway::TokenHash;
+use crate::site::{Site, user};
 use rmqtt_codec::types::QoS;
 use rmqtt_codec::v5::{Connect, ConnectAckReason, Packet, Subscribe, SubscriptionOptions};
 use std::num::NonZeroU32;
@@ -99,10 +98,7 @@ async fn nobody_gets_back_what_is_not_wanted_back() {
 
 #[tokio::test]
 async fn users_have_their_rights_here_too() {
-    let users = format!(
-        "[[users]]\nname = 'ann'\ntoken = '{}'\npublish = \"topic.l1 = 'site7'\"\nsubscribe = \"topic.l1 = 'site7'\"",
-        TokenHash::of("secret")
-    );
+    let users = user("ann", "secret") + "publish = \"topic.l1 = 'site7'\"\nsubscribe = \"topic.l1 = 'site7'\"";
     let site = Site::mqtt(&users).await;
     let connect = |password: &str| Connect {
         clean_start: true,

@@ -1,7 +1,7 @@
 //! MQTT over WebSocket and TLS.
 
 use super::client::{Client, message, with_qos};
-use crate::site::{Site, soon};
+use crate::site::{Site, scratch, soon};
 use bytes::BytesMut;
 use futures::{SinkExt, StreamExt};
 use rcgen::{CertificateParams, KeyPair, date_time_ymd, generate_simple_self_signed};
@@ -62,8 +62,7 @@ async fn a_renewed_certificate_encrypts_both_ports() {
     let (mut expired, key_pair) =
         (CertificateParams::new(["localhost".to_owned()]).unwrap(), KeyPair::generate().unwrap());
     expired.not_after = date_time_ymd(2020, 1, 1);
-    let directory = std::env::temp_dir().join(format!("enroute-gateway-tls-{}", std::process::id()));
-    std::fs::create_dir_all(&directory).unwrap();
+    let directory = scratch("gateway-tls");
     let (certificate, key) = (directory.join("chain.pem"), directory.join("key.pem"));
     std::fs::write(&certificate, expired.self_signed(&key_pair).unwrap().pem()).unwrap();
     std::fs::write(&key, key_pair.serialize_pem()).unwrap();
@@ -76,7 +75,6 @@ async fn a_renewed_certificate_encrypts_both_ports() {
     std::fs::write(&key, made.key_pair.serialize_pem()).unwrap();
     site.gateway.reload(&toml::from_str(&settings).unwrap()).unwrap();
     assert_eq!(site.gateway.certificate_warning(), None);
-    std::fs::remove_dir_all(directory).unwrap();
 
     let mut roots = RootCertStore::empty();
     roots.add(made.cert.der().clone()).unwrap();
