@@ -13,11 +13,11 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::Instant;
 
-const PAYLOAD: usize = 300;
+const PAYLOAD_BYTES: usize = 300;
 /// Number of messages per write.
-const TOGETHER: u64 = 50;
+const BATCH_SIZE: u64 = 50;
 /// Maximum messages in flight for each QoS, low enough that none is dropped.
-const AHEAD: [u64; 3] = [20_000, 500, 500];
+const MAX_IN_FLIGHT: [u64; 3] = [20_000, 500, 500];
 
 static SENT: AtomicU64 = AtomicU64::new(0);
 static ACKNOWLEDGED: AtomicU64 = AtomicU64::new(0);
@@ -38,27 +38,27 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut subscriber = subscriber(&broker, "measured/topic", qos)?;
     let mut publisher = connect(&broker, "publisher")?;
     let mut answers = publisher.try_clone()?;
-    let begun = Instant::now();
+    let start = Instant::now();
     let receive = thread::spawn(move || read_packets(&mut subscriber, count, &RECEIVED));
     let acknowledge =
         thread::spawn(move || if qos > 0 { read_packets(&mut answers, count, &ACKNOWLEDGED) } else { Ok(()) });
-    let ahead = AHEAD[usize::from(qos.min(2))];
+    let ahead = MAX_IN_FLIGHT[usize::from(qos.min(2))];
     while SENT.load(Relaxed) < count {
         let sent = SENT.load(Relaxed);
         let done =
             if qos > 0 { ACKNOWLEDGED.load(Relaxed).min(RECEIVED.load(Relaxed)) } else { RECEIVED.load(Relaxed) };
-        if sent + TOGETHER > done + ahead {
+        if sent + BATCH_SIZE > done + ahead {
             thread::yield_now();
             continue;
         }
         let bytes: Vec<u8> =
-            (sent..(sent + TOGETHER).min(count)).flat_map(|n| message("measured/topic", qos, n)).collect();
+            (sent..(sent + BATCH_SIZE).min(count)).flat_map(|n| message("measured/topic", qos, n)).collect();
         publisher.write_all(&bytes)?;
-        SENT.store((sent + TOGETHER).min(count), Relaxed);
+        SENT.store((sent + BATCH_SIZE).min(count), Relaxed);
     }
     receive.join().map_err(|_| "the subscriber")??;
     acknowledge.join().map_err(|_| "the publisher")??;
-    let took = begun.elapsed().as_secs_f64();
+    let took = start.elapsed().as_secs_f64();
     println!("QoS {qos}: {count} messages in {took:.2} s, {:.0} a second", count as f64 / took);
     Ok(())
 }
@@ -82,7 +82,7 @@ fn message(topic: &str, qos: u8, number: u64) -> Vec<u8> {
     if qos > 0 {
         content.extend_from_slice(&((number % 65_535) as u16 + 1).to_be_bytes());
     }
-    content.resize(content.len() + PAYLOAD, b'x');
+    content.resize(content.len() + PAYLOAD_BYTES, b'x');
     packet(0x30 | qos << 1, &content)
 }
 

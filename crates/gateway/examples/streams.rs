@@ -28,13 +28,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let count = (0..events).filter(|n| mine(n % STREAMS)).count();
         readers.push(tokio::spawn(read(open(&gateway, number, count).await?)));
     }
-    let begun = now();
+    let start = now();
     publish(&gateway, events, rate).await?;
     let mut delays = Vec::new();
     for reader in readers {
         delays.extend(reader.await??);
     }
-    let took = (now() - begun) as f64 / 1e6;
+    let took = (now() - start) as f64 / 1e6;
     delays.sort_unstable();
     let part = |share: f64| delays[((delays.len() - 1) as f64 * share) as usize] as f64 / 1e3;
     println!("{events} events published and {} delivered in {took:.1} s", delays.len());
@@ -95,11 +95,11 @@ async fn publish(gateway: &str, events: u64, rate: u64) -> io::Result<()> {
     stream.get_ref().set_nodelay(true)?;
     let head = format!("POST /v1/events HTTP/1.1\r\nhost: {gateway}\r\ntransfer-encoding: chunked\r\n\r\n");
     stream.write_all(head.as_bytes()).await?;
-    let (begun, mut ticks, mut sent) = (now(), interval(TICK), 0);
+    let (start, mut ticks, mut sent) = (now(), interval(TICK), 0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     while sent < events {
         ticks.tick().await;
-        let due = ((now() - begun) * rate / 1_000_000).min(events);
+        let due = ((now() - start) * rate / 1_000_000).min(events);
         let lines: String = (sent..due).map(|n| format!("{{\"at\":{},\"n\":{}}}\n", now(), n % STREAMS)).collect();
         if !lines.is_empty() {
             stream.write_all(format!("{:x}\r\n{lines}\r\n", lines.len()).as_bytes()).await?;

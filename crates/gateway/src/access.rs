@@ -75,7 +75,7 @@ impl Access {
 
     /// Returns the access after a reload. Callers whose entries are unchanged stay connected, and all others are
     /// revoked.
-    pub(crate) fn succeed(&self, config: &GatewayConfig) -> Access {
+    pub(crate) fn reloaded(&self, config: &GatewayConfig) -> Access {
         let mut next = Access::of(config);
         // Removing the last user, or `anonymous = true`, must close the gateway and not let everybody in.
         if !config.anonymous && (self.is_explicitly_open || self.anonymous.is_none() || !self.users.is_empty()) {
@@ -118,7 +118,7 @@ impl Access {
 }
 
 fn unauthorised(detail: &str) -> Problem {
-    Problem::new(StatusCode::UNAUTHORIZED, "token", detail).cure("send the header Authorization: Bearer TOKEN")
+    Problem::new(StatusCode::UNAUTHORIZED, "token", detail).hint("send the header Authorization: Bearer TOKEN")
 }
 
 /// The reason that a revoked caller is given.
@@ -160,7 +160,7 @@ impl Caller {
     }
 
     /// Checks that the caller may publish this event.
-    pub(crate) fn publishes(&self, event: &Event) -> Result<(), Problem> {
+    pub(crate) fn authorize_publish(&self, event: &Event) -> Result<(), Problem> {
         if self.revoked.is_cancelled() {
             return Err(unauthorised(REVOKED));
         }
@@ -180,7 +180,7 @@ impl Caller {
     }
 
     /// Narrows a filter to the events that the caller may receive.
-    pub(crate) fn subscribes(&self, filter: Filter) -> Result<Filter, Problem> {
+    pub(crate) fn authorize_filter(&self, filter: Filter) -> Result<Filter, Problem> {
         match self.user.as_ref().and_then(|user| user.subscribe.as_ref()) {
             Some(right) => right.and(&filter, &Limits::default()).map_err(Problem::from),
             None => Ok(filter),

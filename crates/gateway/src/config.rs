@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_serves_other_machines_says_to_whom() {
+    fn public_addresses_need_users_or_anonymous() {
         let user = format!("[[users]]\nname = 'ann'\ntoken = '{}'", TokenHash::of("secret"));
         for (address, settings, is_open) in [
             ("0.0.0.0:7480", "", true),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_is_no_hash_is_not_repeated() {
+    fn errors_do_not_echo_a_plaintext_token() {
         let error = toml::from_str::<GatewayConfig>("[[users]]\nname = 'ann'\ntoken = 'secret'").unwrap_err();
         assert!(error.message().contains("sha256:") && !error.message().contains("secret"), "{error}");
     }
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_as_people_write_them() {
+    fn address_shorthands() {
         for (text, address) in [
             ("127.0.0.1:7480", "127.0.0.1:7480"),
             (" localhost:80 ", "127.0.0.1:80"),

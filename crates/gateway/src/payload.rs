@@ -6,7 +6,7 @@ use enroute_filter::{Event, EventBuilder, JsonEvents, JsonReader, Value};
 use std::collections::HashSet;
 
 /// Maximum length of a text payload that becomes the attribute `value`.
-const SHORT: usize = 256;
+const MAX_VALUE_BYTES: usize = 256;
 
 /// Builds an event from attributes and a payload. The fields of a JSON object payload become attributes too, as
 /// `payload.NAME` if the name is taken. Any other short payload becomes the attribute `value`. If the fields exceed a
@@ -33,10 +33,10 @@ pub(crate) fn is_reserved(name: &str) -> bool {
 }
 
 /// Returns whether a payload may yield attributes. This is much cheaper than extracting them.
-pub(crate) fn speaks(payload: &[u8]) -> bool {
+pub(crate) fn may_have_fields(payload: &[u8]) -> bool {
     let text = payload.trim_ascii();
     let is_plain = |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii() && *byte != b'{');
-    text.len() <= SHORT || !is_plain(text.first()) || !text.last().is_some_and(u8::is_ascii)
+    text.len() <= MAX_VALUE_BYTES || !is_plain(text.first()) || !text.last().is_some_and(u8::is_ascii)
 }
 
 /// Extracts the attributes of a payload.
@@ -49,7 +49,7 @@ fn fields(payload: &[u8]) -> Vec<(String, Value)> {
         let attributes = event.iter().flat_map(Event::attributes);
         return attributes.map(|(name, value)| (name.to_owned(), value.to_value())).collect();
     }
-    let is_short = !text.is_empty() && text.len() <= SHORT && !text.starts_with('[');
+    let is_short = !text.is_empty() && text.len() <= MAX_VALUE_BYTES && !text.starts_with('[');
     is_short.then(|| ("value".to_owned(), value(text))).into_iter().collect()
 }
 
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_payload_says_becomes_attributes() {
+    fn payload_fields_become_attributes() {
         for (payload, attributes) in [
             (
                 r#"{"n":1,"topic":2,"list":[1],"wind":{"gust":41}}"#,
@@ -97,7 +97,7 @@ mod tests {
         ] {
             assert_eq!(read(payload), attributes, "{payload}");
         }
-        assert_eq!(read(&"x".repeat(SHORT + 1)), r#"{"topic":"a"}"#);
+        assert_eq!(read(&"x".repeat(MAX_VALUE_BYTES + 1)), r#"{"topic":"a"}"#);
         let many: Vec<String> = (0..2_000).map(|n| format!("\"{n}\":{n}")).collect();
         assert_eq!(read(&format!("{{{}}}", many.join(","))), r#"{"topic":"a"}"#, "too many");
     }
@@ -111,14 +111,14 @@ mod tests {
     }
 
     #[test]
-    fn what_says_nothing_has_no_fields() {
-        let long = "x".repeat(SHORT);
+    fn the_quick_check_never_misses_fields() {
+        let long = "x".repeat(MAX_VALUE_BYTES);
         for text in
             [format!("{long}x"), format!("[{long}]"), format!("{long}\u{a0}\u{a0}"), format!("\u{feff}{{{long}")]
         {
-            assert!(speaks(text.as_bytes()) || fields(text.as_bytes()).is_empty(), "{text}");
+            assert!(may_have_fields(text.as_bytes()) || fields(text.as_bytes()).is_empty(), "{text}");
         }
-        assert!(!speaks(format!("{long}x").as_bytes()) && speaks(b"{}") && speaks(b"21.5"));
+        assert!(!may_have_fields(format!("{long}x").as_bytes()) && may_have_fields(b"{}") && may_have_fields(b"21.5"));
     }
 
     #[test]

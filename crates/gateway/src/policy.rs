@@ -37,6 +37,6 @@ impl SharedPolicy {
 
     /// Applies a configuration, and revokes the callers whose entries it changes or removes.
     pub(crate) fn replace(&self, config: &GatewayConfig, tls: Tls) {
-        self.0.send_modify(|policy| *policy = Arc::new(Policy::new(config, policy.access.succeed(config), tls)));
+        self.0.send_modify(|policy| *policy = Arc::new(Policy::new(config, policy.access.reloaded(config), tls)));
     }
 }

@@ -38,9 +38,9 @@ impl Problem {
 
     /// Adds a suggested remedy.
     #[must_use]
-    pub(crate) fn cure(self, cure: impl Into<String>) -> Problem {
-        // `cure` is the name under which earlier releases sent the hint.
-        let hint = cure.into();
+    pub(crate) fn hint(self, hint: impl Into<String>) -> Problem {
+        // `hint` is the name under which earlier releases sent the hint.
+        let hint = hint.into();
         self.with("hint", hint.clone()).with("cure", hint)
     }
 

@@ -25,17 +25,17 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// Maximum concurrent HTTP connections. Further ones wait in the listen backlog.
-pub(crate) const CONNECTIONS: usize = 2_048;
+pub(crate) const MAX_HTTP_CONNECTIONS: usize = 2_048;
 /// Maximum concurrent MQTT connections, which are long-lived.
-const MQTT_CONNECTIONS: usize = 50_000;
+const MAX_MQTT_CONNECTIONS: usize = 50_000;
 /// Time limit for an idle connection, and for receiving a request's headers.
-pub(crate) const IDLE: Duration = Duration::from_secs(65);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(65);
 /// Maximum size of a request's headers and of a connection's write buffer.
-pub(crate) const HEAD: usize = 64 << 10;
+pub(crate) const MAX_BUFFER_BYTES: usize = 64 << 10;
 /// Time that shutdown waits for requests in progress.
-const SHUTDOWN: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay after a failed accept.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A running gateway. Dropping it begins to shut it down; [`Gateway::shutdown`] also waits for that.
 pub struct Gateway {
@@ -129,17 +129,17 @@ impl Gateway {
             None => None,
         };
         if let Some((listener, mqtt)) = mqtt.zip(service.clone()) {
-            gateway.accept(listener, MQTT_CONNECTIONS, move |stream, address, place| {
+            gateway.accept(listener, MAX_MQTT_CONNECTIONS, move |stream, address, permit| {
                 let mqtt = mqtt.clone();
-                async move { mqtt.serve(stream, address, place).await }
+                async move { mqtt.serve(stream, address, permit).await }
             });
         }
         if let Some(listener) = http {
             let router = crate::http::router(app, policy).layer(Extension(service));
             let stopping = gateway.stopping.clone();
-            gateway.accept(listener, CONNECTIONS, move |stream, address, place| {
+            gateway.accept(listener, MAX_HTTP_CONNECTIONS, move |stream, address, permit| {
                 // Attach the client's address to each request.
-                answer(stream, router.clone().layer(Extension(Peer(address))), stopping.clone(), place)
+                serve_http(stream, router.clone().layer(Extension(Peer(address))), stopping.clone(), permit)
             });
         }
         Ok(gateway)
@@ -149,15 +149,15 @@ impl Gateway {
     fn accept<F: Future<Output = ()> + Send + 'static>(
         &self,
         listener: TcpListener,
-        most: usize,
+        limit: usize,
         serve: impl Fn(Box<dyn Bytestream>, IpAddr, OwnedSemaphorePermit) -> F + Send + Sync + 'static,
     ) {
         let (connections, policy, serve) = (self.connections.clone(), self.policy.clone(), Arc::new(serve));
-        let accept = accept(listener, most, move |stream, address, place| {
+        let accept = accept(listener, limit, move |stream, address, permit| {
             let (tls, serve) = (policy.get().tls.clone(), Arc::clone(&serve));
             connections.spawn(async move {
                 if let Some(stream) = tls.accept(stream).await {
-                    serve(stream, address, place).await;
+                    serve(stream, address, permit).await;
                 }
             });
         });
@@ -209,7 +209,7 @@ impl Gateway {
         self.stopping.cancel();
         self.connections.close();
         // Connections that are still open after the timeout end with the process.
-        let _ = tokio::time::timeout(SHUTDOWN, self.connections.wait()).await;
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, self.connections.wait()).await;
     }
 }
 
@@ -239,32 +239,32 @@ async fn listen(address: Option<SocketAddr>, config: &GatewayConfig) -> Result<O
 }
 
 /// Passes each accepted connection to `serve`, with its permit.
-async fn accept(listener: TcpListener, most: usize, serve: impl Fn(TcpStream, IpAddr, OwnedSemaphorePermit)) {
-    let places = Arc::new(Semaphore::new(most));
-    while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+async fn accept(listener: TcpListener, limit: usize, serve: impl Fn(TcpStream, IpAddr, OwnedSemaphorePermit)) {
+    let permits = Arc::new(Semaphore::new(limit));
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
         match listener.accept().await {
             Ok((stream, peer)) => {
                 // Events are small and should not wait for Nagle's algorithm.
                 let _ = stream.set_nodelay(true);
-                serve(stream, peer.ip().to_canonical(), place);
+                serve(stream, peer.ip().to_canonical(), permit);
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(PAUSE).await; // sleep: an immediate retry would fail again
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await; // sleep: an immediate retry would fail again
             }
         }
     }
 }
 
 /// Serves the requests of one HTTP connection.
-async fn answer(
+async fn serve_http(
     stream: Box<dyn Bytestream>,
     router: Router,
     stopping: CancellationToken,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 ) {
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(IDLE).max_buf_size(HEAD);
+    http.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(MAX_BUFFER_BYTES);
     let connection = http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router)).with_upgrades();
     let mut connection = std::pin::pin!(connection);
     let result = tokio::select! {

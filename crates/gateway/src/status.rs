@@ -9,25 +9,25 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 /// Time limit for a status request.
-const PATIENCE: Duration = Duration::from_secs(10);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A dedicated session for status requests, because the broker reads nothing else from a session while one is pending.
 #[derive(Debug)]
-pub(crate) struct Observer {
+pub(crate) struct StatusClient {
     client: Client,
-    latest: Mutex<Option<Picture>>,
+    latest: Mutex<Option<Snapshot>>,
 }
 
 /// A status report and the time at which it was requested.
 #[derive(Clone, Debug)]
-struct Picture {
+struct Snapshot {
     asked: Instant,
     json: Arc<str>,
 }
 
-impl Observer {
-    pub(crate) fn new(client: Client) -> Observer {
-        Observer { client, latest: Mutex::default() }
+impl StatusClient {
+    pub(crate) fn new(client: Client) -> StatusClient {
+        StatusClient { client, latest: Mutex::default() }
     }
 
     /// Returns whether the broker is connected.
@@ -37,15 +37,15 @@ impl Observer {
 
     /// Returns the broker's status as JSON, no older than this call. Concurrent callers share one request.
     pub(crate) async fn status_json(&self) -> Result<Arc<str>, Problem> {
-        let come = Instant::now();
+        let called = Instant::now();
         let mut latest = self.latest.lock().await;
-        if let Some(picture) = latest.as_ref().filter(|picture| picture.asked >= come) {
+        if let Some(picture) = latest.as_ref().filter(|picture| picture.asked >= called) {
             return Ok(Arc::clone(&picture.json));
         }
         let asked = Instant::now();
-        let json = timeout(PATIENCE, self.client.status_json()).await.map_err(|_| busy())?;
+        let json = timeout(STATUS_TIMEOUT, self.client.status_json()).await.map_err(|_| busy())?;
         let json: Arc<str> = json?.into();
-        *latest = Some(Picture { asked, json: Arc::clone(&json) });
+        *latest = Some(Snapshot { asked, json: Arc::clone(&json) });
         Ok(json)
     }
 
@@ -57,6 +57,6 @@ impl Observer {
 }
 
 fn busy() -> Problem {
-    let detail = format!("the broker did not report its status within {} s", PATIENCE.as_secs());
+    let detail = format!("the broker did not report its status within {} s", STATUS_TIMEOUT.as_secs());
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "broker_busy", detail)
 }

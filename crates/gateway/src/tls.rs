@@ -15,10 +15,10 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 /// Time limit for the TLS handshake.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Warnings start this long before a certificate expires.
-const SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
+const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 
 /// A connection over any transport.
 pub(crate) trait Bytestream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -38,7 +38,7 @@ impl Tls {
     /// Loads the certificate. One that has expired or soon will is accepted with a warning in the log.
     pub(crate) fn of(config: &GatewayConfig) -> Result<Tls, GatewayError> {
         let Some((file, certificate, server)) = read(config)? else { return Ok(Tls(None)) };
-        if let Some(warning) = check_time(file, &certificate, Timestamp::now()) {
+        if let Some(warning) = expiry_warning(file, &certificate, Timestamp::now()) {
             tracing::warn!("{warning}");
         }
         let acceptor = TlsAcceptor::from(Arc::new(server));
@@ -52,13 +52,13 @@ impl Tls {
     /// A warning if the loaded certificate has expired or soon will. Its file may already hold a newer one.
     pub(crate) fn warning(&self) -> Option<String> {
         let Identity { file, certificate, .. } = self.0.as_deref()?;
-        check_time(file, certificate, Timestamp::now())
+        expiry_warning(file, certificate, Timestamp::now())
     }
 
     /// Performs the handshake if TLS is enabled. Returns `None` if it fails.
     pub(crate) async fn accept(&self, stream: TcpStream) -> Option<Box<dyn Bytestream>> {
         let Some(Identity { acceptor, .. }) = self.0.as_deref() else { return Some(Box::new(stream)) };
-        match timeout(HANDSHAKE, acceptor.accept(stream)).await {
+        match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
             Ok(Ok(stream)) => Some(Box::new(stream)),
             Ok(Err(error)) => {
                 tracing::debug!(%error, "the TLS handshake failed");
@@ -76,7 +76,7 @@ impl GatewayConfig {
     /// # Errors
     /// [`GatewayError::Certificate`] if they cannot be used.
     pub fn check_certificate(&self) -> Result<Option<String>, GatewayError> {
-        Ok(read(self)?.and_then(|(file, certificate, _)| check_time(file, &certificate, Timestamp::now())))
+        Ok(read(self)?.and_then(|(file, certificate, _)| expiry_warning(file, &certificate, Timestamp::now())))
     }
 }
 
@@ -86,49 +86,49 @@ fn read(config: &GatewayConfig) -> Result<Option<(&Path, CertificateDer<'static>
         (Some(certificate), Some(key)) => (certificate, key),
         (None, None) => return Ok(None),
         (Some(file), None) | (None, Some(file)) => {
-            return Err(wrong(file, "set both `certificate` and `key`, or neither"));
+            return Err(certificate_error(file, "set both `certificate` and `key`, or neither"));
         }
     };
     let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
-    let chain: Vec<_> = chain.map_err(|error| wrong(certificate, error))?;
+    let chain: Vec<_> = chain.map_err(|error| certificate_error(certificate, error))?;
     let Some(first) = chain.first().cloned() else {
-        return Err(wrong(certificate, "the file contains no PEM certificate"));
+        return Err(certificate_error(certificate, "the file contains no PEM certificate"));
     };
     let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| match error {
         pem::Error::NoItemsFound | pem::Error::Base64Decode(_) => {
-            wrong(key, "the file contains no unencrypted PEM private key")
+            certificate_error(key, "the file contains no unencrypted PEM private key")
         }
-        error => wrong(key, error),
+        error => certificate_error(key, error),
     })?;
     let provider = Arc::new(enroute_crypto::provider());
     if provider.key_provider.load_private_key(secret.clone_key()).is_err() {
-        return Err(wrong(
+        return Err(certificate_error(
             key,
             "the key must be RSA (2,048, 3,072 or 4,096 bits), P-256 or P-384 (with its public key), or Ed25519",
         ));
     }
     let versions = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let versions = versions.map_err(|error| wrong(certificate, error))?;
+    let versions = versions.map_err(|error| certificate_error(certificate, error))?;
     let server = versions.with_no_client_auth().with_single_cert(chain, secret);
     let server = server.map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             let key = key.display();
-            wrong(certificate, format!("the first certificate does not match the key in {key}"))
+            certificate_error(certificate, format!("the first certificate does not match the key in {key}"))
         }
         rustls::Error::InvalidCertificate(_) => {
-            wrong(certificate, "the first certificate is not an X.509 v3 certificate")
+            certificate_error(certificate, "the first certificate is not an X.509 v3 certificate")
         }
-        error => wrong(certificate, error),
+        error => certificate_error(certificate, error),
     })?;
     Ok(Some((certificate, first, server)))
 }
 
 /// A warning if a certificate has expired or soon will.
-fn check_time(file: &Path, certificate: &CertificateDer<'_>, now: Timestamp) -> Option<String> {
+fn expiry_warning(file: &Path, certificate: &CertificateDer<'_>, now: Timestamp) -> Option<String> {
     let reason = match enroute_crypto::validity(certificate) {
         Ok(valid) => {
             let end = Timestamp::from(UNIX_EPOCH + *valid.end());
-            let is_soon = end < Timestamp(now.0 + SOON.as_nanos() as i64);
+            let is_soon = end < Timestamp(now.0 + EXPIRY_WARNING_PERIOD.as_nanos() as i64);
             is_soon.then(|| format!("the certificate {} at {end}", if end < now { "expired" } else { "expires" }))?
         }
         Err(error) => format!("cannot read the certificate's expiry date: {error}"),
@@ -136,7 +136,7 @@ fn check_time(file: &Path, certificate: &CertificateDer<'_>, now: Timestamp) -> 
     Some(format!("{}: {reason}", file.display()))
 }
 
-fn wrong(file: &Path, reason: impl ToString) -> GatewayError {
+fn certificate_error(file: &Path, reason: impl ToString) -> GatewayError {
     GatewayError::Certificate { file: file.to_owned(), reason: reason.to_string() }
 }
 

@@ -5,7 +5,7 @@ use enroute_filter::{Event, Filter, Value, ValueRef};
 use std::sync::LazyLock;
 
 /// Maximum levels in a topic.
-pub(crate) const LEVELS: usize = 32;
+pub(crate) const MAX_LEVELS: usize = 32;
 
 /// Returns the attributes for a topic: `topic` itself, and one per level.
 pub(crate) fn attributes(topic: &str) -> Result<Vec<(String, Value)>, Problem> {
@@ -14,14 +14,14 @@ pub(crate) fn attributes(topic: &str) -> Result<Vec<(String, Value)>, Problem> {
     }
     let levels = topic.split('/').enumerate().map(|(level, text)| (level_name(level), text.into()));
     let attributes: Vec<_> = levels.chain([("topic".to_owned(), topic.into())]).collect();
-    if attributes.len() > LEVELS + 1 { Err(too_deep()) } else { Ok(attributes) }
+    if attributes.len() > MAX_LEVELS + 1 { Err(too_deep()) } else { Ok(attributes) }
 }
 
 /// Whether an event has a `topic` and exactly the levels of that topic.
 ///
 /// Permissions and subscriptions may test either form. If the two differed, access to one topic would reach another.
 pub(crate) fn is_consistent(event: &Event) -> bool {
-    static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| (0..=LEVELS).map(level_name).collect());
+    static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| (0..=MAX_LEVELS).map(level_name).collect());
     let Some(topic) = event.get("topic").and_then(ValueRef::as_str) else { return false };
     let mut names = NAMES.iter();
     let mut next_level = || names.next().map(|name| event.get(name));
@@ -42,9 +42,9 @@ pub(crate) fn filter(pattern: &str) -> Result<Filter, Problem> {
     };
     if levels.iter().any(|level| *level != "+" && level.contains(['+', '#'])) {
         let detail = format!("invalid topic filter {pattern:?}: + must be a whole level, and # the last level");
-        return Err(Problem::bad("topic", detail).cure("write a/+/c or a/#; in a URL, encode + as %2B and # as %23"));
+        return Err(Problem::bad("topic", detail).hint("write a/+/c or a/#; in a URL, encode + as %2B and # as %23"));
     }
-    if levels.len() > LEVELS {
+    if levels.len() > MAX_LEVELS {
         return Err(too_deep());
     }
     let names: Vec<String> = (0..levels.len()).map(|level| format!("l{level}")).collect();
@@ -69,7 +69,7 @@ fn level_name(level: usize) -> String {
 }
 
 fn too_deep() -> Problem {
-    Problem::bad("limit_levels", format!("a topic has at most {LEVELS} levels")).with("limit", LEVELS)
+    Problem::bad("limit_levels", format!("a topic has at most {MAX_LEVELS} levels")).with("limit", MAX_LEVELS)
 }
 
 #[cfg(test)]
@@ -95,10 +95,10 @@ mod tests {
     }
 
     /// Returns all topics with up to `limit` of these levels.
-    fn all(levels: &[&str], most: usize) -> Vec<String> {
+    fn all(levels: &[&str], limit: usize) -> Vec<String> {
         let mut all: Vec<String> = levels.iter().map(|level| (*level).to_owned()).collect();
         let mut longest = all.clone();
-        for _ in 1..most {
+        for _ in 1..limit {
             longest =
                 longest.iter().flat_map(|start| levels.iter().map(move |level| format!("{start}/{level}"))).collect();
             all.extend(longest.iter().cloned());
@@ -137,11 +137,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_topic_or_pattern_is_refused() {
+    fn invalid_topics_and_patterns_are_rejected() {
         for bad in ["a+", "a/#/b", "#/a", "a#", "a/b+/c"] {
             assert!(filter(bad).is_err() && attributes(bad).is_err(), "{bad}");
         }
-        assert!(filter(&"/".repeat(LEVELS)).is_err() && attributes(&"/".repeat(LEVELS)).is_err());
-        assert!(filter(&"/".repeat(LEVELS - 1)).is_ok() && attributes(&"/".repeat(LEVELS - 1)).is_ok());
+        assert!(filter(&"/".repeat(MAX_LEVELS)).is_err() && attributes(&"/".repeat(MAX_LEVELS)).is_err());
+        assert!(filter(&"/".repeat(MAX_LEVELS - 1)).is_ok() && attributes(&"/".repeat(MAX_LEVELS - 1)).is_ok());
     }
 }

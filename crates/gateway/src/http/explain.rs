@@ -1,6 +1,6 @@
 //! `GET /v1/explain`: describes a filter, and optionally tests an event against it.
 
-use crate::http::filters::{Values, wrong};
+use crate::http::filters::{Values, invalid_filter};
 use crate::http::json;
 use crate::http::parameters::Parameters;
 use crate::http::publish::read_event;
@@ -44,10 +44,10 @@ pub(crate) async fn explain(parameters: Parameters) -> Result<Response, Problem>
     parameters.only(&["filter", ":NAME", "event", "time"])?;
     let values = Values::of(&parameters)?;
     let Some(text) = parameters.all("filter").last() else {
-        return Err(Problem::bad("no_filter", "the parameter `filter` is missing").cure("add ?filter=dep_delay >= 60"));
+        return Err(Problem::bad("no_filter", "the parameter `filter` is missing").hint("add ?filter=dep_delay >= 60"));
     };
     let explanation = Explanation::of_bound(text, values.iter(), &Limits::default());
-    let explanation = explanation.map_err(|error| wrong(error, text))?;
+    let explanation = explanation.map_err(|error| invalid_filter(error, text))?;
     let event = parameters.all("event").last().map(|event| read_event(&parameters, event)).transpose()?;
     let filter = values.parse(text)?;
     let is_match = event.map(|event| filter.matches(&event));

@@ -14,18 +14,18 @@ impl<'p> Values<'p> {
             None => Ok((name, value.into())),
             Some(name) => literal(value).map(|value| (name, value)).ok_or_else(|| {
                 Problem::bad("parameter_value", format!("{value:?} is not a number or a boolean"))
-                    .cure(format!("for a string, write :{name}= instead of :{name}:="))
+                    .hint(format!("for a string, write :{name}= instead of :{name}:="))
             }),
         };
         parameters.bound().map(value).collect::<Result<_, _>>().map(Values)
     }
 
     pub(crate) fn parse(&self, text: &str) -> Result<Filter, Problem> {
-        Filter::parse_bound(text, self.iter()).map_err(|error| wrong(error, text))
+        Filter::parse_bound(text, self.iter()).map_err(|error| invalid_filter(error, text))
     }
 
     /// Returns the warnings that a filter may match fewer events than intended.
-    pub(crate) fn doubts(&self, text: &str) -> Vec<String> {
+    pub(crate) fn warnings(&self, text: &str) -> Vec<String> {
         let explanation = Explanation::of_bound(text, self.iter(), &Limits::default());
         let warnings = explanation.map_or_else(|_| Vec::new(), |it| it.warnings);
         warnings.into_iter().filter(|it| it.kind.may_miss()).map(|warning| warning.message).collect()
@@ -45,6 +45,6 @@ fn literal(text: &str) -> Option<Value> {
 }
 
 /// Converts a parse error to a problem that includes the filter's text.
-pub(crate) fn wrong(error: ParseError, text: &str) -> Problem {
+pub(crate) fn invalid_filter(error: ParseError, text: &str) -> Problem {
     Problem::from(error).with("filter", text)
 }

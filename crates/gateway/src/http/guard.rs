@@ -27,11 +27,11 @@ impl Policy {
         // An MQTT client sends its token later, in CONNECT.
         let comes_later = request.uri().path() == "/mqtt";
         let caller = if comes_later { Caller::from(request) } else { self.access.caller(request)? };
-        if !caller.is_known() && !self.knows(&host) && (self.access.is_open() || !comes_later) {
+        if !caller.is_known() && !self.is_trusted_host(&host) && (self.access.is_open() || !comes_later) {
             let name = name(&host);
             let detail = format!("the host name {name:?} is not allowed for requests without a token");
-            let cure = format!("use the gateway's IP address, or add this to its configuration: hosts = [{name:?}]");
-            return Err(Problem::new(StatusCode::MISDIRECTED_REQUEST, "host", detail).cure(cure));
+            let hint = format!("use the gateway's IP address, or add this to its configuration: hosts = [{name:?}]");
+            return Err(Problem::new(StatusCode::MISDIRECTED_REQUEST, "host", detail).hint(hint));
         }
         request.extensions_mut().insert(caller);
         Ok(foreign)
@@ -40,7 +40,7 @@ impl Policy {
     /// Checks the request's origin, and returns it if it is an allowed foreign site.
     fn foreign_origin(&self, headers: &HeaderMap, host: &str) -> Result<Option<HeaderValue>, Problem> {
         let Some(value) = headers.get(header::ORIGIN) else {
-            return if is_hidden(headers) { Err(refused("another site")) } else { Ok(None) };
+            return if is_cross_site_embed(headers) { Err(refused("another site")) } else { Ok(None) };
         };
         let origin = String::from_utf8_lossy(value.as_bytes()).to_ascii_lowercase();
         if origin.split_once("://").is_some_and(|(scheme, site)| site_of(scheme, site) == site_of(scheme, host)) {
@@ -53,7 +53,7 @@ impl Policy {
     }
 
     /// Returns whether the host name is safe from DNS rebinding.
-    fn knows(&self, host: &str) -> bool {
+    fn is_trusted_host(&self, host: &str) -> bool {
         let name = name(host);
         // Browsers always send a host.
         name.is_empty()
@@ -66,12 +66,12 @@ impl Policy {
 fn refused(origin: &str) -> Problem {
     let detail = format!("cross-origin requests from {origin} are not allowed");
     Problem::new(StatusCode::FORBIDDEN, "origin", detail)
-        .cure("to allow them, add the origin to `origins` in the gateway's configuration")
+        .hint("to allow them, add the origin to `origins` in the gateway's configuration")
 }
 
 /// Returns whether another site embeds this URL, for example as an image or script. It could not read the response, but
 /// could still open streams. Following a link is allowed.
-fn is_hidden(headers: &HeaderMap) -> bool {
+fn is_cross_site_embed(headers: &HeaderMap) -> bool {
     let is = |name, value| headers.get(name).is_some_and(|header| header == value);
     is("sec-fetch-site", "cross-site") && !is("sec-fetch-mode", "navigate")
 }
@@ -109,17 +109,17 @@ pub(crate) async fn guard(State(policy): State<SharedPolicy>, mut request: Reque
             if !request.headers().contains_key(header::EXPECT) {
                 discard(request.into_body()).await;
             }
-            return safe(problem.into_response(), None);
+            return with_security_headers(problem.into_response(), None);
         }
     };
     if is_preflight(&request) {
-        return safe(StatusCode::NO_CONTENT.into_response(), foreign);
+        return with_security_headers(StatusCode::NO_CONTENT.into_response(), foreign);
     }
-    safe(next.run(request).await, foreign)
+    with_security_headers(next.run(request).await, foreign)
 }
 
 /// Adds the CORS headers and disables content sniffing.
-fn safe(mut response: Response, reader: Option<HeaderValue>) -> Response {
+fn with_security_headers(mut response: Response, reader: Option<HeaderValue>) -> Response {
     let mut set = |name: HeaderName, value: &'static str| {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     };

@@ -31,8 +31,8 @@ pub(crate) async fn is_ready(State(app): State<App>) -> Result<&'static str, Pro
 
 /// `GET /status`: the same report as `enroute status --json`.
 pub(crate) async fn status(State(app): State<App>, caller: Caller) -> Result<impl IntoResponse, Problem> {
-    let seat = app.seat(&caller).await?;
-    let json: Arc<str> = seat.observer.status_json().await?;
+    let sessions = app.sessions(&caller).await?;
+    let json: Arc<str> = sessions.observer.status_json().await?;
     Ok(([(CONTENT_TYPE, "application/json")], json.to_string()))
 }
 

@@ -91,8 +91,8 @@ pub(crate) async fn metrics(
     caller: Caller,
     headers: HeaderMap,
 ) -> Result<impl IntoResponse, Problem> {
-    let seat = app.seat(&caller).await?;
-    let mut families = families(&seat.observer.report().await?);
+    let sessions = app.sessions(&caller).await?;
+    let mut families = families(&sessions.observer.report().await?);
     families.extend(mqtt.map(|mqtt| refused_messages(&mqtt)));
     let accepted = header_text(&headers, ACCEPT);
     let is_open = accepted.contains("application/openmetrics-text");
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_groups_those_with_the_longest_queues_have_series() {
+    fn labelled_groups_are_limited_to_the_longest_queues() {
         let mut status = NodeStatus::default();
         let group = |waiting: u64| GroupStatus { name: waiting.to_string(), waiting, ..GroupStatus::default() };
         status.broker.groups = (0..=MAX_LABELLED as u64).map(group).collect();
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_is_measured_is_explained() {
+    fn every_metric_has_help() {
         let metrics = report(StatusExt::default()).metrics();
         assert_eq!(HELP.iter().map(|(name, _)| *name).collect::<Vec<_>>(), metrics.keys().collect::<Vec<_>>());
     }

@@ -48,7 +48,7 @@ fn open_routes() -> Routes {
 }
 
 pub(crate) fn router(app: App, policy: SharedPolicy) -> Router {
-    let guarded = router_of(routes()).fallback(nothing);
+    let guarded = router_of(routes()).fallback(not_found);
     let guarded = guarded.layer(middleware::from_fn_with_state(policy, guard::guard));
     guarded.merge(router_of(open_routes())).with_state(app)
 }
@@ -68,15 +68,15 @@ async fn describe() -> impl IntoResponse {
     ([(CONTENT_TYPE, "application/json")], include_str!("../openapi.json"))
 }
 
-async fn nothing(uri: Uri) -> Problem {
+async fn not_found(uri: Uri) -> Problem {
     let paths = paths();
     Problem::new(StatusCode::NOT_FOUND, "no_such_page", format!("no endpoint at {}", uri.path()))
-        .cure(format!("the endpoints are {}", paths.join(", ")))
+        .hint(format!("the endpoints are {}", paths.join(", ")))
 }
 
 async fn no_such_method(method: Method, uri: Uri) -> Problem {
     let detail = format!("{} does not support {method}", uri.path());
-    Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method", detail).cure("the Allow header lists the supported methods")
+    Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method", detail).hint("the Allow header lists the supported methods")
 }
 
 /// Returns the value of a header, or an empty string if it is missing or not ASCII.

@@ -33,7 +33,7 @@ impl Parameters {
         match self.0.iter().find(|(name, _)| !is_known(name)) {
             None => Ok(()),
             Some((name, _)) => Err(Problem::bad("unknown_parameter", format!("unknown parameter {name:?}"))
-                .cure(format!("this endpoint accepts {}", known.join(", ")))),
+                .hint(format!("this endpoint accepts {}", known.join(", ")))),
         }
     }
 

@@ -12,7 +12,7 @@ use axum::response::Response;
 pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Parameters) -> Result<Response, Problem> {
     parameters.only(&["event", "time"])?;
     let Some(event) = parameters.all("event").last() else {
-        return Err(Problem::bad("no_event", "the parameter `event` is missing").cure(r#"add ?event={"dest":"SFO"}"#));
+        return Err(Problem::bad("no_event", "the parameter `event` is missing").hint(r#"add ?event={"dest":"SFO"}"#));
     };
     let event = read_event(&parameters, event)?;
     // A temporary client, so that the trace does not share a session with publications.

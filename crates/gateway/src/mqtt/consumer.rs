@@ -8,25 +8,25 @@ use sha2::{Digest, Sha256};
 use std::collections::VecDeque;
 
 /// Maximum length of a durable subscription's name.
-const LONGEST: usize = 256;
+const MAX_NAME_BYTES: usize = 256;
 
 /// The name of the durable subscription or group at the broker.
 #[derive(Clone, Debug)]
-pub(super) enum Place {
+pub(super) enum ConsumerName {
     Durable(String),
     Group(String),
 }
 
-impl Place {
+impl ConsumerName {
     pub(super) fn name(&self) -> &str {
-        let (Place::Durable(name) | Place::Group(name)) = self;
+        let (ConsumerName::Durable(name) | ConsumerName::Group(name)) = self;
         name
     }
 }
 
 /// The handle from which a consumer receives events.
 #[derive(Debug)]
-pub(super) enum Taking {
+pub(super) enum Attachment {
     Durable(DurableSubscription),
     /// A group member, with the events that the client has not acknowledged.
     Group(Member, Vec<Job>),
@@ -34,37 +34,37 @@ pub(super) enum Taking {
 
 /// A durable or shared subscription, with its acknowledgement state.
 #[derive(Debug)]
-pub(super) struct Stored {
-    place: Place,
+pub(super) struct Consumer {
+    place: ConsumerName,
     /// `None` while the client is disconnected. Its unacknowledged events are then redelivered, or go to other members.
-    pub(super) taking: Option<Taking>,
+    pub(super) attachment: Option<Attachment>,
     /// The events passed to the client in order, each with whether it is acknowledged.
-    given: VecDeque<(EventId, bool)>,
+    delivered: VecDeque<(EventId, bool)>,
 }
 
-impl Stored {
+impl Consumer {
     /// Creates the durable consumer for one client and topic filter.
-    pub(super) fn new((user, client): &Key, pattern: &str) -> Stored {
+    pub(super) fn new((user, client): &Key, pattern: &str) -> Consumer {
         // Quoting keeps one client from forging the name of another.
         let mut name = format!("mqtt {:?} {client:?} {pattern:?}", user.as_deref().unwrap_or_default());
-        if name.len() > LONGEST {
+        if name.len() > MAX_NAME_BYTES {
             name = format!("mqtt {}", HEXLOWER.encode(&Sha256::digest(name.as_bytes())));
         }
-        Stored { place: Place::Durable(name), taking: None, given: VecDeque::new() }
+        Consumer { place: ConsumerName::Durable(name), attachment: None, delivered: VecDeque::new() }
     }
 
     /// Creates the consumer for a shared subscription.
-    pub(super) fn shared(group: String) -> Stored {
-        Stored { place: Place::Group(group), taking: None, given: VecDeque::new() }
+    pub(super) fn shared(group: String) -> Consumer {
+        Consumer { place: ConsumerName::Group(group), attachment: None, delivered: VecDeque::new() }
     }
 
-    pub(super) fn place(&self) -> &Place {
+    pub(super) fn place(&self) -> &ConsumerName {
         &self.place
     }
 
     /// Deletes the durable subscription, if this is one.
-    pub(super) async fn forget(&self, client: &Client) {
-        if let Place::Durable(name) = &self.place
+    pub(super) async fn delete(&self, client: &Client) {
+        if let ConsumerName::Durable(name) = &self.place
             && let Err(error) = client.forget_durable(name).await
         {
             tracing::debug!(name, %error, "cannot delete the durable subscription");
@@ -74,11 +74,11 @@ impl Stored {
     /// Returns the next available event that the client has not received yet.
     pub(super) fn try_next(&mut self) -> Option<Delivery> {
         loop {
-            let delivery = match self.taking.as_mut()? {
-                Taking::Durable(durable) => durable.try_next()?,
-                Taking::Group(member, jobs) => return member.try_next().map(|job| keep(jobs, job)),
+            let delivery = match self.attachment.as_mut()? {
+                Attachment::Durable(durable) => durable.try_next()?,
+                Attachment::Group(member, jobs) => return member.try_next().map(|job| keep(jobs, job)),
             };
-            if let Some(delivery) = self.give(delivery) {
+            if let Some(delivery) = self.track(delivery) {
                 return Some(delivery);
             }
         }
@@ -87,36 +87,36 @@ impl Stored {
     /// Waits for the next event. Pends forever if the consumer is detached or has ended.
     pub(super) async fn next(&mut self) -> Delivery {
         loop {
-            let delivery = match &mut self.taking {
-                Some(Taking::Durable(durable)) => durable.next().await,
-                Some(Taking::Group(member, jobs)) => match member.next().await {
+            let delivery = match &mut self.attachment {
+                Some(Attachment::Durable(durable)) => durable.next().await,
+                Some(Attachment::Group(member, jobs)) => match member.next().await {
                     Some(job) => return keep(jobs, job),
                     None => None,
                 },
                 None => None,
             };
             let Some(delivery) = delivery else { return std::future::pending().await };
-            if let Some(delivery) = self.give(delivery) {
+            if let Some(delivery) = self.track(delivery) {
                 return delivery;
             }
         }
     }
 
-    fn give(&mut self, delivery: Delivery) -> Option<Delivery> {
-        if self.given.iter().any(|(id, _)| *id == delivery.id) {
+    fn track(&mut self, delivery: Delivery) -> Option<Delivery> {
+        if self.delivered.iter().any(|(id, _)| *id == delivery.id) {
             self.acknowledge();
             return None;
         }
-        self.given.push_back((delivery.id, false));
+        self.delivered.push_back((delivery.id, false));
         Some(delivery)
     }
 
     /// Records that the client acknowledged an event, or that it was skipped.
-    pub(super) fn done(&mut self, event: EventId) {
-        if let Some(Taking::Group(_, jobs)) = &mut self.taking {
+    pub(super) fn acknowledged(&mut self, event: EventId) {
+        if let Some(Attachment::Group(_, jobs)) = &mut self.attachment {
             return jobs.retain(|job| job.id != event);
         }
-        if let Some((_, is_done)) = self.given.iter_mut().find(|(id, _)| *id == event) {
+        if let Some((_, is_done)) = self.delivered.iter_mut().find(|(id, _)| *id == event) {
             *is_done = true;
         }
         self.acknowledge();
@@ -124,12 +124,12 @@ impl Stored {
 
     /// Acknowledges the longest fully acknowledged prefix at the broker.
     fn acknowledge(&mut self) {
-        let done = self.given.iter().take_while(|(_, is_done)| *is_done).count();
-        let Some((last, _)) = done.checked_sub(1).and_then(|last| self.given.get(last)) else { return };
+        let done = self.delivered.iter().take_while(|(_, is_done)| *is_done).count();
+        let Some((last, _)) = done.checked_sub(1).and_then(|last| self.delivered.get(last)) else { return };
         // After a reconnect, an event can be acknowledged only once the broker has redelivered it.
-        let Some(Taking::Durable(durable)) = &mut self.taking else { return };
+        let Some(Attachment::Durable(durable)) = &mut self.attachment else { return };
         if durable.acknowledge_nowait(*last) {
-            self.given.drain(..done);
+            self.delivered.drain(..done);
         }
     }
 }

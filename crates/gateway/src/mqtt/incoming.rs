@@ -1,6 +1,6 @@
 //! Messages from a client, tracked until they are acknowledged.
 
-use super::message::Writer;
+use super::message::MessageConverter;
 use super::packet::{Malformed, Packet, Publish, PublishAckReason, QoS, Reason, ack};
 use super::retained::Retained;
 use super::service::Service;
@@ -16,21 +16,21 @@ use std::sync::Arc;
 /// Maximum unacknowledged QoS 1 and 2 messages from a client.
 pub(super) const RECEIVE_MAXIMUM: u16 = 1_024;
 /// Maximum topic aliases that a client may assign.
-pub(super) const ALIASES: u16 = 64;
+pub(super) const MAX_INBOUND_ALIASES: u16 = 64;
 
 /// The inbound state of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Incoming {
-    pub(super) writer: Writer,
+    pub(super) converter: MessageConverter,
     /// Packet ids of QoS 2 messages that the client has not released.
     pub(super) received: BTreeSet<NonZeroU16>,
     aliases: HashMap<u16, String>,
     /// Messages in order of arrival, which is also the order of their acknowledgements.
-    open: VecDeque<Open>,
+    open: VecDeque<Pending>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct Pending {
     id: NonZeroU16,
     qos: QoS,
     state: State,
@@ -43,7 +43,7 @@ enum State {
     Published(Publication),
     Refused(PublishAckReason, String),
     /// A retransmission of a message that is already published.
-    Known,
+    Duplicate,
 }
 
 impl Incoming {
@@ -65,12 +65,12 @@ impl Incoming {
         caller: &Caller,
         service: &Service,
     ) -> Result<(), Malformed> {
-        self.name_topic(&mut publish)?;
+        self.resolve_alias(&mut publish)?;
         check(&publish)?;
         let (id, qos) = (publish.packet_id, publish.qos);
         if let Some(id) = id.filter(|_| qos == QoS::ExactlyOnce) {
             if self.received.contains(&id) {
-                self.open.push_back(Open { id, qos, state: State::Known, retained: None });
+                self.open.push_back(Pending { id, qos, state: State::Duplicate, retained: None });
                 return Ok(());
             }
             if self.received.len() >= usize::from(RECEIVE_MAXIMUM) {
@@ -86,13 +86,13 @@ impl Incoming {
             }
             Ok(event) => {
                 retained = publish.retain.then(|| (Arc::clone(&service.retained), event.clone()));
-                let seat = service.app.seat(caller).await.map_err(|error| broken(&error))?;
-                let publication = seat.publisher.publish_as_nowait(service.mode(&publish), event).await;
+                let sessions = service.app.sessions(caller).await.map_err(|error| broken(&error))?;
+                let publication = sessions.publisher.publish_as_nowait(service.mode(&publish), event).await;
                 State::Published(publication.map_err(|error| broken(&error))?)
             }
         };
         match (id, state) {
-            (Some(id), state) => self.open.push_back(Open { id, qos, state, retained }),
+            (Some(id), state) => self.open.push_back(Pending { id, qos, state, retained }),
             (None, State::Published(publication)) => {
                 if let Some((retained, event)) = retained
                     && publication.await.is_ok()
@@ -100,26 +100,26 @@ impl Incoming {
                     retained.put(&event);
                 }
             }
-            (None, State::Refused(..) | State::Known) => {}
+            (None, State::Refused(..) | State::Duplicate) => {}
         }
         Ok(())
     }
 
     fn event(&mut self, publish: &Publish, caller: &Caller) -> Result<Event, (PublishAckReason, String)> {
         let invalid = |problem: Problem| (PublishAckReason::TopicNameInvalid, problem.detail().to_owned());
-        let event = self.writer.event(publish).map_err(invalid)?;
+        let event = self.converter.event(publish).map_err(invalid)?;
         let denied = |problem: Problem| (PublishAckReason::NotAuthorized, problem.detail().to_owned());
-        caller.publishes(&event).map_err(denied)?;
+        caller.authorize_publish(&event).map_err(denied)?;
         Ok(event)
     }
 
     /// Resolves or records the message's topic alias.
-    fn name_topic(&mut self, publish: &mut Publish) -> Result<(), Malformed> {
+    fn resolve_alias(&mut self, publish: &mut Publish) -> Result<(), Malformed> {
         let alias = publish.properties.as_ref().and_then(|properties| properties.topic_alias).map(NonZeroU16::get);
         let invalid = |detail| Malformed::new(Reason::TopicAliasInvalid, detail);
         match alias {
-            Some(alias) if alias > ALIASES => {
-                return Err(invalid(format!("topic alias {alias}, at most {ALIASES} allowed")));
+            Some(alias) if alias > MAX_INBOUND_ALIASES => {
+                return Err(invalid(format!("topic alias {alias}, at most {MAX_INBOUND_ALIASES} allowed")));
             }
             Some(alias) if publish.topic.is_empty() => {
                 let topic = self.aliases.get(&alias).ok_or_else(|| invalid(format!("unknown topic alias {alias}")))?;
@@ -141,7 +141,7 @@ impl Incoming {
         let answer = match &mut oldest.state {
             State::Published(publication) => published(publication.await),
             State::Refused(reason, detail) => Ok((*reason, Some(std::mem::take(detail)))),
-            State::Known => Ok((PublishAckReason::Success, None)),
+            State::Duplicate => Ok((PublishAckReason::Success, None)),
         };
         let (id, qos, retained) = (oldest.id, oldest.qos, oldest.retained.take());
         self.open.pop_front();

@@ -1,9 +1,10 @@
 //! The lifecycle of a connection: CONNECT, authentication, session takeover, the will and session expiry.
 
-use super::connection::{Aliases, Connection, End};
-use super::incoming::{ALIASES, Incoming, RECEIVE_MAXIMUM};
+use super::connection::{Aliases, CloseReason, Connection};
+use super::incoming::{Incoming, MAX_INBOUND_ALIASES, RECEIVE_MAXIMUM};
 use super::packet::{
-    Connect, ConnectAck, ConnectAckReason, Disconnect, LONGEST, Malformed, Packet, Publish, Reason, will_to_publish,
+    Connect, ConnectAck, ConnectAckReason, Disconnect, MAX_PACKET_BYTES, Malformed, Packet, Publish, Reason,
+    will_to_publish,
 };
 use super::registry::{Claim, Key};
 use super::service::Service;
@@ -21,22 +22,22 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// Time limits for receiving CONNECT, and for flushing the last packets on close.
-const FIRST: Duration = Duration::from_secs(10);
-const LAST: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum session expiry interval in seconds. It equals the broker's default retention.
-const LONGEST_STAY: u32 = 7 * 86_400;
+const MAX_SESSION_EXPIRY: u32 = 7 * 86_400;
 
 /// The CONNECT settings that take effect after the connection ends.
-struct Legacy {
+struct Teardown {
     will: Option<Publish>,
     will_delay: u32,
     /// The session expiry interval in seconds.
-    stay: u32,
+    expiry: u32,
 }
 
 /// Serves one client.
 pub(super) async fn serve(service: Arc<Service>, mut wire: Wire, address: IpAddr) {
-    let connect = match timeout(FIRST, first(&mut wire)).await {
+    let connect = match timeout(CONNECT_TIMEOUT, read_connect(&mut wire)).await {
         Ok(Ok(connect)) => connect,
         Ok(Err(malformed)) => {
             tracing::debug!(%address, %malformed, "refused an MQTT connection: invalid CONNECT");
@@ -44,7 +45,7 @@ pub(super) async fn serve(service: Arc<Service>, mut wire: Wire, address: IpAddr
         }
         Err(_) => return,
     };
-    wire.codec.limit_output(connect.max_packet_size.map_or(0, |most| most.get()));
+    wire.codec.limit_output(connect.max_packet_size.map_or(0, |limit| limit.get()));
     let token = connect.password.as_ref().and_then(|password| std::str::from_utf8(password).ok());
     let caller = service.policy.get().access.bearer(token.or(connect.username.as_deref()), address);
     let caller = match caller {
@@ -67,16 +68,16 @@ pub(super) async fn serve(service: Arc<Service>, mut wire: Wire, address: IpAddr
     let Some(claim) = service.sessions.claim(key).await else {
         return refuse(wire, ConnectAckReason::QuotaExceeded, "too many sessions").await;
     };
-    attend(service, wire, *connect, caller, claim).await;
+    run_session(service, wire, *connect, caller, claim).await;
 }
 
 /// Reads the first packet, which must be CONNECT.
-async fn first(wire: &mut Wire) -> Result<Box<Connect>, Malformed> {
+async fn read_connect(wire: &mut Wire) -> Result<Box<Connect>, Malformed> {
     loop {
         match wire.take()? {
             Some(Packet::Connect(connect)) => return Ok(connect),
             Some(_) => return Err(Malformed::new(Reason::ProtocolError, "the first packet is not CONNECT")),
-            None => drop(wire.go(true).await.map_err(|error| Malformed::new(Reason::UnspecifiedError, error))?),
+            None => drop(wire.transfer(true).await.map_err(|error| Malformed::new(Reason::UnspecifiedError, error))?),
         }
     }
 }
@@ -87,11 +88,11 @@ async fn refuse(mut wire: Wire, reason: ConnectAckReason, detail: &str) {
         // The reason string exceeds the client's maximum packet size. If the bare CONNACK does too, just close.
         let _ = wire.put(plain.into());
     }
-    let _ = timeout(LAST, wire.finish()).await;
+    let _ = timeout(CLOSE_TIMEOUT, wire.finish()).await;
 }
 
 /// Serves an authenticated client, and then keeps its session until it expires.
-async fn attend(service: Arc<Service>, wire: Wire, connect: Connect, caller: Caller, mut claim: Claim) {
+async fn run_session(service: Arc<Service>, wire: Wire, connect: Connect, caller: Caller, mut claim: Claim) {
     let (mut session, is_present) = match claim.take() {
         Some(session) if !connect.clean_start => (session, true),
         left => {
@@ -103,30 +104,30 @@ async fn attend(service: Arc<Service>, wire: Wire, connect: Connect, caller: Cal
     };
     // The client reconnected within the will delay, which cancels the will.
     session.will = None;
-    let mut legacy = Legacy {
-        stay: connect.session_expiry_interval_secs.min(LONGEST_STAY),
+    let mut teardown = Teardown {
+        expiry: connect.session_expiry_interval_secs.min(MAX_SESSION_EXPIRY),
         will_delay: connect.last_will.as_ref().and_then(|will| will.will_delay_interval_sec).unwrap_or_default(),
         will: connect.last_will.clone().map(will_to_publish),
     };
     let mut connection = Connection {
         software: format!("mqtt{} {} {caller}", if wire.codec.is_5() { "5" } else { "3" }, claim.key().1),
         key: claim.key().clone(),
-        is_kept: legacy.stay > 0,
+        is_persistent: teardown.expiry > 0,
         wire,
         service: Arc::clone(&service),
         caller: caller.clone(),
         incoming: Incoming::new(std::mem::take(&mut session.received)),
         session,
         aliases: Aliases::new(connect.topic_alias_max),
-        placing: FuturesUnordered::new(),
-        patience: (connect.keep_alive > 0).then(|| Duration::from_secs(connect.keep_alive.into()) * 3 / 2),
+        pending: FuturesUnordered::new(),
+        idle_timeout: (connect.keep_alive > 0).then(|| Duration::from_secs(connect.keep_alive.into()) * 3 / 2),
     };
     connection.resume().await;
-    connection.welcome(&connect, is_present, &legacy);
+    connection.send_connack(&connect, is_present, &teardown);
     drop(connect);
-    let over = connection.run(&claim).await;
-    let session = connection.finish(over, &mut legacy).await;
-    rest(&service, session, legacy, &caller, claim).await;
+    let reason = connection.run(&claim).await;
+    let session = connection.finish(reason, &mut teardown).await;
+    suspend(&service, session, teardown, &caller, claim).await;
 }
 
 impl Connection {
@@ -136,16 +137,17 @@ impl Connection {
             self.session.client = self.service.client(&self.caller, &self.software).await.ok();
         }
         let Some(client) = self.session.client.clone() else { return };
-        let placing = self.session.subscriptions.iter_mut().map(|(number, subscription)| {
+        let pending = self.session.subscriptions.iter_mut().map(|(number, subscription)| {
             // The user's rights may have been reloaded while the client was away.
-            let wanted = &mut subscription.wanted;
-            wanted.filter = self.caller.subscribes(wanted.requested.clone()).unwrap_or_else(|_| Filter::never());
+            let selection = &mut subscription.selection;
+            selection.filter =
+                self.caller.authorize_filter(selection.requested.clone()).unwrap_or_else(|_| Filter::never());
             let (client, name) = (client.clone(), subscription.place());
-            async move { (place(client, number, &subscription.wanted.filter, name).await, subscription) }
+            async move { (place(client, number, &subscription.selection.filter, name).await, subscription) }
         });
-        for (taking, subscription) in join_all(placing).await {
-            match (taking, &mut subscription.stored) {
-                (Ok(taking), Some(stored)) => stored.taking = taking,
+        for (attachment, subscription) in join_all(pending).await {
+            match (attachment, &mut subscription.consumer) {
+                (Ok(attachment), Some(consumer)) => consumer.attachment = attachment,
                 (Ok(_), None) => {}
                 (Err(error), _) => {
                     tracing::warn!(caller = %self.caller, %error, "cannot resume an MQTT subscription")
@@ -155,15 +157,15 @@ impl Connection {
     }
 
     /// Sends CONNACK and retransmits the unacknowledged messages.
-    fn welcome(&mut self, connect: &Connect, is_present: bool, legacy: &Legacy) {
-        let is_other = legacy.stay != connect.session_expiry_interval_secs;
+    fn send_connack(&mut self, connect: &Connect, is_present: bool, teardown: &Teardown) {
+        let is_other = teardown.expiry != connect.session_expiry_interval_secs;
         self.put(Packet::from(ConnectAck {
             session_present: is_present,
-            session_expiry_interval_secs: is_other.then_some(legacy.stay),
+            session_expiry_interval_secs: is_other.then_some(teardown.expiry),
             receive_max: NonZeroU16::new(RECEIVE_MAXIMUM).unwrap_or(NonZeroU16::MAX),
-            max_packet_size: Some(LONGEST as u32),
+            max_packet_size: Some(MAX_PACKET_BYTES as u32),
             assigned_client_id: connect.client_id.is_empty().then(|| self.key.1.as_str().into()),
-            topic_alias_max: ALIASES,
+            topic_alias_max: MAX_INBOUND_ALIASES,
             ..ConnectAck::default()
         }));
         for packet in self.session.outgoing.begin(connect.receive_max) {
@@ -172,31 +174,31 @@ impl Connection {
     }
 
     /// Closes the connection, with DISCONNECT if the server ends it. Updates `teardown` and returns the session.
-    async fn finish(mut self, over: End, legacy: &mut Legacy) -> Session {
-        let reason = match over {
-            End::Left(Disconnect { reason_code, session_expiry_interval_secs, .. }) => {
+    async fn finish(mut self, reason: CloseReason, teardown: &mut Teardown) -> Session {
+        let reason = match reason {
+            CloseReason::Disconnected(Disconnect { reason_code, session_expiry_interval_secs, .. }) => {
                 if reason_code == Reason::NormalDisconnection {
-                    legacy.will = None;
+                    teardown.will = None;
                 }
-                if let Some(stay) = session_expiry_interval_secs.filter(|_| legacy.stay > 0) {
-                    legacy.stay = stay.min(LONGEST_STAY);
+                if let Some(expiry) = session_expiry_interval_secs.filter(|_| teardown.expiry > 0) {
+                    teardown.expiry = expiry.min(MAX_SESSION_EXPIRY);
                 }
                 None
             }
-            End::Lost(error) => {
+            CloseReason::Lost(error) => {
                 tracing::debug!(caller = %self.caller, %error, "lost an MQTT connection");
                 None
             }
-            End::Wrong(malformed) => {
+            CloseReason::Violation(malformed) => {
                 if malformed.reason == Reason::NotAuthorized {
                     self.session.discard_retained();
                 }
                 tracing::debug!(caller = %self.caller, %malformed, "disconnecting an MQTT client");
                 Some((malformed.reason, Some(malformed.detail.into())))
             }
-            End::TakenOver => Some((Reason::SessionTakenOver, None)),
-            End::Stopping => {
-                legacy.will = None;
+            CloseReason::TakenOver => Some((Reason::SessionTakenOver, None)),
+            CloseReason::Stopping => {
+                teardown.will = None;
                 Some((Reason::ServerShuttingDown, None))
             }
         };
@@ -205,7 +207,7 @@ impl Connection {
         }
         let mut wire = self.wire;
         // The timeout covers a client that has stopped reading.
-        let goodbye = async move { drop(timeout(LAST, wire.finish()).await) };
+        let goodbye = async move { drop(timeout(CLOSE_TIMEOUT, wire.finish()).await) };
         if self.service.app.stopping().is_cancelled() {
             goodbye.await;
         } else {
@@ -218,16 +220,16 @@ impl Connection {
 }
 
 /// Keeps a disconnected session until the client returns or it expires, and publishes the will after its delay.
-async fn rest(service: &Service, mut session: Session, legacy: Legacy, caller: &Caller, claim: Claim) {
+async fn suspend(service: &Service, mut session: Session, teardown: Teardown, caller: &Caller, claim: Claim) {
     let gone = Instant::now();
     let after = |seconds: u32| gone + Duration::from_secs(seconds.into());
     let stopping = service.app.stopping();
-    if legacy.stay > 0 {
-        session.rest(service.gathers).await;
+    if teardown.expiry > 0 {
+        session.suspend(service.supports_durable).await;
     }
-    session.will = legacy.will.map(Box::new);
+    session.will = teardown.will.map(Box::new);
     if session.will.is_some() {
-        let is_time = sleep_until(after(legacy.will_delay.min(legacy.stay)));
+        let is_time = sleep_until(after(teardown.will_delay.min(teardown.expiry)));
         tokio::select! {
             biased;
             () = is_time => publish_will(service, &mut session, caller).await,
@@ -235,11 +237,11 @@ async fn rest(service: &Service, mut session: Session, legacy: Legacy, caller: &
             () = stopping.cancelled() => return,
         }
     }
-    if legacy.stay > 0 {
+    if teardown.expiry > 0 {
         tokio::select! {
             biased;
             () = claim.is_claimed() => return claim.leave(session),
-            () = sleep_until(after(legacy.stay)) => {}
+            () = sleep_until(after(teardown.expiry)) => {}
             () = stopping.cancelled() => return,
         }
     }
@@ -249,7 +251,7 @@ async fn rest(service: &Service, mut session: Session, legacy: Legacy, caller: &
 /// Ends a session permanently.
 async fn end(service: &Service, mut session: Session, caller: &Caller) {
     publish_will(service, &mut session, caller).await;
-    service.forget(&session).await;
+    service.delete(&session).await;
 }
 
 async fn publish_will(service: &Service, session: &mut Session, caller: &Caller) {

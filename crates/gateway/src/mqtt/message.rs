@@ -50,7 +50,7 @@ struct Properties {
 
 /// Converts one client's messages to events.
 #[derive(Debug, Default)]
-pub(super) struct Writer {
+pub(super) struct MessageConverter {
     /// The random id that marks the client's events, if it has a No Local subscription.
     pub(super) client: Option<i64>,
     /// The last message without properties or payload fields. The next one usually differs only in its payload, and can
@@ -66,17 +66,17 @@ pub(super) fn now() -> i64 {
     next(LAST.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(next(last))).unwrap_or(now))
 }
 
-impl Writer {
+impl MessageConverter {
     pub(super) fn event(&mut self, publish: &Publish) -> Result<Event, Problem> {
         let is_plain = publish.properties.as_ref().is_none_or(is_plain) && !publish.retain && self.client.is_none();
         if let Some(plain) = self.plain.as_deref().filter(|_| is_plain)
             && (&plain.0.topic, plain.0.qos) == (&publish.topic, publish.qos)
-            && !payload::speaks(&publish.payload)
+            && !payload::may_have_fields(&publish.payload)
         {
             return plain.1.with_payload(&publish.payload, &Limits::default()).map_err(Problem::from);
         }
         let event = payload::event(self.attributes(publish)?, publish.payload.clone())?;
-        if is_plain && !payload::speaks(&publish.payload) {
+        if is_plain && !payload::may_have_fields(&publish.payload) {
             let like = Publish { payload: Bytes::new(), properties: None, ..publish.clone() };
             self.plain = Some(Box::new((like, event.with_payload(&[], &Limits::default()).unwrap_or(event.clone()))));
         }
@@ -163,7 +163,7 @@ pub(super) fn publish(event: &Event, topic: Option<&str>) -> Option<Publish> {
     match written {
         Some(written) => written.restore(&mut properties),
         // The event consists only of attributes, so send those as the payload.
-        None if payload.is_empty() && says_more(event) => payload = event.to_json().into(),
+        None if payload.is_empty() && has_own_attributes(event) => payload = event.to_json().into(),
         None => {}
     }
     if let Some(ttl) = event.get(TTL).and_then(ValueRef::as_i64) {
@@ -202,7 +202,7 @@ fn qos(event: &Event) -> QoS {
 }
 
 /// Returns whether an event has attributes other than those of an empty MQTT message.
-fn says_more(event: &Event) -> bool {
+fn has_own_attributes(event: &Event) -> bool {
     event.attributes().any(|(name, _)| name != "topic" && name != TTL && !payload::is_reserved(name))
 }
 

@@ -59,12 +59,12 @@ impl Mqtt {
     }
 
     /// Acquires a permit for a WebSocket connection, if one is free.
-    fn place(&self) -> Option<OwnedSemaphorePermit> {
+    fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.0.sockets).try_acquire_owned().ok()
     }
 
     /// Serves one client until its session ends. The permit is released when the connection closes.
-    pub(crate) async fn serve(&self, stream: Box<dyn Bytestream>, from: IpAddr, place: OwnedSemaphorePermit) {
-        lifecycle::serve(Arc::clone(&self.0), Wire::new(stream, place), from).await;
+    pub(crate) async fn serve(&self, stream: Box<dyn Bytestream>, from: IpAddr, permit: OwnedSemaphorePermit) {
+        lifecycle::serve(Arc::clone(&self.0), Wire::new(stream, permit), from).await;
     }
 }

@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 use std::num::NonZeroU16;
 
 /// Maximum unacknowledged messages. The client may ask for fewer.
-const MOST: usize = 512;
+const MAX_IN_FLIGHT: usize = 512;
 /// Sending pauses once the unacknowledged payloads reach this size.
-const BYTES: usize = 4 << 20;
+const MAX_IN_FLIGHT_BYTES: usize = 4 << 20;
 
 /// The unacknowledged messages, in the order they were sent.
 #[derive(Debug, Default)]
@@ -17,7 +17,7 @@ pub(super) struct Outgoing {
     bytes: usize,
     last: u16,
     /// The effective receive maximum of the client.
-    most: usize,
+    limit: usize,
 }
 
 /// An unacknowledged message.
@@ -34,8 +34,8 @@ pub(super) type Origin = (u32, EventId);
 
 impl Outgoing {
     /// Starts a connection with the client's receive maximum. Returns the packets to retransmit.
-    pub(super) fn begin(&mut self, most: Option<NonZeroU16>) -> Vec<Packet> {
-        self.most = most.map_or(MOST, |most| usize::from(most.get()).min(MOST));
+    pub(super) fn begin(&mut self, limit: Option<NonZeroU16>) -> Vec<Packet> {
+        self.limit = limit.map_or(MAX_IN_FLIGHT, |limit| usize::from(limit.get()).min(MAX_IN_FLIGHT));
         let again = |sent: &Sent| match (sent.publish.packet_id, sent.is_received) {
             (Some(id), true) => Packet::PublishRelease(ack_2(id)),
             _ => Publish { dup: true, ..sent.publish.clone() }.into(),
@@ -45,7 +45,7 @@ impl Outgoing {
 
     /// Returns whether another message may be sent.
     pub(super) fn has_room(&self) -> bool {
-        self.sent.len() < self.most && self.bytes < BYTES
+        self.sent.len() < self.limit && self.bytes < MAX_IN_FLIGHT_BYTES
     }
 
     /// Assigns a packet id and keeps the message until it is acknowledged.
@@ -65,23 +65,23 @@ impl Outgoing {
 
     /// Records the PUBREC of a QoS 2 message.
     pub(super) fn received(&mut self, id: NonZeroU16) {
-        if let Some(place) = self.place(id) {
-            self.sent[place].is_received = true;
+        if let Some(index) = self.index(id) {
+            self.sent[index].is_received = true;
         }
     }
 
     /// Removes an acknowledged message.
-    pub(super) fn done(&mut self, id: NonZeroU16) -> Option<Origin> {
-        self.remove(self.place(id)?)
+    pub(super) fn acknowledged(&mut self, id: NonZeroU16) -> Option<Origin> {
+        self.remove(self.index(id)?)
     }
 
-    fn remove(&mut self, place: usize) -> Option<Origin> {
-        let sent = self.sent.remove(place)?;
+    fn remove(&mut self, index: usize) -> Option<Origin> {
+        let sent = self.sent.remove(index)?;
         self.bytes -= sent.publish.payload.len();
         sent.origin
     }
 
-    fn place(&self, id: NonZeroU16) -> Option<usize> {
+    fn index(&self, id: NonZeroU16) -> Option<usize> {
         self.sent.iter().position(|sent| sent.publish.packet_id == Some(id))
     }
 
@@ -89,7 +89,7 @@ impl Outgoing {
         loop {
             self.last = self.last.wrapping_add(1);
             // This terminates, because there are far more ids than messages in flight.
-            if let Some(id) = NonZeroU16::new(self.last).filter(|id| self.place(*id).is_none()) {
+            if let Some(id) = NonZeroU16::new(self.last).filter(|id| self.index(*id).is_none()) {
                 return id;
             }
         }

@@ -19,9 +19,9 @@ pub(super) use rmqtt_codec::v5::{
 /// The first byte of a CONNECT packet.
 const CONNECT: u8 = 0x10;
 /// Maximum size of the first packet. It is small because the client is not authenticated yet.
-const FIRST: usize = 64 << 10;
+const MAX_CONNECT_BYTES: usize = 64 << 10;
 /// Maximum size of later packets: a 1 MiB payload plus headers.
-pub(super) const LONGEST: usize = (1 << 20) + (64 << 10);
+pub(super) const MAX_PACKET_BYTES: usize = (1 << 20) + (64 << 10);
 
 /// A codec for the protocol version that CONNECT names.
 #[derive(Debug)]
@@ -56,8 +56,8 @@ impl Codec {
 
     /// Removes and decodes the next packet, if it is complete. It never allocates based on the length in a header.
     pub(super) fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Packet>, Malformed> {
-        let most = if matches!(self, Codec::New) { FIRST } else { LONGEST };
-        let Some(length) = length(input, most)? else { return Ok(None) };
+        let limit = if matches!(self, Codec::New) { MAX_CONNECT_BYTES } else { MAX_PACKET_BYTES };
+        let Some(length) = length(input, limit)? else { return Ok(None) };
         if input.len() < length {
             return Ok(None);
         }
@@ -118,9 +118,9 @@ impl Codec {
     }
 
     /// Applies the client's maximum packet size.
-    pub(super) fn limit_output(&mut self, most: u32) {
+    pub(super) fn limit_output(&mut self, limit: u32) {
         if let Codec::V5(codec) = self {
-            codec.set_max_outbound_size(most);
+            codec.set_max_outbound_size(limit);
         }
     }
 
@@ -143,14 +143,14 @@ impl Codec {
 }
 
 /// Returns the total length of the packet at the start of `input`, or `None` if its header is incomplete.
-fn length(input: &[u8], most: usize) -> Result<Option<usize>, Malformed> {
+fn length(input: &[u8], limit: usize) -> Result<Option<usize>, Malformed> {
     let mut length = 0;
     for place in 0..4 {
         let Some(byte) = input.get(place + 1) else { return Ok(None) };
         length |= usize::from(byte & 0x7f) << (7 * place);
         if byte & 0x80 == 0 {
-            if length > most {
-                let detail = format!("a packet of {length} bytes, at most {most} allowed");
+            if length > limit {
+                let detail = format!("a packet of {length} bytes, at most {limit} allowed");
                 return Err(Malformed::new(Reason::PacketTooLarge, detail));
             }
             return Ok(Some(length + place + 2));

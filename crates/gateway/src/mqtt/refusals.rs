@@ -7,25 +7,25 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Minimum time between two log lines about one client.
-const PAUSE: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of clients logged per interval.
-const CLIENTS: usize = 1_024;
+const MAX_LOGGED_CLIENTS: usize = 1_024;
 /// Topics are truncated to this many characters in the log.
-const SHOWN: usize = 200;
+const MAX_LOGGED_TOPIC_CHARS: usize = 200;
 
 /// A counter of rejected messages, with rate-limited logging.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     count: AtomicU64,
     /// The time of the last log line about each client.
-    told: Mutex<HashMap<String, Instant>>,
+    logged: Mutex<HashMap<String, Instant>>,
 }
 
 impl Refusals {
     pub(super) fn add(&self, client: &str, topic: &str, reason: &str) {
         self.count.fetch_add(1, Ordering::Relaxed);
-        if self.is_to_be_told(client, Instant::now()) {
-            let topic: String = topic.chars().take(SHOWN).collect();
+        if self.should_log(client, Instant::now()) {
+            let topic: String = topic.chars().take(MAX_LOGGED_TOPIC_CHARS).collect();
             tracing::info!(client, topic, reason, "refused an MQTT message");
         }
     }
@@ -34,18 +34,18 @@ impl Refusals {
         self.count.load(Ordering::Relaxed)
     }
 
-    fn is_to_be_told(&self, client: &str, now: Instant) -> bool {
-        let mut told = self.told.lock();
-        let is_new = |at: &Instant| now.duration_since(*at) < PAUSE;
-        if told.get(client).is_some_and(is_new) {
+    fn should_log(&self, client: &str, now: Instant) -> bool {
+        let mut logged = self.logged.lock();
+        let is_new = |at: &Instant| now.duration_since(*at) < LOG_INTERVAL;
+        if logged.get(client).is_some_and(is_new) {
             return false;
         }
-        if told.len() >= CLIENTS {
-            told.retain(|_, at| is_new(at));
+        if logged.len() >= MAX_LOGGED_CLIENTS {
+            logged.retain(|_, at| is_new(at));
         }
-        let has_room = told.len() < CLIENTS;
+        let has_room = logged.len() < MAX_LOGGED_CLIENTS;
         if has_room {
-            told.insert(client.to_owned(), now);
+            logged.insert(client.to_owned(), now);
         }
         has_room
     }
@@ -56,12 +56,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_speaks_of_a_client_once_a_minute() {
+    fn each_client_is_logged_once_a_minute() {
         let (refusals, start) = (Refusals::default(), Instant::now());
-        let told = [("a", 0), ("a", 59), ("b", 59), ("a", 60), ("a", 61)]
-            .map(|(client, second)| refusals.is_to_be_told(client, start + Duration::from_secs(second)));
-        assert_eq!(told, [true, false, true, true, false]);
-        let crowd = (0..5_000).filter(|client| refusals.is_to_be_told(&client.to_string(), start + PAUSE)).count();
-        assert!(crowd < CLIENTS && refusals.told.lock().len() == CLIENTS, "{crowd}");
+        let logged = [("a", 0), ("a", 59), ("b", 59), ("a", 60), ("a", 61)]
+            .map(|(client, second)| refusals.should_log(client, start + Duration::from_secs(second)));
+        assert_eq!(logged, [true, false, true, true, false]);
+        let crowd = (0..5_000).filter(|client| refusals.should_log(&client.to_string(), start + LOG_INTERVAL)).count();
+        assert!(crowd < MAX_LOGGED_CLIENTS && refusals.logged.lock().len() == MAX_LOGGED_CLIENTS, "{crowd}");
     }
 }

@@ -9,8 +9,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// Limits on the number of topics and the total size of their events. The oldest are evicted first.
-const TOPICS: usize = 100_000;
-const BYTES: usize = 64 << 20;
+const MAX_TOPICS: usize = 100_000;
+const MAX_BYTES: usize = 64 << 20;
 
 /// Microseconds by which another gateway's clock may plausibly be ahead of this one.
 const MAX_CLOCK_SKEW: i64 = 60_000_000;
@@ -21,20 +21,20 @@ pub(super) struct Retained(Mutex<Store>);
 
 #[derive(Debug, Default)]
 struct Store {
-    topics: BTreeMap<Arc<str>, Kept>,
+    topics: BTreeMap<Arc<str>, Entry>,
     ages: BTreeSet<(i64, Arc<str>)>,
     bytes: usize,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct Entry {
     /// The publication time, by the publishing gateway's clock.
     at: i64,
     /// `None` marks a cleared topic, because an older message may still arrive.
     event: Option<Event>,
 }
 
-impl Kept {
+impl Entry {
     fn bytes(&self) -> usize {
         self.event.as_ref().map_or(0, |event| event.as_bytes().len())
     }
@@ -57,15 +57,15 @@ impl Retained {
         if previous.is_some_and(|previous| previous >= at) {
             return;
         }
-        store.forget(topic);
-        let kept = Kept { at, event: (!event.payload().is_empty()).then(|| event.unshared()) };
+        store.delete(topic);
+        let kept = Entry { at, event: (!event.payload().is_empty()).then(|| event.unshared()) };
         store.bytes += kept.bytes();
         let topic: Arc<str> = topic.into();
         store.ages.insert((at, topic.clone()));
         store.topics.insert(topic, kept);
-        while store.topics.len() > TOPICS || store.bytes > BYTES {
+        while store.topics.len() > MAX_TOPICS || store.bytes > MAX_BYTES {
             let Some((_, oldest)) = store.ages.first().cloned() else { break };
-            store.forget(&oldest);
+            store.delete(&oldest);
         }
     }
 
@@ -83,7 +83,7 @@ impl Retained {
 }
 
 impl Store {
-    fn forget(&mut self, topic: &str) {
+    fn delete(&mut self, topic: &str) {
         if let Some((topic, kept)) = self.topics.remove_entry(topic) {
             self.bytes -= kept.bytes();
             self.ages.remove(&(kept.at, topic));
@@ -148,14 +148,14 @@ mod tests {
     }
 
     #[test]
-    fn there_is_a_bound() {
+    fn oldest_topics_are_evicted() {
         let retained = Retained::default();
         let payload = "x".repeat(1 << 20);
         for n in 0..70 {
             retained.put(&event(&format!("t/{n}"), n, &payload));
         }
         let store = retained.0.lock();
-        assert!(store.bytes <= BYTES && store.topics.len() == 63 && store.ages.len() == 63);
+        assert!(store.bytes <= MAX_BYTES && store.topics.len() == 63 && store.ages.len() == 63);
         assert!(store.topics.contains_key("t/69"));
     }
 }

@@ -1,10 +1,10 @@
 //! State shared by all MQTT connections.
 
 use super::losses::log_losses;
-use super::message::{self, Writer};
+use super::message::{self, MessageConverter};
 use super::packet::{Publish, QoS};
 use super::refusals::Refusals;
-use super::registry::Sessions;
+use super::registry::Registry;
 use super::retained::Retained;
 use super::session::Session;
 use crate::access::{Behalf, Caller};
@@ -20,53 +20,53 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 /// Retained messages are read from all that the logs retain. A shorter window would lose them after a long downtime.
-const PAST: Duration = Duration::from_secs(100 * 365 * 86_400);
+const RETAINED_REPLAY_AGE: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// Maximum time that startup waits for the replay of retained messages.
-const PATIENCE: Duration = Duration::from_secs(5);
+const RETAINED_REPLAY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of WebSocket connections.
-const SOCKETS: usize = 2_000;
+const MAX_WEBSOCKETS: usize = 2_000;
 /// Events buffered in a client's session. The broker queues the rest, within its limits.
-const WINDOW: usize = 256;
+const DELIVERY_WINDOW: usize = 256;
 
 /// The MQTT part of a gateway.
 pub(super) struct Service {
     pub(super) app: App,
     pub(super) policy: SharedPolicy,
-    pub(super) sessions: Arc<Sessions>,
+    pub(super) sessions: Arc<Registry>,
     pub(super) retained: Arc<Retained>,
     pub(super) refusals: Refusals,
     /// One permit per WebSocket connection.
     pub(super) sockets: Arc<Semaphore>,
     /// Whether the broker accepts durable events, and whether it supports durable subscriptions.
-    stores: bool,
-    pub(super) gathers: bool,
+    accepts_durable: bool,
+    pub(super) supports_durable: bool,
 }
 
 impl Service {
     pub(super) async fn start(app: App, policy: SharedPolicy) -> Result<Arc<Service>, ClientError> {
         // No subscription has this name, but a broker without storage reports that first.
         let probe = app.own().forget_durable("mqtt").await;
-        let gathers = !matches!(probe, Err(ClientError::Refused(Refusal::NothingStored)));
+        let supports_durable = !matches!(probe, Err(ClientError::Refused(Refusal::NothingStored)));
         let is_leaf = app.own().status().await?.broker.uplink.is_some();
         let retained = Arc::<Retained>::default();
-        let client = app.client(Behalf::Gateway, "mqtt retained messages", WINDOW).await?;
+        let client = app.client(Behalf::Gateway, "mqtt retained messages", DELIVERY_WINDOW).await?;
         tokio::spawn(log_losses(client.connection(), "retained messages".to_owned()));
         keep_retained(client, Arc::clone(&retained), app.stopping()).await?;
         Ok(Arc::new(Service {
             app,
             policy,
             sessions: Arc::default(),
-            sockets: Arc::new(Semaphore::new(SOCKETS)),
+            sockets: Arc::new(Semaphore::new(MAX_WEBSOCKETS)),
             retained,
             refusals: Refusals::default(),
-            stores: gathers && !is_leaf,
-            gathers,
+            accepts_durable: supports_durable && !is_leaf,
+            supports_durable,
         }))
     }
 
     /// Connects a broker session for one MQTT client.
     pub(super) async fn client(&self, caller: &Caller, software: &str) -> Result<Client, ClientError> {
-        let client = self.app.client(caller.behalf(), software, WINDOW).await?;
+        let client = self.app.client(caller.behalf(), software, DELIVERY_WINDOW).await?;
         tokio::spawn(log_losses(client.connection(), software.to_owned()));
         Ok(client)
     }
@@ -74,19 +74,19 @@ impl Service {
     /// Returns the delivery guarantee for a message. Retained messages are durable so that they survive a restart.
     pub(super) fn mode(&self, publish: &Publish) -> Mode {
         let is_to_last = publish.retain || publish.qos > QoS::AtMostOnce;
-        if is_to_last && self.stores { Mode::Durable } else { Mode::BestEffort }
+        if is_to_last && self.accepts_durable { Mode::Durable } else { Mode::BestEffort }
     }
 
     /// Deletes the durable subscriptions of a session.
-    pub(super) async fn forget(&self, session: &Session) {
-        for stored in session.subscriptions.iter().filter_map(|(_, subscription)| subscription.stored.as_ref()) {
-            stored.forget(self.app.own()).await;
+    pub(super) async fn delete(&self, session: &Session) {
+        for consumer in session.subscriptions.iter().filter_map(|(_, subscription)| subscription.consumer.as_ref()) {
+            consumer.delete(self.app.own()).await;
         }
     }
 
     async fn publish(&self, will: &Publish, caller: &Caller, event: Event) -> Result<(), ClientError> {
-        let seat = self.app.seat(caller).await?;
-        seat.publisher.publish_as(self.mode(will), event.clone()).await?;
+        let sessions = self.app.sessions(caller).await?;
+        sessions.publisher.publish_as(self.mode(will), event.clone()).await?;
         if will.retain {
             self.retained.put(&event);
         }
@@ -95,8 +95,8 @@ impl Service {
 
     /// Publishes a will.
     pub(super) async fn publish_will(&self, will: &Publish, caller: &Caller) {
-        let published = match Writer::default().event(will) {
-            Ok(event) if caller.publishes(&event).is_ok() => {
+        let published = match MessageConverter::default().event(will) {
+            Ok(event) if caller.authorize_publish(&event).is_ok() => {
                 self.publish(will, caller, event).await.map_err(|error| error.to_string())
             }
             Ok(_) => Err("the user may not publish it".to_owned()),
@@ -115,7 +115,7 @@ async fn keep_retained(
     stopping: CancellationToken,
 ) -> Result<(), ClientError> {
     let filter = Filter::parse(&format!("{} = TRUE", message::RETAIN)).unwrap_or_else(|_| Filter::never());
-    let mut past = match client.replay("retained", filter.clone(), PAST, None).await {
+    let mut past = match client.replay("retained", filter.clone(), RETAINED_REPLAY_AGE, None).await {
         Ok(replay) => Some(replay),
         Err(ClientError::Refused(_)) => None,
         Err(error) => return Err(error),
@@ -140,7 +140,7 @@ async fn keep_retained(
         };
         stopping.run_until_cancelled(collect).await;
     });
-    let _ = timeout(PATIENCE, caught_up).await;
+    let _ = timeout(RETAINED_REPLAY_TIMEOUT, caught_up).await;
     Ok(())
 }
 

@@ -1,14 +1,14 @@
 //! SUBSCRIBE and UNSUBSCRIBE. SUBACK is sent once the subscription has reached all brokers, or after a few seconds.
 //! Other packets are processed meanwhile.
 
-use super::connection::{Connection, End};
-use super::consumer::{Place, Stored, Taking};
+use super::connection::{CloseReason, Connection};
+use super::consumer::{Attachment, Consumer, ConsumerName};
 use super::packet::{
     Malformed, Packet, QoS, Reason, RetainHandling, Subscribe, SubscribeAck, SubscribeAckReason, Unsubscribe,
     UnsubscribeAck, UnsubscribeAckReason,
 };
-use super::session::{assured, unassured};
-use super::subscription::{Refused, SHARED, Subscription, Wanted, filters};
+use super::session::{with_qos, without_qos};
+use super::subscription::{Refused, SHARED, Selection, Subscription, filters};
 use enroute_filter::Filter;
 use enroute_protocol::{Refusal, RejectionKind};
 use enroute_session::{Client, ClientError, DurableSubscription, Sharing};
@@ -19,11 +19,11 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Maximum wait for a subscription to propagate. Some clients give up after ten seconds.
-const PATIENCE: Duration = Duration::from_secs(3);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The outcome of a SUBSCRIBE or UNSUBSCRIBE packet.
 #[derive(Debug)]
-pub(super) enum Placed {
+pub(super) enum SubscribeOutcome {
     Subscribed(NonZeroU16, Vec<Result<Attempt, Refused>>),
     Unsubscribed(UnsubscribeAck),
 }
@@ -33,12 +33,12 @@ pub(super) enum Placed {
 pub(super) struct Attempt {
     number: u32,
     /// The filters of the subscription that this one replaces.
-    previous: Option<Wanted>,
-    result: Result<Option<Taking>, ClientError>,
+    previous: Option<Selection>,
+    result: Result<Option<Attachment>, ClientError>,
 }
 
 impl Connection {
-    pub(super) async fn subscribe(&mut self, subscribe: Subscribe) -> Result<(), End> {
+    pub(super) async fn subscribe(&mut self, subscribe: Subscribe) -> Result<(), CloseReason> {
         if self.session.client.is_none() {
             let client = self.service.client(&self.caller, &self.software).await;
             self.session.client = Some(client.map_err(|error| Malformed::new(Reason::ServerBusy, error))?);
@@ -46,41 +46,41 @@ impl Connection {
         let Some(client) = self.session.client.clone() else { return Ok(()) };
         // Retained messages are selected by the filter that the broker has approved. A second request for a pattern
         // must therefore not replace the filter before the first one is answered.
-        if subscribe.topic_filters.iter().any(|(pattern, _)| self.session.subscriptions.wanted(pattern).is_some()) {
-            while let Some(placed) = self.placing.next().await {
-                self.placed(placed);
+        if subscribe.topic_filters.iter().any(|(pattern, _)| self.session.subscriptions.selection(pattern).is_some()) {
+            while let Some(outcome) = self.pending.next().await {
+                self.on_subscribe_outcome(outcome);
             }
         }
         let (own, policy) = (filters(&subscribe.user_properties), self.service.policy.get());
         // Looked up beforehand, because a packet may name a pattern twice.
         let patterns = subscribe.topic_filters.iter();
         let previous: Vec<_> =
-            patterns.map(|(pattern, _)| self.session.subscriptions.wanted(pattern).cloned()).collect();
-        let mut placing = Vec::new();
+            patterns.map(|(pattern, _)| self.session.subscriptions.selection(pattern).cloned()).collect();
+        let mut pending = Vec::new();
         for ((pattern, options), previous) in subscribe.topic_filters.iter().zip(previous) {
-            let subscription = Wanted::of(pattern, &own, &self.caller, &policy.views).map(|wanted| {
-                let durable = || self.gathers(options.qos).then(|| Stored::new(&self.key, pattern));
-                let stored = wanted.group.clone().map(Stored::shared).or_else(durable);
-                Subscription { pattern: pattern.to_string(), wanted, options: *options, id: subscribe.id, stored }
+            let subscription = Selection::of(pattern, &own, &self.caller, &policy.views).map(|selection| {
+                let durable = || self.is_durable(options.qos).then(|| Consumer::new(&self.key, pattern));
+                let consumer = selection.group.clone().map(Consumer::shared).or_else(durable);
+                Subscription { pattern: pattern.to_string(), selection, options: *options, id: subscribe.id, consumer }
             });
             if options.no_local && pattern.starts_with(SHARED) {
                 return Err(Malformed::new(Reason::ProtocolError, "a shared subscription cannot set No Local").into());
             }
             if options.no_local {
-                self.incoming.writer.client.get_or_insert_with(|| i64::from(rand::random::<u32>()));
+                self.incoming.converter.client.get_or_insert_with(|| i64::from(rand::random::<u32>()));
             }
             let subscription = subscription.map(|subscription| {
-                let (filter, name) = (subscription.wanted.filter.clone(), subscription.place());
+                let (filter, name) = (subscription.selection.filter.clone(), subscription.place());
                 (self.session.subscriptions.put(subscription), filter, name)
             });
             let client = client.clone();
-            placing.push(async move {
+            pending.push(async move {
                 let (number, filter, name) = subscription?;
                 Ok(Attempt { number, previous, result: place(client, number, &filter, name).await })
             });
         }
         let id = subscribe.packet_id;
-        self.placing.push(Box::pin(async move { Placed::Subscribed(id, join_all(placing).await) }));
+        self.pending.push(Box::pin(async move { SubscribeOutcome::Subscribed(id, join_all(pending).await) }));
         Ok(())
     }
 
@@ -95,24 +95,29 @@ impl Connection {
                 };
                 // The subscription is gone locally, whatever the broker answers.
                 let _ = client.unsubscribe(&number.to_string()).await;
-                if let Some(stored) = subscription.stored {
-                    stored.forget(&client).await;
+                if let Some(consumer) = subscription.consumer {
+                    consumer.delete(&client).await;
                 }
                 UnsubscribeAckReason::Success
             });
         }
         let packet_id = unsubscribe.packet_id;
-        self.placing.push(Box::pin(async move {
+        self.pending.push(Box::pin(async move {
             let status = join_all(withdrawing).await;
-            Placed::Unsubscribed(UnsubscribeAck { packet_id, properties: Vec::new(), reason_string: None, status })
+            SubscribeOutcome::Unsubscribed(UnsubscribeAck {
+                packet_id,
+                properties: Vec::new(),
+                reason_string: None,
+                status,
+            })
         }));
     }
 
     /// Sends the acknowledgement and queues the retained messages.
-    pub(super) fn placed(&mut self, placed: Placed) {
-        let (packet_id, results) = match placed {
-            Placed::Unsubscribed(ack) => return self.put(Packet::UnsubscribeAck(ack)),
-            Placed::Subscribed(packet_id, results) => (packet_id, results),
+    pub(super) fn on_subscribe_outcome(&mut self, outcome: SubscribeOutcome) {
+        let (packet_id, results) = match outcome {
+            SubscribeOutcome::Unsubscribed(ack) => return self.put(Packet::UnsubscribeAck(ack)),
+            SubscribeOutcome::Subscribed(packet_id, results) => (packet_id, results),
         };
         let (mut status, mut reasons) = (Vec::new(), Vec::new());
         for result in results {
@@ -130,7 +135,7 @@ impl Connection {
 
     fn conclude(&mut self, Attempt { number, previous, result }: Attempt) -> Result<SubscribeAckReason, Refused> {
         match result {
-            Ok(taking) => Ok(self.made(number, previous.is_none(), taking)),
+            Ok(attachment) => Ok(self.on_subscribed(number, previous.is_none(), attachment)),
             Err(error) => {
                 self.session.subscriptions.restore(number, previous);
                 Err(refused(&error))
@@ -138,13 +143,13 @@ impl Connection {
         }
     }
 
-    fn made(&mut self, number: u32, is_new: bool, taking: Option<Taking>) -> SubscribeAckReason {
+    fn on_subscribed(&mut self, number: u32, is_new: bool, attachment: Option<Attachment>) -> SubscribeAckReason {
         // The client may have unsubscribed already.
         let Some(subscription) = self.session.subscriptions.get_mut(number) else {
             return SubscribeAckReason::GrantedQos0;
         };
-        if let Some(stored) = &mut subscription.stored {
-            stored.taking = taking;
+        if let Some(consumer) = &mut subscription.consumer {
+            consumer.attachment = attachment;
         }
         let granted = match subscription.options.qos {
             QoS::AtMostOnce => SubscribeAckReason::GrantedQos0,
@@ -153,18 +158,18 @@ impl Connection {
         };
         let is_retained_wanted = match subscription.options.retain_handling {
             // Shared subscriptions receive no retained messages.
-            _ if subscription.wanted.group.is_some() => false,
+            _ if subscription.selection.group.is_some() => false,
             RetainHandling::AtSubscribe => true,
             RetainHandling::AtSubscribeNew => is_new,
             RetainHandling::NoAtSubscribe => false,
         };
         if is_retained_wanted {
-            let pattern = Some(subscription.pattern.as_str()).filter(|_| !subscription.wanted.is_view);
-            let mut retained = self.service.retained.find(pattern, &subscription.wanted.filter);
+            let pattern = Some(subscription.pattern.as_str()).filter(|_| !subscription.selection.is_view);
+            let mut retained = self.service.retained.find(pattern, &subscription.selection.filter);
             // The broker's access rules may have narrowed the live and the durable subscription.
             let narrowed = |name: &str| self.session.client.as_ref()?.narrowed(name);
-            let stored = subscription.stored.as_ref().and_then(|stored| narrowed(stored.place().name()));
-            let left: Vec<Filter> = stored.into_iter().chain(narrowed(&number.to_string())).collect();
+            let consumer = subscription.consumer.as_ref().and_then(|consumer| narrowed(consumer.place().name()));
+            let left: Vec<Filter> = consumer.into_iter().chain(narrowed(&number.to_string())).collect();
             retained.retain(|event| left.is_empty() || left.iter().any(|filter| filter.matches(event)));
             self.session.send_retained(number, retained);
         }
@@ -178,21 +183,21 @@ pub(super) async fn place(
     client: Client,
     number: u32,
     filter: &Filter,
-    stored: Option<Place>,
-) -> Result<Option<Taking>, ClientError> {
+    consumer: Option<ConsumerName>,
+) -> Result<Option<Attachment>, ClientError> {
     let name = number.to_string();
-    let stored = match stored {
-        Some(Place::Durable(stored)) => stored,
-        Some(Place::Group(group)) => {
+    let consumer = match consumer {
+        Some(ConsumerName::Durable(consumer)) => consumer,
+        Some(ConsumerName::Group(group)) => {
             let member = client.group(&group, filter.clone(), Sharing::default()).await?;
-            return Ok(Some(Taking::Group(member, Vec::new())));
+            return Ok(Some(Attachment::Group(member, Vec::new())));
         }
         None => return subscribe_live(&client, &name, filter.clone()).await.map(|()| None),
     };
-    let present = subscribe_live(&client, &name, unassured(filter));
-    let (present, stored) = join(present, attach(&client, &stored, assured(filter))).await;
+    let present = subscribe_live(&client, &name, without_qos(filter));
+    let (present, consumer) = join(present, attach(&client, &consumer, with_qos(filter))).await;
     present?;
-    stored.map(|durable| Some(Taking::Durable(durable)))
+    consumer.map(|durable| Some(Attachment::Durable(durable)))
 }
 
 /// Attaches to a session's durable subscription. In MQTT a subscription replaces the earlier one, and the client has
@@ -215,7 +220,7 @@ async fn attach(client: &Client, name: &str, filter: Filter) -> Result<DurableSu
 /// Subscribes, and waits until the broker has approved the filter. Propagation to slow brokers continues afterwards.
 async fn subscribe_live(client: &Client, name: &str, filter: Filter) -> Result<(), ClientError> {
     let mut subscribing = std::pin::pin!(client.subscribe(name, filter));
-    if let Ok(answer) = timeout(PATIENCE, &mut subscribing).await {
+    if let Ok(answer) = timeout(PROPAGATION_TIMEOUT, &mut subscribing).await {
         return answer.map(drop);
     }
     // The broker checks requests in order, so a refusal precedes the answer to any later request. No subscription

@@ -1,6 +1,6 @@
 //! A client's subscriptions, translated to filters.
 
-use super::consumer::{Place, Stored};
+use super::consumer::{Consumer, ConsumerName};
 use super::packet::{SubscribeAckReason, SubscriptionOptions};
 use crate::access::Caller;
 use crate::config::View;
@@ -20,29 +20,29 @@ pub(super) const SHARED: &str = "$share/";
 pub(super) struct Subscription {
     /// The topic filter as the client wrote it.
     pub(super) pattern: String,
-    pub(super) wanted: Wanted,
+    pub(super) selection: Selection,
     pub(super) options: SubscriptionOptions,
     /// The client's subscription identifier.
     pub(super) id: Option<NonZeroU32>,
     /// The consumer, if the subscription is durable or shared.
-    pub(super) stored: Option<Stored>,
+    pub(super) consumer: Option<Consumer>,
 }
 
 impl Subscription {
     /// Returns what distinguishes this subscription's messages for the client: a view's topic, and the identifier.
-    pub(super) fn face(&self) -> (Option<&str>, Option<NonZeroU32>) {
-        (self.wanted.is_view.then_some(&self.pattern), self.id)
+    pub(super) fn delivery_key(&self) -> (Option<&str>, Option<NonZeroU32>) {
+        (self.selection.is_view.then_some(&self.pattern), self.id)
     }
 
     /// Returns the underlying durable subscription or group, if any.
-    pub(super) fn place(&self) -> Option<Place> {
-        self.stored.as_ref().map(|stored| stored.place().clone())
+    pub(super) fn place(&self) -> Option<ConsumerName> {
+        self.consumer.as_ref().map(|consumer| consumer.place().clone())
     }
 }
 
 /// The events that a subscription selects.
 #[derive(Clone, Debug)]
-pub(super) struct Wanted {
+pub(super) struct Selection {
     /// The part of `requested` that the user's permissions allow.
     pub(super) filter: Filter,
     pub(super) requested: Filter,
@@ -58,7 +58,7 @@ pub(super) struct Subscriptions {
     all: BTreeMap<u32, Subscription>,
     last: u32,
     /// Whether any subscription may have a consumer. If not, fetching an event skips the scan over all of them.
-    pub(super) any_stored: bool,
+    pub(super) has_consumers: bool,
 }
 
 /// The reason why a subscription was refused.
@@ -74,9 +74,9 @@ impl Refused {
     }
 }
 
-impl Wanted {
+impl Selection {
     /// Combines a topic filter with the `$where` filters, and narrows the result to the caller's permissions.
-    pub(super) fn of(pattern: &str, filters: &[&str], caller: &Caller, views: &[View]) -> Result<Wanted, Refused> {
+    pub(super) fn of(pattern: &str, filters: &[&str], caller: &Caller, views: &[View]) -> Result<Selection, Refused> {
         let wrong = |detail: &str| Refused::new(SubscribeAckReason::TopicFilterInvalid, detail);
         let (pattern, group) = match pattern.strip_prefix(SHARED) {
             None => (pattern, None),
@@ -101,14 +101,15 @@ impl Wanted {
             let own = Filter::parse(text).map_err(|error| unclear(format!("{WHERE}: {error}")))?;
             filter = filter.and(&own, &limits).map_err(|excess| unclear(excess.to_string()))?;
         }
-        let allowed = caller.subscribes(filter.clone()).map_err(|problem| unclear(problem.detail().to_owned()))?;
+        let allowed =
+            caller.authorize_filter(filter.clone()).map_err(|problem| unclear(problem.detail().to_owned()))?;
         if allowed == Filter::never() && filter != allowed {
             return Err(Refused::new(
                 SubscribeAckReason::NotAuthorized,
                 "this user may not read any event that matches",
             ));
         }
-        Ok(Wanted { filter: allowed, requested: filter, is_view: view.is_some(), group })
+        Ok(Selection { filter: allowed, requested: filter, is_view: view.is_some(), group })
     }
 }
 
@@ -123,9 +124,9 @@ impl Subscriptions {
     pub(super) fn put(&mut self, mut subscription: Subscription) -> u32 {
         let number = self.number(&subscription.pattern);
         if let Some(older) = number.and_then(|number| self.all.get_mut(&number)) {
-            subscription.stored = subscription.stored.map(|stored| older.stored.take().unwrap_or(stored));
+            subscription.consumer = subscription.consumer.map(|consumer| older.consumer.take().unwrap_or(consumer));
         }
-        self.any_stored |= subscription.stored.is_some();
+        self.has_consumers |= subscription.consumer.is_some();
         let number = number.unwrap_or_else(|| {
             self.last += 1;
             self.last
@@ -140,14 +141,14 @@ impl Subscriptions {
     }
 
     /// The filters of the subscription to a pattern.
-    pub(super) fn wanted(&self, pattern: &str) -> Option<&Wanted> {
-        self.get(self.number(pattern)?).map(|subscription| &subscription.wanted)
+    pub(super) fn selection(&self, pattern: &str) -> Option<&Selection> {
+        self.get(self.number(pattern)?).map(|subscription| &subscription.selection)
     }
 
     /// Undoes a subscription that the broker refused, restoring the one that it replaced.
-    pub(super) fn restore(&mut self, number: u32, previous: Option<Wanted>) {
+    pub(super) fn restore(&mut self, number: u32, previous: Option<Selection>) {
         match (self.all.get_mut(&number), previous) {
-            (Some(subscription), Some(previous)) => subscription.wanted = previous,
+            (Some(subscription), Some(previous)) => subscription.selection = previous,
             _ => drop(self.all.remove(&number)),
         }
     }

@@ -1,7 +1,7 @@
 //! `GET /mqtt`: MQTT over WebSocket, for browsers and for networks that allow only HTTP.
 
 use super::Mqtt;
-use super::packet::LONGEST;
+use super::packet::MAX_PACKET_BYTES;
 use crate::access::Caller;
 use crate::problem::Problem;
 use axum::Extension;
@@ -17,7 +17,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Size of the read buffer.
-const CHUNK: usize = 8 << 10;
+const READ_BUFFER_BYTES: usize = 8 << 10;
 
 pub(crate) async fn upgrade(
     Extension(mqtt): Extension<Option<Mqtt>>,
@@ -26,20 +26,23 @@ pub(crate) async fn upgrade(
 ) -> Result<Response, Problem> {
     let Some(mqtt) = mqtt else {
         let problem = Problem::new(StatusCode::NOT_FOUND, "no_mqtt", "MQTT is not enabled on this gateway");
-        return Err(problem.cure("start the broker with --mqtt"));
+        return Err(problem.hint("start the broker with --mqtt"));
     };
     let upgrade = upgrade.map_err(|error| {
         Problem::bad("no_websocket", error.body_text())
-            .cure("this endpoint serves MQTT over WebSocket; connect with an MQTT client")
+            .hint("this endpoint serves MQTT over WebSocket; connect with an MQTT client")
     })?;
-    let Some(place) = mqtt.place() else {
+    let Some(permit) = mqtt.try_acquire() else {
         return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "limit_connections", "too many connections"));
     };
     // One WebSocket message may carry several packets.
-    let upgrade = upgrade.protocols(["mqtt", "mqttv3.1"]).max_message_size(2 * LONGEST).max_frame_size(2 * LONGEST);
-    Ok(upgrade.read_buffer_size(CHUNK).write_buffer_size(0).on_upgrade(async move |socket| {
+    let upgrade = upgrade
+        .protocols(["mqtt", "mqttv3.1"])
+        .max_message_size(2 * MAX_PACKET_BYTES)
+        .max_frame_size(2 * MAX_PACKET_BYTES);
+    Ok(upgrade.read_buffer_size(READ_BUFFER_BYTES).write_buffer_size(0).on_upgrade(async move |socket| {
         let from = caller.address().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-        mqtt.serve(Box::new(Socket { socket, read: Bytes::new() }), from, place).await;
+        mqtt.serve(Box::new(Socket { socket, read: Bytes::new() }), from, permit).await;
     }))
 }
 

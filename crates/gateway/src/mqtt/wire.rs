@@ -12,11 +12,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
 
 /// Size of one read.
-const CHUNK: usize = 32 << 10;
+const READ_BUFFER_BYTES: usize = 32 << 10;
 /// No more messages are queued once this many bytes are waiting to be written.
-const FULL: usize = 64 << 10;
+const SEND_PAUSE_BYTES: usize = 64 << 10;
 /// Reading also stops at this backlog, which means that the client sends requests without reading the responses.
-const CHOKED: usize = 256 << 10;
+const READ_PAUSE_BYTES: usize = 256 << 10;
 
 /// A packet stream that holds no buffers while it is idle.
 pub(super) struct Wire {
@@ -26,13 +26,13 @@ pub(super) struct Wire {
     output: BytesMut,
     /// Whether written bytes still need a flush.
     is_unflushed: bool,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Wire {
-    pub(super) fn new(stream: Box<dyn Bytestream>, place: OwnedSemaphorePermit) -> Wire {
+    pub(super) fn new(stream: Box<dyn Bytestream>, permit: OwnedSemaphorePermit) -> Wire {
         let (input, output) = (BytesMut::new(), BytesMut::new());
-        Wire { stream, codec: Codec::New, input, output, is_unflushed: false, _place: place }
+        Wire { stream, codec: Codec::New, input, output, is_unflushed: false, _permit: permit }
     }
 
     /// Returns the next packet, if it has been received completely.
@@ -54,17 +54,17 @@ impl Wire {
 
     /// Returns whether sending messages should pause.
     pub(super) fn is_full(&self) -> bool {
-        self.output.len() >= FULL
+        self.output.len() >= SEND_PAUSE_BYTES
     }
 
     /// Returns whether reading should pause.
-    pub(super) fn is_choked(&self) -> bool {
-        self.output.len() >= CHOKED
+    pub(super) fn is_backlogged(&self) -> bool {
+        self.output.len() >= READ_PAUSE_BYTES
     }
 
     /// Writes the queued output, and reads if `reads` is set. Returns `true` when bytes were read, or `false` when the
     /// output is flushed. Cancel safe.
-    pub(super) async fn go(&mut self, reads: bool) -> io::Result<bool> {
+    pub(super) async fn transfer(&mut self, reads: bool) -> io::Result<bool> {
         poll_fn(|context| {
             let is_written = self.poll_write(context)?.is_ready();
             let is_read = reads && self.poll_read(context)?.is_ready();
@@ -77,10 +77,10 @@ impl Wire {
     /// the last packets.
     pub(super) async fn finish(&mut self) -> io::Result<()> {
         while !self.output.is_empty() || self.is_unflushed {
-            self.go(false).await?;
+            self.transfer(false).await?;
         }
         poll_fn(|context| Pin::new(&mut self.stream).poll_shutdown(context)).await?;
-        while self.go(true).await? {
+        while self.transfer(true).await? {
             self.input.clear();
         }
         Ok(())
@@ -107,7 +107,7 @@ impl Wire {
 
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         // Reading into the stack means that idle clients need no buffer.
-        let mut chunk = [MaybeUninit::uninit(); CHUNK];
+        let mut chunk = [MaybeUninit::uninit(); READ_BUFFER_BYTES];
         let mut chunk = ReadBuf::uninit(&mut chunk);
         ready!(Pin::new(&mut self.stream).poll_read(context, &mut chunk))?;
         if chunk.filled().is_empty() {

@@ -64,7 +64,7 @@ impl Browser {
         browser.is_loaded = false;
         browser.call("Page.navigate", json!({ "url": format!("http://{}/", site.gateway.address()) })).await;
         while !browser.is_loaded {
-            browser.hear().await;
+            browser.read_message().await;
         }
         Some(browser)
     }
@@ -77,7 +77,7 @@ impl Browser {
         }
         self.socket.send(Message::text(question.to_string())).await.unwrap();
         loop {
-            let mut answer = self.hear().await;
+            let mut answer = self.read_message().await;
             if answer["id"] == self.last {
                 assert!(answer["error"].is_null(), "{method}: {answer}");
                 return answer["result"].take();
@@ -86,7 +86,7 @@ impl Browser {
     }
 
     /// Reads the next DevTools message.
-    async fn hear(&mut self) -> Value {
+    async fn read_message(&mut self) -> Value {
         let message = soon(self.socket.next()).await.unwrap().unwrap();
         let said: Value = serde_json::from_str(message.to_text().unwrap()).unwrap();
         self.is_loaded |= said["method"] == "Page.loadEventFired";
@@ -203,7 +203,7 @@ async fn the_dashboard_shows_the_health_that_the_broker_reports() {
 }
 
 #[tokio::test]
-async fn users_show_their_token() {
+async fn login_requires_a_valid_token() {
     let site = Site::with(&user("ann", "ann's")).await;
     let Some(mut browser) = Browser::open(&site, "token").await else { return };
     browser.shows("#login", "requires a token").await;

@@ -7,7 +7,7 @@ use rmqtt_codec::types::QoS;
 use serde_json::Value;
 
 #[tokio::test]
-async fn what_a_device_publishes_reaches_a_browser_and_a_program_that_was_away() {
+async fn mqtt_message_reaches_a_stream_and_a_durable_subscription() {
     let data = scratch("everywhere");
     let broker = |name: &str| Node::builder().name(name).data_dir(data.join(name)).listen("/memory/0".parse().unwrap());
     let beside = |node: NodeBuilder, other: &Node| node.peer(other.addresses()[0].clone());

@@ -63,7 +63,7 @@ async fn a_cloud_event_is_the_same_in_all_its_forms() {
 }
 
 #[tokio::test]
-async fn what_is_no_cloud_event_is_refused() {
+async fn invalid_cloud_events_are_rejected() {
     let site = Site::start().await;
     let json = "content-type: application/cloudevents+json";
     for (headers, body) in [

@@ -39,7 +39,7 @@ async fn pages_of_other_sites_are_kept_out() {
 }
 
 #[tokio::test]
-async fn users_show_their_token_and_do_what_they_may() {
+async fn tokens_and_permissions_are_enforced() {
     let rights = "publish = 'n < 10'\nsubscribe = 'n > 1'";
     let site = Site::with(&(user("ann", "ann's") + &user("esp", "esp's") + rights)).await;
     for headers in ["", "authorization: Bearer bob's", "authorization: Basic bob's"] {

@@ -19,7 +19,7 @@ async fn a_broker_is_alive_and_ready_for_everybody() {
 }
 
 #[tokio::test]
-async fn status_and_metrics_count_what_has_come() {
+async fn status_and_metrics_count_events() {
     let hall = Node::builder().listen("/memory/0".parse().unwrap()).start().await.unwrap();
     let site = Site::of(Node::builder().peer(hall.addresses()[0].clone()), "").await;
     soon(site.node.joined(1)).await.unwrap();

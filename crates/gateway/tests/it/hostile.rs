@@ -125,7 +125,7 @@ async fn answer(gateway: &Gateway, request: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn nonsense_is_answered_and_disturbs_nobody() {
+async fn malformed_requests_do_not_affect_others() {
     count_panics();
     let site = Site::start().await;
     let mut stream = Stream::open(&site, "/v1/events?filter=calm%20IS%20NOT%20NULL", "").await;

@@ -11,7 +11,7 @@ fn between<'a>(page: &'a str, before: &str, after: &str) -> &'a str {
 }
 
 #[tokio::test]
-async fn the_page_is_for_everybody_and_may_run_its_own_script_alone() {
+async fn dashboard_is_public_and_has_a_strict_csp() {
     let site = Site::with(&user("ann", "ann's")).await;
     let page = site.call("GET /", "", "").await;
     assert_eq!((page.status, &page.headers["content-type"]), (200, &"text/html; charset=utf-8".parse().unwrap()));

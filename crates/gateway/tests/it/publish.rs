@@ -31,7 +31,7 @@ async fn an_event_is_published_and_has_a_receipt() {
 }
 
 #[tokio::test]
-async fn many_events_come_as_people_save_them() {
+async fn batches_are_accepted_in_common_formats() {
     let site = Site::start().await;
     let client = everything(&site).await;
     let utf16 = "\u{feff}{\"n\":1}\r\n{\"n\":2}\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
@@ -68,7 +68,7 @@ async fn parameters_are_those_of_the_command() {
 }
 
 #[tokio::test]
-async fn the_first_bad_event_ends_it_and_the_answer_says_which() {
+async fn publishing_stops_at_the_first_invalid_event() {
     let site = Site::start().await;
     let client = everything(&site).await;
     for (body, status, kind, at) in [
@@ -90,7 +90,7 @@ async fn the_first_bad_event_ends_it_and_the_answer_says_which() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_answered_says_what_can() {
+async fn invalid_requests_get_a_hint() {
     let site = Site::start().await;
     for (line, headers, status, kind) in [
         ("POST /v1/events?tme=at", "", 400, "unknown_parameter"),
@@ -125,7 +125,7 @@ async fn a_gateway_without_a_broker_says_so() {
 }
 
 #[tokio::test]
-async fn an_endless_body_is_published_as_it_comes_and_learns_of_the_end() {
+async fn endless_body_is_streamed_until_shutdown() {
     let site = Site::start().await;
     let client = everything(&site).await;
     let mut stream = TcpStream::connect(site.gateway.address()).await.unwrap();

@@ -36,7 +36,7 @@ pub(crate) struct Site {
 
 /// A complete response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     pub(crate) headers: hyper::HeaderMap,
     pub(crate) body: String,
@@ -84,8 +84,8 @@ impl Site {
     }
 
     /// Sends `GET /path` or `POST /path`, with one header per line of `headers`.
-    pub(crate) async fn call(&self, line: &str, headers: &str, body: impl Into<Bytes>) -> Answer {
-        Answer::of(self.ask(self.request(line, headers, body)).await).await
+    pub(crate) async fn call(&self, line: &str, headers: &str, body: impl Into<Bytes>) -> HttpResponse {
+        HttpResponse::of(self.ask(self.request(line, headers, body)).await).await
     }
 
     pub(crate) fn request(&self, line: &str, headers: &str, body: impl Into<Bytes>) -> Request<Full<Bytes>> {
@@ -101,12 +101,12 @@ impl Site {
     }
 }
 
-impl Answer {
-    pub(crate) async fn of(response: Response<Incoming>) -> Answer {
+impl HttpResponse {
+    pub(crate) async fn of(response: Response<Incoming>) -> HttpResponse {
         let (head, body) = response.into_parts();
         let body = soon(body.collect()).await.unwrap().to_bytes();
         let body = String::from_utf8(body.to_vec()).unwrap();
-        Answer { status: head.status.as_u16(), headers: head.headers, body }
+        HttpResponse { status: head.status.as_u16(), headers: head.headers, body }
     }
 
     pub(crate) fn json(&self) -> Value {
@@ -134,7 +134,7 @@ impl Stream {
     pub(crate) async fn open(site: &Site, path: &str, headers: &str) -> Stream {
         let answer = site.ask(site.request(&format!("GET {path}"), headers, "")).await;
         if answer.status() != 200 {
-            panic!("{:?}", Answer::of(answer).await);
+            panic!("{:?}", HttpResponse::of(answer).await);
         }
         let (head, body) = answer.into_parts();
         Stream { head, body, read: Vec::new() }

@@ -67,7 +67,7 @@ async fn a_subscription_goes_with_its_reader() {
 }
 
 #[tokio::test]
-async fn a_slow_reader_is_told_what_it_has_lost_and_holds_up_nobody() {
+async fn slow_reader_is_notified_of_losses_and_blocks_nobody() {
     let config = NodeConfig { client_queue_events: 10, ..NodeConfig::default() };
     let site = Site::of(Node::builder().config(config), "").await;
     let mut stream = Stream::open(&site, "/v1/events?filter=TRUE", "").await;
@@ -90,7 +90,7 @@ async fn a_slow_reader_is_told_what_it_has_lost_and_holds_up_nobody() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_a_filter_is_told() {
+async fn invalid_filters_are_reported() {
     let site = Site::start().await;
     for (query, kind) in [
         ("", "no_filter"),
@@ -109,7 +109,7 @@ async fn what_is_wrong_with_a_filter_is_told() {
 }
 
 #[tokio::test]
-async fn a_browser_that_comes_back_goes_on_behind_the_last_event() {
+async fn last_event_id_resumes_a_stream() {
     let data = scratch("resume");
     let site = Site::of(Node::builder().data_dir(&data), "").await;
     let path = "/v1/events?filter=n%20%3E%201&filter=n%20%3E%203";
@@ -128,7 +128,7 @@ async fn a_browser_that_comes_back_goes_on_behind_the_last_event() {
 }
 
 #[tokio::test]
-async fn a_broker_that_stores_nothing_says_so_and_streams_go_on_all_the_same() {
+async fn without_storage_durable_fails_and_resume_continues_live() {
     let site = Site::start().await;
     assert_eq!(site.call("POST /v1/events?durable", "", "{}").await.problem(), "nothing_stored");
     let last = "last-event-id: eb24c97cd14991e5-1797912809028-1@1797912809028";

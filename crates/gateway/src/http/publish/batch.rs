@@ -13,9 +13,9 @@ use serde::Serialize;
 use std::collections::VecDeque;
 
 /// Maximum outstanding receipts per request.
-const WINDOW: usize = 256;
+const MAX_PENDING_RECEIPTS: usize = 256;
 /// Maximum receipts listed in a response.
-const LISTED: usize = 1_000;
+const MAX_LISTED_RECEIPTS: usize = 1_000;
 
 /// The publications of one request, in order.
 pub(crate) struct Batch<'c> {
@@ -56,16 +56,16 @@ impl Batch<'_> {
 
     /// Authorises and publishes one event. Waits while too many receipts are outstanding.
     pub(crate) async fn add(&mut self, line: u64, event: Event) -> Result<(), Problem> {
-        self.caller.publishes(&event).map_err(|problem| problem.with("line", line))?;
+        self.caller.authorize_publish(&event).map_err(|problem| problem.with("line", line))?;
         if topics::is_contradictory(&event) {
             let problem =
                 Problem::bad("topic", "the attribute `topic` disagrees with its levels `topic.l1`, `topic.l2`, …");
-            return Err(problem.cure("use POST /v1/topics/TOPIC, which sets both").with("line", line));
+            return Err(problem.hint("use POST /v1/topics/TOPIC, which sets both").with("line", line));
         }
         let publication = self.client.publish_as_nowait(self.mode, event).await;
         let publication = publication.map_err(|error| Problem::from(error).with("line", line))?;
         self.open.push_back((line, publication));
-        self.settle(WINDOW).await
+        self.collect_receipts(MAX_PENDING_RECEIPTS).await
     }
 
     /// Adds warnings to the response.
@@ -75,7 +75,7 @@ impl Batch<'_> {
 
     /// Waits for all receipts. Events that were already added stay published, even if a later one failed.
     pub(crate) async fn finish(mut self, added: Result<(), Problem>) -> Result<Response, Problem> {
-        let settled = self.settle(0).await;
+        let settled = self.collect_receipts(0).await;
         let published = self.published.published;
         settled.and(added).map_err(|problem| problem.with("published", published))?;
         Ok(json(&self.published))
@@ -83,10 +83,10 @@ impl Batch<'_> {
 
     /// Collects the available receipts and waits until at most `limit` are outstanding. Returns the first refusal, but
     /// keeps collecting after it.
-    async fn settle(&mut self, most: usize) -> Result<(), Problem> {
+    async fn collect_receipts(&mut self, limit: usize) -> Result<(), Problem> {
         let mut refused = None;
         loop {
-            let is_too_many = self.open.len() > most;
+            let is_too_many = self.open.len() > limit;
             let Some((line, publication)) = self.open.front_mut() else { break };
             let answer = match publication.now_or_never() {
                 Some(answer) => answer,
@@ -107,7 +107,7 @@ impl Published {
     fn add(&mut self, receipt: &Receipt) {
         self.published += 1;
         self.incomplete += u64::from(!receipt.complete);
-        if self.receipts.len() < LISTED {
+        if self.receipts.len() < MAX_LISTED_RECEIPTS {
             let Receipt { id, destinations: brokers, complete } = *receipt;
             self.receipts.push(ReceiptJson { id: id.to_string(), brokers, complete });
         }

@@ -10,14 +10,14 @@ use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 const GZIP: char = '\x1f';
 
 /// An incremental decoder. A byte-order mark overrides the charset in the content type.
-pub(crate) struct Text {
+pub(crate) struct CharsetDecoder {
     decoder: Decoder,
     encoding: &'static Encoding,
 }
 
-impl Text {
+impl CharsetDecoder {
     /// Selects the decoder from a request's headers.
-    pub(crate) fn of(headers: &HeaderMap) -> Result<Text, Problem> {
+    pub(crate) fn of(headers: &HeaderMap) -> Result<CharsetDecoder, Problem> {
         if let Some(coding) = headers.get(CONTENT_ENCODING).filter(|coding| *coding != "identity") {
             return Err(compressed(&String::from_utf8_lossy(coding.as_bytes())));
         }
@@ -25,9 +25,9 @@ impl Text {
         let encoding = match charset(content_type) {
             None => UTF_8,
             Some(name) => Encoding::for_label(name.as_bytes())
-                .ok_or_else(|| unsupported("charset", format!("unsupported charset {name:?}")).cure("send UTF-8"))?,
+                .ok_or_else(|| unsupported("charset", format!("unsupported charset {name:?}")).hint("send UTF-8"))?,
         };
-        Ok(Text { decoder: encoding.new_decoder(), encoding })
+        Ok(CharsetDecoder { decoder: encoding.new_decoder(), encoding })
     }
 
     /// Decodes the next chunk and appends it to `text`. The last chunk may be empty.
@@ -43,7 +43,7 @@ impl Text {
                 DecoderResult::Malformed(..) => {
                     let detail = format!("the body is not valid {}", self.encoding.name());
                     return Err(
-                        Problem::bad("not_text", detail).cure("save it as UTF-8, or name its charset in Content-Type")
+                        Problem::bad("not_text", detail).hint("save it as UTF-8, or name its charset in Content-Type")
                     );
                 }
             }
@@ -57,7 +57,7 @@ fn unsupported(kind: &str, detail: String) -> Problem {
 
 fn compressed(how: &str) -> Problem {
     unsupported("content_encoding", format!("the body is compressed: {how}"))
-        .cure("send it uncompressed: gunzip -c FILE | curl --data-binary @- URL")
+        .hint("send it uncompressed: gunzip -c FILE | curl --data-binary @- URL")
 }
 
 /// Returns the charset parameter of a content type.
@@ -74,7 +74,7 @@ mod tests {
 
     fn decode(content_type: &'static str, bytes: &[u8]) -> Option<String> {
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(content_type))]);
-        let (mut text, mut decoded) = (Text::of(&headers).ok()?, String::new());
+        let (mut text, mut decoded) = (CharsetDecoder::of(&headers).ok()?, String::new());
         // Feed single bytes, because chunks may split characters.
         bytes.iter().try_for_each(|byte| text.decode(&[*byte], false, &mut decoded)).ok()?;
         text.decode(&[], true, &mut decoded).ok()?;
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_an_editor_has_saved() {
+    fn common_charsets_are_decoded() {
         let utf16 = |mark: &str, text: &str| {
             format!("{mark}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()
         };
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_refused() {
+    fn invalid_text_is_rejected() {
         assert_eq!(decode("application/json", b"Z\xfcrich"), None);
         assert_eq!(decode("application/json", b"Z\xc3"), None, "cut short");
         assert_eq!(decode("text/plain; charset=klingon", b"Z"), None);

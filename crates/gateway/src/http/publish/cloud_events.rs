@@ -18,17 +18,17 @@ use std::collections::BTreeMap;
 /// The attributes that every CloudEvent must have.
 const REQUIRED: [&str; 4] = ["id", "source", "specversion", "type"];
 /// These attributes and the required ones stay strings, even if they look like numbers.
-const TEXTS: [&str; 3] = ["datacontenttype", "dataschema", "subject"];
+const STRING_ATTRIBUTES: [&str; 3] = ["datacontenttype", "dataschema", "subject"];
 /// Prefix of the attribute headers in binary mode.
 const PREFIX: &str = "ce-";
 
 /// Returns whether the request uses binary mode, with the attributes in headers and the data in the body.
-pub(crate) fn is_in_headers(headers: &HeaderMap) -> bool {
-    headers.contains_key("ce-specversion") && !is_in_body(headers)
+pub(crate) fn is_binary_mode(headers: &HeaderMap) -> bool {
+    headers.contains_key("ce-specversion") && !is_structured_mode(headers)
 }
 
 /// Returns whether the request uses structured or batch mode, with JSON in the body.
-pub(crate) fn is_in_body(headers: &HeaderMap) -> bool {
+pub(crate) fn is_structured_mode(headers: &HeaderMap) -> bool {
     let content_type = header_text(headers, CONTENT_TYPE);
     content_type.trim_start().to_ascii_lowercase().starts_with("application/cloudevents")
 }
@@ -45,8 +45,8 @@ pub(crate) fn from_headers(headers: &HeaderMap, data: Bytes) -> Result<Event, Pr
         };
         let text = text_of(value);
         let text = percent_decode_str(&text).decode_utf8();
-        let text = text.map_err(|_| wrong(format!("{name} is not valid UTF-8")))?;
-        attributes.push((name.to_owned(), of_text(name, &text)));
+        let text = text.map_err(|_| invalid(format!("{name} is not valid UTF-8")))?;
+        attributes.push((name.to_owned(), infer_value(name, &text)));
     }
     event(attributes, data)
 }
@@ -58,12 +58,12 @@ pub(crate) fn from_json(text: &str) -> Result<Event, Problem> {
     for (name, value) in &members {
         match (name.as_ref(), serde_json::from_str(value.get())) {
             ("data" | "data_base64", _) | (_, Ok(serde_json::Value::Null)) => {}
-            (name, Ok(serde_json::Value::String(text))) => attributes.push((name.to_owned(), of_text(name, &text))),
+            (name, Ok(serde_json::Value::String(text))) => attributes.push((name.to_owned(), infer_value(name, &text))),
             (name, Ok(serde_json::Value::Bool(_) | serde_json::Value::Number(_))) => {
                 attributes.push((name.to_owned(), payload::value(value.get())));
             }
             (name, _) => {
-                return Err(wrong(format!("{name} is not a valid attribute; put arrays and objects into data")));
+                return Err(invalid(format!("{name} is not a valid attribute; put arrays and objects into data")));
             }
         }
     }
@@ -75,7 +75,7 @@ fn data(members: &BTreeMap<Cow<'_, str>, &RawValue>) -> Result<Bytes, Problem> {
     let text = |name: &str| members.get(name).and_then(|value| serde_json::from_str::<String>(value.get()).ok());
     if let Some(encoded) = text("data_base64") {
         let decoded = BASE64.decode(encoded.as_bytes());
-        return decoded.map(Bytes::from).map_err(|error| wrong(format!("data_base64: {error}")));
+        return decoded.map(Bytes::from).map_err(|error| invalid(format!("data_base64: {error}")));
     }
     let is_json = text("datacontenttype").is_none_or(|content_type| content_type.contains("json"));
     let data = members.get("data").map(|data| data.get().to_owned()).unwrap_or_default();
@@ -92,11 +92,11 @@ fn text_of(header: &HeaderValue) -> Cow<'_, str> {
 
 /// Infers an attribute's type from its text. Headers are untyped, so for consistency anything that looks like a number
 /// is one in every mode.
-fn of_text(name: &str, text: &str) -> Value {
+fn infer_value(name: &str, text: &str) -> Value {
     let time = if name == "time" { text.parse::<Timestamp>().ok() } else { None };
     match time {
         Some(time) => time.into(),
-        None if name == "time" || REQUIRED.contains(&name) || TEXTS.contains(&name) => text.into(),
+        None if name == "time" || REQUIRED.contains(&name) || STRING_ATTRIBUTES.contains(&name) => text.into(),
         None => payload::value(text),
     }
 }
@@ -104,12 +104,12 @@ fn of_text(name: &str, text: &str) -> Value {
 fn event(attributes: Vec<(String, Value)>, data: Bytes) -> Result<Event, Problem> {
     let is_there = |required: &&str| attributes.iter().any(|(name, _)| name == required);
     match REQUIRED.iter().find(|required| !is_there(required)) {
-        Some(missing) => Err(wrong(format!("the CloudEvent lacks the required attribute {missing}"))),
+        Some(missing) => Err(invalid(format!("the CloudEvent lacks the required attribute {missing}"))),
         None => payload::event(attributes, data),
     }
 }
 
-fn wrong(detail: String) -> Problem {
+fn invalid(detail: String) -> Problem {
     Problem::bad("cloud_event", detail)
 }
 
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_of_old_programs_keep_their_characters() {
+    fn latin1_headers_are_decoded() {
         for bytes in [&b"caf\xe9"[..], "café".as_bytes()] {
             assert_eq!(text_of(&HeaderValue::from_bytes(bytes).unwrap()), "café");
         }

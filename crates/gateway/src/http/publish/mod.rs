@@ -36,9 +36,9 @@ pub(crate) async fn publish(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    let seat = app.seat(&caller).await?;
-    let mut batch = Batch::new(&seat.publisher, caller, mode(&parameters)?);
-    if cloud_events::is_in_headers(&headers) {
+    let sessions = app.sessions(&caller).await?;
+    let mut batch = Batch::new(&sessions.publisher, caller, mode(&parameters)?);
+    if cloud_events::is_binary_mode(&headers) {
         parameters.only(&["reliable", "durable"])?;
         let event = cloud_events::from_headers(&headers, read_body(body).await?)?;
         let added = batch.add(1, event).await;
@@ -64,8 +64,8 @@ pub(crate) async fn publish_to_topic(
 ) -> Result<Response, Problem> {
     let Path(topic) = topic.map_err(|error| Problem::bad("topic", error.body_text()))?;
     parameters.only(&["reliable", "durable"])?;
-    let seat = app.seat(&caller).await?;
-    let mut batch = Batch::new(&seat.publisher, caller, mode(&parameters)?);
+    let sessions = app.sessions(&caller).await?;
+    let mut batch = Batch::new(&sessions.publisher, caller, mode(&parameters)?);
     let attributes = topics::attributes(&topic)?;
     let event = payload::event(attributes, read_body(body).await?)?;
     let added = batch.add(1, event).await;
@@ -74,15 +74,15 @@ pub(crate) async fn publish_to_topic(
 
 /// Reads a whole body, up to the payload limit.
 async fn read_body(mut body: Body) -> Result<Bytes, Problem> {
-    let most = Limit::Payload.default_maximum();
+    let limit = Limit::Payload.default_maximum();
     let mut read = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| Problem::bad("body", format!("cannot read the body: {error}")))?;
         read.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
-        if read.len() > most {
+        if read.len() > limit {
             discard(body).await;
-            let detail = format!("the body exceeds the payload limit of {most} bytes");
-            return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "limit_payload", detail).with("limit", most));
+            let detail = format!("the body exceeds the payload limit of {limit} bytes");
+            return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "limit_payload", detail).with("limit", limit));
         }
     }
     Ok(read.into())
@@ -123,7 +123,7 @@ async fn add_all(batch: &mut Batch<'_>, mut reader: Reader, records: &mut Record
 
 impl Reader {
     fn of(parameters: &Parameters, headers: &HeaderMap) -> Result<Reader, Problem> {
-        if cloud_events::is_in_body(headers) {
+        if cloud_events::is_structured_mode(headers) {
             parameters.only(&["reliable", "durable"])?;
             return Ok(Reader::CloudEvents);
         }

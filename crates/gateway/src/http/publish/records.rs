@@ -1,6 +1,6 @@
 //! Splits a request body into JSON objects: one per line, spanning several lines, in an array, or concatenated.
 
-use super::charset::Text;
+use super::charset::CharsetDecoder;
 use crate::problem::Problem;
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
@@ -12,15 +12,15 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 /// Maximum size of one object in UTF-8.
-pub(crate) const LONGEST: usize = 1 << 20;
+pub(crate) const MAX_OBJECT_BYTES: usize = 1 << 20;
 
 /// Time limit for draining the body of a failed request.
-const DISCARDING: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reads a body on demand, so that a slow broker applies backpressure to the client.
 pub(crate) struct Records {
     body: Body,
-    text: Text,
+    text: CharsetDecoder,
     objects: Objects,
     is_over: bool,
     stopping: CancellationToken,
@@ -36,7 +36,7 @@ pub(crate) struct Record<'r> {
 
 impl Records {
     pub(crate) fn of(headers: &HeaderMap, body: Body, stopping: CancellationToken) -> Result<Records, Problem> {
-        Ok(Records { body, text: Text::of(headers)?, objects: Objects::default(), is_over: false, stopping })
+        Ok(Records { body, text: CharsetDecoder::of(headers)?, objects: Objects::default(), is_over: false, stopping })
     }
 
     /// Returns the next object, or `None` at the end of the body.
@@ -52,12 +52,12 @@ impl Records {
     }
 
     async fn read(&mut self) -> Result<(), Problem> {
-        self.objects.forget();
+        self.objects.compact();
         let line = self.objects.line + 1;
         let frame = tokio::select! {
             frame = self.body.frame() => frame.transpose(),
             // A body may be endless, so shutdown interrupts it. The error tells the client how far it got.
-            () = self.stopping.cancelled() => return Err(stops().with("line", line)),
+            () = self.stopping.cancelled() => return Err(shutting_down().with("line", line)),
         };
         let broken = |error| Problem::bad("body", format!("cannot read the body: {error}")).with("line", line);
         let frame = frame.map_err(broken)?;
@@ -72,15 +72,15 @@ impl Records {
     }
 }
 
-fn stops() -> Problem {
+fn shutting_down() -> Problem {
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "broker_stops", "the gateway is shutting down")
-        .cure("send the remaining events later, or to another broker")
+        .hint("send the remaining events later, or to another broker")
 }
 
 /// See [`Records::discard`].
 pub(crate) async fn discard(mut body: Body) {
     // A client that keeps sending after the timeout is not waited for.
-    let _ = timeout(DISCARDING, async { while let Some(Ok(_)) = body.frame().await {} }).await;
+    let _ = timeout(DRAIN_TIMEOUT, async { while let Some(Ok(_)) = body.frame().await {} }).await;
 }
 
 /// Finds objects in a buffer that grows as the body arrives.
@@ -93,12 +93,12 @@ struct Objects {
     line: u64,
     scanner: JsonScanner,
     /// The object whose end has not arrived yet.
-    open: Option<Open>,
+    open: Option<OpenObject>,
 }
 
 /// The position of an unfinished object.
 #[derive(Clone, Copy)]
-struct Open {
+struct OpenObject {
     begin: usize,
     line: u64,
 }
@@ -116,7 +116,7 @@ impl Objects {
         let scanned = &rest[..end.unwrap_or(rest.len())];
         self.at += scanned.len();
         self.line += scanned.iter().filter(|&&byte| byte == b'\n').count() as u64;
-        if self.at - open.begin > LONGEST {
+        if self.at - open.begin > MAX_OBJECT_BYTES {
             return Err(open.too_long());
         }
         Ok(self.open.take_if(|_| end.is_some()).map(|open| (open.line + 1, open.begin..self.at)))
@@ -128,7 +128,7 @@ impl Objects {
             match byte {
                 b'{' => {
                     self.scanner.start_record();
-                    self.open = Some(Open { begin: self.at, line: self.line });
+                    self.open = Some(OpenObject { begin: self.at, line: self.line });
                     break;
                 }
                 _ if self.scanner.skip_separator(byte) => self.line += u64::from(byte == b'\n'),
@@ -144,12 +144,12 @@ impl Objects {
     fn no_object(&self) -> Problem {
         let found: String = self.text[self.at..].chars().take_while(|c| !c.is_control()).take(20).collect();
         Problem::bad("event_syntax", format!("expected a JSON object, found {found:?}"))
-            .cure(r#"an event looks like {"kind":"flight","dep_delay":75}"#)
+            .hint(r#"an event looks like {"kind":"flight","dep_delay":75}"#)
             .with("line", self.line + 1)
     }
 
     /// Removes the consumed text from the buffer.
-    fn forget(&mut self) {
+    fn compact(&mut self) {
         let begin = self.open.as_ref().map_or(self.at, |open| open.begin);
         self.text.drain(..begin);
         self.at -= begin;
@@ -166,17 +166,17 @@ impl Objects {
             None => return Ok(()),
         };
         let problem = Problem::bad("event_syntax", format!("the {what} is not closed"))
-            .cure("check whether the body is truncated");
+            .hint("check whether the body is truncated");
         Err(problem.with("line", line + 1))
     }
 }
 
-impl Open {
+impl OpenObject {
     fn too_long(&self) -> Problem {
-        let detail = format!("the object that starts on this line exceeds {LONGEST} bytes");
+        let detail = format!("the object that starts on this line exceeds {MAX_OBJECT_BYTES} bytes");
         Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "limit_object", detail)
-            .cure("send smaller events, and check for a missing bracket or quote")
-            .with("limit", LONGEST)
+            .hint("send smaller events, and check for a missing bracket or quote")
+            .with("limit", MAX_OBJECT_BYTES)
             .with("line", self.line + 1)
     }
 }
@@ -191,7 +191,7 @@ mod tests {
             let (mut objects, mut all) = (Objects::default(), Vec::new());
             let chars: Vec<char> = text.chars().collect();
             for piece in chars.chunks(piece) {
-                objects.forget();
+                objects.compact();
                 objects.text.extend(piece);
                 loop {
                     match objects.find() {
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn however_objects_stand_they_are_found() {
+    fn objects_are_found_in_every_layout() {
         let (a, b) = (r#"{"a":"}\"{"}"#, r#"{"b":[{},{"c":[1]}]}"#);
         for (text, lines) in [
             (format!("{a}\n{b}"), [1, 2]),
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_short_does_not_pass_for_more() {
+    fn truncated_input_is_rejected() {
         for (text, complaint) in [
             ("{\"a\":1", "this line is not closed"),
             ("[{},", "the array is not closed"),
@@ -254,12 +254,12 @@ mod tests {
     fn an_endless_object_is_refused() {
         let mut objects = Objects::default();
         objects.text.push_str("{\"a\":\"");
-        let refused = (0..2 * LONGEST / 1000).any(|_| {
+        let refused = (0..2 * MAX_OBJECT_BYTES / 1000).any(|_| {
             objects.text.push_str(&"x".repeat(1000));
             let refused = objects.find().is_err();
-            objects.forget();
+            objects.compact();
             refused
         });
-        assert!(refused && objects.text.len() < LONGEST + 10_000);
+        assert!(refused && objects.text.len() < MAX_OBJECT_BYTES + 10_000);
     }
 }

@@ -1,6 +1,6 @@
 //! The response body of a subscription: events, and notices about losses and gaps.
 
-use super::source::{Past, Source};
+use super::source::{ReplayStart, Source};
 use crate::access::{Caller, REVOKED, ended_by_rules};
 use crate::topics;
 use data_encoding::BASE64;
@@ -17,13 +17,13 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
 
 /// Target size of a body chunk when many events are waiting.
-const TOGETHER: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
 /// Interval between keepalives on an idle stream.
-pub(crate) const SIGNS: Duration = Duration::from_secs(15);
+pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The output format of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum StreamFormat {
     /// Server-sent events, for browsers.
     EventStream,
     /// One JSON object per line.
@@ -33,7 +33,7 @@ pub(crate) enum Form {
 /// The event stream of one reader. Dropping it ends the broker session and its subscriptions.
 pub(crate) struct Deliveries {
     source: Source,
-    form: Form,
+    format: StreamFormat,
     /// Number of events until the stream ends, or `None` if it is unlimited.
     remaining: Option<u64>,
     /// Encoded output that has not been sent yet.
@@ -45,7 +45,7 @@ pub(crate) struct Deliveries {
     /// Whether the reader selects by topic, and so relies on the `topic` attribute.
     pub(crate) checks_topics: bool,
     is_over: bool,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// An event as `enroute sub --full` prints it.
@@ -60,17 +60,17 @@ struct Full<'a> {
     payload_base64: Option<String>,
 }
 
-impl Form {
+impl StreamFormat {
     pub(crate) fn content_type(self) -> &'static str {
         match self {
-            Form::EventStream => "text/event-stream",
-            Form::JsonLines => "application/x-ndjson",
+            StreamFormat::EventStream => "text/event-stream",
+            StreamFormat::JsonLines => "application/x-ndjson",
         }
     }
 
     /// Encodes one object. Notices have a `name`, and events have none.
     fn write(self, name: Option<&str>, value: &impl Serialize, written: &mut Vec<u8>) {
-        if self == Form::EventStream {
+        if self == StreamFormat::EventStream {
             if let Some(name) = name {
                 written.extend_from_slice(format!("event: {name}\n").as_bytes());
             }
@@ -78,13 +78,13 @@ impl Form {
         }
         // Writing string-keyed JSON to memory cannot fail, and the output has no line breaks.
         let _ = serde_json::to_writer(&mut *written, value);
-        written.extend_from_slice(if self == Form::EventStream { b"\n\n" } else { b"\n" });
+        written.extend_from_slice(if self == StreamFormat::EventStream { b"\n\n" } else { b"\n" });
     }
 
-    fn sign_of_life(self) -> &'static [u8] {
+    fn keepalive(self) -> &'static [u8] {
         match self {
-            Form::EventStream => b":\n\n",
-            Form::JsonLines => b"\n",
+            StreamFormat::EventStream => b":\n\n",
+            StreamFormat::JsonLines => b"\n",
         }
     }
 }
@@ -93,20 +93,20 @@ impl Deliveries {
     /// `missing` lists the brokers that the subscriptions have not reached yet.
     pub(crate) fn new(
         source: Source,
-        form: Form,
+        format: StreamFormat,
         remaining: Option<u64>,
         missing: Vec<String>,
         caller: &Caller,
         stopping: CancellationToken,
-        place: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     ) -> Deliveries {
         let (losses, mut written) = (source.client().lost(), Vec::new());
         if !missing.is_empty() {
-            form.write(Some("missing"), &json!({ "missing": missing }), &mut written);
+            format.write(Some("missing"), &json!({ "missing": missing }), &mut written);
         }
         Deliveries {
             source,
-            form,
+            format,
             remaining,
             written,
             losses,
@@ -115,13 +115,13 @@ impl Deliveries {
             revoked: caller.revoked().clone(),
             checks_topics: false,
             is_over: false,
-            _place: place,
+            _permit: permit,
         }
     }
 
     /// Sends a warning about the filter before any event.
     pub(crate) fn warn(&mut self, warning: &str) {
-        self.form.write(Some("warning"), &json!({ "warning": warning }), &mut self.written);
+        self.format.write(Some("warning"), &json!({ "warning": warning }), &mut self.written);
     }
 
     /// Converts to a stream of body chunks.
@@ -137,8 +137,8 @@ impl Deliveries {
         let client = self.source.client().clone();
         // This also covers losses reported while subscribing, or after the last event.
         if !self.is_over {
-            self.tell_losses();
-            self.tell_gaps();
+            self.report_losses();
+            self.report_gaps();
         }
         while self.written.is_empty() {
             if self.is_over || self.remaining == Some(0) {
@@ -149,8 +149,8 @@ impl Deliveries {
                 () = self.stopping.cancelled() => self.end("the gateway is shutting down"),
                 () = self.revoked.cancelled() => self.end(REVOKED),
                 error = ended_by_rules(Some(client.clone())) => self.end(&error.to_string()),
-                Ok(()) = self.losses.changed() => self.tell_losses(),
-                Some(gap) = client.next_gap() => self.tell_gap(gap),
+                Ok(()) = self.losses.changed() => self.report_losses(),
+                Some(gap) = client.next_gap() => self.report_gap(gap),
                 delivery = self.source.next() => match delivery {
                     Some(delivery) => self.write_all(delivery),
                     None => {
@@ -158,7 +158,7 @@ impl Deliveries {
                         self.end(reason.as_deref().unwrap_or("the broker closed the session"));
                     }
                 },
-                () = tokio::time::sleep(SIGNS) => self.written.extend_from_slice(self.form.sign_of_life()), // sleep: keepalive
+                () = tokio::time::sleep(KEEPALIVE_INTERVAL) => self.written.extend_from_slice(self.format.keepalive()), // sleep: keepalive
             }
         }
         Some(std::mem::take(&mut self.written))
@@ -172,7 +172,7 @@ impl Deliveries {
                 self.write(&delivery);
                 self.remaining = self.remaining.map(|remaining| remaining - 1);
             }
-            let is_enough = self.written.len() >= TOGETHER || self.remaining == Some(0);
+            let is_enough = self.written.len() >= CHUNK_BYTES || self.remaining == Some(0);
             next = if is_enough { None } else { self.source.try_next() };
         }
     }
@@ -187,36 +187,36 @@ impl Deliveries {
             payload: payload.filter(|payload| !payload.is_empty()),
             payload_base64: payload.is_none().then(|| BASE64.encode(&bytes)),
         };
-        if self.form == Form::EventStream {
+        if self.format == StreamFormat::EventStream {
             // A reconnecting browser sends this id back in `Last-Event-ID`.
-            self.written.extend_from_slice(format!("id: {}\n", Past::mark(delivery.id)).as_bytes());
+            self.written.extend_from_slice(format!("id: {}\n", ReplayStart::resume_token(delivery.id)).as_bytes());
         }
-        self.form.write(None, &full, &mut self.written);
+        self.format.write(None, &full, &mut self.written);
     }
 
-    fn tell_losses(&mut self) {
+    fn report_losses(&mut self) {
         let lost = *self.losses.borrow_and_update();
         if std::mem::replace(&mut self.lost, lost) < lost {
-            self.form.write(Some("lost"), &json!({ "lost": lost }), &mut self.written);
+            self.format.write(Some("lost"), &json!({ "lost": lost }), &mut self.written);
         }
     }
 
-    fn tell_gaps(&mut self) {
+    fn report_gaps(&mut self) {
         while let Some(gap) = self.source.client().try_next_gap() {
-            self.tell_gap(gap);
+            self.report_gap(gap);
         }
     }
 
-    fn tell_gap(&mut self, gap: Gap) {
+    fn report_gap(&mut self, gap: Gap) {
         let (after, until) = (gap.after.to_string(), gap.until.to_string());
         let gap = json!({ "gap": { "after": after, "until": until, "unreachable": gap.is_unreachable() } });
-        self.form.write(Some("gap"), &gap, &mut self.written);
+        self.format.write(Some("gap"), &gap, &mut self.written);
     }
 
     fn end(&mut self, reason: &str) {
-        self.tell_losses();
-        self.tell_gaps();
+        self.report_losses();
+        self.report_gaps();
         self.is_over = true;
-        self.form.write(Some("ended"), &json!({ "ended": reason }), &mut self.written);
+        self.format.write(Some("ended"), &json!({ "ended": reason }), &mut self.written);
     }
 }

@@ -15,14 +15,14 @@ use axum::extract::State;
 use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, USER_AGENT};
 use axum::http::{HeaderMap, HeaderName};
 use axum::response::{IntoResponse, Response};
-use deliveries::{Deliveries, Form};
+use deliveries::{Deliveries, StreamFormat};
 use enroute_filter::{Filter, Limits};
-use source::{Past, Source};
+use source::{ReplayStart, Source};
 
 /// The value "no" disables response buffering in nginx.
 const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 /// Maximum filters per stream.
-pub(crate) const FILTERS: usize = 100;
+pub(crate) const MAX_FILTERS: usize = 100;
 
 pub(crate) async fn subscribe(
     State(app): State<App>,
@@ -33,18 +33,21 @@ pub(crate) async fn subscribe(
     parameters.only(&["filter", ":NAME", "topic", "since", "count"])?;
     let values = Values::of(&parameters)?;
     let (filters, count) = (filters(&parameters, &values, &caller)?, parameters.number("count")?);
-    let past = Past::of(&parameters, &headers)?;
-    let form =
-        if header_text(&headers, ACCEPT).contains("text/event-stream") { Form::EventStream } else { Form::JsonLines };
-    let (client, place) = app.stream(&caller, header_text(&headers, USER_AGENT)).await?;
+    let past = ReplayStart::of(&parameters, &headers)?;
+    let format = if header_text(&headers, ACCEPT).contains("text/event-stream") {
+        StreamFormat::EventStream
+    } else {
+        StreamFormat::JsonLines
+    };
+    let (client, permit) = app.stream(&caller, header_text(&headers, USER_AGENT)).await?;
     // If the request is cancelled here, dropping the client removes its subscriptions.
     let (source, missing) = Source::begin(client, filters, past).await?;
-    let mut deliveries = Deliveries::new(source, form, count, missing, &caller, app.stopping(), place);
+    let mut deliveries = Deliveries::new(source, format, count, missing, &caller, app.stopping(), permit);
     deliveries.checks_topics = parameters.all("topic").next().is_some();
-    for warning in parameters.all("filter").flat_map(|text| values.doubts(text)) {
+    for warning in parameters.all("filter").flat_map(|text| values.warnings(text)) {
         deliveries.warn(&warning);
     }
-    let headers = [(CONTENT_TYPE, form.content_type()), (CACHE_CONTROL, "no-store"), (ACCEL_BUFFERING, "no")];
+    let headers = [(CONTENT_TYPE, format.content_type()), (CACHE_CONTROL, "no-store"), (ACCEL_BUFFERING, "no")];
     Ok((headers, Body::from_stream(deliveries.into_stream())).into_response())
 }
 
@@ -56,11 +59,13 @@ fn filters(parameters: &Parameters, values: &Values<'_>, caller: &Caller) -> Res
     }
     match filters.len() {
         0 => Err(Problem::bad("no_filter", "the request has no filter or topic")
-            .cure("add a filter, such as ?filter=dest='SFO'; filter=TRUE matches every event")),
-        1..=FILTERS => filters.into_iter().map(|filter| caller.subscribes(within(filter, &topics)?)).collect(),
-        many => Err(Problem::bad("limit_filters", format!("{many} filters, at most {FILTERS} allowed"))
-            .cure("combine some with OR, or open another stream")
-            .with("limit", FILTERS)),
+            .hint("add a filter, such as ?filter=dest='SFO'; filter=TRUE matches every event")),
+        1..=MAX_FILTERS => {
+            filters.into_iter().map(|filter| caller.authorize_filter(within(filter, &topics)?)).collect()
+        }
+        many => Err(Problem::bad("limit_filters", format!("{many} filters, at most {MAX_FILTERS} allowed"))
+            .hint("combine some with OR, or open another stream")
+            .with("limit", MAX_FILTERS)),
     }
 }
 

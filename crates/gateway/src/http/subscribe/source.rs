@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A resumed stream replays this much extra, to cover events that were in flight when the connection was lost.
-const ON_THE_WAY: Duration = Duration::from_secs(10);
+const RESUME_MARGIN: Duration = Duration::from_secs(10);
 
 /// Longer than any retention, but small enough for time arithmetic not to overflow.
-const LONGEST: Duration = Duration::from_secs(100 * 365 * 86_400);
+const MAX_REPLAY_AGE: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The position from which a stream replays durable events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Past {
+pub(crate) struct ReplayStart {
     since: Duration,
     /// From this event's broker, only later events are replayed.
     after: Option<EventId>,
@@ -28,28 +28,29 @@ pub(crate) struct Past {
 
 /// The subscriptions of a stream, named 1, 2, …
 pub(crate) enum Source {
-    New(Client),
+    Live(Client),
     /// A replay of the union of all filters.
-    Past(Client, Replay, Vec<Filter>),
+    Replay(Client, Replay, Vec<Filter>),
 }
 
-impl Past {
+impl ReplayStart {
     /// Parses `?since=2h`, `?since=EVENT`, or the `Last-Event-ID` of a reconnecting browser.
-    pub(crate) fn of(parameters: &Parameters, headers: &HeaderMap) -> Result<Option<Past>, Problem> {
-        let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()).and_then(Past::of_mark);
+    pub(crate) fn of(parameters: &Parameters, headers: &HeaderMap) -> Result<Option<ReplayStart>, Problem> {
+        let last =
+            headers.get("last-event-id").and_then(|id| id.to_str().ok()).and_then(ReplayStart::from_resume_token);
         match parameters.all("since").last() {
             _ if last.is_some() => Ok(last),
             None => Ok(None),
-            Some(text) => Past::of_text(text).map(Some).ok_or_else(|| {
+            Some(text) => ReplayStart::parse(text).map(Some).ok_or_else(|| {
                 Problem::bad("parameter_value", format!("since must be a duration or an event id, not {text:?}"))
-                    .cure("write 90s, 15m, 2h or 7d, or the id of an event")
+                    .hint("write 90s, 15m, 2h or 7d, or the id of an event")
             }),
         }
     }
 
-    fn of_text(text: &str) -> Option<Past> {
+    fn parse(text: &str) -> Option<ReplayStart> {
         if let Ok(event) = text.parse() {
-            return Some(Past { since: Duration::ZERO, after: Some(event), is_resumed: false });
+            return Some(ReplayStart { since: Duration::ZERO, after: Some(event), is_resumed: false });
         }
         let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
         let seconds = match unit {
@@ -60,19 +61,19 @@ impl Past {
             _ => return None,
         };
         let since = Duration::from_secs(number.parse::<u64>().ok()?.checked_mul(seconds)?);
-        (since <= LONGEST).then_some(Past { since, after: None, is_resumed: false })
+        (since <= MAX_REPLAY_AGE).then_some(ReplayStart { since, after: None, is_resumed: false })
     }
 
     /// Returns the SSE id from which a reader can resume: the event's id and the time it was sent.
-    pub(crate) fn mark(id: EventId) -> String {
+    pub(crate) fn resume_token(id: EventId) -> String {
         format!("{id}@{}", now().as_millis())
     }
 
-    fn of_mark(mark: &str) -> Option<Past> {
-        let (event, written) = mark.split_once('@')?;
+    fn from_resume_token(resume_token: &str) -> Option<ReplayStart> {
+        let (event, written) = resume_token.split_once('@')?;
         let written = Duration::from_millis(written.parse().ok()?);
-        let since = (now().saturating_sub(written) + ON_THE_WAY).min(LONGEST);
-        Some(Past { since, after: Some(event.parse().ok()?), is_resumed: true })
+        let since = (now().saturating_sub(written) + RESUME_MARGIN).min(MAX_REPLAY_AGE);
+        Some(ReplayStart { since, after: Some(event.parse().ok()?), is_resumed: true })
     }
 }
 
@@ -85,58 +86,58 @@ impl Source {
     pub(crate) async fn begin(
         client: Client,
         filters: Vec<Filter>,
-        past: Option<Past>,
+        past: Option<ReplayStart>,
     ) -> Result<(Source, Vec<String>), Problem> {
         if let Some(past) = past {
             match replay(&client, &filters, past).await {
                 Ok(replay) => {
                     let missing = missing([replay.subscribed().clone()]);
-                    return Ok((Source::Past(client, replay, filters), missing));
+                    return Ok((Source::Replay(client, replay, filters), missing));
                 }
                 Err(_) if past.is_resumed => {}
                 Err(problem) => return Err(problem),
             }
         }
-        let place = |(name, filter): (String, Filter)| {
+        let permit = |(name, filter): (String, Filter)| {
             let client = &client;
             async move { client.subscribe(&name, filter).await }
         };
-        let placed = try_join_all(names().zip(filters).map(place)).await?;
-        Ok((Source::New(client), missing(placed)))
+        let placed = try_join_all(names().zip(filters).map(permit)).await?;
+        Ok((Source::Live(client), missing(placed)))
     }
 
     pub(crate) fn client(&self) -> &Client {
         match self {
-            Source::New(client) | Source::Past(client, ..) => client,
+            Source::Live(client) | Source::Replay(client, ..) => client,
         }
     }
 
     /// Waits for the next event. Returns `None` at the end.
     pub(crate) async fn next(&mut self) -> Option<Delivery> {
         match self {
-            Source::New(client) => client.next().await,
-            Source::Past(_, replay, filters) => replay.next().await.map(|delivery| named(delivery, filters)),
+            Source::Live(client) => client.next().await,
+            Source::Replay(_, replay, filters) => replay.next().await.map(|delivery| named(delivery, filters)),
         }
     }
 
     /// Returns the next event, if one is available.
     pub(crate) fn try_next(&mut self) -> Option<Delivery> {
         match self {
-            Source::New(client) => client.try_next(),
-            Source::Past(_, replay, filters) => replay.try_next().map(|delivery| named(delivery, filters)),
+            Source::Live(client) => client.try_next(),
+            Source::Replay(_, replay, filters) => replay.try_next().map(|delivery| named(delivery, filters)),
         }
     }
 
     /// Returns the reason why the source ended, if known.
     pub(crate) fn ended(&self) -> Option<ClientError> {
         match self {
-            Source::New(client) => client.connection().borrow().last_error().cloned(),
-            Source::Past(_, replay, _) => replay.ended(),
+            Source::Live(client) => client.connection().borrow().last_error().cloned(),
+            Source::Replay(_, replay, _) => replay.ended(),
         }
     }
 }
 
-async fn replay(client: &Client, filters: &[Filter], past: Past) -> Result<Replay, Problem> {
+async fn replay(client: &Client, filters: &[Filter], past: ReplayStart) -> Result<Replay, Problem> {
     let limits = Limits::default();
     let any = filters.iter().try_fold(Filter::never(), |any, filter| any.or(filter, &limits));
     let any = any?;
@@ -170,12 +171,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_past_as_people_and_browsers_write_it() {
+    fn replay_starts_are_parsed() {
         let event: EventId = "eb24c97cd14991e5-1797912809028-1".parse().unwrap();
-        let past = |seconds, after| Some(Past { since: Duration::from_secs(seconds), after, is_resumed: false });
-        assert_eq!(Past::of_text("90s"), past(90, None));
-        assert_eq!(Past::of_text("7d"), past(604_800, None));
-        assert_eq!(Past::of_text(&event.to_string()), past(0, Some(event)));
+        let past = |seconds, after| Some(ReplayStart { since: Duration::from_secs(seconds), after, is_resumed: false });
+        assert_eq!(ReplayStart::parse("90s"), past(90, None));
+        assert_eq!(ReplayStart::parse("7d"), past(604_800, None));
+        assert_eq!(ReplayStart::parse(&event.to_string()), past(0, Some(event)));
         for bad in [
             "",
             "h",
@@ -188,10 +189,10 @@ mod tests {
             "9999999999999999d",
             "18446744073709551615s",
         ] {
-            assert_eq!(Past::of_text(bad), None, "{bad}");
+            assert_eq!(ReplayStart::parse(bad), None, "{bad}");
         }
-        let resumed = Past::of_mark(&Past::mark(event)).unwrap();
-        assert!(resumed.after == Some(event) && resumed.since >= ON_THE_WAY && resumed.since < 2 * ON_THE_WAY);
-        assert_eq!(Past::of_mark("17"), None);
+        let resumed = ReplayStart::from_resume_token(&ReplayStart::resume_token(event)).unwrap();
+        assert!(resumed.after == Some(event) && resumed.since >= RESUME_MARGIN && resumed.since < 2 * RESUME_MARGIN);
+        assert_eq!(ReplayStart::from_resume_token("17"), None);
     }
 }

@@ -58,7 +58,7 @@ fn nonsense(random: &mut SmallRng, packets: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn nonsense_disturbs_nobody() {
+async fn malformed_packets_do_not_affect_others() {
     crate::hostile::count_panics();
     let site = Site::mqtt("").await;
     let mut calm = Client::new(&site, "calm").await;
@@ -81,7 +81,7 @@ async fn nonsense_disturbs_nobody() {
 }
 
 #[tokio::test]
-async fn what_a_header_claims_is_not_believed() {
+async fn oversized_packets_are_rejected_by_their_header() {
     let site = Site::mqtt("").await;
     let mut unknown = Client::open(&site).await;
     unknown.send_bytes(b"\x10\xff\xff\xff\x7f").await;
@@ -93,7 +93,7 @@ async fn what_a_header_claims_is_not_believed() {
 
 /// A protocol violation ends the connection with a reason code.
 #[tokio::test]
-async fn what_no_client_may_send_ends_its_connection() {
+async fn protocol_violations_disconnect() {
     let site = Site::mqtt("").await;
     let plain = || message("a", "x", QoS::AtMostOnce);
     let with = |properties| Publish { properties: Some(properties), ..plain() };
@@ -116,7 +116,7 @@ async fn what_no_client_may_send_ends_its_connection() {
 }
 
 #[tokio::test]
-async fn a_client_of_an_unknown_version_is_told_so() {
+async fn invalid_connect_gets_a_connack() {
     let site = Site::mqtt("").await;
     for (version, flags, reason) in [(9, 2, 0x84), (5, 0b1_0010, 0x81)] {
         let mut client = Client::open(&site).await;

@@ -62,7 +62,7 @@ async fn a_session_waits_on_disk() {
 }
 
 #[tokio::test]
-async fn a_will_is_published_for_whoever_is_lost() {
+async fn will_is_published_only_without_disconnect() {
     let site = Site::mqtt("").await;
     let mut heir = Client::new(&site, "heir").await;
     heir.subscribe("wills/+", with_qos(QoS::AtMostOnce)).await;
@@ -90,7 +90,7 @@ async fn a_will_is_published_for_whoever_is_lost() {
 }
 
 #[tokio::test]
-async fn who_is_silent_for_too_long_is_gone() {
+async fn keep_alive_timeout_disconnects() {
     let site = Site::mqtt("").await;
     let (mut client, _) = Client::connect(&site, Connect { keep_alive: 1, ..connect("a", true, 0) }).await;
     let over = client.next().await;

@@ -7,7 +7,7 @@ use rmqtt_codec::v5::{Connect, ConnectAckReason, Packet, Subscribe, Subscription
 use std::num::NonZeroU32;
 
 #[tokio::test]
-async fn a_filter_beside_the_topic_says_more() {
+async fn where_property_narrows_a_subscription() {
     let site = Site::mqtt("").await;
     let mut client = Client::new(&site, "a").await;
     let options = with_qos(QoS::AtMostOnce);
@@ -26,7 +26,7 @@ async fn a_filter_beside_the_topic_says_more() {
 
 /// Clients dispatch messages by their subscription identifier.
 #[tokio::test]
-async fn a_message_comes_again_for_each_number_that_the_client_has_given_and_for_views() {
+async fn one_copy_per_subscription_identifier_and_view() {
     let site = Site::mqtt("[[views]]\ntopic = 'hot'\nfilter = 'value > 30'").await;
     let mut client = Client::new(&site, "a").await;
     let subscriptions = [("rooms/#", 1), ("rooms/+", 1), ("rooms/a", 2), ("#", 0), ("+/a", 0), ("hot", 0)];
@@ -72,7 +72,7 @@ async fn clients_that_share_get_each_message_once() {
 }
 
 #[tokio::test]
-async fn a_view_gives_events_to_those_who_know_only_topics() {
+async fn views_deliver_filtered_events_under_a_topic() {
     let site = Site::mqtt("[[views]]\ntopic = 'late/flights'\nfilter = \"kind = 'flight' AND dep_delay >= 60\"").await;
     let mut client = Client::new(&site, "a").await;
     client.subscribe("late/flights", with_qos(QoS::AtMostOnce)).await;
@@ -83,7 +83,7 @@ async fn a_view_gives_events_to_those_who_know_only_topics() {
 }
 
 #[tokio::test]
-async fn nobody_gets_back_what_is_not_wanted_back() {
+async fn no_local_suppresses_own_messages() {
     let site = Site::mqtt("").await;
     let (mut one, mut other) = (Client::new(&site, "a").await, Client::new(&site, "b").await);
     let options = SubscriptionOptions { no_local: true, ..with_qos(QoS::AtMostOnce) };

@@ -28,7 +28,7 @@ fn is_welcome(mut answer: BytesMut) -> bool {
 }
 
 #[tokio::test]
-async fn browsers_speak_it_in_websocket() {
+async fn mqtt_over_websocket() {
     let site = Site::mqtt("").await;
     let url = format!("ws://{}/mqtt", site.gateway.address());
     let request = |origin: Option<&str>| {
