@@ -150,6 +150,14 @@ fn distances_agree_with_the_reference() {
 }
 
 #[test]
+fn a_float_zero_equals_its_own_sum() {
+    let event = Event::builder().attribute("a", 0.0).build().unwrap();
+    let text = "NOT (a = (a + a))";
+    assert_eq!(parse_condition(text, &[], &Limits::default()).unwrap().evaluate(&event), Some(false));
+    assert!(!Filter::parse(text).unwrap().matches(&event));
+}
+
+#[test]
 fn formulas_have_limits() {
     let sum = |count: usize| vec!["a"; count].join(" + ");
     assert!(Filter::parse(&format!("{} > 1", sum(400))).is_ok());

@@ -26,16 +26,10 @@ struct Browser {
     profile: PathBuf,
 }
 
-fn find() -> Option<PathBuf> {
-    let names = ["chromium", "chromium-browser", "google-chrome"];
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).flat_map(|folder| names.map(|name| folder.join(name))).find(|file| file.is_file())
-}
-
 impl Browser {
     /// Returns `None` if no browser is installed.
     async fn open(site: &Site, name: &str) -> Option<Browser> {
-        let program = find()?;
+        let program = enroute_testkit::find_program(&["chromium", "chromium-browser", "google-chrome"])?;
         let profile = std::env::temp_dir().join(format!("enroute-page-{name}-{}", std::process::id()));
         let mut command = Command::new(program);
         command.args(["--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--remote-debugging-port=0"]);
