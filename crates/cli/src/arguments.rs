@@ -18,7 +18,7 @@ pub(crate) struct Arguments {
     #[command(subcommand)]
     pub(crate) command: Command,
     /// Log level: error, warn, info, debug, trace, or directives such as enroute_node=debug [env: ENROUTE_LOG]
-    // The variable is read elsewhere: for clap it would be in conflict with `verbose`.
+    // `logging` reads the variable itself, because clap would treat it as a conflict with `verbose`.
     #[arg(long, value_name = "LEVEL", global = true)]
     pub(crate) log: Option<String>,
     /// Log more: -v for info (the default of `run`), -vv for debug, -vvv for trace
@@ -212,17 +212,17 @@ pub(crate) fn since(text: &str) -> Result<Since, String> {
     }
 }
 
-/// Reads the address of a broker.
+/// Parses the address of a broker.
 pub(crate) fn address(text: &str) -> Result<Multiaddr, String> {
     parse_address(text).map_err(|error| error.to_string())
 }
 
-/// Reads a broker's public identity.
+/// Parses a peer id.
 pub(crate) fn peer_id(text: &str) -> Result<PeerId, String> {
     parse_peer_id(text).map_err(|error| error.to_string())
 }
 
-/// Reads a positive, finite number.
+/// Parses a positive, finite number.
 pub(crate) fn positive(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(number) if number > 0.0 && number.is_finite() => Ok(number),

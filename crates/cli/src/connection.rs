@@ -1,4 +1,4 @@
-//! The session of a command with a broker.
+//! Connects commands to a broker, and reports the state of their subscriptions.
 
 use crate::arguments;
 use crate::commands::run::DEFAULT_LISTEN;
@@ -17,17 +17,16 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// How long the end of a session may take.
 const GOODBYE: Duration = Duration::from_secs(2);
 
-/// Filters that wait for their answers at a time. An answer takes as long as the way to the other brokers and back.
+/// The limit on unconfirmed filters. Each confirmation takes a round trip to the other brokers.
 const AT_ONCE: usize = 1_000;
-/// Up to so many subscriptions have a line each that says how far they have got.
+/// Up to this many subscriptions get a progress line each. Larger numbers are reported in ranges.
 const FEW: usize = 10;
 
 static COMMAND: OnceLock<String> = OnceLock::new();
 
-/// Which broker to talk to.
+/// The options that select a broker and identify the client.
 #[derive(Args, Clone)]
 pub(crate) struct BrokerOption {
     /// Broker address: HOST:PORT or a multiaddress, optionally with /p2p/ID. Repeat it for failover
@@ -57,12 +56,12 @@ pub(crate) fn set_command(name: &str) {
 }
 
 impl BrokerOption {
-    /// A session that ends with its connection.
+    /// Opens a session that ends with its connection.
     pub(crate) async fn connect(&self) -> Result<Client, Failure> {
         self.session(false).await
     }
 
-    /// A session that connects again whenever its connection is lost, and restores what it had asked for.
+    /// Opens a session that reconnects and restores its subscriptions.
     pub(crate) async fn connect_for_good(&self) -> Result<Client, Failure> {
         self.session(true).await
     }
@@ -118,7 +117,7 @@ fn no_broker(error: &ClientError) -> Failure {
         .hint("start one with `enroute run`, or give its address with --broker or ENROUTE_BROKER")
 }
 
-/// A session, unless there is none at this time.
+/// Fails if `session` has not connected by the deadline.
 pub(crate) async fn in_time<T>(
     until: Option<Instant>,
     session: impl Future<Output = Result<T, Failure>>,
@@ -128,13 +127,13 @@ pub(crate) async fn in_time<T>(
     timeout_at(until, session).await.unwrap_or_else(late)
 }
 
-/// Ends a session in good order, if the broker lets it.
+/// Closes a session gracefully, within [`CLOSE_TIMEOUT`].
 pub(crate) async fn say_goodbye(client: &Client) {
-    // If not, it sees the connection end.
+    // After a timeout, the broker sees the connection drop instead.
     let _ = timeout(GOODBYE, client.close()).await;
 }
 
-/// Makes advertisements, called 1, 2, …, and says how far each has got.
+/// Creates advertisements named 1, 2, …, and reports the progress of each.
 pub(crate) async fn advertise_all(client: &Client, filters: Vec<Filter>) -> Result<(), Failure> {
     let asked =
         (1u64..).zip(filters).map(|(name, filter)| async move { client.advertise(&name.to_string(), filter).await });
@@ -146,7 +145,7 @@ pub(crate) async fn advertise_all(client: &Client, filters: Vec<Filter>) -> Resu
     Ok(())
 }
 
-/// Places subscriptions, called 1, 2, …, and says how far each has got; `placed` counts them.
+/// Creates subscriptions named 1, 2, …, and reports the progress of each. `placed` counts the confirmed ones.
 pub(crate) async fn subscribe_all(client: &Client, filters: Vec<Filter>, placed: &Cell<usize>) -> Result<(), Failure> {
     let (are_few, is_only) = (filters.len() <= FEW, filters.len() == 1);
     let asked = (1u64..).zip(filters).map(|(name, filter)| async move {
@@ -173,7 +172,7 @@ pub(crate) async fn subscribe_all(client: &Client, filters: Vec<Filter>, placed:
     Ok(())
 }
 
-/// Says how far subscriptions have got, of which the first has this number: line by line if there are few.
+/// Reports the progress of consecutive subscriptions, numbered from `first`. Equal lines are merged unless `are_few`.
 fn tell_placed(first: usize, told: &[String], are_few: bool, is_only: bool) {
     let mut first = first;
     for same in told.chunk_by(|one, next| !are_few && one == next) {
@@ -187,7 +186,7 @@ fn tell_placed(first: usize, told: &[String], are_few: bool, is_only: bool) {
     }
 }
 
-/// Says so if the broker's access rules leave only a part of a subscription.
+/// Reports if the broker's access rules have narrowed a subscription.
 pub(crate) fn tell_narrowed(client: &Client, name: &str) {
     if let Some(filter) = client.narrowed(name) {
         tell(format_args!("the broker's access rules narrow subscription {name} to: {filter}"));
@@ -221,12 +220,13 @@ pub(crate) fn pending_brokers(answer: &Subscribed, own: BrokerId) -> Option<Stri
     }
 }
 
-/// Says what happens to the connection, until the session is over.
+/// Reports connection changes until the session ends.
 pub(crate) async fn tell_notices(client: &Client) {
     while tell_notices_until_refused(client).await {}
 }
 
-/// The same, but ends when a subscription is refused that was in force. False if the session is over.
+/// Reports connection changes. Returns `true` if an active subscription is refused after a reconnect, and `false` when
+/// the session ends.
 pub(crate) async fn tell_notices_until_refused(client: &Client) -> bool {
     while let Some(notice) = client.next_notice().await {
         tell(describe(&notice, client));
@@ -239,7 +239,6 @@ pub(crate) async fn tell_notices_until_refused(client: &Client) -> bool {
     false
 }
 
-/// What has happened to the connection, in words.
 fn describe(notice: &Notice, client: &Client) -> String {
     let own = client.broker();
     match notice {

@@ -1,4 +1,4 @@
-//! How a command ends when it does not simply end.
+//! Command errors, their messages and their exit codes.
 
 use crate::output::tell;
 use std::error::Error;
@@ -8,48 +8,46 @@ use std::process::ExitCode;
 
 const FAILED: u8 = 1;
 const USAGE: u8 = 2;
-/// A request that no client gets.
 const NOBODY: u8 = 3;
-/// What a shell reports for a program that SIGINT has ended.
+/// The code that a shell reports for a process killed by SIGINT.
 const INTERRUPTED: u8 = 130;
 
-/// Why a command did not do all it was asked to.
+/// The reason why a command did not complete.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// Whoever read the output has gone away, as `head` does: nothing is wrong.
+    /// The reader of the output has exited, as `head` does. This counts as success.
     BrokenPipe,
-    /// ctrl-C came before the work was done.
+    /// A signal arrived before the work was done.
     Interrupted,
-    /// Nobody answers, and nobody will.
+    /// No subscription matches the request.
     Nobody,
-    /// All that there is to say is on standard error already.
+    /// The error has already been printed.
     Reported,
-    /// Something that the person at the terminal should read.
+    /// An error to print.
     Problem(Box<Problem>),
 }
 
-/// An error message in its parts.
+/// The parts of an error message.
 #[derive(Debug, Default)]
 pub(crate) struct Problem {
-    /// One line: what did not work.
+    /// A one-line summary.
     what: String,
-    /// Where exactly: lines shown as they are, such as a source line and a caret.
+    /// Lines that are shown verbatim, such as a source line and a caret.
     excerpt: String,
-    /// Why, outermost first.
+    /// The chain of causes, outermost first.
     causes: Vec<String>,
-    /// What to do about it.
     hint: Option<String>,
-    /// Whether the command line is to blame.
+    /// Whether this is a usage error.
     usage: bool,
 }
 
 impl Failure {
-    /// A failure in one line.
+    /// Creates a failure with a one-line message.
     pub(crate) fn new(what: impl Into<String>) -> Failure {
         Failure::Problem(Box::new(Problem { what: what.into(), ..Problem::default() }))
     }
 
-    /// A command line that makes no sense.
+    /// Creates a usage error.
     pub(crate) fn usage(what: impl Into<String>) -> Failure {
         Failure::Problem(Box::new(Problem { what: what.into(), usage: true, ..Problem::default() }))
     }
@@ -71,7 +69,7 @@ impl Failure {
         self
     }
 
-    /// Adds lines to show as they are.
+    /// Adds lines to show verbatim.
     #[must_use]
     pub(crate) fn showing(mut self, excerpt: impl Into<String>) -> Failure {
         if let Failure::Problem(problem) = &mut self {
@@ -80,7 +78,7 @@ impl Failure {
         self
     }
 
-    /// Adds what can be done about it.
+    /// Adds a suggested remedy.
     #[must_use]
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Failure {
         if let Failure::Problem(problem) = &mut self {
@@ -89,7 +87,7 @@ impl Failure {
         self
     }
 
-    /// What there is to say, for a log.
+    /// Returns the message, for a log.
     pub(crate) fn text(&self) -> String {
         match self {
             Failure::Problem(problem) => problem.render().trim_end().to_owned(),
@@ -105,7 +103,7 @@ impl Failure {
         }
     }
 
-    /// Says on standard error what there is to say; the exit code.
+    /// Prints the message to standard error, and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
         match self {
             Failure::BrokenPipe => ExitCode::SUCCESS,

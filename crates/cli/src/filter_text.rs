@@ -1,4 +1,4 @@
-//! Filters as they come on the command line.
+//! Parses filters from command-line arguments.
 
 use crate::failure::Failure;
 use crate::output::tell;
@@ -19,7 +19,7 @@ fn parameter(text: &str) -> Result<(String, Value), String> {
     let (name, value) =
         text.split_once('=').ok_or("expected NAME=TEXT or NAME:=LITERAL, such as owner=ann or warm:=25.5")?;
     let Some(name) = name.strip_suffix(':') else { return Ok((name.to_owned(), value.into())) };
-    // Whatever is more than a literal is not just a comparison.
+    // Parse it as a comparison, which any text other than a single literal would not yield.
     match Expression::parse(&format!("{name} = {value}")) {
         Ok(Expression::Constraint { operator: Operator::Compare(Comparison::Eq, value), .. }) => {
             Ok((name.to_owned(), value))
@@ -33,7 +33,7 @@ impl Parameters {
         self.values.is_empty()
     }
 
-    /// Parses filters given as arguments, and warns of those that hardly match anything.
+    /// Parses filters given as arguments, and warns of those that are unlikely to match.
     pub(crate) fn parse_all(&self, texts: &[String]) -> Result<Vec<Filter>, Failure> {
         let filters = texts.iter().map(|text| self.parse(text)).collect::<Result<_, _>>()?;
         for text in texts {
@@ -59,18 +59,18 @@ impl Parameters {
     }
 }
 
-/// Why a filter that stands in a file hardly matches anything, if so.
+/// Returns the warnings that suggest that a filter will miss events.
 pub(crate) fn doubts(text: &str) -> Vec<String> {
     let warnings = Explanation::of(text, &Limits::default()).map_or_else(|_| Vec::new(), |it| it.warnings);
     warnings.into_iter().filter(|it| it.kind.may_miss()).map(|warning| warning.message).collect()
 }
 
-/// Parses a filter of this program's own.
+/// Parses a filter without parameters.
 pub(crate) fn parse(text: &str) -> Result<Filter, Failure> {
     Filter::parse(text).map_err(|error| explain(&error, text))
 }
 
-/// A filter error with the caret under its place; the command line is to blame.
+/// Converts a parse error to a usage error with a caret under its position.
 fn explain(error: &ParseError, text: &str) -> Failure {
     let rendered = error.render(text);
     let (what, excerpt) = rendered.split_once('\n').unwrap_or((&rendered, ""));

@@ -1,4 +1,4 @@
-//! Lines of a text, numbered and bounded.
+//! Reads numbered lines of bounded length.
 
 use crate::input::{LONGEST, Reader};
 use flate2::bufread::MultiGzDecoder;
@@ -8,14 +8,14 @@ const BUFFER: usize = 64 << 10;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// Reads line by line, gzip or plain.
+/// A line reader for plain or gzip-compressed text.
 pub(crate) struct Lines {
     reader: BufReader<Reader>,
     number: u64,
     buffer: Vec<u8>,
 }
 
-/// A line, or why it is none.
+/// A line, or the reason why it is unreadable.
 pub(crate) struct Line<'a> {
     /// Counts from 1.
     pub(crate) number: u64,
@@ -23,7 +23,7 @@ pub(crate) struct Line<'a> {
 }
 
 impl Lines {
-    /// What starts as gzip does is decompressed. Nothing is read yet.
+    /// Reads nothing yet. Gzip is detected on the first read.
     pub(crate) fn of(reader: Reader) -> Lines {
         Lines { reader: BufReader::with_capacity(BUFFER, reader), number: 0, buffer: Vec::new() }
     }
@@ -36,10 +36,11 @@ impl Lines {
         Ok(())
     }
 
-    /// The next line without its end; none at the end. A line that is too long or no UTF-8 is skipped to its end.
+    /// Returns the next line without its terminator, or `None` at the end. An oversized or non-UTF-8 line is consumed
+    /// whole.
     ///
     /// # Errors
-    /// What the operating system or the decompression reports; there is no next line after that.
+    /// If reading or decompression fails. The reader is unusable afterwards.
     pub(crate) fn next(&mut self) -> io::Result<Option<Line<'_>>> {
         if self.number == 0 {
             self.decompress_if_gzip()?;
@@ -66,7 +67,7 @@ impl Lines {
         Ok(if length == 0 { None } else { Some(self.line(length)) })
     }
 
-    /// Whether the next line is here already, so that [`Lines::next`] does not wait.
+    /// Whether a whole line is buffered, so that [`Lines::next`] will not block.
     pub(crate) fn is_ready(&self) -> bool {
         self.reader.buffer().contains(&b'\n')
     }

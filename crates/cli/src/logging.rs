@@ -1,4 +1,4 @@
-//! The log, on standard error. See [`crate::output::Log`] for what becomes of it when nobody reads.
+//! Sets up logging to standard error. [`crate::output::Log`] drops lines if that is blocked.
 
 use crate::arguments::{Arguments, Command, LogFormat};
 use crate::failure::Failure;
@@ -7,7 +7,7 @@ use std::env;
 use std::io::{self, IsTerminal};
 use tracing_subscriber::EnvFilter;
 
-/// What to log if the command line does not say.
+/// The environment variable that sets the log level if no option does.
 const VARIABLE: &str = "ENROUTE_LOG";
 
 /// Installs the subscriber for this process.
@@ -31,8 +31,8 @@ pub(crate) fn start(arguments: &Arguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The libraries below Enroute are quiet until one asks for everything. A broker tells of its links; the other commands
-/// say what matters themselves.
+/// Dependencies log only errors below `-vv`. A broker logs at info level by default, and the other commands print their
+/// own messages.
 fn default_directives(command: &Command, verbose: u8) -> String {
     let least = u8::from(matches!(command, Command::Run(_)));
     match verbose.max(least) {
@@ -44,7 +44,7 @@ fn default_directives(command: &Command, verbose: u8) -> String {
     .to_owned()
 }
 
-/// Lets a panic, which is a bug, be told like anything else: the usual way may wait for a reader for ever.
+/// Prints panics through the message queue. The default hook could block for ever on a full pipe.
 pub(crate) fn report_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();

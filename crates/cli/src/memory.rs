@@ -1,42 +1,44 @@
-//! How a broker takes memory and gives it back, so that no event waits for either. See docs/decisions/0012-mimalloc.md.
+//! Tunes the allocator so that allocating and releasing memory does not delay events. See
+//! docs/decisions/0012-mimalloc.md.
 
 #![allow(unsafe_code, reason = "two functions of the allocator, which take numbers")]
 
 use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t};
 use std::time::Duration;
 
-/// How often free memory is given back.
+/// How often free memory is returned to the operating system.
 const EVERY: Duration = Duration::from_secs(15);
-/// `mi_option_purge_delay` of mimalloc.h, which the crate does not name: after how many milliseconds any thread gives memory back.
+/// `mi_option_purge_delay` in mimalloc.h, which the crate does not export: the milliseconds after which any thread
+/// purges.
 const PURGE_DELAY: mi_option_t = 15;
 
-/// Gives free memory back by a thread of its own. Left to itself, mimalloc does that in whichever thread frees something next.
+/// Returns free memory from a dedicated thread. By default, mimalloc does that in whichever thread frees memory next.
 ///
-/// To be called before the broker's threads start. Whoever sets the delay in the environment keeps mimalloc's own way.
+/// Call this before the broker's threads start. It does nothing if the environment sets the purge delay.
 pub(crate) fn give_back_aside() {
     if std::env::var_os("MIMALLOC_PURGE_DELAY").is_some() {
         return;
     }
-    // SAFETY: this stores a number in mimalloc's table of options. The only other thread waits for lines of the log.
+    // SAFETY: this stores a number in mimalloc's table of options. The only other thread is waiting for log lines.
     unsafe { mi_option_set(PURGE_DELAY, 60_000) };
-    // Without the thread, memory goes back after that delay.
+    // If the thread cannot start, memory is returned after the purge delay.
     let _ = std::thread::Builder::new().name("memory".into()).spawn(|| {
         // mimalloc collects nothing for a thread that has never allocated.
         drop(std::hint::black_box(Box::new(0_u8)));
         loop {
             std::thread::sleep(EVERY); // sleep: memory that is used again meanwhile need not go back
-            // SAFETY: any thread may call this at any time; it touches only memory that nobody uses.
+            // SAFETY: any thread may call this at any time; it touches only unused memory.
             unsafe { mi_collect(true) };
         }
     });
 }
 
-/// Keeps the process from huge pages until its broker has so many filters that they pay.
+/// Disables transparent huge pages until the broker has enough filters to benefit from them.
 #[cfg(target_os = "linux")]
 pub(crate) async fn put_off_huge_pages(node: std::sync::Arc<enroute_node::Node>) {
     use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
     const MANY: u64 = 20_000;
-    // Whoever has forbidden them has done so for good.
+    // If they are already disabled, respect that and never enable them.
     if transparent_huge_pages_are_disabled() != Ok(false) || disable_transparent_huge_pages(true).is_err() {
         return;
     }

@@ -1,16 +1,16 @@
-//! The async runtime of a command, and its end by signal.
+//! The async runtimes and signal handling of commands.
 
 use crate::failure::Failure;
 use std::future::Future;
 use std::io::{IsTerminal, stdin};
 use tokio::runtime::{Builder, Runtime};
 
-/// Runs a broker's or several brokers' work on all cores.
+/// Runs brokers on all cores.
 pub(crate) fn multi_thread(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     run(Builder::new_multi_thread().enable_all().build(), work)
 }
 
-/// Runs a client's work on this thread.
+/// Runs a client on the current thread.
 pub(crate) fn this_thread(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     run(Builder::new_current_thread().enable_all().build(), work)
 }
@@ -18,20 +18,19 @@ pub(crate) fn this_thread(work: impl Future<Output = Result<(), Failure>>) -> Re
 fn run(runtime: std::io::Result<Runtime>, work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let runtime = runtime.map_err(|error| Failure::new("cannot start the async runtime").because(&error))?;
     let result = runtime.block_on(work);
-    // Whatever still blocks, such as a name look-up, does not hold up the end.
+    // Do not wait for blocking tasks, such as a DNS lookup.
     runtime.shutdown_background();
     result
 }
 
-/// ctrl-C, and SIGTERM where there is such a thing. From the moment this is made until the end of the process they do not end it
-/// by themselves any more.
+/// Receives ctrl-C, and SIGTERM on Unix. Once this has been created, these signals no longer kill the process.
 pub(crate) struct Interrupts {
     #[cfg(unix)]
     signals: [tokio::signal::unix::Signal; 2],
 }
 
 impl Interrupts {
-    /// To be made within a runtime, before anything that should end in good order.
+    /// Call this inside a runtime, before starting work that needs a graceful shutdown.
     pub(crate) fn new() -> Result<Interrupts, Failure> {
         #[cfg(unix)]
         {
@@ -45,7 +44,7 @@ impl Interrupts {
         Ok(Interrupts {})
     }
 
-    /// Does something unless one comes.
+    /// Runs `work`, and cancels it with [`Failure::Interrupted`] if a signal arrives.
     pub(crate) async fn cut_short<T>(&mut self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         tokio::select! {
             result = work => result,
@@ -53,7 +52,7 @@ impl Interrupts {
         }
     }
 
-    /// Resolves at the next one. Cancelling the wait loses none.
+    /// Waits for the next signal. Cancel safe.
     #[cfg(unix)]
     pub(crate) async fn next(&mut self) {
         let [interrupt, terminate] = &mut self.signals;
@@ -63,7 +62,7 @@ impl Interrupts {
         }
     }
 
-    /// Resolves at the next one.
+    /// Waits for the next signal.
     #[cfg(not(unix))]
     pub(crate) async fn next(&mut self) {
         if tokio::signal::ctrl_c().await.is_err() {
@@ -72,9 +71,9 @@ impl Interrupts {
     }
 }
 
-/// SIGHUP, where there is such a thing. From the first look on it does not end the process by itself any more.
+/// Receives SIGHUP on Unix. Once this has been created, the signal no longer kills the process.
 pub(crate) struct Hangups {
-    /// Whether somebody sat at a terminal at the start.
+    /// Whether standard input was a terminal at the start.
     had_terminal: bool,
     #[cfg(unix)]
     signal: Option<tokio::signal::unix::Signal>,
@@ -89,7 +88,7 @@ impl Hangups {
         }
     }
 
-    /// Resolves at the next one. False if it has come because the terminal was closed.
+    /// Waits for the next SIGHUP. Returns `false` if it was caused by the terminal closing.
     pub(crate) async fn next(&mut self) -> bool {
         #[cfg(unix)]
         if let Some(signal) = &mut self.signal {

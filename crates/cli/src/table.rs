@@ -1,11 +1,11 @@
-//! Tables for people: columns as wide as they need be.
+//! Text tables and number formats for human-readable output.
 
 use std::fmt;
 
-/// A cell longer than this, such as a very long filter, widens its own row alone.
+/// A longer cell, such as a long filter, widens only its own row.
 const WIDEST: usize = 120;
 
-/// Rows of cells under a heading. Columns of numbers stand to the right.
+/// Rows of cells under a heading. Numeric columns are right-aligned.
 pub(crate) struct Table {
     heading: Vec<String>,
     rows: Vec<Vec<String>>,
@@ -34,7 +34,7 @@ impl Table {
 }
 
 impl fmt::Display for Table {
-    /// Every line starts with two spaces; newlines stand between lines, none at the end.
+    /// Indents every line by two spaces, and writes no final newline.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let columns = self.heading.len();
         let width = |column: usize| {
@@ -71,14 +71,14 @@ pub(crate) fn printable(text: &str) -> String {
     escaped
 }
 
-/// A count, perhaps with a fraction and a unit.
+/// Whether a cell is a number, with an optional fraction and unit.
 fn is_number(cell: &str) -> bool {
     let number = cell.split(' ').next().unwrap_or_default();
     number.starts_with(|c: char| c.is_ascii_digit())
         && number.chars().all(|c| c.is_ascii_digit() || c == ',' || c == '.')
 }
 
-/// A span of time in its largest unit: 3 h.
+/// Formats a duration in one unit: 3 h.
 pub(crate) fn span(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
@@ -88,7 +88,7 @@ pub(crate) fn span(seconds: u64) -> String {
     }
 }
 
-/// A count as people read it: 29,230.
+/// Formats a count with thousands separators: 29,230.
 pub(crate) fn count(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
@@ -101,7 +101,7 @@ pub(crate) fn count(number: u64) -> String {
     text
 }
 
-/// A count of things, of which there may be one: `1 broker`, `2 brokers`.
+/// Formats a count with a singular or plural noun: `1 broker`, `2 brokers`.
 pub(crate) fn counted(number: u64, one: &str, many: &str) -> String {
     format!("{} {}", count(number), if number == 1 { one } else { many })
 }

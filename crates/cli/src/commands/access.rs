@@ -11,7 +11,6 @@ use clap::{Args, Subcommand};
 use enroute_node::{Permit, Right, parse_who};
 use std::path::PathBuf;
 
-/// The commands.
 #[derive(Subcommand)]
 pub(crate) enum AccessCommand {
     /// Test what a configuration's access rules allow a client to do, without a broker
@@ -63,7 +62,7 @@ pub(crate) fn run(command: AccessCommand) -> Result<(), Failure> {
     }
 }
 
-/// Answers each question with a line, beginning with yes or no. One no is a failure.
+/// Prints a line that starts with yes or no for each test. Fails if any answer is no.
 fn check(question: &Question) -> Result<(), Failure> {
     let configuration = config::load(&question.config)?;
     configuration.tell_doubts();

@@ -7,7 +7,6 @@ use crate::runtime::{Interrupts, this_thread};
 use clap::Args;
 use enroute_filter::Filter;
 
-/// The options.
 #[derive(Args)]
 pub(crate) struct Options {
     /// A filter that matches the events to be published. With several, an event must match one
@@ -19,20 +18,20 @@ pub(crate) struct Options {
     broker: BrokerOption,
 }
 
-/// An advertisement lasts as long as the session that made it. While one stands here, its broker knows what others want of
-/// it, and a publisher that comes has not to wait for that.
+/// Holds the advertisements until interrupted, because they end with the session. Meanwhile the broker knows the
+/// matching subscriptions, so a new publisher need not wait for them.
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let filters = options.parameters.parse_all(&options.filters)?;
     this_thread(async {
         match Interrupts::new()?.cut_short(hold(&options.broker, filters)).await {
-            // The broker takes back what was advertised when it sees the connection end.
+            // The broker withdraws the advertisements when the connection closes.
             Err(Failure::Interrupted) => Ok(()),
             other => other,
         }
     })
 }
 
-/// Makes the advertisements; returns when something goes wrong.
+/// Advertises the filters. Returns only on an error.
 async fn hold(broker: &BrokerOption, filters: Vec<Filter>) -> Result<(), Failure> {
     let client = broker.connect_for_good().await?;
     advertise_all(&client, filters).await?;

@@ -16,10 +16,9 @@ use std::io::{ErrorKind, Read};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// What `config example` prints: every field with its default.
+/// The output of `config example`: every setting with its default.
 const EXAMPLE: &str = include_str!("config-example.toml");
 
-/// The commands.
 #[derive(Subcommand)]
 pub(crate) enum ConfigCommand {
     /// Check a configuration file, including its certificate and invitation
@@ -49,24 +48,24 @@ pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
     output.flush()
 }
 
-/// What a configuration file holds.
+/// The contents of a configuration file.
 #[derive(Debug, Default)]
 pub(crate) struct Configuration {
     pub(crate) node: NodeConfig,
     pub(crate) settings: Settings,
     pub(crate) gateway: gateway::Config,
     pub(crate) access: AccessRules,
-    /// What to say of access rules whose filters hardly match anything.
+    /// Warnings about access rules whose filters are unlikely to match.
     pub(crate) doubts: Vec<String>,
 }
 
 impl Configuration {
-    /// Warns of access rules whose filters hardly match anything.
     pub(crate) fn tell_doubts(&self) {
         self.doubts.iter().for_each(|doubt| tell(format_args!("warning: {doubt}")));
     }
 
-    /// Says where a relative data directory is: unlike the files that a configuration names, it is not beside that.
+    /// Prints the absolute path of a relative data directory. Unlike other paths, it is not relative to the
+    /// configuration file.
     fn tell_data_dir(&self) {
         if let Some(relative) = self.node.data_dir.as_ref().filter(|path| path.is_relative())
             && let Ok(whole) = std::path::absolute(relative)
@@ -128,7 +127,7 @@ impl Configuration {
         }
     }
 
-    /// Whether each address to listen at is named once.
+    /// Fails if two listeners would use the same port.
     fn check_ports(&self) -> Result<(), String> {
         let of_node =
             self.node.listen.iter().filter_map(|address| Some(("listen", socket_address(&address.to_string())?)));
@@ -162,18 +161,18 @@ fn socket_address(address: &str) -> Option<SocketAddr> {
     if protocol == "tcp" { Some(SocketAddr::new(ip.parse().ok()?, port.parse().ok()?)) } else { None }
 }
 
-/// Where the access rules are, if not in the configuration itself.
+/// The setting that moves the access rules to a separate file.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Elsewhere {
     access_file: Option<PathBuf>,
 }
 
-/// Reads a configuration file, in whichever form of Unicode an editor has saved it.
+/// Reads a configuration file in UTF-8 or UTF-16.
 pub(crate) fn load(file: &Path) -> Result<Configuration, Failure> {
     let text = read(file)?;
     let (mut configuration, elsewhere) = parse(&text).map_err(|error| wrong(file, secrets::hide(error, &text)))?;
-    // Other files stand beside the configuration, unless it says otherwise.
+    // Relative paths are resolved against the configuration file's directory.
     let directory = file.parent().unwrap_or(Path::new(""));
     configuration.gateway.beside(directory);
     if let Some(other) = elsewhere.access_file {
@@ -192,7 +191,7 @@ fn read(file: &Path) -> Result<String, Failure> {
     Ok(text)
 }
 
-/// The message shows the line and a caret under the place. The hint names what copying may have brought into that line.
+/// The message shows the line with a caret. The hint names typical artefacts of copy and paste in that line.
 fn wrong(file: &Path, error: String) -> Failure {
     let hint = if error.contains(['\u{a0}', '\u{202f}', '\u{200b}', '\u{3000}']) {
         "the line has a no-break space or another invisible character, as copied text often does: retype it"
@@ -220,7 +219,7 @@ fn parse(text: &str) -> Result<(Configuration, Elsewhere), String> {
     Ok((Configuration { node, settings, gateway: gateway::Config::read(&gateway)?, access, doubts }, elsewhere))
 }
 
-/// Why filters of access rules hardly match anything, with the rule of each.
+/// Returns a warning for each filter in the access rules that is unlikely to match.
 fn doubts(text: &str) -> Vec<String> {
     let file: toml::Table = toml::from_str(text).unwrap_or_default();
     let rules = file.get("access").and_then(|access| access.get("rule")?.as_array());
@@ -236,7 +235,7 @@ fn doubts(text: &str) -> Vec<String> {
     doubts
 }
 
-/// A file that is there for its rules has some.
+/// Parses an `access_file`, which must contain at least one rule.
 fn rules(text: &str) -> Result<AccessRules, String> {
     let rules = AccessRules::from_toml(text).map_err(|error| error.to_string())?;
     if rules.count() == 0 {

@@ -1,4 +1,4 @@
-//! The gateway beside a broker, as `enroute run` is told of it.
+//! The gateway's options, configuration and lifecycle in `enroute run`.
 
 use crate::failure::Failure;
 use crate::output::tell;
@@ -10,7 +10,6 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The options.
 #[derive(Args)]
 pub(crate) struct GatewayOptions {
     /// Also serve HTTP and the dashboard, on 127.0.0.1:7480 if no address is given
@@ -26,7 +25,7 @@ const DEFAULT: &str = "127.0.0.1:7480";
 /// [`enroute_gateway::DEFAULT_MQTT_ADDRESS`] as text.
 const DEFAULT_MQTT: &str = "127.0.0.1:1883";
 
-/// The table of the configuration file.
+/// The `[gateway]` table of the configuration file.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Config {
@@ -34,7 +33,7 @@ pub(crate) struct Config {
 }
 
 impl Config {
-    /// Reads a file in which there is nothing else.
+    /// Parses text that contains only this table.
     pub(crate) fn read(text: &str) -> Result<Config, String> {
         toml::from_str(text).map_err(|error| describe_without_values(&error, text))
     }
@@ -50,14 +49,14 @@ impl Config {
         changes.into_iter().filter_map(|(name, has_changed)| has_changed.then_some(name)).collect()
     }
 
-    /// Files are looked for in this directory unless they say otherwise.
+    /// Resolves relative paths against `directory`.
     pub(crate) fn beside(&mut self, directory: &Path) {
         for file in [&mut self.gateway.certificate, &mut self.gateway.key].into_iter().flatten() {
             *file = directory.join(&*file);
         }
     }
 
-    /// Refuses what the gateway would not start with, and warns if its certificate has expired or soon will.
+    /// Fails if the gateway would not start, and warns if its certificate has expired or soon will.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         if self.gateway.http.is_none() && self.gateway.mqtt.is_none() {
             return Ok(());
@@ -74,20 +73,20 @@ impl Config {
         }
     }
 
-    /// Where it listens, each address with the field that says so.
+    /// Returns each listen address with the name of its setting.
     pub(crate) fn listens(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
         let of = |name, address: Option<SocketAddr>| address.map(|address| (name, address));
         [of("http", self.gateway.http), of("mqtt", self.gateway.mqtt)].into_iter().flatten()
     }
 
-    /// With what the command line says instead.
+    /// Applies the command-line overrides.
     pub(crate) fn with(mut self, options: &GatewayOptions) -> Config {
         self.gateway.http = options.http.or(self.gateway.http);
         self.gateway.mqtt = options.mqtt.or(self.gateway.mqtt);
         self
     }
 
-    /// Starts what is asked for.
+    /// Starts the gateway if it has a listen address.
     pub(crate) async fn start(self, node: &Arc<Node>) -> Result<Running, Failure> {
         if self.gateway.http.is_none() && self.gateway.mqtt.is_none() {
             return Ok(Running(None));
@@ -123,11 +122,11 @@ fn describe_without_values(error: &toml::de::Error, text: &str) -> String {
     format!("line {line}, column {column}: {message}")
 }
 
-/// A gateway, if there is one, and what stands behind the names of its protocols in addresses.
+/// The gateway, if enabled, and the suffix of its URL schemes ("s" with TLS).
 pub(crate) struct Running(Option<(Gateway, &'static str)>);
 
 impl Running {
-    /// Lines for people and scripts.
+    /// Returns the lines that announce the gateway's addresses on standard output.
     pub(crate) fn announcements(&self) -> Vec<String> {
         let Some((gateway, secure)) = &self.0 else { return Vec::new() };
         let http = gateway.http_address().map(|address| format!("gateway http{secure}://{address}"));

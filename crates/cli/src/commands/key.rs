@@ -8,7 +8,6 @@ use enroute_node::{DataDir, Keypair, read_keypair};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-/// The options.
 #[derive(Args)]
 pub(crate) struct Options {
     /// The broker's data directory, or the client's identity directory
@@ -24,7 +23,7 @@ pub(crate) struct Options {
 
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let failed = |error| Failure::new("cannot read or create the key").because(&error);
-    // Looking needs no lock, so that one can look while the broker runs.
+    // Reading takes no lock, so it works while the broker runs.
     let keypair = match read_keypair(&options.data_dir).map_err(failed)? {
         Some(old) if options.rotate => rotate(&options.data_dir, &old)?,
         Some(keypair) => keypair,

@@ -1,4 +1,4 @@
-//! The commands, one a file.
+//! One module per command.
 
 pub(crate) mod access;
 pub(crate) mod advertise;

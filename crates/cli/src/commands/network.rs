@@ -18,7 +18,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// The default directory of the network key.
 const KEY: &str = "enroute-network";
 
-/// The commands.
 #[derive(Subcommand)]
 pub(crate) enum NetworkCommand {
     /// Create the key of a closed network. It signs invitations and revocations, so keep it offline
@@ -199,7 +198,7 @@ impl NetworkKey {
     }
 }
 
-/// The key in a directory, created if there is none. Looking needs no lock, so that a broker may run there.
+/// Returns the key in a directory, creating it if needed. Reading takes no lock, so a broker may be running there.
 fn own_key(dir: &Path) -> Result<Keypair, Failure> {
     let failed = |error| Failure::new("cannot read or create the key").because(&error);
     match read_keypair(dir).map_err(failed)? {
@@ -212,7 +211,7 @@ fn since_epoch() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// The time as invitations state it.
+/// Returns the current time in seconds since 1970, the unit of invitations.
 pub(crate) fn now() -> u64 {
     since_epoch().as_secs()
 }

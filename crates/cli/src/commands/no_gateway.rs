@@ -1,4 +1,4 @@
-//! What stands in place of `gateway.rs` in a program that is built without the feature `gateway`.
+//! Replaces `gateway.rs` in builds without the `gateway` feature.
 
 use crate::failure::Failure;
 use clap::Args;
@@ -7,16 +7,14 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-/// There are none.
 #[derive(Args)]
 pub(crate) struct GatewayOptions {}
 
-/// There is none.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Config;
 
 impl Config {
-    /// Refuses a table in which there is something.
+    /// Accepts only an empty table.
     pub(crate) fn read(text: &str) -> Result<Config, String> {
         if text.lines().all(|line| matches!(line.trim(), "" | "[gateway]")) {
             return Ok(Config);
@@ -47,7 +45,6 @@ impl Config {
     }
 }
 
-/// Nothing runs.
 pub(crate) struct Running;
 
 impl Running {

@@ -1,4 +1,4 @@
-//! `enroute pub`: publish what stands in a file or comes through a pipe.
+//! `enroute pub`: publishes the records of a file or pipe.
 
 mod feed;
 mod numbers;
@@ -38,12 +38,11 @@ use std::time::{Duration, Instant};
 use tally::Tally;
 use tokio::time::timeout;
 
-/// How long receipts are waited for when the rest has been cut short.
+/// The time to wait for outstanding receipts after an interrupt or error.
 const LAST_RECEIPTS: Duration = Duration::from_secs(2);
 
 const UNKNOWN: &str = "events that were not acknowledged may or may not have been published";
 
-/// The options.
 #[derive(Args)]
 pub(crate) struct Options {
     /// The file to publish: JSON objects, or CSV or TSV with a header. Without it, or with -, standard input is read
@@ -106,7 +105,7 @@ struct Publisher {
     /// The first line that the broker refused to an idempotent producer.
     refused_line: Option<u64>,
     strict: bool,
-    /// When the next event may go; none if it always may.
+    /// `None` without `--rate`.
     pace: Option<Pace>,
     sent: Sent,
     patience: Patience,
@@ -143,7 +142,8 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
             feed,
             skipped: skipped.unwrap_or_default(),
             refused_line: None,
-            // A later start goes on with the bad line, when that is right.
+            // An idempotent producer stops at an invalid line, so that a rerun can resume there once the line is
+            // corrected.
             strict: options.strict || named.is_some(),
             pace: options.rate.map(Pace::new),
             sent: Sent::promised(mode, named),
@@ -164,14 +164,14 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         }
         let finish = async {
             publisher.take_in_last_receipts().await;
-            // Who is told that nothing can be read need not be told how much was.
+            // Omit the summary if the command failed before it published anything.
             if publisher.tally.published > 0 || !matches!(result, Err(Failure::Problem(_))) {
                 publisher.tally.tell(mode, started.elapsed());
             }
             say_goodbye(&client).await;
             Ok(())
         };
-        // What has come of the work stays so, however soon this ends.
+        // Interrupting the cleanup does not change the result.
         let _ = interrupts.cut_short(finish).await;
         match result {
             Ok(()) if publisher.tally.bad > 0 => Err(Failure::Reported),
@@ -180,7 +180,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
     })
 }
 
-/// A session that has made its advertisements.
+/// Connects and advertises the filters.
 async fn connect(broker: &BrokerOption, producer: Option<&Producer>, filters: Vec<Filter>) -> Result<Client, Failure> {
     let client = match producer {
         Some(producer) => producer.connect(broker).await?,
@@ -191,12 +191,12 @@ async fn connect(broker: &BrokerOption, producer: Option<&Producer>, filters: Ve
 }
 
 impl Publisher {
-    /// Publishes all there is; receipts are taken in while later events are already on their way.
+    /// Publishes the whole input. Publishing is pipelined: receipts are handled while later events are in flight.
     async fn publish_all(&mut self) -> Result<(), Failure> {
         let mut more = true;
         while more || !self.sent.is_empty() {
             tokio::select! {
-                // What has failed is published again before anything new.
+                // Resend failed events before sending new ones.
                 biased;
                 (line, event, receipt) = self.sent.first() => more &= self.take_in(line, event, receipt).await?,
                 item = next(&mut self.feed, &self.pace), if more && self.sent.has_room() => match item {
@@ -208,7 +208,7 @@ impl Publisher {
         if self.tally.bad > 0 { Ok(()) } else { self.skipped.finish() }
     }
 
-    /// Publishes an item, and if nothing says when, those that have been read with it; whether to go on.
+    /// Publishes an item and, without a rate limit, the rest of its batch. Returns whether to continue.
     async fn publish_with_what_is_here(&mut self, item: Item) -> Result<bool, Failure> {
         let mut next = Some(item);
         while let Some(item) = next {
@@ -221,7 +221,7 @@ impl Publisher {
         Ok(true)
     }
 
-    /// Publishes an item; whether to go on.
+    /// Returns whether to continue.
     async fn publish(&mut self, item: Item) -> Result<bool, Failure> {
         match item {
             Item::Event { event, .. } if self.skipped.has_more() => self.skipped.skip(&event).map(|()| true),
@@ -245,7 +245,8 @@ impl Publisher {
         }
     }
 
-    /// Takes in what became of an event; whether to go on. One that was lost with its connection is published again on the next.
+    /// Handles an event's receipt, and returns whether to continue. An event that was lost with its connection is
+    /// resent.
     async fn take_in(
         &mut self,
         line: u64,
@@ -270,7 +271,7 @@ impl Publisher {
                 Err(stopped_at(line, &error).hint(hint))
             }
             Err(error) if is_rejected(&error, RejectionKind::LogFull) => Err(stopped_at(line, &error)),
-            // It would be the same with all that follow.
+            // All later events would fail in the same way.
             Err(error @ ClientError::Refused(Refusal::NothingStored | Refusal::StorageFailed { .. })) => {
                 Err(stopped_at(line, &error))
             }
@@ -298,14 +299,14 @@ impl Publisher {
         Ok(())
     }
 
-    /// Reports a line that is not published; whether to go on.
+    /// Reports an unpublished line, and returns whether to continue.
     fn refuse(&mut self, line: u64, message: &str) -> bool {
         self.tally.bad += 1;
         tell(format_args!("error: line {line}: {message}"));
         !self.strict
     }
 
-    /// Says what is still waited for after an interrupt.
+    /// Prints what the command is still waiting for after an interrupt.
     fn tell_wait(&self) {
         let published = counted(self.tally.published, "event", "events");
         let awaited = match self.sent.len() {
@@ -315,14 +316,14 @@ impl Publisher {
         tell(format_args!("{published} published; waiting for {awaited}; press ctrl-C again to stop immediately"));
     }
 
-    /// What was on its way when something cut the rest short is counted too.
+    /// Waits briefly for the events in flight, so that the summary counts them.
     async fn take_in_last_receipts(&mut self) {
         let _ = timeout(LAST_RECEIPTS, self.take_in_the_rest()).await;
         self.progress = None;
     }
 }
 
-/// The next item, when its time has come. Cancelling the wait changes nothing.
+/// Returns the next item once the rate limit allows it. Cancel safe.
 async fn next(feed: &mut Feed, pace: &Option<Pace>) -> Option<Item> {
     if let Some(pace) = pace {
         pace.wait().await;

@@ -12,7 +12,6 @@ use enroute_filter::Event;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// The options.
 #[derive(Args)]
 pub(crate) struct Options {
     /// The request, as a JSON object such as '{"kind":"quote","symbol":"ACME"}'

@@ -1,4 +1,4 @@
-//! `enroute run`: a broker until ctrl-C.
+//! `enroute run`: runs a broker until it is interrupted.
 
 mod reload;
 
@@ -14,10 +14,10 @@ use reload::Reloader;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Where a broker listens if nothing is said, and where the other commands look for one.
+/// The default listen address, which is also the default `--broker` of the other commands.
 pub(crate) const DEFAULT_LISTEN: &str = "/ip4/127.0.0.1/tcp/7440";
 
-/// The options. Each goes before what the configuration file says.
+/// Options override the configuration file.
 #[derive(Args)]
 pub(crate) struct Options {
     /// The TOML configuration file, which options override. `enroute config example` prints one
@@ -109,7 +109,7 @@ fn configuration(options: Options, from_file: Configuration) -> Result<Configura
             DEFAULT_LISTEN.parse().map_err(|error| Failure::new("invalid default address").because(&error))?;
         config.listen.push(default);
     }
-    // Either way the file's word on what kind of broker this is counts no more.
+    // Either option also overrides the file's choice between core and leaf.
     if !options.peer.is_empty() {
         (config.peers, config.leaf) = (options.peer, Vec::new());
     }
@@ -130,8 +130,8 @@ fn configuration(options: Options, from_file: Configuration) -> Result<Configura
     Ok(Configuration { node: config, settings, gateway: gateway.with(&options.gateway), access, doubts })
 }
 
-/// Prints who the broker is and where, for people and for scripts that wait for it. A broker serves others than its starter: it
-/// does not wait until somebody reads, nor mind if nobody can.
+/// Prints the broker's identity and addresses for users and scripts. A blocked or closed standard output must not stop
+/// the broker, so this writes from another thread.
 fn announce(node: &Node, gateway: Vec<String>) {
     let mut lines = vec![format!("id {}", node.id()), format!("peer {}", node.peer_id())];
     lines.extend(node.addresses().iter().map(|address| format!("listening {address}")));
@@ -143,6 +143,5 @@ fn announce(node: &Node, gateway: Vec<String>) {
             failure.report();
         }
     };
-    // Not awaited.
     tokio::task::spawn_blocking(print);
 }

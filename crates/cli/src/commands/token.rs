@@ -1,18 +1,17 @@
-//! `enroute token`: a user for the gateway.
+//! `enroute token`: creates a gateway user.
 
 use crate::failure::Failure;
 use crate::output::{Output, tell};
 use clap::Args;
 use enroute_gateway::{TokenHash, new_token};
 
-/// The options.
 #[derive(Args)]
 pub(crate) struct Options {
     /// The user's name
     name: String,
 }
 
-/// The configuration goes to standard output, and so into a file, the token to whoever sits there.
+/// Prints the configuration to standard output, which may be appended to a file, and the token to standard error.
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let token = new_token();
     tell(format_args!("Token for {} (it is shown only once): {token}", options.name));

@@ -1,4 +1,4 @@
-//! `enroute top`: what is wrong, who is slow and who is busy, again and again.
+//! `enroute top`: a live view of a broker's problems and its slowest and busiest clients and links.
 
 use super::status::{Names, client_address, durable_table, health, no_status};
 use crate::connection::BrokerOption;
@@ -14,12 +14,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, interval};
 
-/// Between two looks at the broker.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Rows of each table on a terminal: all of them fit a small one.
+/// The rows per table on a terminal, chosen so that all tables fit a small window.
 const ROWS: usize = 7;
 
-/// The options.
 #[derive(Args)]
 pub(crate) struct Options {
     #[command(flatten)]
@@ -60,14 +58,14 @@ async fn watch(client: &Client, once: bool) -> Result<(), Failure> {
     }
 }
 
-/// How fast counters have grown.
+/// Computes rates from two status samples.
 struct Rates<'a> {
     before: &'a NodeStatus,
-    /// How long ago that was.
+    /// The time since `before` was sampled.
     seconds: f64,
 }
 
-/// A row of a table, and by what it is ordered, the largest first: what is lost, what waits, what is done.
+/// A row's sort key (drop rate, queue length, throughput; largest first) and its cells.
 type Ranked = ([f64; 3], Vec<String>);
 
 impl Rates<'_> {
@@ -124,7 +122,7 @@ impl Rates<'_> {
         report.status.clients.iter().map(row).collect()
     }
 
-    /// Those with members at this broker.
+    /// Returns the rows of the groups that have members at this broker.
     fn groups(&self, groups: &[GroupStatus]) -> Vec<Ranked> {
         let before: BTreeMap<&str, u64> = self.before.broker.groups.iter().map(|it| (&*it.name, it.done)).collect();
         let row = |group: &GroupStatus| {
@@ -153,7 +151,7 @@ impl Rates<'_> {
     }
 }
 
-/// The first rows of a table, in order of rank.
+/// Renders the highest-ranked rows.
 fn ranked_section(name: &str, heading: &[&str], mut ranked: Vec<Ranked>, rows: usize) -> String {
     ranked.sort_by(|(rank, _), (other, _)| other.partial_cmp(rank).unwrap_or(Ordering::Equal));
     let mut table = Table::new(heading);
@@ -163,7 +161,7 @@ fn ranked_section(name: &str, heading: &[&str], mut ranked: Vec<Ranked>, rows: u
     section(name, table, rows)
 }
 
-/// The first rows of a table.
+/// Renders the first rows of a table.
 fn section(name: &str, mut table: Table, rows: usize) -> String {
     match table.truncate(rows) {
         0 => format!("{name}\n{table}"),
@@ -171,7 +169,7 @@ fn section(name: &str, mut table: Table, rows: usize) -> String {
     }
 }
 
-/// A rate: small ones have a fraction.
+/// Formats a rate, with one decimal if it is below 10.
 fn figure(rate: f64) -> String {
     if rate > 0.0 && rate < 9.95 { format!("{rate:.1}") } else { count(rate.round() as u64) }
 }

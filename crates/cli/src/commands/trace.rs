@@ -11,7 +11,6 @@ use clap::Args;
 use enroute_client::{BrokerTrace, Client, NodeStatus, SubscriptionTrace, Trace, Verdict};
 use enroute_filter::{Event, Filter};
 
-/// The options.
 #[derive(Args)]
 pub(crate) struct Options {
     /// The event as a JSON object, such as '{"dest":"SFO","dep_delay":75}'
@@ -56,7 +55,7 @@ async fn print(client: &Client, event: Event, json: bool) -> Result<(), Failure>
     output.flush()
 }
 
-/// What is said of somebody: who it is, the way there, and whether the event is wanted.
+/// A recipient, the route to it, and whether it matches.
 type Line<'a> = (String, String, &'a Verdict);
 
 fn render(trace: &Trace, status: &NodeStatus) -> String {
@@ -120,7 +119,7 @@ fn filter(verdict: &Verdict) -> String {
 }
 
 fn fails(verdict: &Verdict) -> String {
-    // Other brokers say only what they want of that which is published here.
+    // Other brokers announce only the filters that overlap this broker's scope, so there may be none to show.
     if verdict.fails.is_empty() { "no matching subscription".into() } else { verdict.fails.join(", ") }
 }
 

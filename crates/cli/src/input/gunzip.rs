@@ -1,11 +1,10 @@
-//! gzip as it is found: several members one after the other, and zeros behind the last, which some tools fill blocks with.
+//! Decompresses gzip, including concatenated members and the zero padding that some tools append.
 
 use flate2::bufread::GzDecoder;
 use std::io::{self, BufRead, Read};
 
-/// Reads what all members hold.
 pub(super) struct Gunzip<R> {
-    /// None behind the last.
+    /// `None` after the last member.
     member: Option<GzDecoder<R>>,
 }
 
@@ -38,7 +37,7 @@ fn in_words(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("the gzip data is {what} ({error}): copy or download the file again"))
 }
 
-/// The next member, behind any zeros.
+/// Skips zero padding, and starts the next member if there is one.
 fn next_member<R: BufRead>(mut reader: R) -> io::Result<Option<GzDecoder<R>>> {
     loop {
         let available = reader.fill_buf()?;

@@ -1,4 +1,4 @@
-//! What people have in files and pipes, as text: unpacked if it is gzip, decoded if it is UTF-16, without a byte-order mark.
+//! Reads a file or pipe as UTF-8 text: decompresses gzip, decodes UTF-16 and strips a byte-order mark.
 
 mod gunzip;
 mod text;
@@ -13,17 +13,16 @@ use std::fs::File;
 use std::io::{self, BufReader, Cursor, ErrorKind, Read, Seek, SeekFrom};
 use std::path::Path;
 
-/// The longest line, object or row that is read. Larger than any event or filter within its limits, so that those get an error
-/// of their own.
+/// The limit on a line, object or row. It exceeds the limits on events and filters, so that those report their own
+/// errors.
 pub(crate) const LONGEST: usize = 16 << 20;
 
-/// Why bytes are no text, and the cure.
 pub(crate) const NOT_UTF8: &str =
     "the line is not UTF-8; if a Windows program wrote it, convert it with `iconv -f WINDOWS-1252 -t UTF-8 FILE`";
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
-/// Bytes that are looked at, at most, to see what something is.
+/// The most bytes that format detection reads.
 const HEAD: usize = 64 << 10;
 
 pub(crate) type Reader = Box<dyn Read + Send>;
@@ -31,12 +30,12 @@ pub(crate) type Reader = Box<dyn Read + Send>;
 /// A file or standard input.
 pub(crate) struct Source {
     file: File,
-    /// Where it begins, if it can be read more than once.
+    /// The start offset, if the input is seekable.
     start: Option<u64>,
 }
 
 impl Source {
-    /// Opens a file; none or `-` is standard input. Nothing is read yet.
+    /// Opens a file, or standard input for `None` or `-`. Reads nothing yet.
     pub(crate) fn open(path: Option<&Path>) -> Result<Source, Failure> {
         let (file, name) = match path {
             Some(path) if path != Path::new("-") => (File::open(path), path.display().to_string()),
@@ -54,15 +53,12 @@ impl Source {
         Ok(Source { file, start })
     }
 
-    /// Whether it can be read more than once.
+    /// Whether the input can be read more than once.
     pub(crate) fn is_file(&self) -> bool {
         self.start.is_some()
     }
 
-    /// Its text: from the beginning, if it can be read more than once. What an earlier call gave is of no use any more.
-    ///
-    /// # Errors
-    /// If the beginning cannot be read.
+    /// Returns a reader for the text, from the start if the input is seekable. This invalidates earlier readers.
     pub(crate) fn text(&mut self) -> Result<Reader, Failure> {
         let failed = |error| Failure::new("cannot read the input").because(&error);
         if let Some(start) = self.start {
@@ -91,7 +87,7 @@ fn standard_input() -> io::Result<File> {
     Ok(io::stdin().as_handle().try_clone_to_owned()?.into())
 }
 
-/// Reads the beginning, as far as it takes to see `enough`; gives it alone, and as part of the whole.
+/// Reads until `enough` accepts the prefix. Returns the prefix, and a reader for the whole input including it.
 pub(crate) fn look(mut reader: Reader, enough: impl Fn(&[u8]) -> bool) -> io::Result<(Vec<u8>, Reader)> {
     let mut head = vec![0; HEAD];
     let mut length = 0;
@@ -108,13 +104,13 @@ pub(crate) fn look(mut reader: Reader, enough: impl Fn(&[u8]) -> bool) -> io::Re
     Ok((head, Box::new(whole)))
 }
 
-/// Text as UTF-8, which it is already unless the first bytes say otherwise.
+/// Decodes the input to UTF-8 if its first bytes indicate UTF-16.
 fn decode(head: &[u8], whole: Reader) -> Reader {
     let encoding = match head {
-        // Without a byte-order mark; JSON and tables begin with letters of ASCII.
+        // UTF-16 without a byte-order mark. JSON and tables start with ASCII characters.
         [1..=0xfe, 0, 1..=0xff, 0, ..] => Some(UTF_16LE),
         [0, 1..=0xff, 0, 1..=0xff, ..] => Some(UTF_16BE),
-        // What a mark tells, the decoder sees by itself.
+        // The decoder detects a byte-order mark itself.
         _ => None,
     };
     let decoder = DecodeReaderBytesBuilder::new().encoding(encoding).utf8_passthru(true).strip_bom(true).build(whole);
@@ -137,13 +133,13 @@ mod tests {
         text.encode_utf16().flat_map(to_bytes).collect()
     }
 
-    /// What is read of a file with this in it.
+    /// Returns the text of a file with this content.
     fn read(bytes: &[u8]) -> Result<String, String> {
         let mut file = tempfile();
         file.write_all(bytes).unwrap();
         let mut source = Source { file, start: Some(0) };
         let mut texts = Vec::new();
-        // The second time as the first.
+        // A second read must return the same text.
         for _ in 0..2 {
             let mut text = String::new();
             let reader = source.text().map_err(|failure| format!("{failure:?}"))?;

@@ -1,4 +1,4 @@
-//! Text, and the place in it that has been reached.
+//! A buffered reader that tracks its line and column.
 
 use super::Reader;
 use memchr::{memchr_iter, memrchr};
@@ -6,14 +6,13 @@ use std::io::{self, BufRead, BufReader};
 
 const BUFFER: usize = 64 << 10;
 
-/// See the module's page.
 pub(crate) struct Text {
     reader: BufReader<Reader>,
     /// Counts from 1.
     pub(crate) line: u64,
-    /// Bytes of the line that were passed.
+    /// The bytes consumed from the current line.
     pub(crate) column: usize,
-    /// Whether these are all blanks.
+    /// Whether those bytes are all whitespace.
     pub(crate) is_line_start: bool,
 }
 
@@ -22,8 +21,7 @@ impl Text {
         Text { reader: BufReader::with_capacity(BUFFER, reader), line: 1, column: 0, is_line_start: true }
     }
 
-    /// What comes next, as much as is here; nothing at the end. `before_wait` is called before more is asked for, which may take
-    /// its time to come.
+    /// Returns the buffered input, which is empty only at the end. Calls `before_wait` before it may block.
     pub(crate) fn more(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<&[u8]> {
         if self.reader.buffer().is_empty() {
             before_wait();
@@ -31,7 +29,7 @@ impl Text {
         self.reader.fill_buf()
     }
 
-    /// Goes on behind so many bytes of what is here.
+    /// Consumes `count` buffered bytes.
     pub(crate) fn pass(&mut self, count: usize) {
         let mut passed = &self.reader.buffer()[..count];
         if let Some(end) = memrchr(b'\n', passed) {

@@ -1,7 +1,7 @@
-//! Standard error: what commands say, the log, and a line of progress.
+//! Standard error: messages, the log and a progress line.
 //!
-//! A thread of its own writes, so that a reader that pauses, or is gone, holds up nobody. Lines that find no room, or that
-//! cannot be written, are dropped and counted; the log tells the count as soon as lines can be written again.
+//! A dedicated thread writes, so that a paused or closed reader blocks nothing. Lines that overflow the queue or cannot
+//! be written are dropped and counted. The count is logged as soon as writing works again.
 
 use super::patient::Patient;
 use super::queue::Queue;
@@ -13,11 +13,10 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// Bytes that may wait to be written.
 const ROOM: usize = 1 << 20;
-/// How long a message waits for room, and the end of the program for what is still to be written.
+/// How long a message waits for queue space, and how long the program waits for the queue to drain at exit.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Clears the line of progress.
+/// Clears the progress line.
 const CLEAR: &str = "\r\x1b[2K";
 
 static MESSAGES: LazyLock<Arc<Messages>> = LazyLock::new(|| Messages::start(io::stderr(), io::stderr().is_terminal()));
@@ -26,34 +25,34 @@ struct Messages {
     queue: Queue,
     /// Lines that were dropped since the start.
     lost: AtomicU64,
-    /// Somebody has waited for room in vain, and nothing has been written since.
+    /// A wait for queue space has timed out, and nothing has been written since.
     stalled: AtomicBool,
     terminal: bool,
-    /// What stands below all lines.
+    /// The progress line, which stays below all other lines.
     progress: Mutex<String>,
 }
 
-/// Says something on standard error. If nobody reads there, this may take a moment, once.
+/// Prints a message to standard error. If the stream is blocked, only the first such call waits, for [`WRITE_TIMEOUT`].
 pub(crate) fn tell(message: impl Display) {
     MESSAGES.tell(&format!("{}\n", visible(&message.to_string())));
 }
 
-/// Puts a line of the log on standard error; never waits.
+/// Queues a log line without blocking.
 pub(super) fn log(line: &str) {
     MESSAGES.put(&format!("{line}\n"));
 }
 
-/// Shows on a terminal how far things are, below all else; nothing if the text is empty.
+/// Replaces the progress line on a terminal. Empty text removes it.
 pub(super) fn progress(text: &str) {
     MESSAGES.show_progress(text);
 }
 
-/// Whether anybody could see progress.
+/// Whether standard error is a terminal.
 pub(super) fn is_terminal() -> bool {
     MESSAGES.terminal
 }
 
-/// Waits, for a moment at most, until everything is written: before the end of the program.
+/// Waits up to [`WRITE_TIMEOUT`] for the queue to drain. Call this before exiting.
 pub(crate) fn finish() {
     MESSAGES.queue.wait_until_written(PATIENCE);
 }
@@ -68,7 +67,7 @@ impl Messages {
             progress: Mutex::default(),
         });
         let writer = Arc::clone(&messages);
-        // Without a thread nothing can be said, which is no reason to do nothing.
+        // If the thread cannot start, the command still runs, without messages.
         let _ = thread::Builder::new().name("messages".to_owned()).spawn(move || writer.write(&mut Patient(stream)));
         messages
     }
@@ -95,13 +94,13 @@ impl Messages {
     fn show_progress(&self, text: &str) {
         if self.terminal {
             let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
-            // The next one tells more anyway.
+            // A dropped update is superseded by the next one.
             let _ = self.queue.put(format!("{CLEAR}{text}").as_bytes());
             text.clone_into(&mut progress);
         }
     }
 
-    /// Writes what comes, for ever.
+    /// The writer thread's loop.
     fn write(&self, stream: &mut impl Write) {
         let mut told = 0;
         loop {
@@ -109,7 +108,7 @@ impl Messages {
             let lost = self.lost.fetch_add(unwritten, Relaxed) + unwritten;
             if unwritten == 0 {
                 self.stalled.store(false, Relaxed);
-                // A line like any other: if it is lost too, the count grows, and the next one tells that.
+                // This line is queued like any other. If it is dropped too, the next report includes it.
                 if lost > told {
                     tracing::error!(lost, "log messages were dropped because standard error is blocked or failing");
                     told = lost;
@@ -120,7 +119,7 @@ impl Messages {
     }
 }
 
-/// Writes what can be written; how many lines could not.
+/// Writes as much as possible, and returns the number of unwritten lines.
 fn write_or_count(stream: &mut impl Write, mut bytes: &[u8]) -> u64 {
     while !bytes.is_empty() {
         match stream.write(bytes) {
@@ -141,7 +140,7 @@ mod tests {
     use super::*;
     use std::sync::mpsc::{Receiver, Sender, channel};
 
-    /// Asks for each write what is to come of it, and hands on what it wrote.
+    /// A stream that waits for the test to decide each write's result, and reports what was written.
     struct Stream {
         verdicts: Receiver<io::Result<()>>,
         written: Sender<String>,
@@ -149,7 +148,7 @@ mod tests {
 
     impl Write for Stream {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            // The test is over when it asks no more.
+            // Writes succeed once the test has dropped the sender.
             self.verdicts.recv().unwrap_or(Ok(()))?;
             let _ = self.written.send(String::from_utf8(bytes.to_vec()).unwrap());
             Ok(bytes.len())
@@ -182,7 +181,7 @@ mod tests {
     fn a_reader_that_pauses_costs_lines_and_no_time() {
         let (messages, verdict, written) = start();
         let line = format!("{}\n", "x".repeat(999));
-        // More than fits; nothing is written before the verdict.
+        // Overflow the queue. Nothing is written before the verdict.
         for _ in 0..3_000 {
             messages.put(&line);
         }

@@ -1,4 +1,4 @@
-//! Standard output for results, standard error for people.
+//! Standard output for results, and standard error for messages.
 
 mod full;
 mod messages;
@@ -20,7 +20,7 @@ use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use visible::visible;
 
-/// Buffered standard output whose errors are [`Failure`]s; a reader that has gone away is no error in the end.
+/// Buffered standard output whose errors are [`Failure`]s. A closed pipe leads to exit code 0.
 pub(crate) struct Output {
     writer: BufWriter<Patient<io::Stdout>>,
     terminal: bool,
@@ -57,28 +57,27 @@ impl Output {
         self.terminal
     }
 
-    /// Puts a text on the terminal, from its upper left corner, in the place of all that is there.
+    /// Replaces the terminal's contents with `text`.
     pub(crate) fn picture(&mut self, text: &str) -> Result<(), Failure> {
         let lines = visible(text).replace('\n', "\x1b[K\n");
         write!(self.writer, "\x1b[H{lines}\x1b[K\n\x1b[J").map_err(|error| Failure::output(&error))?;
         self.flush()
     }
 
-    /// Hands everything over.
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         self.writer.flush().map_err(|error| Failure::output(&error))
     }
 }
 
-/// The log's way to standard error; see [`messages`].
+/// The log's writer for standard error; see [`messages`].
 pub(crate) struct Log;
 
 impl Write for Log {
-    /// Takes a line, whole. What others say may have line ends in it, and pretend to be further lines.
+    /// Takes one whole log line. Line breaks in it are escaped, so that remote text cannot forge further lines.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line);
         let text = text.trim_end_matches('\n').replace('\n', "\\n");
-        // On a terminal it has colours, and is made safe by who puts them in.
+        // On a terminal, the line contains colour codes, and the formatter has escaped the rest.
         messages::log(&if messages::is_terminal() { text } else { visible(&text).into_owned() });
         Ok(line.len())
     }

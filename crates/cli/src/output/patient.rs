@@ -1,4 +1,5 @@
-//! Streams that another program has made non-blocking, as some do with a terminal or a pipe that they share with their children.
+//! Blocking writes to a stream that another process has made non-blocking, which happens with shared terminals and
+//! pipes.
 
 use std::io::{self, ErrorKind, Write};
 use std::thread::sleep;
@@ -6,7 +7,7 @@ use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Waits where the stream would not.
+/// Retries writes that fail with `WouldBlock`.
 pub(super) struct Patient<W>(pub(super) W);
 
 impl<W: Write> Patient<W> {

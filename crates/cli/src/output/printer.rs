@@ -1,4 +1,4 @@
-//! Standard output for a command that has something else to do than to wait for its reader.
+//! Standard output for commands that must not block on a slow reader.
 
 use super::patient::Patient;
 use super::queue::Queue;
@@ -9,14 +9,13 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
 use std::thread;
 
-/// Bytes that may wait to be written, and bytes that are handed over at a time.
 const ROOM: usize = 1 << 20;
 const TOGETHER: usize = 64 << 10;
 
-/// Lines of JSON, written by a thread of its own.
+/// Prints JSON lines from a dedicated thread.
 pub(crate) struct Printer {
     queue: Arc<Queue>,
-    /// What is not handed over yet.
+    /// Lines that are not queued yet.
     buffer: Vec<u8>,
     terminal: bool,
 }
@@ -25,13 +24,13 @@ impl Printer {
     pub(crate) fn start() -> Result<Printer, Failure> {
         let queue = Arc::new(Queue::new(ROOM));
         let taker = Arc::clone(&queue);
-        // Not joined: its reader may never come back.
+        // The thread is not joined, because its reader may never resume.
         let spawned = thread::Builder::new().name("printer".to_owned()).spawn(move || write(&taker));
         spawned.map_err(|error| Failure::new("cannot start a thread").because(&error))?;
         Ok(Printer { queue, buffer: Vec::new(), terminal: io::stdout().is_terminal() })
     }
 
-    /// Adds a line; waits only if too many wait already, and when that wait is cancelled the line is there all the same.
+    /// Adds a line, and waits only if the queue is full. The line is kept if the wait is cancelled.
     pub(crate) async fn json(&mut self, value: &impl Serialize) -> Result<(), Failure> {
         if self.terminal {
             let line = serde_json::to_string(value).map_err(|error| Failure::output(&error.into()))?;
@@ -43,7 +42,7 @@ impl Printer {
         if self.buffer.len() < TOGETHER { Ok(()) } else { self.hand_over().await }
     }
 
-    /// Lets the lines so far be written. Cancelling the wait for room loses none.
+    /// Queues the buffered lines. Cancel safe.
     pub(crate) async fn hand_over(&mut self) -> Result<(), Failure> {
         if !self.buffer.is_empty() {
             self.queue.room().await.map_err(|error| Failure::output(&error))?;
@@ -60,7 +59,7 @@ impl Printer {
     }
 }
 
-/// Writes what comes, until that fails.
+/// The writer thread's loop, which ends at the first error.
 fn write(queue: &Queue) {
     let mut stdout = Patient(io::stdout());
     loop {
@@ -74,15 +73,16 @@ fn write(queue: &Queue) {
     }
 }
 
-/// Resolves when whoever reads standard output has gone away, as `head` does: a program that waits for something to write would
-/// not notice before it comes. Never resolves where there is no telling, as with a file.
+/// Resolves when the reader of standard output has exited, as `head` does. An idle program would otherwise notice that
+/// only at its next write. Never resolves for a file.
 #[cfg(unix)]
 pub(crate) async fn reader_gone() {
     use std::os::fd::AsFd;
     use tokio::io::Interest;
     use tokio::net::unix::pipe::Sender;
 
-    // Unchecked: as it is not written to here, it need not be a pipe, and stays as blocking as it is.
+    // The unchecked constructor accepts any descriptor and leaves its blocking mode alone. Nothing is written through
+    // it.
     let stdout = io::stdout().as_fd().try_clone_to_owned();
     if let Ok(stdout) = stdout.and_then(Sender::from_owned_fd_unchecked)
         && stdout.ready(Interest::ERROR).await.is_ok()

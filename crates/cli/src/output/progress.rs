@@ -1,20 +1,19 @@
-//! How far a command is, on a terminal.
+//! The progress line on a terminal.
 
 use super::messages;
 use crate::table::count;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// Between two showings.
 const PERIOD: Duration = Duration::from_millis(100);
 
-/// Counts events, and shows the count now and then until it is dropped.
+/// Counts events, and periodically shows the count until it is dropped.
 pub(crate) struct Progress {
     started: Instant,
     events: AtomicU64,
-    /// How many there will be, if that is known.
+    /// The total, if known.
     of: Option<u64>,
-    /// When it is shown next, in milliseconds from the start.
+    /// The time of the next update, in milliseconds from the start.
     due: AtomicU64,
 }
 
@@ -23,7 +22,7 @@ impl Progress {
         Progress { started: Instant::now(), events: AtomicU64::new(0), of, due: AtomicU64::new(0) }
     }
 
-    /// One event more.
+    /// Counts one event.
     pub(crate) fn advance(&self) {
         let events = self.events.fetch_add(1, Relaxed) + 1;
         if !messages::is_terminal() {

@@ -1,28 +1,27 @@
-//! Bytes on their way to a stream whose reader may be slow or gone. Whoever has some puts them here, without a wait; a thread of
-//! the stream's own takes all there are at a time, and writes them.
+//! A bounded byte queue in front of a stream whose reader may be slow or gone. Producers append without blocking, and
+//! the stream's writer thread takes all queued bytes at once.
 
 use std::io;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// See the module's page.
 pub(super) struct Queue {
     state: Mutex<State>,
-    /// Tells threads that something was put, taken or written.
+    /// Wakes threads after any change.
     changed: Condvar,
-    /// Tells tasks that something was taken or written.
+    /// Wakes tasks after bytes were taken or written.
     emptied: Notify,
-    /// So many bytes may wait; what finds less than that is let in whole.
+    /// A soft limit: a write is accepted whole while fewer bytes than this are queued.
     room: usize,
 }
 
 #[derive(Default)]
 struct State {
     waiting: Vec<u8>,
-    /// Some that were taken are not written yet.
+    /// The writer thread has taken bytes and not finished writing them.
     writing: bool,
-    /// Why nothing is written any more.
+    /// The error that stopped the writer thread.
     failed: Option<io::Error>,
 }
 
@@ -31,7 +30,7 @@ impl Queue {
         Queue { state: Mutex::default(), changed: Condvar::new(), emptied: Notify::new(), room }
     }
 
-    /// Lets bytes in if there is room; whether there was.
+    /// Appends the bytes unless the queue is full, and returns whether it did.
     pub(super) fn put(&self, bytes: &[u8]) -> bool {
         let mut state = self.lock();
         let has_room = self.has_room(&state);
@@ -43,33 +42,27 @@ impl Queue {
         has_room
     }
 
-    /// Waits for room, at most so long; whether there is.
+    /// Blocks until the queue has space. Returns `false` on timeout.
     pub(super) fn wait_for_room(&self, patience: Duration) -> bool {
         self.wait(patience, |state| self.has_room(state))
     }
 
-    /// Waits until all is written, at most so long.
+    /// Blocks until everything is written or the timeout expires.
     pub(super) fn wait_until_written(&self, patience: Duration) {
         self.wait(patience, State::is_written);
     }
 
-    /// For tasks: waits for room. Cancelling the wait changes nothing.
-    ///
-    /// # Errors
-    /// Why nothing is written any more.
+    /// Waits until the queue has space. Cancel safe. Fails if the writer thread has failed.
     pub(super) async fn room(&self) -> io::Result<()> {
         self.wait_as_task(|state| self.has_room(state)).await
     }
 
-    /// For tasks: waits until all is written.
-    ///
-    /// # Errors
-    /// As [`Queue::room`].
+    /// Waits until everything is written. Fails if the writer thread has failed.
     pub(super) async fn written(&self) -> io::Result<()> {
         self.wait_as_task(State::is_written).await
     }
 
-    /// For the thread that writes: waits until there is something, and takes all there is.
+    /// Blocks until bytes are queued, and takes them all. Called by the writer thread.
     pub(super) fn take(&self) -> Vec<u8> {
         let state = self.changed.wait_while(self.lock(), |state| state.waiting.is_empty());
         let mut state = state.unwrap_or_else(PoisonError::into_inner);
@@ -80,7 +73,7 @@ impl Queue {
         taken
     }
 
-    /// For the thread that writes: what it has taken is dealt with. After a failure there is nothing more to write for.
+    /// Reports the result of writing the bytes from [`Queue::take`].
     pub(super) fn done(&self, failure: Option<io::Error>) {
         let mut state = self.lock();
         state.writing = false;
@@ -101,7 +94,7 @@ impl Queue {
 
     async fn wait_as_task(&self, until: impl Fn(&State) -> bool) -> io::Result<()> {
         loop {
-            // Begins to listen before it looks.
+            // Register before checking, so that no notification is missed.
             let emptied = self.emptied.notified();
             {
                 let state = self.lock();

@@ -1,9 +1,9 @@
-//! Text of others, as it may stand in a terminal or a log.
+//! Makes untrusted text safe for a terminal or a log.
 
 use std::borrow::Cow;
 
-/// Control characters, by which text could move the cursor, rename the window or pretend to be another line, become escapes as
-/// JSON has them. Line ends and tabs stay.
+/// Replaces control characters, which could move the cursor, rename the window or forge a line, with JSON escapes. Line
+/// feeds and tabs are kept.
 pub(crate) fn visible(text: &str) -> Cow<'_, str> {
     let is_hidden = |c: char| c.is_control() && c != '\n' && c != '\t';
     if !text.contains(is_hidden) {

@@ -1,4 +1,4 @@
-//! Closed networks, as the manual makes them.
+//! Closed networks, set up with the manual's commands.
 
 use crate::files::Scratch;
 use crate::manual::{blocks, page};
@@ -8,11 +8,11 @@ use crate::program::{Ended, Running, enroute, run};
 use serde_json::Value;
 use std::process::Command;
 
-/// A network's key, and the data directories of its brokers.
+/// A directory for a network's key and its brokers' data directories.
 struct Closed(Scratch);
 
 impl Closed {
-    /// Has a shell run a line of the manual within the directory of the test.
+    /// Returns a shell command that runs `line` in the test's directory.
     fn shell(&self, line: &str) -> Command {
         let program = enroute(&[]).get_program().to_str().unwrap().to_owned();
         let mut command = Command::new("sh");
@@ -45,7 +45,7 @@ fn four_commands_make_a_closed_network_of_three_brokers() {
     assert_eq!(lines.len(), 4);
     let made = closed.run(lines[0]);
     assert!(made.stdout.starts_with("network 12D3KooW") && made.stderr.contains("offline"), "{made:?}");
-    // The ports of the manual may be taken.
+    // The manual's ports may be in use.
     let on_free_port =
         |line: &str| line.replace(":7441 --inv", ":0 --inv").replace(":7442", ":0").replace(":7443", ":0");
     let first = closed.broker(&on_free_port(lines[1]));

@@ -1,4 +1,4 @@
-//! Durable events between processes that are killed.
+//! Durable events across killed processes.
 
 use crate::files::Scratch;
 use crate::network::Broker;
@@ -74,7 +74,7 @@ fn those_who_share_a_durable_subscription_get_each_event_once() {
 fn a_program_handles_events_and_those_that_it_fails_come_again() {
     let scratch = Scratch::new("handled");
     let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
-    // The first to come fails, once.
+    // Only the first run fails.
     let program = format!("mkdir '{}' 2>&- && {{ echo not yet >&2; exit 1; }}; cat", scratch.path("tried"));
     let wanted = ["--durable", "all", "--shared", "--at-once", "1", "--handle", &program, "n > 0", "--count", "4"];
     let worker = broker.subscriber(&wanted);

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process;
 
-/// A directory that is gone after the test.
+/// A temporary directory that is removed on drop.
 pub(crate) struct Scratch(PathBuf);
 
 impl Scratch {
@@ -72,7 +72,7 @@ fn configuration_errors_name_the_place() {
     let missing = run(&["config", "check", &scratch.path("none.toml")], "");
     assert_eq!(missing.code, Some(1));
     assert!(missing.stderr.contains("none.toml"), "{}", missing.stderr);
-    // The daemon reads it the same way.
+    // `run` reports the same error.
     let daemon = run(&["run", "--config", &file], "");
     assert_eq!((daemon.code, daemon.stderr), (Some(1), check.stderr));
 }

@@ -6,8 +6,8 @@ use crate::program::{Running, run};
 const EVAL: &str = include_str!("../../testdata/eval.txt");
 const COVERS: &str = include_str!("../../testdata/covers.txt");
 
-/// Feeds the questions of a table to a command in one go and compares answer by answer. A case is two lines: the question,
-/// and `=> ` with what the answer must be, or must start with if it ends in `…`. Other lines are comments.
+/// Sends all inputs of a test table to a command, and compares each output line. A case has two lines: the input, and
+/// `=> ` with the expected output, or its prefix followed by `…`. Other lines are comments.
 fn converse(command: &str, table: &str) {
     let mut questions = String::new();
     let mut expected = Vec::new();

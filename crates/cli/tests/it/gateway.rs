@@ -8,7 +8,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
-/// What is answered to a request such as `GET /path`.
+/// Sends a request such as `GET /path`, and returns the whole response.
 fn ask(address: &str, line: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     let length = body.len();
@@ -23,7 +23,7 @@ fn post(address: &str, body: &str) -> String {
     ask(address, "POST /v1/events", body)
 }
 
-/// Where a broker's gateway is.
+/// Returns the address of a broker's gateway.
 fn gateway(broker: &mut Broker) -> String {
     broker.running.line().strip_prefix("gateway http://").unwrap().to_owned()
 }
@@ -64,7 +64,7 @@ fn the_check_sees_a_gateway_that_is_open_to_others() {
     }
 }
 
-/// Both made for the test below. The certificate was valid in 2024.
+/// A test certificate that expired at the end of 2024, and its key.
 const CERTIFICATE: &str = "\
 -----BEGIN CERTIFICATE-----
 MIIBDTCBwKADAgECAgEBMAUGAytlcDAUMRIwEAYDVQQDDAlsb2NhbGhvc3QwHhcN
@@ -93,7 +93,7 @@ fn a_certificate_is_checked_with_the_configuration() {
     scratch.write("chain.pem", CERTIFICATE);
     scratch.write("key.pem", KEY);
     check(0, "chain.pem: the certificate expired at 2025-01-01T00:00:00Z");
-    // A broker that is started again does not stay away for that.
+    // An expired certificate does not prevent a restart.
     let mut broker = Broker::of(Running::start(&["run", "--config", &file]));
     broker.running.told("chain.pem: the certificate expired at 2025-01-01T00:00:00Z");
     assert!(broker.running.line().starts_with("gateway https://"));

@@ -1,4 +1,4 @@
-//! What `enroute pub` reads, as people have it.
+//! The input formats of `enroute pub`.
 
 use crate::files::Scratch;
 use crate::network::Broker;
@@ -74,7 +74,7 @@ fn a_table_without_rows_is_no_mistake() {
             assert_eq!((published.code, published.stderr), (Some(0), said), "{header:?}");
         }
     }
-    // What others write where events should be is none.
+    // Error messages and other text must not be mistaken for a header.
     for text in ["Not found, sorry\n", "a=1,b=2\n", "1,2\n"] {
         for argument in [scratch.write("answer", text).as_str(), "-"] {
             let published = run(&["pub", "--broker", &broker.address, argument], text);

@@ -1,4 +1,4 @@
-//! Leaf brokers as processes: how they hang off others, what goes up and down, and what happens when an uplink is lost.
+//! Leaf brokers as processes: attachment, routing in both directions, and uplink failures.
 
 use crate::files::Scratch;
 use crate::network::Broker;
@@ -37,14 +37,14 @@ fn publish(broker: &Broker, numbers: impl IntoIterator<Item = u32>) {
     assert_eq!(published.code, Some(0), "{}", published.stderr);
 }
 
-/// The number of the next event.
+/// Returns `n` of the next event.
 fn number(subscriber: &mut Running) -> u32 {
     let line = subscriber.line();
     let number = line.strip_prefix("{\"n\":").and_then(|rest| rest.strip_suffix('}'));
     number.and_then(|number| number.parse().ok()).unwrap_or_else(|| panic!("{line}"))
 }
 
-/// All numbers until both closing ones have come.
+/// Collects numbers until both end markers have arrived.
 fn numbers(subscriber: &mut Running, closing: [u32; 2]) -> Vec<u32> {
     let mut received = Vec::new();
     while !closing.iter().all(|n| received.contains(n)) {
@@ -115,7 +115,7 @@ fn a_leaf_whose_parent_is_killed_goes_on_below_the_next_and_gets_nothing_twice()
     assert_eq!([number(&mut below), number(&mut below)], [1, 2]);
     assert_eq!([number(&mut above), number(&mut above)], [1, 2]);
 
-    // Both publish all the time while the leaf changes its uplink. What is on its way through the first then is lost with it.
+    // Both keep publishing while the leaf fails over. Events in transit through the first parent are lost with it.
     let mut downwards = Running::start(&["pub", "--broker", &second.address]);
     let mut upwards = Running::start(&["pub", "--broker", &leaf.address]);
     let write = |publisher: &mut Running, numbers: std::ops::Range<u32>| {
@@ -191,7 +191,7 @@ fn a_leaf_goes_on_without_its_uplink_and_sends_up_afterwards_what_it_kept() {
 #[test]
 fn who_will_not_take_a_leaf_in_says_so_and_the_next_is_tried() {
     let core = Broker::start(&[]);
-    // An uplink that hangs nowhere itself has no way to the core.
+    // A leaf without its own parent has no path to the core.
     let astray = Broker::start(&["--leaf", "/ip4/127.0.0.1/tcp/1"]);
     let mut leaf = Broker::start(&["--leaf", &astray.address, &core.address]);
     leaf.running.told("no path to a core broker");

@@ -1,16 +1,16 @@
-//! Logs that nobody can or does read.
+//! Logging to a blocked or closed standard error.
 
 use crate::network::Broker;
 use crate::program::{Running, enroute, run};
 
-/// A broker with a log that nobody reads yet.
+/// Starts a broker whose log is not read yet.
 fn unread(more: &[&str]) -> Broker {
     let mut running = Running::start_unread(&[&["run", "--listen", "/ip4/127.0.0.1/tcp/0"], more].concat());
     running.read_output();
     Broker::of(running)
 }
 
-/// Lets clients come, publish an event and go, and a subscriber hear it all.
+/// Publishes one event from each of `clients` processes, and checks that a subscriber receives them all.
 fn serve(broker: &Broker, clients: u64) {
     let subscriber = broker.subscriber(&["n = 1", "--count", &clients.to_string()]);
     for _ in 0..clients {
@@ -31,7 +31,7 @@ fn a_broker_whose_log_cannot_be_written_goes_on() {
 #[test]
 fn a_broker_whose_log_nobody_reads_goes_on_and_says_what_was_lost() {
     let mut broker = unread(&["-vvv"]);
-    // Each handshake makes some 90 kB of log. Fifty make four times as much as a pipe and the program's own queue hold.
+    // Each handshake logs about 90 kB. Fifty are four times the capacity of a pipe plus the program's own queue.
     serve(&broker, 50);
     broker.running.read_messages();
     broker.running.told("log messages were dropped");

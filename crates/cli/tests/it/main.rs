@@ -1,4 +1,4 @@
-//! Runs the built program, as a shell does.
+//! End-to-end tests of the built program.
 
 mod closed;
 mod consumers;

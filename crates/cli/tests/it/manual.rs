@@ -1,4 +1,4 @@
-//! The manual under `docs` says what the program does.
+//! Checks the manual under `docs` against the program.
 
 use crate::files::Scratch;
 use crate::program::{enroute, run};
@@ -15,7 +15,7 @@ fn section<'a>(page: &'a str, heading: &str) -> &'a str {
     rest.split("\n## ").next().unwrap()
 }
 
-/// What stands between these fences.
+/// Returns the code blocks in this language.
 pub(crate) fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
     let begin = format!("```{language}\n");
     page.split(&begin).skip(1).map(|rest| rest.split("```").next().unwrap()).collect()
@@ -75,7 +75,7 @@ fn examples_print_what_the_manual_says() {
     }
 }
 
-/// Runs what stands as `$ command` above what it prints, where … stands for anything.
+/// Runs each `$ command` example and compares its output, in which … matches anything.
 #[cfg(unix)]
 pub(crate) fn run_examples(page: &str, script: impl Fn(&str) -> String) {
     let examples = blocks(page, "console");

@@ -1,4 +1,4 @@
-//! Brokers as processes that make their network by themselves, each from the address of one member.
+//! Broker processes that form a mesh from the address of one member.
 
 use crate::files::Scratch;
 use crate::network::Broker;
@@ -15,7 +15,7 @@ pub(crate) fn status(broker: &Broker) -> Value {
     serde_json::from_str(&status.stdout).unwrap_or_else(|error| panic!("{error}: {}", status.stderr))
 }
 
-/// Waits until what a look gives is as it should be.
+/// Polls until `condition` holds, and returns the last value.
 pub(crate) fn until<T: std::fmt::Debug>(what: &str, look: impl Fn() -> T, condition: impl Fn(&T) -> bool) -> T {
     let deadline = Instant::now() + DEADLINE;
     loop {
@@ -27,10 +27,10 @@ pub(crate) fn until<T: std::fmt::Debug>(what: &str, look: impl Fn() -> T, condit
     }
 }
 
-/// What the brokers of a network say of it.
+/// The network as each broker reports it.
 #[derive(Debug)]
 struct View {
-    /// Links in sync and links in all, of each broker.
+    /// Each broker's numbers of synchronized links and of all links.
     links: Vec<[usize; 2]>,
     /// The brokers that each can reach, itself included.
     reached: Vec<BTreeSet<String>>,
@@ -52,7 +52,7 @@ impl View {
     }
 }
 
-/// Waits until each of the brokers has at least 3 links and at most 8, and reaches all of them and nobody else.
+/// Waits until each broker has 3 to 8 links, and reaches exactly these brokers.
 fn meshed(what: &str, brokers: &[&Broker]) {
     let all: BTreeSet<String> = brokers.iter().map(|broker| broker.id.clone()).collect();
     until(
@@ -79,13 +79,13 @@ fn ten_brokers_that_know_one_address_make_a_mesh_and_outlive_the_one() {
         assert!(text.contains(part), "{part}: {text}");
     }
 
-    // It has learnt whom else it could ask: its neighbours.
+    // The broker has stored its neighbours' addresses.
     let members = || std::fs::read_to_string(scratch.path("first/members")).unwrap_or_default();
     until("neighbours remembered", members, |text| text.lines().count() >= 3);
     first.running.kill();
     meshed("nine brokers", &others);
 
-    // Nobody has told it of any peer.
+    // It restarts without any configured peer.
     let first = Broker::start(&["--data-dir", &data]);
     meshed("ten brokers again", &[&[&first], &others[..]].concat());
     let again = status(&first);

@@ -1,4 +1,4 @@
-//! Brokers, publishers and subscribers as processes of their own.
+//! Brokers, publishers and subscribers as separate processes.
 
 use crate::files::Scratch;
 use crate::program::{Running, enroute, run};
@@ -9,12 +9,12 @@ pub(crate) const JANUARY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../exa
 pub(crate) struct Broker {
     pub(crate) running: Running,
     pub(crate) id: String,
-    /// With /p2p/ID.
+    /// Includes /p2p/ID.
     pub(crate) address: String,
 }
 
 impl Broker {
-    /// Starts one on a free port.
+    /// Starts a broker on a free port.
     pub(crate) fn start(more: &[&str]) -> Broker {
         Broker::start_at("/ip4/127.0.0.1/tcp/0", more)
     }
@@ -23,7 +23,7 @@ impl Broker {
         Broker::of(Running::start(&[&["run", "--listen", listen], more].concat()))
     }
 
-    /// A broker that has just been started.
+    /// Reads the announcement of a broker that has just started.
     pub(crate) fn of(mut running: Running) -> Broker {
         let id = running.line().strip_prefix("id ").unwrap().to_owned();
         let peer = running.line().strip_prefix("peer ").unwrap().to_owned();
@@ -37,7 +37,7 @@ impl Broker {
         self.address.split("/p2p/").next().unwrap()
     }
 
-    /// A subscriber whose subscription is in force.
+    /// Starts a subscriber, and waits until its subscription is active.
     pub(crate) fn subscriber(&self, arguments: &[&str]) -> Running {
         let mut running = Running::start(&[&["sub", "--broker", &self.address], arguments].concat());
         running.told_subscribed();
@@ -162,7 +162,7 @@ fn the_time_runs_out() {
 #[test]
 fn nobody_there() {
     for command in [&["sub", "a"][..], &["pub"], &["advertise", "a"], &["status"]] {
-        // Nobody listens at port 1 of loopback.
+        // Nothing listens on loopback port 1.
         let ended = run(&[command, &["--broker", "/ip4/127.0.0.1/tcp/1"]].concat(), "");
         assert_eq!(ended.code, Some(1), "{command:?}: {}", ended.stderr);
         assert!(ended.stderr.starts_with("error: ") && ended.stderr.contains("hint: "), "{}", ended.stderr);
@@ -246,7 +246,7 @@ fn signals_end_everything_cleanly() {
     advertiser.interrupt();
     assert_eq!(advertiser.end().code, Some(0));
 
-    // The subscriber shows that the publisher has read all there is, and waits for more.
+    // The delivery proves that the publisher has read all its input and is waiting for more.
     let mut subscriber = broker.subscriber(&["a", "--count", "1"]);
     let mut publisher = Running::start(&["pub", "--broker", &broker.address]);
     publisher.write("{\"a\":true}\n");
@@ -323,7 +323,7 @@ fn the_first_broker_that_can_be_had_is_taken() {
     let broker = Broker::start(&[]);
     let port = broker.plain_address().rsplit('/').next().unwrap();
     let there = format!("localhost:{port}");
-    // Nobody listens at port 1 of loopback.
+    // Nothing listens on loopback port 1.
     let by_flag = run(&["status", "--json", "--broker", "127.0.0.1:1", "--broker", &there], "");
     let by_variable = enroute(&["status", "--json"]).env("ENROUTE_BROKER", format!("127.0.0.1:1,{there}")).output();
     for text in [by_flag.stdout, String::from_utf8(by_variable.unwrap().stdout).unwrap()] {
@@ -354,7 +354,7 @@ fn a_subscriber_whose_reader_pauses_stays_connected_and_loses_nothing() {
     let events = format!("{{\"n\":1,\"text\":\"{text}\"}}\n").repeat(EVENTS);
     assert_eq!(run(&["pub", "--broker", &broker.address], events).code, Some(0));
     broker.running.kill();
-    // It is there to notice.
+    // It still notices the disconnect.
     paused.told("trying again");
 }
 
@@ -364,7 +364,7 @@ fn a_subscriber_whose_reader_goes_away_ends() {
     let mut subscriber = Running::start_unread(&["sub", "a", "--broker", &broker.address]);
     subscriber.read_messages();
     subscriber.told_subscribed();
-    // Nothing is published that it could fail to write.
+    // Nothing is published, so no write can fail.
     subscriber.close_output();
     let ended = subscriber.end();
     assert_eq!(ended.code, Some(0));
@@ -386,7 +386,7 @@ fn events_are_printed_while_a_broker_keeps_the_subscriptions_waiting() {
     let (there, publishes) =
         (Broker::start(&[]), |broker: &Broker| Running::start(&["pub", "--broker", &broker.address]));
     let here = Broker::start(&["--peer", &there.address]);
-    // Each broker has a publisher, so each tells the other what is wanted.
+    // Each broker has a publisher, so each needs the other's subscriptions.
     let (mut sees_there, mut sees_here) = (there.subscriber(&["n = 0"]), here.subscriber(&["n = 0"]));
     let (mut from_there, mut from_here) = (publishes(&there), publishes(&here));
     from_there.write("{\"n\":0}\n");

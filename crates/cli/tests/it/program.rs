@@ -1,4 +1,4 @@
-//! Runs of the program.
+//! Starts the program and reads its output.
 
 #[cfg(unix)]
 use rustix::process::{Pid, WaitOptions, waitpid};
@@ -8,10 +8,10 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Longer than anything here takes; a test that waits for it has failed.
+/// A generous limit on every wait. Reaching it fails the test.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// What a run that has ended has left.
+/// The exit code and output of a finished process.
 #[derive(Debug)]
 pub(crate) struct Ended {
     pub(crate) code: Option<i32>,
@@ -19,7 +19,7 @@ pub(crate) struct Ended {
     pub(crate) stderr: String,
 }
 
-/// The program with nothing from the environment.
+/// Returns a command for the program, without the environment variables that configure it.
 pub(crate) fn enroute(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_enroute"));
     command
@@ -31,14 +31,14 @@ pub(crate) fn enroute(arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs the program to its end with this input.
+/// Runs the program to completion with this input.
 pub(crate) fn run(arguments: &[&str], input: impl AsRef<[u8]>) -> Ended {
     let mut running = Running::start(arguments);
     running.write(input);
     running.end()
 }
 
-/// The program while it runs; killed when dropped.
+/// A running process, which is killed on drop.
 pub(crate) struct Running {
     child: Child,
     stdin: Option<ChildStdin>,
@@ -54,39 +54,39 @@ impl Running {
         running
     }
 
-    /// Nobody reads what it writes: the pipes are there, until they are read or closed.
+    /// Starts the program with pipes that are not read yet.
     pub(crate) fn start_unread(arguments: &[&str]) -> Running {
         Running::of(enroute(arguments))
     }
 
-    /// A command that has not been started.
+    /// Spawns a command with pipes that are not read yet.
     pub(crate) fn of(mut command: Command) -> Running {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let nothing = || Lines::of(std::io::empty());
         Running { stdin: child.stdin.take(), child, stdout: nothing(), stderr: nothing() }
     }
 
-    /// Reads standard output from here on.
+    /// Starts reading standard output.
     pub(crate) fn read_output(&mut self) {
         self.stdout = Lines::of(self.child.stdout.take().unwrap());
     }
 
-    /// Reads standard error from here on.
+    /// Starts reading standard error.
     pub(crate) fn read_messages(&mut self) {
         self.stderr = Lines::of(self.child.stderr.take().unwrap());
     }
 
-    /// Closes the standard output that nobody reads.
+    /// Closes the unread standard output.
     pub(crate) fn close_output(&mut self) {
         self.child.stdout = None;
     }
 
-    /// Closes the standard error that nobody reads.
+    /// Closes the unread standard error.
     pub(crate) fn close_messages(&mut self) {
         self.child.stderr = None;
     }
 
-    /// Writes to standard input. A program that has ended does not read it, which is for the test to judge.
+    /// Writes to standard input. Errors are ignored, because the process may have exited.
     pub(crate) fn write(&mut self, input: impl AsRef<[u8]>) {
         let stdin = self.stdin.as_mut().unwrap();
         let _ = stdin.write_all(input.as_ref()).and_then(|()| stdin.flush());
@@ -97,7 +97,7 @@ impl Running {
         self.stdout.next().unwrap_or_else(|why| panic!("{why}; standard error:\n{}", self.stderr.so_far()))
     }
 
-    /// Waits for a line of standard error with this in it.
+    /// Waits for a line of standard error that contains `part`.
     pub(crate) fn told(&mut self, part: &str) -> String {
         loop {
             let line = match self.stderr.next() {
@@ -115,36 +115,36 @@ impl Running {
         while !self.told("subscribed").starts_with("subscribed") {}
     }
 
-    /// Asks it to end, as ctrl-C does.
+    /// Sends SIGINT, as ctrl-C does.
     #[cfg(unix)]
     pub(crate) fn interrupt(&self) {
         self.signal("INT");
     }
 
-    /// Sends a signal by name. After `STOP`, the process stands still when this returns.
+    /// Sends a signal by name. For `STOP`, waits until the process has stopped.
     #[cfg(unix)]
     pub(crate) fn signal(&self, name: &str) {
         let sent = Command::new("kill").args([&format!("-{name}"), &self.child.id().to_string()]).status().unwrap();
         assert!(sent.success());
         if name == "STOP" {
-            // On a busy machine, its threads go on for a while.
+            // On a busy machine, its threads keep running for a while.
             let waited = waitpid(Some(Pid::from_child(&self.child)), WaitOptions::UNTRACED).unwrap();
             assert!(waited.is_some_and(|(_, status)| status.stopped()));
         }
     }
 
-    /// Kills it without further ado.
+    /// Sends SIGKILL.
     pub(crate) fn kill(mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// Ends its input and waits for its end.
+    /// Closes standard input and waits for the process to exit.
     pub(crate) fn end(mut self) -> Ended {
         self.stdin = None;
         let stdout = self.stdout.rest();
         let stderr = self.stderr.rest();
-        // Both outputs are closed, so that it is ending.
+        // Both outputs are closed, so the process is exiting.
         let code = self.child.wait().unwrap().code();
         Ended { code, stdout, stderr }
     }
@@ -157,7 +157,7 @@ impl Drop for Running {
     }
 }
 
-/// Lines of an output, read by a thread so that waiting for them can end.
+/// The lines of an output, read by a thread so that waits can time out.
 struct Lines {
     receiver: Receiver<String>,
     taken: String,
@@ -184,7 +184,7 @@ impl Lines {
         Ok(line)
     }
 
-    /// All there has been, the lines taken already included.
+    /// Returns all output so far, including lines already taken.
     fn so_far(&mut self) -> &str {
         for line in self.receiver.try_iter() {
             self.taken += &line;
@@ -193,7 +193,7 @@ impl Lines {
         &self.taken
     }
 
-    /// All there is until the output is closed, the lines taken already included.
+    /// Waits until the output closes, and returns all of it, including lines already taken.
     fn rest(&mut self) -> String {
         let deadline = Instant::now() + DEADLINE;
         loop {

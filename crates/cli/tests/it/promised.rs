@@ -1,4 +1,4 @@
-//! What works with version 0.1.0 works with every later one. `testdata/promised` changes by additions only.
+//! Everything that works in version 0.1.0 works in later versions. Files in `testdata/promised` may only be added to.
 
 use crate::files::Scratch;
 use crate::mesh::{status, until};
@@ -8,14 +8,14 @@ use std::fs;
 use std::path::Path;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/promised");
-/// Whose data directory is there.
+/// The peer id of the recorded data directory.
 const PEER: &str = "12D3KooWLkNS2pbcDJtRNVk6WzpUUqpNk8bb5bdZuo9hAjJhYRbU";
 
 #[test]
 fn command_lines_are_understood() {
     let lines = fs::read_to_string(Path::new(FOLDER).join("commands.txt")).unwrap();
     for line in lines.lines().filter(|line| !line.starts_with('#')) {
-        // Options are judged in their order, and the last one does nothing.
+        // Options are parsed in order, so the final --help validates the line without running it.
         let arguments: Vec<&str> = line.split(' ').chain(["--help"]).collect();
         let ended = run(&arguments, "");
         assert_eq!(ended.code, Some(0), "enroute {line}: {}", ended.stderr);

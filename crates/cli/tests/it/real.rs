@@ -1,5 +1,4 @@
-//! Networks of real brokers over links that can be cut: a scenario of the simulator, chains whose brokers are killed, and a link
-//! that is reset all the time.
+//! Real brokers over links with injected faults: simulator scenarios, chains with killed brokers, and repeated resets.
 
 use crate::files::Scratch;
 use enroute_client::{Builder, Client, Delivery};
@@ -18,7 +17,7 @@ fn program() -> std::path::PathBuf {
     env!("CARGO_BIN_EXE_enroute").into()
 }
 
-/// What clients got, must and may taken together: which of the two it is depends on moments.
+/// Each client's required and optional deliveries, added up because the split depends on timing.
 fn got(report: &Report) -> Vec<(&str, u64)> {
     let count = |line: &ClientLine| line.verdict.received + line.verdict.optional;
     report.clients.iter().map(|line| (line.client.as_str(), count(line))).collect()
@@ -58,7 +57,7 @@ async fn after_all_that_happens_to_processes_connections_disks_and_clocks_every_
     assert!(report.is_good() && report.total.received > 100, "{report}");
 }
 
-/// A chain of brokers with a client at each, which subscribes to everything.
+/// A chain of brokers, each with a client that subscribes to everything.
 struct Chain {
     network: Network,
     clients: Vec<Option<Client>>,
@@ -66,7 +65,7 @@ struct Chain {
     _scratch: Scratch,
 }
 
-/// All that the chain's clients publish.
+/// Matches every event that the chain's clients publish.
 fn everything() -> Filter {
     Filter::parse("round >= 0").expect("a filter")
 }
@@ -94,7 +93,7 @@ impl Chain {
         chain
     }
 
-    /// A new client at a broker. Its subscription is asked for; the answer may need brokers that are not there yet.
+    /// Connects a client and subscribes in the background, because confirmation may need brokers that are still down.
     async fn connect(&mut self, place: usize) {
         let address = self.network.address(place).expect("it runs");
         let client = Builder::new(address).connect().await.expect("it serves clients");
@@ -103,7 +102,7 @@ impl Chain {
         tokio::spawn(async move { subscribing.subscribe("all", everything()).await });
     }
 
-    /// Kills brokers, starts them again at once, and waits until events go in all directions again, from whoever to whomever.
+    /// Kills and restarts brokers, and waits until events flow between all pairs of clients again.
     async fn kill_and_restart(&mut self, places: &[usize]) -> Duration {
         for &place in places {
             self.clients[place] = None;
@@ -124,13 +123,13 @@ impl Chain {
         }
     }
 
-    /// Publishes at each broker, and says whether every client has got every event, and none twice, within a moment.
+    /// Publishes at each broker, and returns whether every client promptly received every event. Panics on a duplicate.
     async fn all_directions(&mut self) -> bool {
         self.round += 1;
         let clients: Vec<&Client> = self.clients.iter().flatten().collect();
         for (place, client) in clients.iter().enumerate() {
             let event = Event::builder().attribute("round", self.round).attribute("from", place as i64);
-            // Its receipt would wait for brokers that are still on their way.
+            // The receipt would wait for brokers that are still reconnecting.
             client.publish_nowait(event.build().expect("an event")).await.expect("the broker is there");
         }
         let until = Instant::now() + Duration::from_millis(500);
@@ -155,7 +154,7 @@ fn integer(delivery: &Delivery, name: &str) -> i64 {
     }
 }
 
-/// One broker or two at a time, wherever they stand in the chain.
+/// Kills every single broker and every pair of brokers in each chain.
 #[tokio::test(flavor = "multi_thread")]
 async fn chains_deliver_in_all_directions_soon_after_brokers_were_killed() {
     let chains = (3..=6).map(|length| async move {
@@ -172,7 +171,7 @@ async fn chains_deliver_in_all_directions_soon_after_brokers_were_killed() {
     futures::future::join_all(chains).await;
 }
 
-/// While one broker tells ten others ten thousand filters each, two hundred of their connections are reset.
+/// Resets 200 connections while one broker announces 10,000 filters to each of ten others.
 #[tokio::test(flavor = "multi_thread")]
 async fn resets_in_the_middle_of_a_sync_lose_no_filter() {
     const FILTERS: u64 = 10_000;
@@ -195,7 +194,7 @@ async fn resets_in_the_middle_of_a_sync_lose_no_filter() {
     let mut publishers = Vec::new();
     for place in 1..=PUBLISHERS {
         let publisher = connect(&network, place).await.expect("it serves clients");
-        // Who has published is told what others want.
+        // Only brokers with publishers receive other brokers' filters.
         publisher.publish(Event::builder().attribute("n", -1).build().expect("an event")).await.expect("published");
         publishers.push(publisher);
     }
@@ -206,7 +205,7 @@ async fn resets_in_the_middle_of_a_sync_lose_no_filter() {
         let filter = Filter::parse(&format!("n = {number}")).expect("a filter");
         asked.spawn(async move { subscriber.subscribe(&number.to_string(), filter).await });
     }
-    // So seldom that links come up in between, and there is something to interrupt.
+    // Reset slowly enough that links come up in between, so that there is a sync to interrupt.
     let (mut ticks, deadline) = (interval(Duration::from_millis(100)), Instant::now() + DEADLINE);
     while network.struck() < RESETS {
         ticks.tick().await;

@@ -1,4 +1,4 @@
-//! Damaged logs, backups and producer ids, as an operator meets them.
+//! Damaged logs, backups and producer ids, from an operator's view.
 
 use crate::files::Scratch;
 use crate::network::Broker;

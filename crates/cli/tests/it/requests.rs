@@ -37,7 +37,7 @@ fn it_is_said_where_an_event_would_go() {
     let trace = |event, more: &[&str]| run(&[&["trace", event, "--broker", &here.address], more].concat(), "");
     let wanted = trace(r#"{"dep_delay":75}"#, &[]);
     assert!(wanted.stdout.starts_with("1 other broker and 0 subscriptions here would get the event\n"), "{wanted:?}");
-    // Nothing is left of the question, and it has not been published.
+    // The trace has left no scope behind, and has not published the event.
     until("the scope", || status(&here)["broker"]["scope"].clone(), |scope| scope == enroute_client::NO_PUBLISHERS);
     run(&["pub", "--broker", &here.address], r#"{"dep_delay":99}"#);
     assert_eq!(late.line(), r#"{"dep_delay":99}"#);

@@ -1,5 +1,5 @@
-//! Six brokers as processes, in a ring with two chords, on the real stream: every subscriber gets exactly what it asks for,
-//! once, and does so again after each broker in turn was killed and started anew.
+//! Six broker processes in a ring with two chords, with real data. Every subscriber receives exactly its matching
+//! events, once, also after each broker in turn is killed and restarted.
 
 use crate::files::Scratch;
 use crate::network::{Broker, JANUARY};
@@ -12,7 +12,7 @@ const NAMES: [&str; 6] = ["hub", "EWR", "JFK", "LGA", "west", "south"];
 /// The ring, and two chords.
 const LINKS: [(usize, usize); 8] = [(0, 1), (1, 2), (2, 3), (3, 4), (4, 5), (5, 0), (0, 3), (2, 5)];
 
-/// What is asked for: where, what, and how many events of January match it.
+/// Each subscription's broker, filter, and number of matching events in January.
 const SUBSCRIPTIONS: [(usize, &str, usize); 6] = [
     (0, "kind='flight' and dest='SFO' and dep_delay>=60", 31),
     (0, "kind='flight' and dep_time is null", 521),
@@ -34,7 +34,7 @@ struct Six {
 
 impl Six {
     fn start() -> Six {
-        // Ports that are free now: each broker must be found at its address again after a restart.
+        // Reserve free ports, because each broker must keep its address across restarts.
         let reserved: Vec<_> =
             NAMES.iter().map(|_| std::net::TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
         let port = |listener: &std::net::TcpListener| listener.local_addr().expect("bound").port();
@@ -64,7 +64,7 @@ impl Six {
         self.brokers[index].take().expect("it runs").running.kill();
     }
 
-    /// Waits until every broker has all its links and all brokers in reach.
+    /// Waits until every broker has all its links and reaches all other brokers.
     fn settle(&self) {
         let deadline = Instant::now() + DEADLINE;
         let settled = |address: &String| {
@@ -86,7 +86,7 @@ impl Six {
     }
 }
 
-/// Takes a round's events from a subscriber: those before the closing one.
+/// Counts a subscriber's events up to the round's end marker.
 fn count_round(subscriber: &mut Running, round: usize) -> usize {
     let closing = format!("{{\"closing\":{round}}}");
     (0..).take_while(|_| subscriber.line() != closing).count()
@@ -126,7 +126,7 @@ fn january_comes_exactly_once_whichever_broker_was_killed_before() {
     }
 }
 
-/// The month of January with a closing event behind it. Two gzip members in one file are one stream.
+/// Writes January's events followed by an end marker, as two gzip members.
 fn write_month(path: &str, round: usize) {
     let mut bytes = std::fs::read(JANUARY).expect("the data");
     let mut encoder = flate2::write::GzEncoder::new(&mut bytes, flate2::Compression::fast());

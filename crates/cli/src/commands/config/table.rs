@@ -1,11 +1,11 @@
-//! A table of a configuration file that somebody else reads than the broker.
+//! Splits off a table of the configuration file that the node does not parse itself.
 
 use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// Parts a file: what is not in the table of this name, and what is. Both have all lines, some of them empty, so that errors name the
-/// right one. What is no TOML stays whole, in the first.
+/// Returns the text without the named table, and the table. Removed lines are left blank in both, so that errors keep
+/// their line numbers. Invalid TOML is returned whole in the first string.
 pub(super) fn take(text: &str, name: &str) -> (String, String) {
     let mut places = Vec::new();
     if let Ok(document) = DeTable::parse(text)
@@ -25,7 +25,7 @@ pub(super) fn take(text: &str, name: &str) -> (String, String) {
     (others, own)
 }
 
-/// Where a value stands, with all that is in it: a table may be written in several places.
+/// Collects the spans of a value and its children, because a table can be defined in several places.
 fn note_places(value: &Spanned<DeValue<'_>>, places: &mut Vec<Range<usize>>) {
     places.push(value.span());
     match value.get_ref() {

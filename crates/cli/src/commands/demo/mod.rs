@@ -1,8 +1,8 @@
-//! `enroute demo`: the whole thing in one process, on a real stream, counted.
+//! `enroute demo`: routes a real data set through a network in one process, and verifies the result.
 //!
-//! Six core brokers and two leaves are linked over loopback TCP, six clients subscribe, and each airport publishes its own
-//! flights and weather of a month, one of them at a leaf. At the end what came is compared with a direct scan, and what went over each link with a reckoning of
-//! the shortest paths.
+//! Six core brokers and two leaves are linked over loopback TCP. Six clients subscribe, and three airports publish a
+//! month of flights and weather, one of them at a leaf. At the end, the deliveries are compared with a direct scan, and
+//! the traffic on each link with what shortest paths require.
 
 mod network;
 mod reckoning;
@@ -17,7 +17,6 @@ use crate::runtime::{Interrupts, multi_thread};
 use clap::Args;
 use network::Network;
 
-/// The options.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Replay at this multiple of real time, using the timestamps of the events [default: as fast as possible]

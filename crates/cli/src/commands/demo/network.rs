@@ -8,9 +8,8 @@ use enroute_node::{Client, Multiaddr, Node, NodeConfig, NodeStatus};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long the network may take to come together.
+/// The time allowed for the network to converge.
 const SETTLE: Duration = Duration::from_secs(30);
-/// How often it is looked at meanwhile.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// The running brokers, in the order of [`BROKERS`].
@@ -19,7 +18,7 @@ pub(super) struct Network {
 }
 
 impl Network {
-    /// Starts the brokers one after the other; each dials those of its neighbours that run already.
+    /// Starts the brokers in order. Each dials its neighbours that are already running.
     pub(super) async fn start() -> Result<Network, Failure> {
         let anywhere: Multiaddr =
             "/ip4/127.0.0.1/tcp/0".parse().map_err(|error| Failure::new("invalid loopback address").because(&error))?;
@@ -30,7 +29,7 @@ impl Network {
             let (peers, leaf) = if broker < CORE { (addresses, Vec::new()) } else { (Vec::new(), addresses) };
             let config =
                 NodeConfig { listen: vec![anywhere.clone()], peers, leaf, mesh: false, ..NodeConfig::default() };
-            // Within one machine the way takes as long as the processor is busy: the fewest links make the shortest path.
+            // On one machine, round-trip times only reflect CPU load, so route by hop count.
             let core = Config { measured: false, ..Config::default() };
             let node = Node::builder().config(config).core(core).start().await;
             nodes.push(node.map_err(|error| Failure::new(format!("cannot start broker {name}")).because(&error))?);
@@ -40,13 +39,13 @@ impl Network {
         Ok(network)
     }
 
-    /// A client of a broker, within the process.
+    /// Connects an in-process client to a broker.
     pub(super) async fn client(&self, broker: usize) -> Result<Client, Failure> {
         let client = self.nodes[broker].client().await;
         client.map_err(|error| Failure::new(format!("cannot connect to broker {}", BROKERS[broker])).because(&error))
     }
 
-    /// Waits until every broker has a link to each of its neighbours, and a path to all.
+    /// Waits until every broker has all its links and a route to every other broker.
     async fn come_together(&self) -> Result<(), Failure> {
         let deadline = Instant::now() + SETTLE;
         while self.routes().await?.is_none() {
@@ -58,7 +57,7 @@ impl Network {
         Ok(())
     }
 
-    /// The routes as the brokers have them; none while a link is not up or a broker is out of reach of another.
+    /// Returns the brokers' routes, or `None` while a link is down or a broker is unreachable.
     pub(super) async fn routes(&self) -> Result<Option<Routes>, Failure> {
         let mut routes = Routes::default();
         for (at, row) in routes.iter_mut().enumerate() {
@@ -76,7 +75,7 @@ impl Network {
         Ok(Some(routes))
     }
 
-    /// Whether a broker has all its links, with its uplink and those to leaves.
+    /// Whether all links of a broker are up, including its uplink and leaf links.
     fn is_linked(&self, at: usize, status: &Status) -> bool {
         let mut neighbours = LINKS.into_iter().filter(|&(a, b)| a == at || b == at).map(|(a, b)| a + b - at);
         neighbours.all(|other| {
@@ -87,7 +86,7 @@ impl Network {
         })
     }
 
-    /// Where a broker sends what is for another one. Of leaves the core brokers know only those below themselves.
+    /// Returns the next hop from `at` to `to`. A core broker knows only its own leaves.
     fn next_hop(&self, at: usize, to: usize, status: &Status) -> Option<usize> {
         match (scenario::parent(at), scenario::parent(to)) {
             _ if at == to => Some(at),
@@ -101,7 +100,7 @@ impl Network {
         }
     }
 
-    /// How many events each broker has sent to each of its neighbours.
+    /// Returns the number of events that each broker has sent to each neighbour.
     pub(super) async fn crossings(&self) -> Result<Crossings, Failure> {
         let mut crossings = Crossings::new();
         for at in 0..BROKERS.len() {
@@ -125,7 +124,7 @@ impl Network {
         })
     }
 
-    /// The broker of an id in hexadecimal.
+    /// Looks up a broker by its hexadecimal id.
     fn broker(&self, id: &str) -> Option<usize> {
         self.nodes.iter().position(|node| node.id().to_string() == id)
     }

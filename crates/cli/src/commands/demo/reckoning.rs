@@ -1,24 +1,24 @@
-//! What should happen, reckoned without any broker: each event against each filter, and the paths to those who want it.
+//! Computes the expected deliveries and link traffic without a broker.
 
 use super::scenario::{AIRPORTS, BROKERS, Entry, LINKS, SUBSCRIPTIONS};
 use enroute_filter::Filter;
 use std::collections::BTreeMap;
 
-/// `routes[a][b]` is the neighbour to which broker a sends what is for broker b; for a itself it is a.
+/// `routes[a][b]` is the next hop from broker a to broker b, and `routes[a][a]` is a.
 pub(super) type Routes = [[usize; BROKERS.len()]; BROKERS.len()];
 
-/// How many events go over each link, by sender and receiver.
+/// The number of events on each link, keyed by sender and receiver.
 pub(super) type Crossings = BTreeMap<(usize, usize), u64>;
 
-/// What a run should come to.
+/// The expected result of a run.
 pub(super) struct Expected {
-    /// Events for each subscription.
+    /// The number of events for each subscription.
     pub(super) received: [u64; SUBSCRIPTIONS.len()],
-    /// Events over each link in each direction: for every event the union of the paths to the brokers that want it.
+    /// Each event counts once on every link in the union of the paths to its subscribers.
     pub(super) crossings: Crossings,
 }
 
-/// Reckons both. The last events of the airports, which all subscribers want, count as crossings too.
+/// The link counts include the airports' end markers, which every subscriber receives.
 pub(super) fn expect(entries: &[Entry], filters: &[Filter; SUBSCRIPTIONS.len()], routes: &Routes) -> Expected {
     let mut expected = Expected { received: [0; SUBSCRIPTIONS.len()], crossings: Crossings::new() };
     for entry in entries {
@@ -38,7 +38,7 @@ pub(super) fn expect(entries: &[Entry], filters: &[Filter; SUBSCRIPTIONS.len()],
     expected
 }
 
-/// Adds the links on the paths from `origin` to all who want an event, each once.
+/// Counts each link on the paths from `origin` to the `wanted` brokers once.
 fn cross(origin: usize, wanted: &[bool; BROKERS.len()], routes: &Routes, crossings: &mut Crossings) {
     let mut links = Vec::new();
     for destination in (0..BROKERS.len()).filter(|&broker| wanted[broker]) {
@@ -56,8 +56,8 @@ fn cross(origin: usize, wanted: &[bool; BROKERS.len()], routes: &Routes, crossin
     }
 }
 
-/// Whether every route is over links that exist and no longer than it must be. Where several paths are equally short the
-/// brokers choose; that their choice is a shortest path is reckoned here from [`LINKS`] alone.
+/// Whether every route is a shortest path according to [`LINKS`]. Brokers may choose any of several equally short
+/// paths.
 pub(super) fn are_shortest(routes: &Routes) -> bool {
     (0..BROKERS.len()).all(|destination| {
         let distances = distances_to(destination);
@@ -97,7 +97,7 @@ fn neighbours(broker: usize) -> impl Iterator<Item = usize> {
 mod tests {
     use super::*;
 
-    /// Shortest routes over [`LINKS`]; of equally short ones the first.
+    /// Shortest routes over [`LINKS`]. Ties go to the first neighbour.
     fn routes() -> Routes {
         let mut routes = [[0; BROKERS.len()]; BROKERS.len()];
         for destination in 0..BROKERS.len() {
@@ -114,7 +114,7 @@ mod tests {
     fn shortest_routes_are_told_from_others() {
         let mut routes = routes();
         assert!(are_shortest(&routes));
-        // From EWR to the east by way of the hub.
+        // Route from EWR to the east through the hub.
         routes[1][2] = 0;
         assert!(!are_shortest(&routes));
     }
@@ -123,7 +123,7 @@ mod tests {
     fn paths_that_share_a_link_cross_it_once() {
         let mut crossings = Crossings::new();
         let mut wanted = [false; BROKERS.len()];
-        // From EWR both west and south are reached by way of the hub.
+        // EWR reaches both west and south through the hub.
         let mut routes = routes();
         routes[1][4] = 0;
         routes[0][4] = 5;

@@ -15,35 +15,34 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// Publications of one airport whose receipts are still to come.
+/// The limit on unacknowledged events per airport.
 const WINDOW: usize = 1024;
-/// How long a subscriber waits for the closing events once all is published.
+/// The time that a subscriber waits for the end markers after publishing has finished.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What came of a replay.
+/// The result of a replay.
 pub(super) struct Replayed {
-    /// Events published, without the closing ones.
+    /// Events published, excluding the end markers.
     pub(super) published: u64,
-    /// Publications that went out before all brokers had said what they want.
+    /// Events published before subscriptions were synchronized.
     pub(super) incomplete: u64,
-    /// What each subscriber got.
     pub(super) received: [Received; SUBSCRIPTIONS.len()],
-    /// From the first publication to the last delivery.
+    /// The time from the first publication to the last delivery.
     pub(super) took: Duration,
 }
 
-/// What a subscriber got.
+/// A subscriber's event counts.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Received {
     /// Distinct events that its filter matches.
     pub(super) matching: u64,
-    /// Events that it had before.
+    /// Events received more than once.
     pub(super) duplicates: u64,
     /// Events that its filter does not match.
     pub(super) unwanted: u64,
 }
 
-/// Lets everybody subscribe, and then the airports publish; returns when all has come, or nothing more comes.
+/// Subscribes all clients, then publishes. Returns when all events have arrived or the wait for them times out.
 pub(super) async fn replay(
     network: &Network,
     entries: &[Entry],
@@ -87,10 +86,10 @@ pub(super) async fn replay(
     Ok(replayed)
 }
 
-/// A client that publishes what happens at its airport, and has said so.
+/// A client that has advertised the events of one airport.
 struct Publisher {
     client: Client,
-    /// When to publish, counted from the start, and what.
+    /// Each event with its publication time, relative to the start.
     events: Vec<(Duration, Event)>,
     closing: Event,
 }
@@ -106,7 +105,7 @@ async fn publisher(
     in_force(client.advertise("airport", what).await)?;
     let first = entries.first().map_or(0, |entry| entry.hour.0);
     let due = |entry: &Entry| match speed {
-        // Whoever asks for a millionth of real time has to wait; a century is as good as for ever.
+        // Cap the delay at a century, so that a tiny speed cannot overflow an `Instant`.
         Some(speed) => {
             let seconds = (entry.hour.0 - first) as f64 / 1e9 / speed;
             Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX).min(Duration::from_secs(100 * 365 * 86_400))
@@ -119,7 +118,7 @@ async fn publisher(
 }
 
 impl Publisher {
-    /// Publishes everything; how much, and how much of it before all brokers had said what they want.
+    /// Returns the number of events published, and how many of them were sent before subscriptions were synchronized.
     async fn publish_all(self, start: Instant, progress: Arc<Progress>) -> Result<(u64, u64), Failure> {
         let Publisher { client, events, closing } = self;
         let published = events.len() as u64;
@@ -139,7 +138,7 @@ impl Publisher {
     }
 }
 
-/// The receipts that a publisher still waits for.
+/// A publisher's outstanding receipts.
 struct Receipts {
     waiting: VecDeque<Publication>,
     incomplete: u64,
@@ -147,7 +146,7 @@ struct Receipts {
 }
 
 impl Receipts {
-    /// Waits until at most so many are still to come.
+    /// Waits until at most `at_most` receipts are outstanding.
     async fn take_in(&mut self, at_most: usize) -> Result<(), Failure> {
         while self.waiting.len() > at_most {
             let Some(publication) = self.waiting.pop_front() else { break };
@@ -159,7 +158,7 @@ impl Receipts {
     }
 }
 
-/// A client with a subscription, and another one for the closing events.
+/// A client with one subscription for the demo's events and one for the end markers.
 struct Subscriber {
     index: usize,
     client: Client,
@@ -179,10 +178,10 @@ async fn subscriber(network: &Network, index: usize, filter: Filter) -> Result<S
 }
 
 impl Subscriber {
-    /// Takes in events until each airport has closed, or nothing comes for long after everything was published.
+    /// Receives events until all end markers have arrived, or [`END_MARKER_TIMEOUT`] after publishing has finished.
     async fn receive(mut self, mut published: watch::Receiver<bool>) -> Subscriber {
         let mut patience = pin!(async move {
-            // An error means that the publishers have failed: nothing more comes either.
+            // An error means that the publishers have failed, so no more events will arrive either.
             let _ = published.wait_for(|published| *published).await;
             sleep(PATIENCE).await;
         });
@@ -214,7 +213,7 @@ impl Subscriber {
     }
 }
 
-/// The demo has no use for half a start.
+/// Fails unless all brokers have confirmed the subscription or advertisement.
 fn in_force(answer: Result<Subscribed, ClientError>) -> Result<(), Failure> {
     match answer {
         Ok(Subscribed::InForce { .. }) => Ok(()),

@@ -1,4 +1,4 @@
-//! The tables at the end, and the verdict.
+//! Prints the demo's result tables and verdict.
 
 use super::reckoning::{Crossings, Expected};
 use super::replay::Replayed;
@@ -7,17 +7,14 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::table::{Table, count};
 
-/// What came of a run.
+/// The result of a run.
 pub(super) struct Outcome {
     pub(super) replayed: Replayed,
     /// Events that the brokers have sent over each link in each direction.
     pub(super) crossings: Crossings,
 }
 
-/// Prints everything.
-///
-/// # Errors
-/// If anything is not as it should be.
+/// Prints the report. Fails if any count differs from the expected one.
 pub(super) fn print(outcome: &Outcome, expected: &Expected) -> Result<(), Failure> {
     let mut output = Output::new();
     let seconds = outcome.replayed.took.as_secs_f64();
@@ -49,7 +46,7 @@ pub(super) fn print(outcome: &Outcome, expected: &Expected) -> Result<(), Failur
     }
 }
 
-/// The table of the subscriptions; how many rows are not as they should be.
+/// Prints the subscription table, and returns the number of wrong rows.
 fn subscriptions(outcome: &Outcome, expected: &Expected, output: &mut Output) -> Result<u32, Failure> {
     let mut wrong = 0;
     let mut table = Table::new(&["broker", "filter", "expected", "received", "duplicates", ""]);
@@ -71,11 +68,11 @@ fn subscriptions(outcome: &Outcome, expected: &Expected, output: &mut Output) ->
     Ok(wrong)
 }
 
-/// The table of the links; how many are not as they should be.
+/// Prints the link table, and returns the number of wrong rows.
 fn links(outcome: &Outcome, expected: &Expected, output: &mut Output) -> Result<u32, Failure> {
     let mut wrong = 0;
     let mut total = (0, 0);
-    // Every broker hands on what is new to it: each link carries each event once, or twice if both ends have it by then.
+    // With flooding, every broker forwards each new event, so each link carries it at least once.
     let flooded = outcome.replayed.published + AIRPORTS.len() as u64;
     let mut table = Table::new(&["link", "events", "unneeded", "with flooding", ""]);
     for (a, b) in LINKS {

@@ -1,4 +1,4 @@
-//! What the demo replays, over which brokers, and who asks for what.
+//! The demo's data, topology and subscriptions.
 
 use crate::failure::Failure;
 use crate::lines::Lines;
@@ -7,25 +7,25 @@ use enroute_filter::{Event, Filter, JsonReader, Timestamp, ValueRef};
 /// Flights and weather of January 2013 at New York's three airports; see `examples/data/README.md`.
 const STREAM: &[u8] = include_bytes!("nyc-2013-01.jsonl.gz");
 
-/// The brokers, the leaves last; everywhere else in the demo a broker is its position here.
+/// The broker names, leaves last. The rest of the demo identifies a broker by its index here.
 pub(super) const BROKERS: [&str; 8] = ["hub", "EWR", "east", "LGA", "west", "south", "JFK", "desk"];
 
-/// How many of them are core brokers.
+/// The number of core brokers.
 pub(super) const CORE: usize = 6;
 
-/// The brokers at which events are published: those of the airport that is the event's `origin`.
+/// The publishing brokers. Each event is published at the one that its `origin` names.
 pub(super) const AIRPORTS: [usize; 3] = [1, 6, 3];
 
 /// A ring of the core brokers, two chords, and the uplinks of the leaves.
 pub(super) const LINKS: [(usize, usize); 10] =
     [(0, 1), (1, 2), (2, 3), (3, 4), (4, 5), (0, 5), (0, 3), (2, 5), (2, 6), (4, 7)];
 
-/// The broker that a leaf hangs off; none for a core broker.
+/// Returns a leaf's parent, or `None` for a core broker.
 pub(super) fn parent(broker: usize) -> Option<usize> {
     LINKS.into_iter().find(|&(_, leaf)| leaf == broker && leaf >= CORE).map(|(parent, _)| parent)
 }
 
-/// Who asks for what: a broker and a filter; each is a client of its own.
+/// The broker and the filter of each subscriber.
 pub(super) const SUBSCRIPTIONS: [(usize, &str); 6] = [
     (0, "kind='flight' and dest='SFO' and dep_delay>=60"),
     (0, "kind='flight' and dep_time is null"),
@@ -35,8 +35,8 @@ pub(super) const SUBSCRIPTIONS: [(usize, &str); 6] = [
     (5, "kind='weather' and (wind_gust>=40 or visib<1)"),
 ];
 
-/// What each subscriber asks for besides, so that it knows when it has seen everything: after its last event every airport
-/// publishes one event of this kind, which nothing overtakes.
+/// The `kind` of the end marker that each airport publishes last. Events arrive in order, so a subscriber that has all
+/// markers has seen everything.
 pub(super) const END_KIND: &str = "demo-end";
 
 /// An event of the stream.
@@ -48,7 +48,7 @@ pub(super) struct Entry {
     pub(super) event: Event,
 }
 
-/// All events, in order of time.
+/// Returns all events in time order.
 pub(super) fn stream() -> Result<Vec<Entry>, Failure> {
     let unreadable = |line: u64, what: &dyn std::fmt::Display| Failure::new(format!("line {line} of the data: {what}"));
     let reader = JsonReader { times: vec!["time_hour".to_owned()], ..JsonReader::default() };
@@ -79,7 +79,7 @@ pub(super) fn filters() -> Result<[Filter; SUBSCRIPTIONS.len()], Failure> {
     Ok(filters)
 }
 
-/// The last event of an airport.
+/// Returns an airport's end marker.
 pub(super) fn end_of(airport: usize) -> Result<Event, Failure> {
     let builder = Event::builder().attribute("kind", END_KIND).attribute("origin", BROKERS[airport]);
     builder.build().map_err(|error| Failure::new("cannot build an event").because(&error))

@@ -1,4 +1,4 @@
-//! One answer line for each line of standard input.
+//! The request-response loop of `filter eval` and `filter covers`: one output line per input line.
 
 use crate::failure::Failure;
 use crate::lines::Lines;
@@ -7,7 +7,7 @@ use enroute_filter::ParseError;
 use serde::Serialize;
 use std::io;
 
-/// What is answered to a line that cannot be answered otherwise.
+/// The response to an invalid line.
 #[derive(Debug, Serialize)]
 pub(super) struct Refusal {
     error: Detail,
@@ -17,9 +17,9 @@ pub(super) struct Refusal {
 struct Detail {
     kind: String,
     message: String,
-    /// Bytes of the filter; none if the error is not in a filter.
+    /// The byte range in the filter, or `None` if the error is elsewhere.
     span: Option<[usize; 2]>,
-    /// Which member of the line the error is in, where there is more than one filter.
+    /// The member that contains the error, if the line has several filters.
     #[serde(rename = "in", skip_serializing_if = "Option::is_none")]
     member: Option<&'static str>,
 }
@@ -34,14 +34,13 @@ impl Refusal {
         Refusal { error: Detail { kind: error.kind.name(), message: error.to_string(), span, member } }
     }
 
-    /// A line that is not the JSON object it should be.
+    /// The error for a line that is not the expected JSON object.
     pub(super) fn line(error: &serde_json::Error) -> Refusal {
         Refusal::new("line", error.to_string())
     }
 }
 
-/// Answers each line of standard input with what `answer` makes of it. All that has been read is answered before more input is
-/// waited for.
+/// Prints the result of `answer` for each line of standard input. Output is flushed before blocking on input.
 pub(super) fn each_line<A: Serialize>(mut answer: impl FnMut(&str) -> Result<A, Refusal>) -> Result<(), Failure> {
     let mut lines = Lines::of(Box::new(io::stdin()));
     let mut output = Output::new();

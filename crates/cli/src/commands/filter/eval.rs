@@ -13,7 +13,7 @@ use std::borrow::Cow;
 struct Question<'a> {
     #[serde(borrow)]
     filter: Cow<'a, str>,
-    /// Kept as it is written: the events' own reader notices repeated members and integers that are too large.
+    /// Kept as raw text, so that the event reader can detect duplicate members and oversized integers.
     #[serde(borrow)]
     event: &'a RawValue,
 }
@@ -26,7 +26,7 @@ struct Answer {
 pub(super) fn run(options: &EvalOptions) -> Result<(), Failure> {
     let mut reader = options.reading.reader();
     let (mut has_read_event, mut has_warned_of_arithmetic) = (false, false);
-    // Questions about one filter often follow one another.
+    // Consecutive lines often use the same filter.
     let mut latest: Option<(String, Filter)> = None;
     each_line(|line| {
         let question: Question<'_> = serde_json::from_str(line).map_err(|error| Refusal::line(&error))?;

@@ -7,7 +7,7 @@ use enroute_filter::{Class, Conjunction, Constraint, Explanation, Test, ValueSet
 use serde::Serialize;
 use std::io::{self, Read};
 
-/// More than any filter may have; what is beyond is not read.
+/// The limit on input, which exceeds the length limit of any filter.
 const LONGEST: u64 = 1 << 20;
 
 #[derive(Serialize)]
@@ -17,12 +17,12 @@ struct Answer {
     parts: Vec<Part>,
 }
 
-/// How one of the alternatives of a filter is matched.
+/// How one conjunction of a filter is matched.
 #[derive(Serialize)]
 struct Part {
-    /// What the index finds.
+    /// The constraints that the index evaluates.
     indexed: String,
-    /// What is tested on the events that it finds; empty if that is nothing.
+    /// The formulas that are evaluated on the index's candidates, if any.
     tested: String,
 }
 
@@ -65,7 +65,7 @@ impl Part {
     }
 }
 
-/// What a formula asks of one of its attributes.
+/// Describes the constraint that a formula implies for one of its attributes.
 fn presence(constraint: &Constraint) -> String {
     let is_any = |class| *constraint.test() == Test::In(ValueSet::all_of(class));
     let attribute = constraint.attribute();
@@ -84,6 +84,6 @@ fn read_all() -> Result<String, Failure> {
     let mut text = String::new();
     let read = io::stdin().lock().take(LONGEST).read_to_string(&mut text);
     read.map_err(|error| Failure::new("cannot read the filter from standard input").because(&error))?;
-    // A byte-order mark is not part of it.
+    // Strip a byte-order mark.
     Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text))
 }

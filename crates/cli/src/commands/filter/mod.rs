@@ -1,7 +1,7 @@
 //! `enroute filter`: explain, evaluate and compare filters without any broker.
 //!
-//! `eval` and `covers` answer one line for each line they read, in order, so that a program can keep a conversation with
-//! them: what has been read is answered before more is waited for.
+//! `eval` and `covers` print one line per input line, in order, and flush before they block on input. A program can
+//! therefore drive them interactively through pipes.
 
 mod answer;
 mod covers;
@@ -13,7 +13,6 @@ use crate::failure::Failure;
 use crate::filter_text::Parameters;
 use clap::{Args, Subcommand};
 
-/// The commands.
 #[derive(Subcommand)]
 pub(crate) enum FilterCommand {
     /// Show a filter's canonical form, the attributes it requires, and likely mistakes

@@ -1,4 +1,4 @@
-//! Events read ahead by a thread of their own, since reading a file or standard input blocks.
+//! Reads events ahead on a separate thread, because reading a file or standard input blocks.
 
 use super::numbers::Decimal;
 use super::records::{Format, Record, Records};
@@ -8,29 +8,29 @@ use enroute_filter::{Event, JsonError, JsonEvents, JsonReader, Limits};
 use std::thread;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-/// What is handed over at a time, if so much can be read without a wait, and how often that is read ahead.
+/// A batch is sent when it reaches either limit, or when reading would block.
 const TOGETHER: usize = 64;
 const BYTES_TOGETHER: usize = 256 << 10;
 const AHEAD: usize = 16;
 
-/// Characters that are shown on either side of a place.
+/// The characters of context shown on each side of an error.
 const AROUND: usize = 30;
 
-/// What comes of the text.
+/// The output of the reader thread.
 pub(super) enum Item {
-    /// An event, where it begins, and how many arrays and other values were left out.
+    /// An event, its first line, and the numbers of dropped arrays and other dropped values.
     Event { line: u64, event: Event, arrays: u64, left_out: u64 },
-    /// Something that was not taken as it was written; without a line it is about all events.
+    /// A value was dropped or altered. A warning without a line applies to the whole input.
     Odd { line: Option<u64>, message: String },
-    /// A line that is no event, and why.
+    /// A record that is not a valid event.
     Bad { line: u64, message: String },
-    /// There was nothing at all, and why.
+    /// The input has no records. Carries the explanation.
     Nothing(String),
-    /// Nothing follows.
+    /// A fatal error, which ends the input.
     Failed(Failure),
 }
 
-/// How to read.
+/// The options that control how records become events.
 pub(super) struct Manner {
     pub(super) format: Option<Format>,
     pub(super) decimal: Option<Decimal>,
@@ -42,7 +42,7 @@ pub(super) struct Manner {
 /// The items of a file or of standard input, in order.
 pub(super) struct Feed {
     items: Receiver<Vec<Item>>,
-    /// Those that are here.
+    /// The rest of the current batch.
     here: std::vec::IntoIter<Item>,
 }
 
@@ -50,7 +50,7 @@ impl Feed {
     /// Starts reading.
     pub(super) fn start(source: Source, manner: Manner) -> Result<Feed, Failure> {
         let (sender, items) = channel(AHEAD);
-        // Not joined: it may be waiting for a line that never comes.
+        // The thread is not joined, because it may be blocked on input for ever.
         let spawned = thread::Builder::new().name("input".to_owned()).spawn(move || {
             let mut batch = Batch { items: Vec::new(), bytes: 0, sender };
             if let Err(failure) = read(source, manner, &mut batch) {
@@ -62,7 +62,7 @@ impl Feed {
         Ok(Feed { items, here: Vec::new().into_iter() })
     }
 
-    /// The next item; none at the end. Cancelling the wait loses nothing.
+    /// Returns the next item, or `None` at the end of the input. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<Item> {
         if self.here.len() == 0 {
             self.here = self.items.recv().await?.into_iter();
@@ -70,13 +70,13 @@ impl Feed {
         self.here.next()
     }
 
-    /// The next item if it is here already.
+    /// Returns the next item of the current batch.
     pub(super) fn next_here(&mut self) -> Option<Item> {
         self.here.next()
     }
 }
 
-/// Items that are handed over together.
+/// Items that are sent through the channel together.
 struct Batch {
     items: Vec<Item>,
     bytes: usize,
@@ -87,13 +87,13 @@ impl Batch {
     fn hand_over(&mut self) {
         if !self.items.is_empty() {
             self.bytes = 0;
-            // No receiver: the command has ended.
+            // Sending fails only if the command has ended.
             let _ = self.sender.blocking_send(std::mem::take(&mut self.items));
         }
     }
 }
 
-/// Reads all there is. What has been read is handed over before more is waited for.
+/// Reads the whole input, and flushes the batch before blocking.
 fn read(mut source: Source, manner: Manner, batch: &mut Batch) -> Result<(), Failure> {
     let mut records = Records::begin(&mut source, manner.format, manner.decimal)?;
     let mut events = JsonEvents::new(manner.reader);
@@ -122,7 +122,7 @@ fn read(mut source: Source, manner: Manner, batch: &mut Batch) -> Result<(), Fai
     Ok(())
 }
 
-/// The event of a record, behind what there is to say of it; or the line that is to blame, and why.
+/// Converts a record to an event, and adds its warnings to the batch. An error has a line number and a message.
 fn event_of(
     record: Record<'_>,
     events: &mut JsonEvents,
@@ -145,14 +145,14 @@ fn event_of(
     Ok(Item::Event { line, event, arrays: read.arrays as u64, left_out: read.left_out as u64 })
 }
 
-/// What is wrong with a record, with the place below it, and in which line of the text that is. The error counts lines from where the record
-/// begins.
+/// Returns the line number and the message for an invalid record, with an excerpt. The position in `error` is relative
+/// to the start of the record.
 fn complaint(error: &JsonError, record: &Record<'_>) -> (u64, String) {
     let message = error.to_string();
     let JsonError::Syntax(syntax) = error else { return (record.line, message) };
     let (line, column) = (syntax.line(), syntax.column());
     let Some(what) = message.strip_suffix(&format!(" at line {line} column {column}")) else {
-        // The row of a table is JSON only in here.
+        // The user never sees the JSON form of a table row, so do not mention it.
         let is_row = record.json.as_ref().is_ok_and(|json| json.trim().as_bytes() != record.original.trim_ascii());
         return (record.line, if is_row { syntax.to_string() } else { message });
     };
@@ -160,14 +160,14 @@ fn complaint(error: &JsonError, record: &Record<'_>) -> (u64, String) {
     let place = text.map_or(String::new(), |text| place(text, column));
     let line = record.line + (line as u64).saturating_sub(1);
     match column {
-        // Behind the end of the line before.
+        // Column 0 means the end of the previous line.
         0 if line > record.line => (line - 1, what.to_owned()),
         _ if line == record.line => (line, format!("{what} at column {}{place}", record.column + column)),
         _ => (line, format!("{what} at column {column}{place}")),
     }
 }
 
-/// Two lines: what stands around a column, which counts bytes from 1, and a caret below it.
+/// Returns the text around a column (in bytes, from 1), and a second line with a caret.
 fn place(line: &str, column: usize) -> String {
     let (before, behind) = line.split_at(line.floor_char_boundary(column.saturating_sub(1)));
     let start = before.char_indices().rev().nth(AROUND - 1).map_or(0, |(at, _)| at);

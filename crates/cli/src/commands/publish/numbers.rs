@@ -1,13 +1,13 @@
-//! Numbers in the cells of a table. `1,234` is above a thousand in some countries and below two in others.
+//! Parses numbers in table cells, where `1,234` means 1234 in some locales and 1.234 in others.
 
 use clap::ValueEnum;
 use serde::de::IgnoredAny;
 use std::borrow::Cow;
 
-/// What stands between thousands somewhere.
+/// The thousands separators of common locales.
 const SEPARATORS: [char; 7] = [',', '.', ' ', '\u{a0}', '\u{202f}', '\'', '’'];
 
-/// What stands before the decimals of numbers.
+/// The decimal separator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Decimal {
     /// For example 1,234.5
@@ -16,17 +16,17 @@ pub(crate) enum Decimal {
     Comma,
 }
 
-/// How a table writes numbers.
+/// A table's number format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Notation {
-    /// As the command line says.
+    /// Set by `--decimal`.
     Given(Decimal),
-    /// As the first rows suggest. That is too little to take anything for a separator of thousands.
+    /// Inferred from the first rows. The evidence is too weak to accept thousands separators.
     Guessed(Decimal),
 }
 
 impl Notation {
-    /// A cell that is a number, as JSON writes it.
+    /// Converts a numeric cell to JSON syntax.
     pub(super) fn number(self, cell: &str) -> Option<Cow<'_, str>> {
         let (Notation::Given(decimal) | Notation::Guessed(decimal)) = self;
         let point = if decimal == Decimal::Point { '.' } else { ',' };
@@ -36,7 +36,7 @@ impl Notation {
         })
     }
 
-    /// The end of a warning: the options that would make a number of a cell, or another number. Empty if there are none.
+    /// Returns a suffix for a warning that lists the `--decimal` values that would read the cell differently, if any.
     pub(super) fn cure(self, cell: &str) -> String {
         let reading = |(decimal, name)| {
             let number = Notation::Given(decimal).number(cell)?;
@@ -46,7 +46,7 @@ impl Notation {
     }
 }
 
-/// A cell without what stands between its thousands, if it has such.
+/// Removes the thousands separators. Returns `None` unless the cell has them in groups of three.
 fn ungrouped(cell: &str, point: char) -> Option<String> {
     let (whole, decimals) = cell.split_at(cell.find(point).unwrap_or(cell.len()));
     let separator = whole.chars().find(|character| SEPARATORS.contains(character))?;
@@ -57,9 +57,10 @@ fn ungrouped(cell: &str, point: char) -> Option<String> {
     is_grouped.then(|| whole.replace(separator, "") + decimals)
 }
 
-/// A cell that is a number, as JSON writes it. Nothing that would lose by that is one: 007, or more digits than an integer has.
+/// Converts a numeric cell to JSON syntax. A cell that would lose information is not numeric: 007, or an integer beyond
+/// 64 bits.
 fn number(cell: &str, point: char) -> Option<Cow<'_, str>> {
-    // What is no decimal point stands between thousands.
+    // With a decimal comma, a point is a thousands separator.
     if point != '.' && cell.contains('.') {
         return None;
     }
@@ -69,7 +70,7 @@ fn number(cell: &str, point: char) -> Option<Cow<'_, str>> {
     }
     let digits = cell.trim_start_matches('-');
     if digits.starts_with(point) {
-        // As databases write it.
+        // Databases omit the leading zero.
         number = number.replacen('.', "0.", 1).into();
     } else if digits.eq_ignore_ascii_case("inf") || digits.eq_ignore_ascii_case("infinity") {
         return Some("Infinity".into());

@@ -1,31 +1,30 @@
-//! At most so many events a second.
+//! The rate limit of `--rate`.
 
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// What may be made up for after a delay: more than the timer's grain, so that a high rate is reached, but no burst.
+/// The lag that may be caught up. It exceeds the timer's resolution, so high rates are reached, but allows no burst.
 const SLACK: Duration = Duration::from_millis(10);
 
-/// When the next event may go.
 pub(super) struct Pace {
     period: Duration,
     next: Instant,
 }
 
 impl Pace {
-    /// `rate` events a second.
+    /// `rate` is in events per second.
     pub(super) fn new(rate: f64) -> Pace {
-        // A rate that small means never; a day between events is as good.
+        // Cap the period at a day, so that a tiny rate cannot overflow an `Instant`.
         let period = Duration::try_from_secs_f64(1.0 / rate).unwrap_or(Duration::MAX).min(Duration::from_secs(86_400));
         Pace { period, next: Instant::now() }
     }
 
-    /// Waits until an event may go.
+    /// Waits until the next event may be sent.
     pub(super) async fn wait(&self) {
         sleep_until(self.next).await;
     }
 
-    /// An event goes.
+    /// Records that an event was sent.
     pub(super) fn advance(&mut self) {
         let earliest = Instant::now().checked_sub(SLACK).unwrap_or(self.next);
         self.next = self.next.max(earliest) + self.period;

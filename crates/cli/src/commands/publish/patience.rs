@@ -1,4 +1,4 @@
-//! When a file is given up that no broker takes.
+//! Gives up on publishing a file when no broker accepts its events.
 
 use super::{UNKNOWN, lost};
 use crate::failure::Failure;
@@ -6,13 +6,12 @@ use enroute_client::Client;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How long a file waits for a broker; a pipe, which may be fed for weeks, waits for as long as it takes.
+/// The timeout for a file. A pipe, which may be fed for weeks, has none.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// See the page of the module.
 pub(super) struct Patience {
     limit: Option<Duration>,
-    /// When the first connection was lost that ended the last time that a broker took an event.
+    /// The time of the first disconnect since the last receipt.
     lost: Option<Instant>,
 }
 
@@ -21,12 +20,12 @@ impl Patience {
         Patience { limit: is_file.then_some(LIMIT), lost: None }
     }
 
-    /// A broker has taken an event.
+    /// Restarts the timeout after a receipt.
     pub(super) fn renew(&mut self) {
         self.lost = None;
     }
 
-    /// An event was lost with its connection: waits for the next one.
+    /// Waits for a new connection after an event was lost with the old one.
     pub(super) async fn wait_for_connection(&mut self, client: &Client) -> Result<(), Failure> {
         self.lose()?;
         let connected = match self.limit {
@@ -39,7 +38,7 @@ impl Patience {
         connected.map(drop).map_err(|error| lost(&error))
     }
 
-    /// Connections come about, but each is lost before a broker has taken anything.
+    /// Records a disconnect. Fails if connections keep dropping before any event is acknowledged.
     fn lose(&mut self) -> Result<(), Failure> {
         let lost = *self.lost.get_or_insert_with(Instant::now);
         match self.limit {

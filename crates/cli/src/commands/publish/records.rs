@@ -1,4 +1,4 @@
-//! Events as they stand in a text: JSON objects or the rows of a table, judged by how the text begins unless somebody says it.
+//! Splits the input into records: JSON objects or table rows. The format is detected from the first bytes unless given.
 
 use super::numbers::Decimal;
 use super::objects::Objects;
@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use enroute_filter::JsonScanner;
 use std::io::{self, Cursor};
 
-/// How events may stand in a text.
+/// An input format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     /// JSON objects: one per line, spanning several lines, or in an array
@@ -21,34 +21,30 @@ pub(crate) enum Format {
     Tsv,
 }
 
-/// What is to become an event.
+/// The text of one event.
 pub(super) struct Record<'a> {
-    /// Where it begins, from 1.
+    /// The first line, counted from 1.
     pub(super) line: u64,
-    /// How many bytes of that line stand before it.
+    /// The byte offset within that line.
     pub(super) column: usize,
-    /// A JSON object, one would hope; or why there is none.
+    /// The record as JSON, not yet validated, or the reason why it is unreadable.
     pub(super) json: Result<&'a str, String>,
-    /// As it stands in the text.
+    /// The record as it appears in the input.
     pub(super) original: &'a [u8],
-    /// What else there is to say.
     pub(super) warnings: Warnings,
 }
 
-/// What is odd, and in which line.
+/// Line numbers and messages.
 pub(super) type Warnings = Vec<(u64, String)>;
 
-/// What a text holds, in order.
+/// A reader for one of the formats.
 pub(super) enum Records {
     Objects(Objects),
     Table(Box<Table>),
 }
 
 impl Records {
-    /// Begins to read.
-    ///
-    /// # Errors
-    /// If the text can be nothing that is read here.
+    /// Detects the format and starts reading. Fails if the format is not supported.
     pub(super) fn begin(
         source: &mut Source,
         format: Option<Format>,
@@ -82,7 +78,7 @@ impl Records {
         }
     }
 
-    /// What to say if there is no record.
+    /// Explains why the input has no records.
     pub(super) fn why_empty(&self) -> String {
         match self {
             Records::Objects(_) => "the input has no records".to_owned(),
@@ -90,7 +86,7 @@ impl Records {
         }
     }
 
-    /// The next record; none at the end. `before_wait` is called before more input is waited for.
+    /// Returns the next record, or `None` at the end. Calls `before_wait` before it may block on input.
     pub(super) fn next(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<Option<Record<'_>>> {
         match self {
             Records::Objects(objects) => objects.next(before_wait),
@@ -99,7 +95,7 @@ impl Records {
     }
 }
 
-/// Whether a text's beginning says what it is: an object or array does so at once, a table with its second row.
+/// Whether `head` suffices to detect the format. JSON needs one byte, and a table needs two rows.
 fn is_telling(head: &[u8]) -> bool {
     begins_like_json(head) || head.trim_ascii_start().iter().filter(|&&byte| byte == b'\n').count() >= 2
 }
@@ -108,8 +104,8 @@ fn begins_like_json(text: &[u8]) -> bool {
     matches!(text.trim_ascii_start(), [b'{' | b'[' | JsonScanner::RECORD_SEPARATOR, ..])
 }
 
-/// What stands between the cells of a table: that by which the first two rows fall into most cells, equally many. A row alone must look like
-/// a header. `None` if it is no table.
+/// Detects the delimiter that splits the first two rows into the largest equal number of cells. A single row must look
+/// like a header. Returns `None` if the input is not a table.
 fn delimiter(head: &[u8], known: &[u8]) -> Option<u8> {
     if let Some(declared) = super::preamble::declared_delimiter(head) {
         return Some(declared);
@@ -126,11 +122,12 @@ fn delimiter(head: &[u8], known: &[u8]) -> Option<u8> {
         let is_table = next().map_or(has_names, |(first, ..)| first == header);
         (is_table && !is_entry && header > 1).then_some((header, delimiter))
     };
-    // Of equals the first.
+    // Ties go to the first delimiter.
     known.iter().rev().filter_map(cells).max_by_key(|&(count, _)| count).map(|(_, delimiter)| delimiter)
 }
 
-/// Whether the cells of a row are names: neither values, nor pairs such as `a=1`, nor parts of a sentence, in which a blank follows the comma.
+/// Whether all cells look like column names, and not like values, pairs such as `a=1`, or prose with a space after each
+/// comma.
 fn has_names(row: &Row) -> bool {
     row.cells().all(|cell| {
         let cell = String::from_utf8_lossy(cell);
@@ -138,7 +135,7 @@ fn has_names(row: &Row) -> bool {
     })
 }
 
-/// Whether a row is surely no header, but the entry of a log, which begins with its time, or the end of a JSON object.
+/// Whether a row is a log line that starts with a time, or the tail of a JSON object, and therefore not a header.
 fn is_entry(row: &Row) -> bool {
     let first = row.cells().next().map(String::from_utf8_lossy).unwrap_or_default();
     let begins_with_time = first.starts_with(|first: char| first.is_ascii_digit()) && first.contains(':');

@@ -1,31 +1,30 @@
-//! The rows of a table.
+//! Splits CSV or TSV text into rows.
 
 use crate::input::{LONGEST, Text};
 use csv_core::{ReadRecordResult, Reader, ReaderBuilder};
 use std::io;
 
-/// What a row's cells may take more than the text that is here.
+/// Extra capacity for the parser's output buffers, beyond the length of its input.
 const SPARE: usize = 16;
 
-/// Rows one after the other. Blank lines are none.
+/// A row reader, which skips blank lines.
 pub(super) struct Rows {
     text: Text,
     parser: Reader,
     delimiter: u8,
-    /// Whether the text ended before the latest row did.
+    /// Whether the current row was ended by the end of the input.
     is_last: bool,
-    /// The latest.
+    /// The current row.
     pub(super) row: Row,
 }
 
-/// A row.
 #[derive(Default)]
 pub(super) struct Row {
-    /// Where it begins, from 1.
+    /// The first line, counted from 1.
     pub(super) line: u64,
-    /// As it stands in the text.
+    /// The row as it appears in the input.
     pub(super) original: Vec<u8>,
-    /// All cells, without quotes, and where in this each ends.
+    /// The unquoted cells, concatenated. `ends` has their end offsets.
     content: Vec<u8>,
     ends: Vec<usize>,
     count: usize,
@@ -37,10 +36,10 @@ impl Rows {
         Rows { text, parser, delimiter, is_last: false, row: Row::default() }
     }
 
-    /// Goes to the next row; whether there is one.
+    /// Advances to the next row, and returns whether there is one.
     ///
     /// # Errors
-    /// Also for a row that is too long: its end is not known.
+    /// If reading fails, or if the row is too long, because its end is then unknown.
     pub(super) fn next(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<bool> {
         let Rows { text, parser, row, is_last, .. } = self;
         row.original.clear();
@@ -68,14 +67,14 @@ impl Rows {
                 _ => {}
             }
         }
-        // The line end before is read with the row.
+        // The parser consumes the preceding line breaks with the row.
         let blank = row.original.iter().take_while(|byte| matches!(byte, b'\r' | b'\n'));
         row.line = line + blank.filter(|&&byte| byte == b'\n').count() as u64;
         row.count = count;
         Ok(true)
     }
 
-    /// Whether the latest row ends with the text, inside of a quote: then it has swallowed all rows behind that quote.
+    /// Fails if the input ended inside a quote, which has then swallowed all later rows.
     pub(super) fn check_quotes(&self) -> io::Result<()> {
         let Some(at) = self.is_last.then(|| open_quote(&self.row.original, self.delimiter)).flatten() else {
             return Ok(());
@@ -87,7 +86,7 @@ impl Rows {
     }
 }
 
-/// Where a quote begins that has no end. A quote inside of a cell without one is part of the text, as in 5" pipe.
+/// Returns the offset of an unclosed quote. A quote inside an unquoted cell is literal, as in 5" pipe.
 fn open_quote(row: &[u8], delimiter: u8) -> Option<usize> {
     let (mut open, mut closed, mut before) = (None, None, delimiter);
     for (at, &byte) in row.iter().enumerate() {
@@ -105,7 +104,6 @@ fn open_quote(row: &[u8], delimiter: u8) -> Option<usize> {
 }
 
 impl Row {
-    /// What stands in the cells, in order.
     pub(super) fn cells(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         let mut start = 0;
         self.ends[..self.count].iter().map(move |&end| &self.content[std::mem::replace(&mut start, end)..end])
@@ -117,7 +115,7 @@ mod tests {
     use super::*;
     use std::io::Cursor;
 
-    /// How many rows are good, and what is wrong with the next.
+    /// Returns the number of valid rows, and the error in the next one.
     fn read(text: &str) -> (usize, Option<String>) {
         let mut rows = Rows::new(Text::new(Box::new(Cursor::new(text.as_bytes().to_vec()))), b',');
         let mut good = 0;

@@ -1,4 +1,4 @@
-//! Events on their way to the broker.
+//! Events that have been sent and have no receipt yet.
 
 use enroute_broker::{Mode, Receipt};
 use enroute_client::{Client, ClientError, Publication, Publisher};
@@ -6,16 +6,14 @@ use enroute_filter::Event;
 use std::collections::VecDeque;
 use std::future::pending;
 
-/// What may be on its way at a time.
 const EVENTS: usize = 1024;
 const BYTES: usize = 16 << 20;
 
-/// What has no receipt yet, in order. Each event is kept so that it can be published again.
+/// The events in flight, in order. Each is kept so that it can be resent.
 #[derive(Default)]
 pub(super) struct Sent {
-    /// What is promised of them.
     mode: Mode,
-    /// Numbers them, if the publisher has a name.
+    /// The idempotent producer, which assigns sequence numbers.
     publisher: Option<Publisher>,
     events: VecDeque<Sending>,
     bytes: usize,
@@ -28,7 +26,6 @@ struct Sending {
 }
 
 impl Sent {
-    /// Nothing yet.
     pub(super) fn promised(mode: Mode, publisher: Option<Publisher>) -> Sent {
         Sent { mode, publisher, ..Sent::default() }
     }
@@ -49,10 +46,7 @@ impl Sent {
         self.events.len() < EVENTS && self.bytes < BYTES
     }
 
-    /// Publishes the event of a line.
-    ///
-    /// # Errors
-    /// If the session is over.
+    /// Publishes the event of a line. Fails if the session has ended.
     pub(super) async fn publish(&mut self, client: &Client, line: u64, event: Event) -> Result<(), ClientError> {
         let receipt = match &mut self.publisher {
             Some(publisher) => publisher.publish_nowait(event.clone()).await?,
@@ -63,8 +57,7 @@ impl Sent {
         Ok(())
     }
 
-    /// What has become of the first, which is on its way no more. Cancelling the wait loses nothing; without anything on its way it is
-    /// endless.
+    /// Waits for the oldest event's receipt, and removes the event. Cancel safe. Never returns if nothing is in flight.
     pub(super) async fn first(&mut self) -> (u64, Event, Result<Receipt, ClientError>) {
         let Some(first) = self.events.front_mut() else { return pending().await };
         let (line, event, receipt) = (first.line, first.event.clone(), (&mut first.receipt).await);

@@ -1,5 +1,5 @@
-//! Tables as spreadsheets and databases write them: names first, then a row for each event. What a column holds is told by all of
-//! its cells: a postal code of 01234 among others makes text of them all.
+//! Converts a table with a header row to JSON records. A column's type is inferred from all of its cells: one postal
+//! code such as 01234 makes the whole column text.
 
 use super::numbers::{Decimal, Notation};
 use super::preamble::{declared_delimiter, title_hint};
@@ -11,37 +11,36 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 use std::io::{self, Cursor};
 
-/// What programs write into a cell that has no value. Among texts only the first two mean that.
+/// Common spellings of a missing value. In a text column, only the first two count as missing.
 const MISSING: [&str; 7] = ["", "\\N", "NA", "N/A", "NaN", "NULL", "None"];
 
-/// See the module's page.
 pub(super) struct Table {
     rows: Rows,
     columns: Vec<Column>,
     notation: Notation,
-    /// The latest row as JSON.
+    /// The current row as JSON.
     json: String,
-    /// What is to be said with the next row.
+    /// Warnings to report with the next row.
     warnings: Warnings,
 }
 
 struct Column {
-    /// Without one the column is left out.
+    /// A column with an empty name is dropped.
     name: String,
     kind: Kind,
-    /// How many cells have a value that is no text.
+    /// The number of numeric or boolean cells.
     typed: u64,
     texts: u64,
-    /// Whether something was said of its cells.
+    /// Whether a type mismatch has been reported.
     told: bool,
-    /// Whether it was said that a comma in them is taken for the decimal point.
+    /// Whether the guess of a decimal comma has been reported.
     told_comma: bool,
 }
 
-/// What the cells of a column are.
+/// The type of a column or cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// There is no value so far.
+    /// No value has been seen.
     Unknown,
     Bool,
     Number,
@@ -49,14 +48,14 @@ enum Kind {
 }
 
 impl Table {
-    /// The beginning of its header.
+    /// Returns the start of the header, for messages.
     pub(super) fn header(&self) -> String {
         let names: Vec<&str> = self.columns.iter().map(|column| &*column.name).collect();
         names.join(",").chars().take(60).collect()
     }
 
-    /// Begins with the header in `text`, whose first part is `head`. The whole is read beforehand to see what the columns hold; where
-    /// it cannot be read twice, that is said by the rows in `head`.
+    /// Starts reading `text`, of which `head` is a prefix. A file is scanned once beforehand to infer the column types.
+    /// For a pipe, they are inferred from the rows in `head`.
     pub(super) fn begin(
         source: &mut Source,
         head: Vec<u8>,
@@ -72,7 +71,7 @@ impl Table {
             }
             Ok::<_, Failure>(rows)
         };
-        // The last row may be cut.
+        // The last row of `head` may be incomplete.
         let length = head.iter().rposition(|&byte| byte == b'\n').map_or(head.len(), |end| end + 1);
         let first_rows = || -> Reader { Box::new(Cursor::new(head[..length].to_vec())) };
         let notation = match decimal {
@@ -87,14 +86,14 @@ impl Table {
         Ok(table)
     }
 
-    /// A table of these columns, whose rows begin with the header.
+    /// Skips the header in `rows`.
     fn of(mut rows: Rows, columns: Vec<Column>, notation: Notation, warnings: Warnings) -> Result<Table, Failure> {
         rows.next(&mut || ()).map_err(failed)?;
         rows.check_quotes().map_err(failed)?;
         Ok(Table { rows, columns, notation, json: String::new(), warnings })
     }
 
-    /// Looks whether the first row has names, each one once.
+    /// Checks that the header has unique column names.
     fn check_header(&mut self, head: &[u8]) -> Result<(), Failure> {
         let mut names = HashSet::new();
         for (number, column) in self.columns.iter().enumerate() {
@@ -128,7 +127,7 @@ impl Table {
             }
             self.rows.check_quotes()?;
             let written = self.write_json();
-            // Spreadsheets fill up with rows of empty cells.
+            // Skip the empty rows with which spreadsheets pad a table.
             if written.is_err() || self.json != "{}" {
                 break written;
             }
@@ -142,7 +141,7 @@ impl Table {
         }))
     }
 
-    /// Makes a JSON object of the latest row.
+    /// Converts the current row to a JSON object.
     fn write_json(&mut self) -> Result<(), String> {
         let (row, columns) = (&self.rows.row, &mut self.columns);
         self.json.clear();
@@ -166,7 +165,7 @@ impl Table {
 }
 
 impl Column {
-    /// A cell as JSON; `None` if it has no value.
+    /// Converts a cell to JSON, or returns `None` for a missing value.
     fn value<'c>(
         &mut self,
         cell: &'c str,
@@ -189,7 +188,7 @@ impl Column {
             }
         }
         match kind {
-            // What reads the JSON warns of it.
+            // The JSON reader warns about NaN.
             Kind::Unknown if self.kind == Kind::Number && cell.eq_ignore_ascii_case("NaN") => Some("NaN".into()),
             Kind::Unknown => None,
             Kind::Bool if kind == self.kind => Some(cell.to_ascii_lowercase().into()),
@@ -232,7 +231,7 @@ impl Kind {
         }
     }
 
-    /// What a column is that holds both.
+    /// Returns the type of a column that has cells of both types.
     fn and(self, other: Kind) -> Kind {
         match (self, other) {
             (Kind::Unknown, known) | (known, Kind::Unknown) => known,
@@ -242,7 +241,7 @@ impl Kind {
     }
 }
 
-/// Reads the header and then all other rows, to see what the columns hold; and what makes text of one that is none otherwise.
+/// Infers the column types from all rows. Warns of cells that turn a mostly numeric column into text.
 fn columns(mut rows: Rows, notation: Notation, is_whole: bool) -> io::Result<(Vec<Column>, Warnings)> {
     let (mut columns, mut warnings) = (Vec::new(), Vec::new());
     if rows.next(&mut || ())? {
@@ -283,10 +282,10 @@ fn is_integer(text: &str) -> bool {
     text.strip_prefix('-').unwrap_or(text).bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// A comma, if a number has one before its decimals, and none stands between the cells.
+/// Guesses a decimal comma if a cell uses one and the delimiter is a semicolon or a tab.
 fn guess_decimal(mut rows: Rows, delimiter: u8) -> io::Result<Decimal> {
     let shows = |cell: &str| {
-        // Where people write 1.5, they write 1,400 too; but semicolons they seldom use.
+        // 1,400 may have a thousands separator, but locales that write it so rarely delimit with semicolons.
         cell.split_once(',').is_some_and(|(_, decimals)| delimiter == b';' || decimals.len() != 3)
             && Notation::Guessed(Decimal::Comma).number(cell).is_some()
     };
@@ -311,8 +310,8 @@ mod tests {
     use super::*;
     use std::path::Path;
 
-    /// The objects and warnings of a table that comes through a pipe, of which only the first `head` bytes can be seen beforehand; each
-    /// behind its line.
+    /// Returns the records and warnings of a piped table, each prefixed with its line. Type inference sees only the
+    /// first `head` bytes.
     fn read(text: &str, delimiter: u8, head: usize) -> Result<(Vec<String>, Vec<String>), String> {
         let reader = |text: &str| -> Reader { Box::new(Cursor::new(text.as_bytes().to_vec())) };
         let mut source = Source::open(Some(Path::new("/dev/null"))).unwrap();
@@ -358,7 +357,8 @@ mod tests {
                 r#"3 "a" is "1,400", so the whole column is read as strings; --decimal point reads it as 1400; --decimal comma reads it as 1.400"#
             ]
         );
-        // Also where no cell is a plain number, and where a pipe shows the first one late.
+        // The warning also appears if no cell is a plain number, and if the first such cell of a pipe is beyond the
+        // head.
         let text = "a,b\n,x\n\"1,234.5\",y\n";
         for head in [7, text.len()] {
             let (_, warnings) = read(text, b',', head).unwrap();

@@ -1,44 +1,44 @@
-//! What has come of it all.
+//! The counters and the final summary of `pub`.
 
 use crate::output::tell;
 use crate::table::counted;
 use enroute_broker::{Mode, Receipt};
 use std::time::Duration;
 
-/// So many warnings are shown, and the rest counted.
+/// Further warnings are only counted.
 const WARNINGS: u64 = 10;
 
-/// See the module's page.
 #[derive(Default)]
 pub(super) struct Tally {
     pub(super) published: u64,
-    /// Sum over the events of the brokers they were sent to.
+    /// The total number of destination brokers over all events.
     destinations: u64,
-    /// Events that went out before all brokers had said what they want.
+    /// Events published before subscriptions were synchronized.
     incomplete: u64,
-    /// Errors that were reported: what is no event, and events that were refused.
+    /// Invalid records and refused events.
     pub(super) bad: u64,
-    /// Arrays left out, which are no attributes.
+    /// Dropped arrays, which cannot be attributes.
     pub(super) arrays: u64,
-    /// Other values left out, such as those that are too long.
+    /// Other dropped values, such as oversized ones.
     pub(super) left_out: u64,
-    /// Events published again since no receipt had come.
+    /// Events that were resent because their receipt was lost.
     pub(super) again: u64,
-    /// Values that were not taken as they were written.
+    /// Warnings about dropped or altered values.
     odd: u64,
-    /// Why there was nothing to publish, if so.
+    /// The reason why the input had no records, if it had none.
     pub(super) nothing: Option<String>,
 }
 
 impl Tally {
-    /// An event was published.
+    /// Counts a published event.
     pub(super) fn add(&mut self, receipt: &Receipt) {
         self.published += 1;
         self.destinations += u64::from(receipt.destinations);
         self.incomplete += u64::from(!receipt.complete);
     }
 
-    /// Warns of something odd, unless there was much of it already. Without a line it is about all events.
+    /// Prints a warning, up to [`MAX_WARNINGS`]. A warning without a line applies to the whole input, and is always
+    /// printed.
     pub(super) fn warn(&mut self, line: Option<u64>, message: &str) {
         let Some(line) = line else { return tell(format_args!("warning: {message}")) };
         self.odd += 1;

@@ -1,8 +1,8 @@
-//! Forms that are not read, known by their first bytes, and what makes something of them that is.
+//! Recognises unsupported formats by their magic bytes, and suggests a conversion.
 
 use crate::failure::Failure;
 
-/// First bytes, what they are of, and the cure.
+/// The magic bytes, description and hint of each format.
 const FORMS: [(&[u8], &str, &str); 10] = [
     (b"\x28\xb5\x2f\xfd", "compressed with zstd", "zstd -dc FILE | enroute pub -"),
     (b"\xfd7zXZ\0", "compressed with xz", "xz -dc FILE | enroute pub -"),
@@ -18,16 +18,16 @@ const FORMS: [(&[u8], &str, &str); 10] = [
 
 const SAVE_AS_CSV: &str = "save the sheet as CSV, which `enroute pub` reads";
 
-/// What stands in the first part of a zip archive that is a spreadsheet.
+/// Strings near the start of a zip archive that identify a spreadsheet.
 const SPREADSHEETS: [&[u8]; 3] = [b"[Content_Types].xml", b"xl/", b"opendocument.spreadsheet"];
 
-/// Why something that begins like this is not read; `None` if it is text.
+/// Returns the error for an input that starts with `head`, or `None` if it is text.
 pub(super) fn refusal(head: &[u8]) -> Option<Failure> {
     let holds = |part: &&[u8]| head.windows(part.len()).any(|window| window == *part);
     let known = FORMS.iter().find(|(magic, _, _)| head.starts_with(magic));
     let (what, cure) = match known {
         Some((b"PK\x03\x04", _, _)) if SPREADSHEETS.iter().any(holds) => ("a spreadsheet", SAVE_AS_CSV),
-        // Where the first file of a tar archive is described.
+        // The magic bytes of tar are in the first file's header.
         _ if head.get(257..262) == Some(b"ustar") => ("a tar archive", "tar -xOf FILE | enroute pub -"),
         Some((_, what, cure)) => (*what, *cure),
         None if head.contains(&0) => {

@@ -18,7 +18,6 @@ pub(crate) use tables::{client_address, durable_table};
 /// The most rows of each table without `--details`.
 const SUMMARY_ROWS: usize = 10;
 
-/// The options.
 #[derive(Args)]
 pub(crate) struct Options {
     #[command(flatten)]

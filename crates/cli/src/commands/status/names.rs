@@ -1,9 +1,9 @@
-//! What people call brokers.
+//! Display names of brokers.
 
 use enroute_client::NodeStatus;
 use std::collections::BTreeMap;
 
-/// The names of a broker and its neighbours, also of those that have gone, by their ids: of others only the id is known.
+/// The names of a broker and its current and past neighbours, by id. Other brokers are known only by id.
 pub(crate) struct Names<'a> {
     own: &'a str,
     names: BTreeMap<&'a str, &'a str>,
@@ -14,7 +14,7 @@ impl<'a> Names<'a> {
         let neighbours = status.link_queues.iter().map(|link| (&*link.neighbour, &*link.software));
         let past = status.past_neighbours.iter().map(|(id, software)| (&**id, &**software));
         let all = past.chain(neighbours).chain([(&*status.broker.id, &*status.software)]);
-        // A broker's name stands behind its software.
+        // The software string has the form "SOFTWARE on NAME".
         let named = all.filter_map(|(id, software)| Some((id, software.split_once(" on ")?.1)));
         Names { own: &status.broker.id, names: named.collect() }
     }
