@@ -2,8 +2,9 @@
 
 use crate::arguments;
 use crate::commands::run::DEFAULT_LISTEN;
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use crate::output::tell;
+use crate::runtime::{Interrupts, this_thread};
 use clap::Args;
 use enroute_broker::BrokerId;
 use enroute_client::{Builder, Client, ClientError, Keypair, Multiaddr, Notice, Subscribed};
@@ -66,6 +67,17 @@ impl BrokerOption {
         self.session(true).await
     }
 
+    /// Runs a short command: connects, runs `work` unless it is interrupted, and closes the session.
+    pub(crate) fn with_client(&self, work: impl AsyncFnOnce(&Client) -> Result<(), Failure>) -> Result<(), Failure> {
+        this_thread(async {
+            let mut interrupts = Interrupts::new()?;
+            let client = interrupts.cut_short(self.connect()).await?;
+            let result = interrupts.cut_short(work(&client)).await;
+            say_goodbye(&client).await;
+            result
+        })
+    }
+
     pub(crate) fn addresses(&self) -> &[Multiaddr] {
         &self.broker
     }
@@ -99,7 +111,7 @@ impl BrokerOption {
 }
 
 fn read_identity(dir: &Path) -> Result<Keypair, Failure> {
-    let keypair = read_keypair(dir).map_err(|error| Failure::new("cannot read the identity").because(&error))?;
+    let keypair = read_keypair(dir).context("cannot read the identity")?;
     keypair.ok_or_else(|| {
         let dir = dir.display();
         Failure::new(format!("there is no key in {dir}")).hint(format!("`enroute key --data-dir {dir}` creates one"))
@@ -139,7 +151,7 @@ pub(crate) async fn advertise_all(client: &Client, filters: Vec<Filter>) -> Resu
         (1u64..).zip(filters).map(|(name, filter)| async move { client.advertise(&name.to_string(), filter).await });
     let mut answers = pin!(stream::iter(asked).buffered(AT_ONCE));
     while let Some(answer) = answers.next().await {
-        let answer = answer.map_err(|error| Failure::new("cannot advertise").because(&error))?;
+        let answer = answer.context("cannot advertise")?;
         tell(progress("advertised", &answer, client.broker()));
     }
     Ok(())
@@ -173,8 +185,7 @@ pub(crate) async fn subscribe_all(client: &Client, filters: Vec<Filter>, placed:
 }
 
 /// Reports the progress of consecutive subscriptions, numbered from `first`. Equal lines are merged unless `are_few`.
-fn tell_placed(first: usize, told: &[String], are_few: bool, is_only: bool) {
-    let mut first = first;
+fn tell_placed(mut first: usize, told: &[String], are_few: bool, is_only: bool) {
     for same in told.chunk_by(|one, next| !are_few && one == next) {
         match same {
             [one] if is_only => tell(one),

@@ -121,6 +121,18 @@ impl Failure {
     }
 }
 
+/// Converts the error of a `Result` to a [`Failure`].
+pub(crate) trait Context<T> {
+    /// Uses `what` as the message, and the error as its cause.
+    fn context(self, what: impl Into<String>) -> Result<T, Failure>;
+}
+
+impl<T, E: Error> Context<T> for Result<T, E> {
+    fn context(self, what: impl Into<String>) -> Result<T, Failure> {
+        self.map_err(|error| Failure::new(what).because(&error))
+    }
+}
+
 impl Problem {
     fn render(&self) -> String {
         let mut text = format!("error: {}\n", self.what);

@@ -37,9 +37,9 @@ impl Parameters {
     pub(crate) fn parse_all(&self, texts: &[String]) -> Result<Vec<Filter>, Failure> {
         let filters = texts.iter().map(|text| self.parse(text)).collect::<Result<_, _>>()?;
         for text in texts {
-            self.explain(text)?.warnings.iter().filter(|it| it.kind.may_miss()).for_each(|warning| {
+            for warning in self.explain(text)?.warnings.iter().filter(|it| it.kind.may_miss()) {
                 tell(format_args!("warning: {}", warning.message));
-            });
+            }
         }
         Ok(filters)
     }

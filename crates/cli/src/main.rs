@@ -12,7 +12,6 @@ mod event_text;
 mod failure;
 mod filter_text;
 mod input;
-mod lines;
 mod logging;
 mod memory;
 mod output;

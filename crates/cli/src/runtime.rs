@@ -1,6 +1,6 @@
 //! The async runtimes and signal handling of commands.
 
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use std::future::Future;
 use std::io::{IsTerminal, stdin};
 use tokio::runtime::{Builder, Runtime};
@@ -16,7 +16,7 @@ pub(crate) fn this_thread(work: impl Future<Output = Result<(), Failure>>) -> Re
 }
 
 fn run(runtime: std::io::Result<Runtime>, work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    let runtime = runtime.map_err(|error| Failure::new("cannot start the async runtime").because(&error))?;
+    let runtime = runtime.context("cannot start the async runtime")?;
     let result = runtime.block_on(work);
     // Do not wait for blocking tasks, such as a DNS lookup.
     runtime.shutdown_background();

@@ -1,12 +1,11 @@
 //! `enroute access`: test and reload access rules.
 
 use super::config;
-use crate::connection::{BrokerOption, say_goodbye};
+use crate::connection::BrokerOption;
 use crate::event_text::EventOptions;
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use crate::filter_text;
-use crate::output::Output;
-use crate::runtime::{Interrupts, this_thread};
+use crate::output::{Output, print};
 use clap::{Args, Subcommand};
 use enroute_node::{Permit, Right, parse_who};
 use std::path::PathBuf;
@@ -47,17 +46,10 @@ pub(crate) struct Question {
 pub(crate) fn run(command: AccessCommand) -> Result<(), Failure> {
     match command {
         AccessCommand::Check(question) => check(&question),
-        AccessCommand::Reload { broker } => this_thread(async {
-            let mut interrupts = Interrupts::new()?;
-            let client = interrupts.cut_short(broker.connect()).await?;
-            let reloaded = interrupts.cut_short(async { Ok(client.reload_access().await) }).await?;
-            say_goodbye(&client).await;
-            let rules = reloaded.map_err(|error| {
-                Failure::new("the reload failed, and the broker keeps its previous rules").because(&error)
-            })?;
-            let mut output = Output::new();
-            output.line(format_args!("reloaded: {rules} access rules"))?;
-            output.flush()
+        AccessCommand::Reload { broker } => broker.with_client(async |client| {
+            let rules =
+                client.reload_access().await.context("the reload failed, and the broker keeps its previous rules")?;
+            print(format_args!("reloaded: {rules} access rules"))
         }),
     }
 }

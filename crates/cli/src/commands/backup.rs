@@ -1,6 +1,6 @@
 //! `enroute backup`: a consistent copy of a data directory.
 
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use crate::output::tell;
 use crate::table::counted;
 use clap::Args;
@@ -17,8 +17,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
-    let report = enroute_node::backup(&options.data_dir, &options.target);
-    let report = report.map_err(|error| Failure::new("no backup was made").because(&error))?;
+    let report = enroute_node::backup(&options.data_dir, &options.target).context("no backup was made")?;
     let (source, target) = (options.data_dir.display(), options.target.display());
     tell(format_args!("backed up {source} to {target}: {}", counted(report.entries, "log entry", "log entries")));
     Ok(())

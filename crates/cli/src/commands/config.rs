@@ -5,10 +5,10 @@ mod table;
 
 use super::run::DEFAULT_LISTEN;
 use super::{gateway, network};
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use crate::filter_text;
 use crate::input::Source;
-use crate::output::{Output, tell};
+use crate::output::{print, tell};
 use clap::Subcommand;
 use enroute_node::{AccessRules, NodeConfig, NodeError, PeerId, Settings, read_invitation, read_keypair};
 use serde::Deserialize;
@@ -32,7 +32,6 @@ pub(crate) enum ConfigCommand {
 }
 
 pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
-    let mut output = Output::new();
     match command {
         ConfigCommand::Check { file } => {
             let mut configuration = load(&file)?;
@@ -41,11 +40,10 @@ pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
             configuration.gateway.check()?;
             configuration.tell_data_dir();
             configuration.check_membership()?;
-            output.line(format_args!("{}: ok", file.display()))?;
+            print(format_args!("{}: ok", file.display()))
         }
-        ConfigCommand::Example => output.line(EXAMPLE.trim_end())?,
+        ConfigCommand::Example => print(EXAMPLE.trim_end()),
     }
-    output.flush()
 }
 
 /// The contents of a configuration file.
@@ -61,7 +59,9 @@ pub(crate) struct Configuration {
 
 impl Configuration {
     pub(crate) fn tell_doubts(&self) {
-        self.doubts.iter().for_each(|doubt| tell(format_args!("warning: {doubt}")));
+        for warning in &self.doubts {
+            tell(format_args!("warning: {warning}"));
+        }
     }
 
     /// Prints the absolute path of a relative data directory. Unlike other paths, it is not relative to the
@@ -186,8 +186,7 @@ pub(crate) fn load(file: &Path) -> Result<Configuration, Failure> {
 
 fn read(file: &Path) -> Result<String, Failure> {
     let mut text = String::new();
-    let read = Source::open(Some(file))?.text()?.read_to_string(&mut text);
-    read.map_err(|error| Failure::new(format!("cannot read {}", file.display())).because(&error))?;
+    Source::open(Some(file))?.text()?.read_to_string(&mut text).context(format!("cannot read {}", file.display()))?;
     Ok(text)
 }
 

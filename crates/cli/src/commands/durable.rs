@@ -8,7 +8,6 @@ use crate::connection::{BrokerOption, pending_brokers, say_goodbye};
 use crate::failure::Failure;
 use crate::filter_text::Parameters;
 use crate::output::{FullEvent, Output, tell};
-use crate::runtime::{Interrupts, this_thread};
 use crate::table::counted;
 use clap::{Args, Subcommand};
 use enroute_client::{
@@ -158,7 +157,7 @@ impl DeliveryOptions {
 pub(crate) fn run(command: DurableCommand) -> Result<(), Failure> {
     match command {
         DurableCommand::List { json, local, broker } => {
-            with_client(&broker, async |client| report::list(client, local, json).await)
+            broker.with_client(async |client| report::list(client, local, json).await)
         }
         DurableCommand::Create(options) => create(&options),
         DurableCommand::Show { target, json } => target.run(async |handle| {
@@ -185,7 +184,7 @@ pub(crate) fn run(command: DurableCommand) -> Result<(), Failure> {
             tell(format_args!("redelivering {} of '{}'", counted(events, "dead letter", "dead letters"), target.name));
             Ok(())
         }),
-        DurableCommand::Delete(target) => with_client(&target.broker, async |client| {
+        DurableCommand::Delete(target) => target.broker.with_client(async |client| {
             let deleted = match target.here {
                 true => open(client, &target.name, true).await?.delete().await,
                 false => client.delete_durable(&target.name).await,
@@ -286,7 +285,7 @@ fn tell_done(handle: &DurableHandle, done: &str, subscribed: &Subscribed) {
 impl Target {
     /// Runs an operation at the subscription's home.
     fn run(&self, operation: impl AsyncFnOnce(DurableHandle) -> Result<(), Failure>) -> Result<(), Failure> {
-        with_client(&self.broker, async |client| {
+        self.broker.with_client(async |client| {
             let handle = open(client, &self.name, self.here).await?;
             let home = handle.client().clone();
             let result = operation(handle).await;
@@ -298,16 +297,6 @@ impl Target {
     fn failed(&self, verb: &str, error: &ClientError) -> Failure {
         refused(format!("cannot {verb} '{}'", self.name), error, "--force")
     }
-}
-
-fn with_client(broker: &BrokerOption, work: impl AsyncFnOnce(&Client) -> Result<(), Failure>) -> Result<(), Failure> {
-    this_thread(async {
-        let mut interrupts = Interrupts::new()?;
-        let client = interrupts.cut_short(broker.connect()).await?;
-        let result = interrupts.cut_short(work(&client)).await;
-        say_goodbye(&client).await;
-        result
-    })
 }
 
 /// Finds the home of a subscription, or takes the connected broker if `here` is set.

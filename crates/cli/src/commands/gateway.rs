@@ -1,6 +1,6 @@
 //! The gateway's options, configuration and lifecycle in `enroute run`.
 
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use crate::output::tell;
 use clap::Args;
 use enroute_gateway::{Behalf, Gateway, GatewayConfig, parse_address, parse_mqtt_address};
@@ -61,9 +61,9 @@ impl Config {
         if self.gateway.http.is_none() && self.gateway.mqtt.is_none() {
             return Ok(());
         }
-        let warning = self.gateway.check_certificate();
-        let warning = warning.map_err(|error| Failure::new("cannot use the gateway's certificate").because(&error))?;
-        warning.iter().for_each(|warning| tell(format_args!("warning: {warning}")));
+        if let Some(warning) = self.gateway.check_certificate().context("cannot use the gateway's certificate")? {
+            tell(format_args!("warning: {warning}"));
+        }
         match self.listens().find(|(_, address)| self.gateway.is_open(*address)) {
             Some((name, address)) => Err(Failure::new(format!(
                 "`{name}` accepts remote connections on {address}, but the gateway has no users"
@@ -103,10 +103,8 @@ impl Config {
                 }
             }
         };
-        let gateway = Gateway::start(self.gateway, connect).await;
-        gateway
-            .map(|gateway| Running(Some((gateway, secure))))
-            .map_err(|error| Failure::new("cannot start the gateway").because(&error))
+        let gateway = Gateway::start(self.gateway, connect).await.context("cannot start the gateway")?;
+        Ok(Running(Some((gateway, secure))))
     }
 }
 
@@ -136,9 +134,8 @@ impl Running {
 
     /// Applies the settings that can change without a restart. On an error, nothing changes.
     pub(crate) fn reload(&self, config: &Config) -> Result<(), String> {
-        self.0
-            .as_ref()
-            .map_or(Ok(()), |(gateway, _)| gateway.reload(&config.gateway).map_err(|error| error.to_string()))
+        let Some((gateway, _)) = &self.0 else { return Ok(()) };
+        gateway.reload(&config.gateway).map_err(|error| error.to_string())
     }
 
     pub(crate) fn certificate_warning(&self) -> Option<String> {

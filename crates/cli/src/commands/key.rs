@@ -1,7 +1,7 @@
 //! `enroute key`: show, create or rotate the key in a data directory.
 
-use crate::failure::Failure;
-use crate::output::{Output, tell};
+use crate::failure::{Context, Failure};
+use crate::output::{print, tell};
 use clap::Args;
 use enroute_broker::BrokerId;
 use enroute_node::{DataDir, Keypair, read_keypair};
@@ -22,38 +22,31 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
-    let failed = |error| Failure::new("cannot read or create the key").because(&error);
     // Reading takes no lock, so it works while the broker runs.
-    let keypair = match read_keypair(&options.data_dir).map_err(failed)? {
+    let keypair = match read_keypair(&options.data_dir).context("cannot read or create the key")? {
         Some(old) if options.rotate => rotate(&options.data_dir, &old)?,
         Some(keypair) => keypair,
         None if options.rotate => {
             return Err(Failure::new(format!("there is no key to rotate in {}", options.data_dir.display())));
         }
         None => {
-            let keypair = DataDir::open(&options.data_dir).and_then(|dir| dir.keypair()).map_err(failed)?;
+            let keypair = super::network::own_key(&options.data_dir)?;
             tell(format_args!("created a new identity in {}", options.data_dir.display()));
             keypair
         }
     };
     let peer = keypair.public().to_peer_id().to_string();
     let id = BrokerId::of_peer(&peer).to_string();
-    let mut output = Output::new();
-    if options.json {
-        output.json(&json!({ "id": id, "peer": peer }))?;
-    } else {
-        output.line(format_args!("id {id}\npeer {peer}"))?;
-    }
-    output.flush()
+    if options.json { print(json!({ "id": id, "peer": peer })) } else { print(format_args!("id {id}\npeer {peer}")) }
 }
 
 /// Keeps the old key under another name, so that a rotation by mistake can be undone.
 fn rotate(dir: &Path, old: &Keypair) -> Result<Keypair, Failure> {
     const FAILED: &str = "cannot rotate the key";
-    let locked = DataDir::open(dir).map_err(|error| Failure::new(FAILED).because(&error))?;
+    let locked = DataDir::open(dir).context(FAILED)?;
     let old = old.public().to_peer_id();
     let retired = dir.join(format!("identity-{old}.key"));
-    std::fs::rename(dir.join("identity.key"), &retired).map_err(|error| Failure::new(FAILED).because(&error))?;
+    std::fs::rename(dir.join("identity.key"), &retired).context(FAILED)?;
     let new = locked.keypair().map_err(|error| {
         Failure::new(FAILED).because(&error).hint(format!("the old key is now in {}", retired.display()))
     })?;

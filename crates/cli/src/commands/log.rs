@@ -1,7 +1,7 @@
 //! `enroute log`: checks and repairs the log of a stopped broker.
 
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::output::print;
 use crate::table::counted;
 use clap::Subcommand;
 use enroute_broker::Position;
@@ -63,7 +63,7 @@ fn repair(data_dir: &Path) -> Result<(), Failure> {
         (false, false) => "repaired; the next start reports the lost entries to subscribers as a gap".to_owned(),
     });
     lines.extend(report.originals.map(|path| format!("the original segments are in {}", path.display())));
-    print(&lines.join("\n"))
+    print(lines.join("\n"))
 }
 
 fn describe(report: &LogReport) -> Vec<String> {
@@ -93,12 +93,6 @@ fn describe(report: &LogReport) -> Vec<String> {
     ];
     lines.extend(notes.iter().filter(|(applies, _)| *applies).map(|(_, note)| format!("note: {note}")));
     lines
-}
-
-fn print(text: &str) -> Result<(), Failure> {
-    let mut output = Output::new();
-    output.line(text)?;
-    output.flush()
 }
 
 fn failed(action: &str, error: &NodeError) -> Failure {

@@ -1,11 +1,10 @@
 //! `enroute network` and `enroute invite`: closed networks, which admit brokers by invitation.
 
 use crate::arguments;
-use crate::connection::{BrokerOption, say_goodbye};
-use crate::failure::Failure;
+use crate::connection::BrokerOption;
+use crate::failure::{Context, Failure};
 use crate::filter_text;
-use crate::output::{Output, tell};
-use crate::runtime::{Interrupts, this_thread};
+use crate::output::{Output, print, tell};
 use crate::table::printable;
 use clap::{Args, Subcommand, ValueEnum};
 use enroute_node::{
@@ -141,12 +140,8 @@ pub(crate) fn run(command: NetworkCommand) -> Result<(), Failure> {
 
 fn list_revocations(broker: &BrokerOption, as_json: bool, output: &mut Output) -> Result<(), Failure> {
     let mut revocations = Vec::new();
-    this_thread(async {
-        let mut interrupts = Interrupts::new()?;
-        let client = interrupts.cut_short(broker.connect()).await?;
-        let listed = interrupts.cut_short(async { Ok(client.revocations().await) }).await?;
-        say_goodbye(&client).await;
-        revocations = listed.map_err(|error| Failure::new("cannot list the revocations").because(&error))?;
+    broker.with_client(async |client| {
+        revocations = client.revocations().await.context("cannot list the revocations")?;
         Ok(())
     })?;
     if revocations.is_empty() && !as_json {
@@ -182,15 +177,12 @@ pub(crate) fn invite(options: &InviteOptions) -> Result<(), Failure> {
     let (publish, subscribe) = (publish?, subscribe?);
     let mut invitation = Invitation::new(&key, peer, role, now(), options.days);
     (invitation.team, invitation.publish, invitation.subscribe) = (options.team.clone(), publish, subscribe);
-    let mut output = Output::new();
-    output.line(invitation.sign(&key).map_err(Failure::new)?)?;
-    output.flush()
+    print(invitation.sign(&key).map_err(Failure::new)?)
 }
 
 impl NetworkKey {
     fn read(&self) -> Result<Keypair, Failure> {
-        let key =
-            read_keypair(&self.dir).map_err(|error| Failure::new("cannot read the network key").because(&error))?;
+        let key = read_keypair(&self.dir).context("cannot read the network key")?;
         key.ok_or_else(|| {
             Failure::new(format!("there is no network key in {}", self.dir.display()))
                 .hint("create one with `enroute network init`, or pass its directory to --network-key")
@@ -199,7 +191,7 @@ impl NetworkKey {
 }
 
 /// Returns the key in a directory, creating it if needed. Reading takes no lock, so a broker may be running there.
-fn own_key(dir: &Path) -> Result<Keypair, Failure> {
+pub(super) fn own_key(dir: &Path) -> Result<Keypair, Failure> {
     let failed = |error| Failure::new("cannot read or create the key").because(&error);
     match read_keypair(dir).map_err(failed)? {
         Some(key) => Ok(key),

@@ -1,8 +1,8 @@
 //! `enroute completions`, `enroute man` and `enroute version`.
 
 use crate::arguments::Arguments;
-use crate::failure::Failure;
-use crate::output::Output;
+use crate::failure::{Context, Failure};
+use crate::output::print;
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 use std::path::PathBuf;
@@ -25,20 +25,16 @@ pub(crate) struct Manual {
 pub(crate) fn completions(options: &Completions) -> Result<(), Failure> {
     let mut script = Vec::new();
     clap_complete::generate(options.shell, &mut Arguments::command(), "enroute", &mut script);
-    let mut output = Output::new();
-    output.line(String::from_utf8_lossy(&script).trim_end())?;
-    output.flush()
+    print(String::from_utf8_lossy(&script).trim_end())
 }
 
 pub(crate) fn version() -> Result<(), Failure> {
-    let mut output = Output::new();
-    output.line(Arguments::command().render_version().trim_end())?;
-    output.flush()
+    print(Arguments::command().render_version().trim_end())
 }
 
 pub(crate) fn manual(options: &Manual) -> Result<(), Failure> {
     let name = options.directory.display();
     std::fs::create_dir_all(&options.directory)
         .and_then(|()| clap_mangen::generate_to(Arguments::command(), &options.directory))
-        .map_err(|error| Failure::new(format!("cannot write man pages into {name}")).because(&error))
+        .context(format!("cannot write man pages into {name}"))
 }

@@ -2,7 +2,7 @@
 
 use crate::arguments;
 use crate::connection::{BrokerOption, say_goodbye};
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use crate::output::{Output, tell};
 use crate::runtime::{Interrupts, this_thread};
 use clap::{Args, Subcommand};
@@ -82,8 +82,7 @@ async fn run_at(client: &Client, command: &ProducerCommand, id: &str) -> Result<
             output.line(format_args!("id      {id}\nbroker  {broker}\nevents  {events}\ndigest  {digest}"))?;
         }
         ProducerCommand::Delete { .. } => {
-            let deleted = client.delete_producer(id).await;
-            deleted.map_err(|error| Failure::new(format!("cannot delete the producer id '{id}'")).because(&error))?;
+            client.delete_producer(id).await.context(format!("cannot delete the producer id '{id}'"))?;
             tell(format_args!("deleted the producer id '{id}' at broker {broker}"));
         }
     }

@@ -226,7 +226,9 @@ impl Publisher {
         match item {
             Item::Event { event, .. } if self.skipped.has_more() => self.skipped.skip(&event).map(|()| true),
             Item::Event { line, event, arrays, left_out } => {
-                self.pace.as_mut().map(Pace::advance);
+                if let Some(pace) = &mut self.pace {
+                    pace.advance();
+                }
                 self.tally.arrays += arrays;
                 self.tally.left_out += left_out;
                 self.sent.publish(&self.client, line, event).await.map_err(|error| lost(&error))?;
@@ -259,7 +261,9 @@ impl Publisher {
                     tell(format_args!("warning: the broker stored later records, so a rerun will skip line {refused}"));
                 }
                 self.tally.add(&receipt);
-                self.progress.iter().for_each(Progress::advance);
+                if let Some(progress) = &self.progress {
+                    progress.advance();
+                }
                 self.patience.renew();
                 Ok(true)
             }

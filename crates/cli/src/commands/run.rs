@@ -5,7 +5,7 @@ mod reload;
 use super::config::{self, Configuration};
 use super::gateway;
 use crate::arguments;
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use crate::output::{Output, tell};
 use crate::runtime::{Hangups, Interrupts, multi_thread};
 use clap::Args;
@@ -70,7 +70,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         let Configuration { node: config, settings, gateway, access, .. } = configuration(options, from_file)?;
         let mut interrupts = Interrupts::new()?;
         let node = reloader.install(Node::builder().config(config).settings(settings), access).start().await;
-        let node = Arc::new(node.map_err(|error| Failure::new("cannot start the broker").because(&error))?);
+        let node = Arc::new(node.context("cannot start the broker")?);
         #[cfg(target_os = "linux")]
         tokio::spawn(crate::memory::put_off_huge_pages(Arc::clone(&node)));
         let gateway = Arc::new(gateway.start(&node).await?);
@@ -99,14 +99,13 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
 }
 
 /// Lets the command line override the configuration file.
-fn configuration(options: Options, from_file: Configuration) -> Result<Configuration, Failure> {
-    let Configuration { node: mut config, mut settings, gateway, access, doubts } = from_file;
+fn configuration(options: Options, mut from_file: Configuration) -> Result<Configuration, Failure> {
+    let Configuration { node: config, settings, .. } = &mut from_file;
     if !options.listen.is_empty() {
         config.listen = options.listen;
     }
     if config.listen.is_empty() {
-        let default =
-            DEFAULT_LISTEN.parse().map_err(|error| Failure::new("invalid default address").because(&error))?;
+        let default = DEFAULT_LISTEN.parse().context("invalid default address")?;
         config.listen.push(default);
     }
     // Either option also overrides the file's choice between core and leaf.
@@ -123,11 +122,11 @@ fn configuration(options: Options, from_file: Configuration) -> Result<Configura
     if !options.allow.is_empty() {
         config.allow = options.allow;
     }
-    config.data_dir = options.data_dir.or(config.data_dir);
-    settings.name = options.name.or(settings.name);
-    settings.invitation = options.invitation.or(settings.invitation);
-    options.membership.apply(&mut settings);
-    Ok(Configuration { node: config, settings, gateway: gateway.with(&options.gateway), access, doubts })
+    config.data_dir = options.data_dir.or(config.data_dir.take());
+    settings.name = options.name.or(settings.name.take());
+    settings.invitation = options.invitation.or(settings.invitation.take());
+    options.membership.apply(settings);
+    Ok(Configuration { gateway: from_file.gateway.with(&options.gateway), ..from_file })
 }
 
 /// Prints the broker's identity and addresses for users and scripts. A blocked or closed standard output must not stop

@@ -1,7 +1,7 @@
 //! `enroute token`: creates a gateway user.
 
 use crate::failure::Failure;
-use crate::output::{Output, tell};
+use crate::output::{print, tell};
 use clap::Args;
 use enroute_gateway::{TokenHash, new_token};
 
@@ -15,8 +15,6 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let token = new_token();
     tell(format_args!("Token for {} (it is shown only once): {token}", options.name));
-    let mut output = Output::new();
     let name = toml::Value::from(options.name.as_str());
-    output.line(format_args!("\n[[gateway.users]]\nname = {name}\ntoken = \"{}\"", TokenHash::of(&token)))?;
-    output.flush()
+    print(format_args!("\n[[gateway.users]]\nname = {name}\ntoken = \"{}\"", TokenHash::of(&token)))
 }

@@ -1,11 +1,10 @@
 //! `enroute trace`: shows which subscriptions and brokers would receive an event, and why the others would not.
 
 use super::status::Names;
-use crate::connection::{BrokerOption, say_goodbye};
+use crate::connection::BrokerOption;
 use crate::event_text::{EventOptions, warn_of_timestamp_arithmetic};
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::runtime::{Interrupts, this_thread};
 use crate::table::{Table, count, counted};
 use clap::Args;
 use enroute_client::{BrokerTrace, Client, NodeStatus, SubscriptionTrace, Trace, Verdict};
@@ -27,13 +26,7 @@ pub(crate) struct Options {
 
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let event = options.reading.read(&options.event)?;
-    this_thread(async {
-        let mut interrupts = Interrupts::new()?;
-        let client = interrupts.cut_short(options.broker.connect()).await?;
-        let result = interrupts.cut_short(print(&client, event, options.json)).await;
-        say_goodbye(&client).await;
-        result
-    })
+    options.broker.with_client(async |client| print(client, event, options.json).await)
 }
 
 async fn print(client: &Client, event: Event, json: bool) -> Result<(), Failure> {
@@ -67,12 +60,16 @@ fn render(trace: &Trace, status: &NodeStatus) -> String {
     let mut sections = vec![summary(trace)];
     if !wanting.is_empty() {
         let mut table = Table::new(&["matches", "route", "filter"]);
-        wanting.into_iter().for_each(|(who, way, verdict)| table.row([who, way, filter(verdict)]));
+        for (who, way, verdict) in wanting {
+            table.row([who, way, filter(verdict)]);
+        }
         sections.push(table.to_string());
     }
     if !others.is_empty() {
         let mut table = Table::new(&["does not match", "route", "failed condition", "filter"]);
-        others.into_iter().for_each(|(who, way, verdict)| table.row([who, way, fails(verdict), filter(verdict)]));
+        for (who, way, verdict) in others {
+            table.row([who, way, fails(verdict), filter(verdict)]);
+        }
         sections.push(table.to_string());
     }
     sections.join("\n\n")

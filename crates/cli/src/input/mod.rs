@@ -1,8 +1,10 @@
 //! Reads a file or pipe as UTF-8 text: decompresses gzip, decodes UTF-16 and strips a byte-order mark.
 
 mod gunzip;
+mod lines;
 mod text;
 
+pub(crate) use lines::Lines;
 pub(crate) use text::Text;
 
 use crate::failure::Failure;
@@ -20,6 +22,7 @@ pub(crate) const LONGEST: usize = 16 << 20;
 pub(crate) const NOT_UTF8: &str =
     "the line is not UTF-8; if a Windows program wrote it, convert it with `iconv -f WINDOWS-1252 -t UTF-8 FILE`";
 
+const BUFFER_BYTES: usize = 64 << 10;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// The most bytes that format detection reads.

@@ -1,10 +1,8 @@
 //! A buffered reader that tracks its line and column.
 
-use super::Reader;
+use super::{BUFFER_BYTES, Reader};
 use memchr::{memchr_iter, memrchr};
 use std::io::{self, BufRead, BufReader};
-
-const BUFFER: usize = 64 << 10;
 
 pub(crate) struct Text {
     reader: BufReader<Reader>,
@@ -18,7 +16,7 @@ pub(crate) struct Text {
 
 impl Text {
     pub(crate) fn new(reader: Reader) -> Text {
-        Text { reader: BufReader::with_capacity(BUFFER, reader), line: 1, column: 0, is_line_start: true }
+        Text { reader: BufReader::with_capacity(BUFFER_BYTES, reader), line: 1, column: 0, is_line_start: true }
     }
 
     /// Returns the buffered input, which is empty only at the end. Calls `before_wait` before it may block.

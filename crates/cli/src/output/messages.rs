@@ -6,10 +6,11 @@
 use super::patient::Patient;
 use super::queue::Queue;
 use super::visible::visible;
+use parking_lot::Mutex;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::Duration;
 
@@ -80,7 +81,7 @@ impl Messages {
     }
 
     fn put(&self, lines: &str) {
-        let progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let progress = self.progress.lock();
         let put = if progress.is_empty() {
             self.queue.put(lines.as_bytes())
         } else {
@@ -93,7 +94,7 @@ impl Messages {
 
     fn show_progress(&self, text: &str) {
         if self.terminal {
-            let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut progress = self.progress.lock();
             // A dropped update is superseded by the next one.
             let _ = self.queue.put(format!("{CLEAR}{text}").as_bytes());
             text.clone_into(&mut progress);

@@ -69,6 +69,13 @@ impl Output {
     }
 }
 
+/// Prints one line to standard output and flushes it.
+pub(crate) fn print(line: impl Display) -> Result<(), Failure> {
+    let mut output = Output::new();
+    output.line(line)?;
+    output.flush()
+}
+
 /// The log's writer for standard error; see [`messages`].
 pub(crate) struct Log;
 

@@ -3,7 +3,7 @@
 use super::patient::Patient;
 use super::queue::Queue;
 use super::visible::visible;
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use serde::Serialize;
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ impl Printer {
         let taker = Arc::clone(&queue);
         // The thread is not joined, because its reader may never resume.
         let spawned = thread::Builder::new().name("printer".to_owned()).spawn(move || write(&taker));
-        spawned.map_err(|error| Failure::new("cannot start a thread").because(&error))?;
+        spawned.context("cannot start a thread")?;
         Ok(Printer { queue, buffer: Vec::new(), terminal: io::stdout().is_terminal() })
     }
 

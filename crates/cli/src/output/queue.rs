@@ -1,8 +1,8 @@
 //! A bounded byte queue in front of a stream whose reader may be slow or gone. Producers append without blocking, and
 //! the stream's writer thread takes all queued bytes at once.
 
+use parking_lot::{Condvar, Mutex};
 use std::io;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -32,7 +32,7 @@ impl Queue {
 
     /// Appends the bytes unless the queue is full, and returns whether it did.
     pub(super) fn put(&self, bytes: &[u8]) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let has_room = self.has_room(&state);
         if has_room {
             state.waiting.extend_from_slice(bytes);
@@ -64,8 +64,8 @@ impl Queue {
 
     /// Blocks until bytes are queued, and takes them all. Called by the writer thread.
     pub(super) fn take(&self) -> Vec<u8> {
-        let state = self.changed.wait_while(self.lock(), |state| state.waiting.is_empty());
-        let mut state = state.unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
+        self.changed.wait_while(&mut state, |state| state.waiting.is_empty());
         let taken = std::mem::take(&mut state.waiting);
         state.writing = true;
         drop(state);
@@ -75,7 +75,7 @@ impl Queue {
 
     /// Reports the result of writing the bytes from [`Queue::take`].
     pub(super) fn done(&self, failure: Option<io::Error>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.writing = false;
         state.failed = failure;
         drop(state);
@@ -87,9 +87,7 @@ impl Queue {
     }
 
     fn wait(&self, patience: Duration, until: impl Fn(&State) -> bool) -> bool {
-        let waited = self.changed.wait_timeout_while(self.lock(), patience, |state| !until(state));
-        let (_state, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
-        !timeout.timed_out()
+        !self.changed.wait_while_for(&mut self.state.lock(), patience, |state| !until(state)).timed_out()
     }
 
     async fn wait_as_task(&self, until: impl Fn(&State) -> bool) -> io::Result<()> {
@@ -97,7 +95,7 @@ impl Queue {
             // Register before checking, so that no notification is missed.
             let emptied = self.emptied.notified();
             {
-                let state = self.lock();
+                let state = self.state.lock();
                 if let Some(error) = &state.failed {
                     return Err(io::Error::new(error.kind(), error.to_string()));
                 }
@@ -112,10 +110,6 @@ impl Queue {
     fn tell_others(&self) {
         self.changed.notify_all();
         self.emptied.notify_waiters();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,10 +1,7 @@
 //! Closed networks, set up with the manual's commands.
 
-use crate::files::Scratch;
 use crate::manual::{blocks, page};
-use crate::mesh::{status, until};
-use crate::network::Broker;
-use crate::program::{Ended, Running, enroute, run};
+use crate::support::{Broker, Ended, Running, Scratch, enroute, run, until};
 use serde_json::Value;
 use std::process::Command;
 
@@ -22,17 +19,11 @@ impl Closed {
     }
 
     fn run(&self, line: &str) -> Ended {
-        let mut running = Running::of(self.shell(line));
-        running.read_output();
-        running.read_messages();
-        running.end()
+        Running::of(self.shell(line)).read_all().end()
     }
 
     fn broker(&self, line: &str) -> Broker {
-        let mut running = Running::of(self.shell(line));
-        running.read_output();
-        running.read_messages();
-        Broker::of(running)
+        Broker::of(Running::of(self.shell(line)).read_all())
     }
 }
 
@@ -58,7 +49,7 @@ fn four_commands_make_a_closed_network_of_three_brokers() {
             let brokers = status["broker"]["brokers"].as_array();
             brokers.map_or(0, |brokers| brokers.iter().filter(|broker| broker["reachable"] == true).count())
         };
-        until("three brokers", || status(broker), |status| reached(status) == 3);
+        until("three brokers", || broker.status(), |status| reached(status) == 3);
     }
     let mut subscriber = Running::start(&["sub", "--broker", &others[0].address, "n = 1", "--count", "1"]);
     subscriber.told_subscribed();
@@ -67,12 +58,12 @@ fn four_commands_make_a_closed_network_of_three_brokers() {
     let mut stranger = stranger.running;
     let refused = stranger.told("has no invitation");
     assert!(refused.contains("enroute invite --peer") && refused.contains("--invitation"), "{refused}");
-    assert_eq!(run(&["pub", "--broker", &others[1].address], "{\"n\":1}").code, Some(0));
+    others[1].run(&["pub"], "{\"n\":1}").succeeds();
     assert_eq!(subscriber.line(), "{\"n\":1}");
 
     let peer = others[1].address.rsplit('/').next().unwrap();
     let revoked = closed.run(&format!("enroute network revoke --peer {peer}"));
-    assert_eq!(run(&["pub", "--broker", &others[0].address], &revoked.stdout).code, Some(0));
+    others[0].run(&["pub"], &revoked.stdout).succeeds();
     let [mut second, mut third] = others.map(|broker| broker.running);
     second.told("has revoked");
     third.told("is revoked");
@@ -85,14 +76,13 @@ fn a_client_that_is_put_out_gets_nothing_more() {
     let broker =
         closed.broker("enroute run --data-dir a --listen 127.0.0.1:0 --invitation \"$(enroute invite --data-dir a)\"");
     let invitation = closed.run("enroute invite --role client --data-dir c").stdout;
-    let peer = closed.run("enroute key --data-dir c --json").stdout;
-    let peer: Value = serde_json::from_str(&peer).unwrap();
+    let peer = closed.run("enroute key --data-dir c --json").json();
     let directory = closed.0.path("c");
     let identity = ["--identity", &directory, "--invitation", invitation.trim()];
     let mut subscriber = Running::start(&[&["sub", "--broker", &broker.address, "n = 1"], &identity[..]].concat());
     subscriber.told_subscribed();
     let revoked = closed.run(&format!("enroute network revoke --peer {}", peer["peer"].as_str().unwrap()));
-    assert_eq!(run(&["pub", "--broker", &broker.address], &revoked.stdout).code, Some(0));
+    broker.run(&["pub"], &revoked.stdout).succeeds();
     subscriber.told("is revoked");
     let mut without = Running::start(&["sub", "--broker", &broker.address, "n = 1", "--identity", &directory]);
     without.told("is revoked");
@@ -104,10 +94,8 @@ fn an_invitation_is_for_one_broker_and_one_network() {
     assert!(closed.run("enroute invite --data-dir a").stderr.contains("enroute network init"));
     closed.run("enroute network init");
     let line = closed.run("enroute invite --data-dir a").stdout;
-    let other = run(&["run", "--listen", "127.0.0.1:0", "--invitation", line.trim()], "");
-    assert!(other.code == Some(1) && other.stderr.contains("enroute invite --peer"), "{other:?}");
-    let cut = run(&["run", "--listen", "127.0.0.1:0", "--invitation", &line[..100]], "");
-    assert!(cut.code == Some(1) && cut.stderr.contains("incomplete"), "{cut:?}");
+    run(&["run", "--listen", "127.0.0.1:0", "--invitation", line.trim()], "").fails("enroute invite --peer");
+    run(&["run", "--listen", "127.0.0.1:0", "--invitation", &line[..100]], "").fails("incomplete");
 }
 
 #[test]
@@ -125,11 +113,10 @@ fn an_invitation_may_be_for_a_part_of_all_events() {
     let line = blocks(&page, "sh").into_iter().find(|it| it.contains("--publish")).expect("the manual shows it").trim();
     let broker =
         closed.broker(&format!("enroute run --data-dir north --listen 127.0.0.1:0 --invitation \"$({line})\""));
-    let publish = |event: &str| run(&["pub", "--broker", &broker.address], event);
+    let publish = |event: &str| broker.run(&["pub"], event);
     assert_eq!(publish("{\"site\":\"north\"}").code, Some(0));
-    let refused = publish("{\"site\":\"south\"}");
-    assert!(refused.code == Some(1) && refused.stderr.contains("only what matches: site = 'north'"), "{refused:?}");
-    let refused = run(&["sub", "--broker", &broker.address, "site = 'north'"], "");
+    publish("{\"site\":\"south\"}").fails("only what matches: site = 'north'");
+    let refused = broker.run(&["sub", "site = 'north'"], "");
     assert!(refused.stderr.contains("kind = 'command' AND site = 'north'"), "{refused:?}");
 }
 
@@ -139,8 +126,7 @@ fn a_rotated_key_gets_a_new_invitation_and_the_old_one_is_revoked() {
     const START: &str = "enroute run --data-dir a --listen 127.0.0.1:0 --invitation \"$(enroute invite --data-dir a)\"";
     let closed = Closed(Scratch::new("rotated"));
     let peer = |options: &str| {
-        let printed = closed.run(&format!("enroute key --json --data-dir a {options}")).stdout;
-        serde_json::from_str::<Value>(&printed).unwrap()["peer"].as_str().unwrap().to_owned()
+        closed.run(&format!("enroute key --json --data-dir a {options}")).json()["peer"].as_str().unwrap().to_owned()
     };
     closed.run("enroute network init");
     assert_eq!(closed.run("enroute key --data-dir a --rotate").code, Some(1), "there is no key yet");
@@ -150,9 +136,9 @@ fn a_rotated_key_gets_a_new_invitation_and_the_old_one_is_revoked() {
     let broker = closed.broker(START);
     assert_eq!(closed.run("enroute key --data-dir a --rotate").code, Some(1), "the broker is running");
     let revocation = closed.run(&format!("enroute network revoke --peer {old}")).stdout;
-    assert_eq!(run(&["pub", "--broker", &broker.address], &revocation).code, Some(0));
+    broker.run(&["pub"], &revocation).succeeds();
     let list = || {
-        let listed = run(&["network", "revocations", "--json", "--broker", &broker.address], "").stdout;
+        let listed = broker.run(&["network", "revocations", "--json"], "").stdout;
         serde_json::from_str::<Value>(&listed).unwrap_or_default()
     };
     until("the revocation", list, |listed| listed["peer"] == old.as_str());

@@ -1,34 +1,20 @@
 //! `enroute durable`, and the ways in which `enroute sub` attaches, resumes and exits.
 
-use crate::files::Scratch;
-use crate::network::Broker;
-use crate::program::{Ended, Running, run};
+use crate::support::{Broker, Running, Scratch, lines, run};
 use serde_json::Value;
 use std::ops::RangeInclusive;
 
-fn lines(numbers: RangeInclusive<u32>) -> String {
-    numbers.map(|n| format!("{{\"n\":{n}}}\n")).collect()
-}
-
-fn at(broker: &Broker, arguments: &[&str]) -> Ended {
-    run(&[arguments, &["--broker", &broker.address]].concat(), "")
-}
-
 /// Runs a command that must succeed, and returns its output.
 fn ok(broker: &Broker, arguments: &[&str]) -> String {
-    let ended = at(broker, arguments);
-    assert_eq!(ended.code, Some(0), "{arguments:?}: {}", ended.stderr);
-    ended.stdout
+    broker.run(arguments, "").succeeds().stdout
 }
 
 fn fails(broker: &Broker, arguments: &[&str], message: &str) {
-    let ended = at(broker, arguments);
-    assert!(ended.code == Some(1) && ended.stderr.contains(message), "{arguments:?}: {ended:?}");
+    broker.run(arguments, "").fails(message);
 }
 
 fn store(broker: &Broker, numbers: RangeInclusive<u32>) {
-    let published = run(&["pub", "--durable", "--broker", &broker.address], lines(numbers));
-    assert_eq!(published.code, Some(0), "{}", published.stderr);
+    broker.run(&["pub", "--durable"], lines(numbers)).succeeds();
 }
 
 fn show(broker: &Broker, name: &str) -> Value {
@@ -66,7 +52,7 @@ fn a_subscription_is_managed_from_any_broker() {
     assert_eq!(ok(&other, &[&drain[..], &["n > 9", "--force-filter"]].concat()), lines(10..=10));
 
     ok(&other, &["durable", "create", "all", "n > 0", "--here"]);
-    let listed = at(&other, &["durable", "list"]);
+    let listed = other.run(&["durable", "list"], "");
     assert!(listed.stdout.contains(&home.id) && listed.stderr.contains("'all' has 2 homes"), "{listed:?}");
     ok(&other, &["durable", "delete", "all", "--here"]);
     ok(&other, &["durable", "delete", "all"]);
@@ -141,7 +127,7 @@ fn a_hanging_program_is_killed_with_its_children_and_later_events_are_handled() 
     // A surviving child would hold standard output open, and the run would never end.
     let program = r#"read event; case $event in *1*) tail -f /dev/null & wait;; *) echo "$event";; esac"#;
     let limits = ["--max-in-flight", "1", "--ack-wait", "2s", "--count", "2"];
-    let ended = at(&broker, &[&["sub", "--durable", "jobs", "--shared", "--exec", program], &limits[..]].concat());
+    let ended = broker.run(&[&["sub", "--durable", "jobs", "--shared", "--exec", program], &limits[..]].concat(), "");
     assert!(ended.stderr.contains("killed after the ack timeout"), "{}", ended.stderr);
     assert_eq!((ended.code, ended.stdout), (Some(1), lines(2..=2)));
 }
@@ -151,8 +137,7 @@ fn fail_on_gap_ends_a_plain_subscription_with_its_connection() {
     let broker = Broker::start(&[]);
     let subscriber = broker.subscriber(&["TRUE", "--fail-on-gap"]);
     broker.running.kill();
-    let ended = subscriber.end();
-    assert!(ended.code == Some(1) && ended.stderr.contains("events may be missing"), "{ended:?}");
+    subscriber.end().fails("events may be missing");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! `enroute demo`.
 
-use crate::program::run;
+use crate::support::run;
 
 #[test]
 fn every_subscriber_gets_exactly_what_it_asked_for() {

@@ -1,13 +1,6 @@
 //! Durable events across killed processes.
 
-use crate::files::Scratch;
-use crate::network::Broker;
-use crate::program::run;
-
-/// Lines of JSON with these numbers.
-fn lines(numbers: std::ops::RangeInclusive<u32>) -> String {
-    numbers.map(|n| format!("{{\"n\":{n}}}\n")).collect()
-}
+use crate::support::{Broker, Scratch, lines, run};
 
 #[test]
 fn a_durable_subscription_lacks_nothing_though_both_brokers_are_killed() {
@@ -17,13 +10,14 @@ fn a_durable_subscription_lacks_nothing_though_both_brokers_are_killed() {
     let publishers = Broker::start(&["--data-dir", &here, "--peer", &subscribers.address]);
     let mut subscriber = subscribers.subscriber(&["--durable", "all", "n > 0", "--count", "3"]);
     let publish = |broker: &Broker, input: String| {
-        let published = run(&["pub", "--broker", &broker.address, "--durable", "--as", "import"], input);
-        assert_eq!(published.code, Some(0), "{}", published.stderr);
+        let published = broker.run(&["pub", "--durable", "--as", "import"], input).succeeds();
         published.stderr
     };
     publish(&publishers, lines(1..=10));
-    (1..=3).for_each(|n| assert_eq!(subscriber.line(), format!("{{\"n\":{n}}}")));
-    assert_eq!(subscriber.end().code, Some(0));
+    for n in 1..=3 {
+        assert_eq!(subscriber.line(), format!("{{\"n\":{n}}}"));
+    }
+    subscriber.end().succeeds();
 
     let [subscribers_at, publishers_at] = [&subscribers, &publishers].map(|it| it.plain_address().to_owned());
     subscribers.running.kill();
@@ -57,7 +51,7 @@ fn those_who_share_a_durable_subscription_get_each_event_once() {
         broker.subscriber(&["--durable", "all", "--shared", "--at-once", "2", "n > 0", "--count", count])
     };
     let (one, other) = (take(&broker, "40"), take(&broker, "60"));
-    assert_eq!(run(&["pub", "--broker", &broker.address, "--durable"], lines(1..=100)).code, Some(0));
+    broker.run(&["pub", "--durable"], lines(1..=100)).succeeds();
     let (one, other) = (one.end(), other.end());
     assert_eq!((one.code, other.code), (Some(0), Some(0)), "{} {}", one.stderr, other.stderr);
     let mut all: Vec<String> = one.stdout.lines().chain(other.stdout.lines()).map(|line| format!("{line}\n")).collect();
@@ -66,7 +60,7 @@ fn those_who_share_a_durable_subscription_get_each_event_once() {
     let address = broker.plain_address().to_owned();
     broker.running.kill();
     let broker = Broker::start_at(&address, &["--data-dir", &data]);
-    assert_eq!(run(&["pub", "--broker", &broker.address, "--durable"], lines(101..=101)).code, Some(0));
+    broker.run(&["pub", "--durable"], lines(101..=101)).succeeds();
     assert_eq!(take(&broker, "1").end().stdout, lines(101..=101));
 }
 
@@ -78,9 +72,8 @@ fn a_program_handles_events_and_those_that_it_fails_come_again() {
     let program = format!("mkdir '{}' 2>&- && {{ echo not yet >&2; exit 1; }}; cat", scratch.path("tried"));
     let wanted = ["--durable", "all", "--shared", "--at-once", "1", "--handle", &program, "n > 0", "--count", "4"];
     let worker = broker.subscriber(&wanted);
-    assert_eq!(run(&["pub", "--broker", &broker.address, "--durable"], lines(1..=3)).code, Some(0));
-    let worker = worker.end();
-    assert_eq!(worker.code, Some(0), "{}", worker.stderr);
+    broker.run(&["pub", "--durable"], lines(1..=3)).succeeds();
+    let worker = worker.end().succeeds();
     assert!(worker.stderr.contains("has failed: not yet"), "{}", worker.stderr);
     let mut all: Vec<&str> = worker.stdout.lines().collect();
     all.sort_unstable();
@@ -94,7 +87,7 @@ fn who_asks_another_broker_for_a_durable_subscription_is_sent_on() {
     let other = Broker::start(&["--peer", &home.address]);
     let near = home.subscriber(&["--durable", "all", "--shared", "--at-once", "1", "n > 0", "--count", "50"]);
     let far = other.subscriber(&["--durable", "all", "--shared", "--at-once", "1", "n > 0", "--count", "50"]);
-    assert_eq!(run(&["pub", "--broker", &home.address, "--durable"], lines(1..=100)).code, Some(0));
+    home.run(&["pub", "--durable"], lines(1..=100)).succeeds();
     let (near, far) = (near.end(), far.end());
     assert_eq!((near.code, far.code), (Some(0), Some(0)), "{} {}", near.stderr, far.stderr);
     assert!(far.stderr.contains("the home of 'all'"), "{}", far.stderr);
@@ -108,7 +101,7 @@ fn a_subscription_can_begin_in_the_past() {
     let scratch = Scratch::new("past");
     let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
     let prices = "{\"symbol\":\"A\",\"n\":1}\n{\"symbol\":\"B\",\"n\":2}\n{\"symbol\":\"A\",\"n\":3}\n";
-    assert_eq!(run(&["pub", "--broker", &broker.address, "--durable"], prices).code, Some(0));
+    broker.run(&["pub", "--durable"], prices).succeeds();
     let sub = |arguments: &[&str]| broker.subscriber(&[&["n > 0", "--count", "2"], arguments].concat()).end().stdout;
     assert_eq!(sub(&["--since", "1h"]), "{\"n\":1,\"symbol\":\"A\"}\n{\"n\":2,\"symbol\":\"B\"}\n");
     assert_eq!(

@@ -1,45 +1,14 @@
 //! `enroute config` and `enroute key`.
 
-use crate::program::run;
+use crate::support::{Scratch, run};
 use enroute_node::{Invitation, Invited, Keypair, read_keypair};
-use std::env::temp_dir;
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process;
-
-/// A temporary directory that is removed on drop.
-pub(crate) struct Scratch(PathBuf);
-
-impl Scratch {
-    pub(crate) fn new(name: &str) -> Scratch {
-        let path = temp_dir().join(format!("enroute-cli-{}-{name}", process::id()));
-        let _ = fs::remove_dir_all(&path);
-        fs::create_dir_all(&path).unwrap();
-        Scratch(path)
-    }
-
-    pub(crate) fn path(&self, name: &str) -> String {
-        self.0.join(name).display().to_string()
-    }
-
-    pub(crate) fn write(&self, name: &str, content: &str) -> String {
-        let path = self.path(name);
-        fs::write(&path, content).unwrap();
-        path
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
+use std::path::Path;
 
 #[test]
 fn the_example_passes_the_check() {
     let scratch = Scratch::new("example");
-    let example = run(&["config", "example"], "");
-    assert_eq!(example.code, Some(0));
+    let example = run(&["config", "example"], "").succeeds();
     let file = scratch.write("enroute.toml", &example.stdout);
     let check = run(&["config", "check", &file], "");
     assert_eq!((check.code, check.stderr.as_str()), (Some(0), ""));
@@ -69,9 +38,7 @@ fn configuration_errors_name_the_place() {
     for part in ["error: ", "wrong.toml", "line 3", "lisen", "^", "hint: "] {
         assert!(check.stderr.contains(part), "{part}: {}", check.stderr);
     }
-    let missing = run(&["config", "check", &scratch.path("none.toml")], "");
-    assert_eq!(missing.code, Some(1));
-    assert!(missing.stderr.contains("none.toml"), "{}", missing.stderr);
+    run(&["config", "check", &scratch.path("none.toml")], "").fails("none.toml");
     // `run` reports the same error.
     let daemon = run(&["run", "--config", &file], "");
     assert_eq!((daemon.code, daemon.stderr), (Some(1), check.stderr));
@@ -97,7 +64,7 @@ fn the_check_refuses_the_identities_that_run_refuses() {
     let line = Invitation::new(&network, peer, Invited::Core, 0, 100_000).sign(&network).unwrap();
     let file =
         |name| scratch.write("enroute.toml", &format!("invitation = '{line}'\ndata_dir = '{}'", scratch.path(name)));
-    assert_eq!(run(&["config", "check", &file("invited")], "").code, Some(0));
+    run(&["config", "check", &file("invited")], "").succeeds();
     for (name, said) in [("other", "is for"), ("new", "is for"), ("damaged", "is damaged")] {
         let file = file(name);
         for command in [&["config", "check", &file][..], &["run", "--listen", "localhost:0", "--config", &file]] {
@@ -111,8 +78,7 @@ fn the_check_refuses_the_identities_that_run_refuses() {
 fn a_key_is_created_once() {
     let scratch = Scratch::new("key");
     let dir = scratch.path("data");
-    let first = run(&["key", "--data-dir", &dir], "");
-    assert_eq!(first.code, Some(0), "{}", first.stderr);
+    let first = run(&["key", "--data-dir", &dir], "").succeeds();
     assert!(first.stderr.contains("created"));
     let again = run(&["key", "--data-dir", &dir], "");
     assert_eq!((again.code, again.stderr.as_str()), (Some(0), ""));
@@ -123,8 +89,7 @@ fn a_key_is_created_once() {
     let peer = peer.strip_prefix("peer ").unwrap();
     assert!(id.len() == 16 && id.chars().all(|digit| digit.is_ascii_hexdigit()), "{id}");
     assert!(peer.starts_with("12D3KooW"), "{peer}");
-    let json = run(&["key", "--json", "--data-dir", &dir], "");
-    let json: serde_json::Value = serde_json::from_str(&json.stdout).unwrap();
+    let json = run(&["key", "--json", "--data-dir", &dir], "").json();
     assert_eq!(json, serde_json::json!({ "id": id, "peer": peer }));
     #[cfg(unix)]
     {

@@ -1,7 +1,6 @@
 //! `enroute filter`.
 
-use crate::network::Broker;
-use crate::program::{Running, run};
+use crate::support::{Broker, Running, run};
 
 const EVAL: &str = include_str!("../../testdata/eval.txt");
 const COVERS: &str = include_str!("../../testdata/covers.txt");
@@ -19,8 +18,7 @@ fn converse(command: &str, table: &str) {
             expected.push((line, answer));
         }
     }
-    let ended = run(&["filter", command], questions);
-    assert_eq!(ended.code, Some(0), "{}", ended.stderr);
+    let ended = run(&["filter", command], questions).succeeds();
     let answers: Vec<_> = ended.stdout.lines().collect();
     assert_eq!(answers.len(), expected.len());
     for ((question, expected), answer) in expected.into_iter().zip(answers) {
@@ -53,7 +51,7 @@ fn eval_answers_before_more_is_read() {
         );
         assert_eq!(running.line(), r#"{"match":true}"#);
     }
-    assert_eq!(running.end().code, Some(0));
+    running.end().succeeds();
 }
 
 #[test]
@@ -65,12 +63,12 @@ fn eval_and_trace_read_an_event_as_pub_does() {
         let event = format!(r#"{{"at":{at},"tags":[1]}}"#);
         let evaluated = run(&["filter", "eval", "--time", "at"], format!(r#"{{"filter":"{filter}","event":{event}}}"#));
         assert_eq!(evaluated.stdout.trim(), format!(r#"{{"match":{expected}}}"#), "{event}");
-        let traced = run(&["trace", "--broker", &broker.address, "--json", "--time", "at", &event], "");
+        let traced = broker.run(&["trace", "--json", "--time", "at", &event], "");
         let trace: serde_json::Value = serde_json::from_str(&traced.stdout).expect(&traced.stderr);
         assert_eq!(trace["subscriptions"][0]["wants"], expected, "{event}");
         assert!(evaluated.stderr.contains("\"tags\"") && traced.stderr.contains("\"tags\""), "{traced:?}");
     }
-    let misspelt = run(&["trace", "--broker", &broker.address, "--time", "ta", r#"{"at":1}"#], "");
+    let misspelt = broker.run(&["trace", "--time", "ta", r#"{"at":1}"#], "");
     assert!(misspelt.stderr.contains("\"ta\""), "{misspelt:?}");
     assert_eq!(run(&["trace", "--broker", &broker.address, "--strict", r#"{"tags":[1]}"#], "").code, Some(2));
 }
@@ -83,7 +81,7 @@ fn eval_and_trace_warn_of_arithmetic_on_timestamps() {
         let _subscriber = broker.subscriber(&[filter]);
         let line = format!("{{\"filter\":\"{filter}\",\"event\":{event}}}\n");
         let evaluated = run(&["filter", "eval", "--time", "a", "--time", "b"], line.repeat(2));
-        let traced = run(&["trace", "--broker", &broker.address, "--time", "a", "--time", "b", event], "");
+        let traced = broker.run(&["trace", "--time", "a", "--time", "b", event], "");
         for ended in [evaluated, traced] {
             assert_eq!(ended.stderr.matches("is a timestamp").count(), warnings, "{filter}: {ended:?}");
         }
@@ -139,8 +137,7 @@ fn explain_warns_of_negations() {
 
 #[test]
 fn explain_reads_standard_input_and_writes_json() {
-    let ended = run(&["filter", "explain", "--json", "-"], "x = 1 or x = 2\n");
-    let explanation: serde_json::Value = serde_json::from_str(&ended.stdout).unwrap();
+    let explanation = run(&["filter", "explain", "--json", "-"], "x = 1 or x = 2\n").json();
     assert_eq!(explanation["canonical"], "x IN (1, 2)");
     assert_eq!(explanation["required"], serde_json::json!(["x"]));
 }

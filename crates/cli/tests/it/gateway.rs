@@ -1,9 +1,7 @@
 //! `enroute run --http`.
 
-use crate::files::Scratch;
 use crate::manual::{page, run_examples};
-use crate::network::Broker;
-use crate::program::{Running, run};
+use crate::support::{Broker, Running, Scratch, run};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
@@ -38,7 +36,7 @@ fn what_is_posted_reaches_subscribers() {
     assert!(answer.starts_with("HTTP/1.1 200") && answer.contains(r#""published":2"#), "{answer}");
     assert_eq!(subscriber.line(), r#"{"n":2}"#);
     broker.running.interrupt();
-    assert_eq!(broker.running.end().code, Some(0));
+    broker.running.end().succeeds();
 }
 
 #[test]
@@ -109,8 +107,7 @@ fn a_user_is_made_by_one_line_of_shell() {
     let gateway = gateway(&mut broker);
     assert!(post(&gateway, "{}").starts_with("HTTP/1.1 401"));
     assert!(ask(&gateway, &format!("POST /v1/events?token={token}"), "{}").starts_with("HTTP/1.1 200"));
-    let open = run(&["run", "--listen", "127.0.0.1:0", "--http", "192.0.2.1:0"], "");
-    assert!(open.code == Some(1) && open.stderr.contains("enroute token NAME"), "{open:?}");
+    run(&["run", "--listen", "127.0.0.1:0", "--http", "192.0.2.1:0"], "").fails("enroute token NAME");
 }
 
 #[cfg(unix)]
@@ -156,7 +153,7 @@ fn sighup_applies_users_reports_failures_and_names_what_needs_a_restart() {
     let status = ask(&gateway, &format!("GET /status?token={token}"), "");
     assert!(status.starts_with("HTTP/1.1 200") && !status.contains("reload_failed"), "{status}");
     broker.running.interrupt();
-    assert_eq!(broker.running.end().code, Some(0));
+    broker.running.end().succeeds();
     assert_eq!(std::fs::read_to_string(result).unwrap(), "ok\n");
 }
 
@@ -167,5 +164,5 @@ fn sighup_without_a_configuration_file_is_ignored() {
     broker.running.signal("HUP");
     broker.running.told("ignoring SIGHUP");
     broker.running.interrupt();
-    assert_eq!(broker.running.end().code, Some(0));
+    broker.running.end().succeeds();
 }

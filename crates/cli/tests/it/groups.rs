@@ -1,13 +1,7 @@
 //! Groups whose members are processes at several brokers.
 
-use crate::network::Broker;
-use crate::program::run;
+use crate::support::{Broker, lines};
 use std::collections::BTreeSet;
-
-/// Lines of JSON with these numbers.
-fn lines(numbers: std::ops::RangeInclusive<u32>) -> String {
-    numbers.map(|n| format!("{{\"n\":{n}}}\n")).collect()
-}
 
 #[test]
 fn members_share_the_work_also_when_one_leaves() {
@@ -17,15 +11,14 @@ fn members_share_the_work_also_when_one_leaves() {
     let join = |broker: &Broker| broker.subscriber(&["n > 0", "--group", "jobs"]);
     let [mut first, second] = [&left, &right].map(join);
     let publish = |numbers| {
-        let published = run(&["pub", "--broker", &here.address], lines(numbers));
-        assert_eq!(published.code, Some(0), "{}", published.stderr);
+        here.run(&["pub"], lines(numbers)).succeeds();
     };
     publish(1..=100);
     let mut got: Vec<String> = vec![first.line()];
     first.interrupt();
     got.extend(first.end().stdout.lines().skip(1).map(str::to_owned));
     publish(101..=200);
-    let status = run(&["status", "--broker", &right.address], "").stdout;
+    let status = right.run(&["status"], "").stdout;
     assert!(status.lines().any(|line| line.split_whitespace().take(2).eq(["jobs", "1"])), "{status}");
     let mut second = second;
     while got.len() < 200 {

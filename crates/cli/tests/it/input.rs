@@ -1,8 +1,6 @@
 //! The input formats of `enroute pub`.
 
-use crate::files::Scratch;
-use crate::network::Broker;
-use crate::program::{Running, run};
+use crate::support::{Broker, Running, Scratch, run};
 use std::fs;
 
 #[test]
@@ -23,7 +21,7 @@ fn files_are_read_whole_whatever_their_form() {
         let file = scratch.path(name);
         fs::write(&file, content).unwrap();
         for (argument, input) in [(file.as_str(), &b""[..]), ("-", content)] {
-            let published = run(&["pub", "--broker", &broker.address, argument], input);
+            let published = broker.run(&["pub", argument], input);
             assert_eq!(published.code, Some(0), "{name}: {}", published.stderr);
             assert!(published.stderr.starts_with("published 2 events"), "{name}: {}", published.stderr);
             assert_eq!([subscriber.line(), subscriber.line()], [r#"{"n":1}"#, r#"{"n":2.5}"#], "{name}");
@@ -36,7 +34,7 @@ fn thousands_are_read_when_the_decimal_sign_is_given() {
     let broker = Broker::start(&[]);
     let mut subscriber = broker.subscriber(&["n > 0"]);
     for (sign, table) in [("point", "m;n\n1,234;2,345.5\n"), ("comma", "m,n\n1.234,\"2.345,5\"\n")] {
-        let published = run(&["pub", "--broker", &broker.address, "--decimal", sign], table);
+        let published = broker.run(&["pub", "--decimal", sign], table);
         assert!(published.stderr.starts_with("published 1 event"), "{published:?}");
         assert_eq!(subscriber.line(), r#"{"m":1234,"n":2345.5}"#);
     }
@@ -50,7 +48,7 @@ fn what_cannot_be_read_is_refused_once() {
     fs::write(&zstd, b"\x28\xb5\x2f\xfd\x24\x26{\"n\":1}\n2}\n").unwrap();
     let text = scratch.write("access.log", "GET /\nGET /favicon.ico\nGET /\n");
     for (file, cure) in [(&zstd, "zstd -dc FILE | enroute pub -"), (&text, "--format")] {
-        let refused = run(&["pub", "--broker", &broker.address, file], "");
+        let refused = broker.run(&["pub", file], "");
         assert_eq!(refused.code, Some(1));
         assert!(refused.stderr.starts_with("error: the input is "), "{}", refused.stderr);
         assert!(refused.stderr.contains(cure) && refused.stderr.lines().count() == 2, "{}", refused.stderr);
@@ -69,7 +67,7 @@ fn a_table_without_rows_is_no_mistake() {
     ] {
         let file = scratch.write("export", header);
         for (argument, input) in [(file.as_str(), ""), ("-", header)] {
-            let published = run(&["pub", "--time", "at", "--broker", &broker.address, argument], input);
+            let published = broker.run(&["pub", "--time", "at", argument], input);
             let said = format!("nothing to publish: the table has no rows below its header, '{names}'\n");
             assert_eq!((published.code, published.stderr), (Some(0), said), "{header:?}");
         }
@@ -77,7 +75,7 @@ fn a_table_without_rows_is_no_mistake() {
     // Error messages and other text must not be mistaken for a header.
     for text in ["Not found, sorry\n", "a=1,b=2\n", "1,2\n"] {
         for argument in [scratch.write("answer", text).as_str(), "-"] {
-            let published = run(&["pub", "--broker", &broker.address, argument], text);
+            let published = broker.run(&["pub", argument], text);
             assert_eq!(published.code, Some(1), "{text:?}: {}", published.stderr);
         }
     }
@@ -92,13 +90,13 @@ fn errors_name_the_line_and_column_in_the_text() {
         ("{\"a\":tru}", 1, 9, "\n  {\"a\":tru}\n          ^\n"),
     ];
     for (text, line, column, place) in cases {
-        let published = run(&["pub", "--broker", &broker.address], text);
+        let published = broker.run(&["pub"], text);
         assert_eq!(published.code, Some(1));
         let values = r#"a value ("text", a number, true, false, null, {…} or […])"#;
         let error = format!("error: line {line}: not a JSON object: expected {values} at column {column}{place}");
         assert!(published.stderr.starts_with(&error), "{}", published.stderr);
     }
-    let cut = run(&["pub", "--broker", &broker.address], "{}\n{\"a\":1\n");
+    let cut = broker.run(&["pub"], "{}\n{\"a\":1\n");
     assert!(cut.stderr.starts_with("error: line 2: not a JSON object: EOF"), "{}", cut.stderr);
 }
 
@@ -115,8 +113,7 @@ fn what_has_come_through_a_pipe_is_published_before_more_comes() {
             assert_eq!(subscriber.line(), format!("{{\"n\":{number}}}"));
         }
         publisher.write(end);
-        let ended = publisher.end();
-        assert_eq!(ended.code, Some(0), "{}", ended.stderr);
+        publisher.end().succeeds();
     }
 }
 
@@ -150,8 +147,7 @@ fn odd_values_are_named_and_the_text_can_be_sent_along() {
     let mut subscriber = broker.subscriber(&["n > 0", "--full"]);
     let attributes: String = (0..12).map(|number| format!(",\"a{number}\":NaN")).collect();
     let line = format!("{{\"n\":1,\"tags\":[1, 2]{attributes}}}");
-    let published = run(&["pub", "--payload", "--time", "at", "--broker", &broker.address], format!("\n{line}\n"));
-    assert_eq!(published.code, Some(0), "{}", published.stderr);
+    let published = broker.run(&["pub", "--payload", "--time", "at"], format!("\n{line}\n")).succeeds();
     for part in [
         "line 2: \"tags\" is an array",
         "\"a0\" is NaN",
@@ -170,8 +166,7 @@ fn odd_values_are_named_and_the_text_can_be_sent_along() {
 fn values_that_are_too_long_are_warned_of_once_and_counted() {
     let broker = Broker::start(&[]);
     let line = format!("{{\"n\":1,\"body\":\"{}\"}}\n", "x".repeat(70_000));
-    let published = run(&["pub", "--broker", &broker.address], line.repeat(3));
-    assert_eq!(published.code, Some(0), "{}", published.stderr);
+    let published = broker.run(&["pub"], line.repeat(3)).succeeds();
     assert_eq!(published.stderr.matches("\"body\" was dropped: its 70000 bytes").count(), 1, "{}", published.stderr);
     assert!(published.stderr.trim_end().ends_with(", 3 values dropped"), "{}", published.stderr);
 }

@@ -1,40 +1,14 @@
 //! Leaf brokers as processes: attachment, routing in both directions, and uplink failures.
 
-use crate::files::Scratch;
-use crate::network::Broker;
-use crate::program::{Running, run};
-use serde_json::Value;
-use std::time::{Duration, Instant};
-
-/// Longer than any failover takes; a test that waits for it has failed.
-const DEADLINE: Duration = Duration::from_secs(60);
-
-fn status(broker: &Broker) -> Value {
-    let status = run(&["status", "--json", "--broker", &broker.address], "");
-    serde_json::from_str(&status.stdout).unwrap_or_else(|error| panic!("{error}: {}", status.stderr))
-}
-
-/// Asks for the status until it is as it should be.
-fn until(broker: &Broker, what: &str, condition: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        let status = status(broker);
-        if condition(&status) {
-            return status;
-        }
-        assert!(Instant::now() < deadline, "{what}: not in time; the status is {status:#}");
-    }
-}
+use crate::support::{Broker, Running, Scratch, lines, run, until};
 
 /// Waits until a leaf is attached to a parent.
 fn attached(leaf: &Broker, parent: &Broker) {
-    until(leaf, "the attachment", |status| status["broker"]["uplink"]["path"][0] == *parent.id);
+    until("the attachment", || leaf.status(), |status| status["broker"]["uplink"]["path"][0] == *parent.id);
 }
 
 fn publish(broker: &Broker, numbers: impl IntoIterator<Item = u32>) {
-    let lines: String = numbers.into_iter().map(|n| format!("{{\"n\":{n}}}\n")).collect();
-    let published = run(&["pub", "--broker", &broker.address], lines);
-    assert_eq!(published.code, Some(0), "{}", published.stderr);
+    broker.run(&["pub"], lines(numbers)).succeeds();
 }
 
 /// Returns `n` of the next event.
@@ -68,11 +42,11 @@ fn a_leaf_publishes_and_subscribes_through_its_uplink() {
     assert_eq!(ups.map(|_| number(&mut above)), ups);
     assert_eq!(downs.map(|_| number(&mut below)), downs);
 
-    let text = run(&["status", "--details", "--broker", &leaf.address], "");
+    let text = leaf.run(&["status", "--details"], "");
     for part in ["role           leaf", "uplinks", "path to core", &core.id] {
         assert!(text.stdout.contains(part), "{part}: {}", text.stdout);
     }
-    let text = run(&["status", "--broker", &core.address], "");
+    let text = core.run(&["status"], "");
     for part in ["role           core", "leaves\n", &leaf.id] {
         assert!(text.stdout.contains(part), "{part}: {}", text.stdout);
     }
@@ -89,10 +63,10 @@ fn two_leaves_of_one_parent_send_up_only_what_somebody_wants() {
     publish(&publishing, 0..100);
     assert_eq!([number(&mut subscriber), number(&mut subscriber)], [98, 99]);
 
-    let above = status(&publishing);
+    let above = publishing.status();
     assert_eq!(above["broker"]["uplink"]["events_sent"], 2, "{above:#}");
     assert_eq!(above["broker"]["counters"]["quenched"], 98, "{above:#}");
-    let between = status(&parent);
+    let between = parent.status();
     let counts = |leaf: &Broker| {
         let leaves = between["broker"]["leaves"].as_array().into_iter().flatten();
         let entry = leaves.into_iter().find(|entry| entry["id"] == *leaf.id).expect("it is below");
@@ -118,24 +92,20 @@ fn a_leaf_whose_parent_is_killed_goes_on_below_the_next_and_gets_nothing_twice()
     // Both keep publishing while the leaf fails over. Events in transit through the first parent are lost with it.
     let mut downwards = Running::start(&["pub", "--broker", &second.address]);
     let mut upwards = Running::start(&["pub", "--broker", &leaf.address]);
-    let write = |publisher: &mut Running, numbers: std::ops::Range<u32>| {
-        numbers.for_each(|n| publisher.write(format!("{{\"n\":{n}}}\n")));
-    };
-    write(&mut downwards, 1_000..1_100);
-    write(&mut upwards, 2_000..2_100);
+    downwards.write(lines(1_000..1_100));
+    upwards.write(lines(2_000..2_100));
     let first_id = first.id.clone();
     first.running.kill();
-    write(&mut downwards, 1_100..1_200);
-    write(&mut upwards, 2_100..2_200);
+    downwards.write(lines(1_100..1_200));
+    upwards.write(lines(2_100..2_200));
     leaf.running.told("uplink down");
     attached(&leaf, &second);
     let again = leaf.subscriber(&["n IS NOT NULL"]);
     // From here on nothing may be lost.
-    write(&mut downwards, 1_200..1_300);
-    write(&mut upwards, 2_200..2_300);
+    downwards.write(lines(1_200..1_300));
+    upwards.write(lines(2_200..2_300));
     for publisher in [downwards, upwards] {
-        let ended = publisher.end();
-        assert_eq!(ended.code, Some(0), "{}", ended.stderr);
+        publisher.end().succeeds();
     }
     publish(&second, [9_001]);
     publish(&leaf, [9_002]);
@@ -152,7 +122,7 @@ fn a_leaf_whose_parent_is_killed_goes_on_below_the_next_and_gets_nothing_twice()
         let last = of(far).skip_while(|&n| n < far + 200);
         assert!(last.eq(far + 200..far + 300), "all since the subscription was active again: {received:?}");
     }
-    let uplinks = status(&leaf);
+    let uplinks = leaf.status();
     assert_eq!(uplinks["peers"][0]["linked"], false, "{first_id} is dead: {uplinks:#}");
     assert_eq!(uplinks["peers"][1]["linked"], true, "{uplinks:#}");
 }
@@ -174,16 +144,20 @@ fn a_leaf_goes_on_without_its_uplink_and_sends_up_afterwards_what_it_kept() {
     parent.running.kill();
     leaf.running.told("uplink down");
     publish(&leaf, 2..50);
-    (2..50).for_each(|n| assert_eq!(number(&mut here), n));
-    let alone = status(&leaf);
+    for n in 2..50 {
+        assert_eq!(number(&mut here), n);
+    }
+    let alone = leaf.status();
     assert_eq!(alone["broker"]["uplink"]["kept_events"], 48, "{alone:#}");
 
     let parent = Broker::start_at(&listen, &["--peer", &far.address, "--data-dir", &data]);
     attached(&leaf, &parent);
-    (2..50).for_each(|n| assert_eq!(number(&mut there), n));
+    for n in 2..50 {
+        assert_eq!(number(&mut there), n);
+    }
     publish(&leaf, [50]);
     assert_eq!((number(&mut here), number(&mut there)), (50, 50));
-    let together = status(&leaf);
+    let together = leaf.status();
     assert_eq!(together["broker"]["uplink"]["kept_events"], 0, "{together:#}");
     assert_eq!(together["broker"]["counters"]["lost_kept"], 0, "{together:#}");
 }
@@ -200,7 +174,7 @@ fn who_will_not_take_a_leaf_in_says_so_and_the_next_is_tried() {
 
     let mut peer = Broker::start(&["--peer", &leaf.address]);
     peer.running.told("a leaf broker accepts only other leaf brokers");
-    assert_eq!(status(&leaf)["broker"]["leaves"].as_array().map(Vec::len), Some(0));
+    assert_eq!(leaf.status()["broker"]["leaves"].as_array().map(Vec::len), Some(0));
 }
 
 #[test]
@@ -209,7 +183,7 @@ fn leaves_hang_off_leaves() {
     let middle = Broker::start(&["--leaf", &core.address]);
     attached(&middle, &core);
     let low = Broker::start(&["--leaf", &middle.address]);
-    let way = until(&low, "the attachment", |status| status["broker"]["uplink"]["path"][1] == *core.id);
+    let way = until("the attachment", || low.status(), |status| status["broker"]["uplink"]["path"][1] == *core.id);
     assert_eq!(way["broker"]["uplink"]["path"][0], *middle.id);
     let mut above = core.subscriber(&["n = 1"]);
     let mut below = low.subscriber(&["n = 2"]);
@@ -217,8 +191,8 @@ fn leaves_hang_off_leaves() {
     publish(&core, 0..10);
     assert_eq!([number(&mut above), number(&mut above)], [1, 1]);
     assert_eq!([number(&mut below), number(&mut below)], [2, 2]);
-    assert_eq!(status(&low)["broker"]["uplink"]["events_sent"], 1);
-    assert_eq!(status(&middle)["broker"]["uplink"]["events_received"], 1);
+    assert_eq!(low.status()["broker"]["uplink"]["events_sent"], 1);
+    assert_eq!(middle.status()["broker"]["uplink"]["events_received"], 1);
 }
 
 #[test]
@@ -229,7 +203,5 @@ fn a_broker_is_core_or_leaf() {
     assert!(both.stderr.contains("--leaf") && both.stderr.contains("--peer"), "{}", both.stderr);
     let scratch = Scratch::new("leaf-config");
     let file = scratch.write("leaf.toml", &format!("leaf = ['{address}']\npeers = ['{address}']\n"));
-    let checked = run(&["config", "check", &file], "");
-    assert_eq!(checked.code, Some(1));
-    assert!(checked.stderr.contains("leaf"), "{}", checked.stderr);
+    run(&["config", "check", &file], "").fails("leaf");
 }

@@ -1,7 +1,6 @@
 //! Logging to a blocked or closed standard error.
 
-use crate::network::Broker;
-use crate::program::{Running, enroute, run};
+use crate::support::{Broker, Running, enroute};
 
 /// Starts a broker whose log is not read yet.
 fn unread(more: &[&str]) -> Broker {
@@ -14,11 +13,9 @@ fn unread(more: &[&str]) -> Broker {
 fn serve(broker: &Broker, clients: u64) {
     let subscriber = broker.subscriber(&["n = 1", "--count", &clients.to_string()]);
     for _ in 0..clients {
-        let published = run(&["pub", "--broker", &broker.address], "{\"n\":1}\n");
-        assert_eq!(published.code, Some(0), "{}", published.stderr);
+        broker.run(&["pub"], "{\"n\":1}\n").succeeds();
     }
-    let ended = subscriber.end();
-    assert_eq!(ended.code, Some(0), "{}", ended.stderr);
+    subscriber.end().succeeds();
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Checks the manual under `docs` against the program.
 
-use crate::files::Scratch;
-use crate::program::{enroute, run};
+use crate::support::{Scratch, enroute, run};
 use std::collections::BTreeSet;
 use std::fs;
 

@@ -1,31 +1,8 @@
 //! Broker processes that form a mesh from the address of one member.
 
-use crate::files::Scratch;
-use crate::network::Broker;
-use crate::program::run;
+use crate::support::{Broker, Scratch, run, until};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
-
-/// Longer than any healing takes; a test that waits for it has failed.
-const DEADLINE: Duration = Duration::from_secs(90);
-
-pub(crate) fn status(broker: &Broker) -> Value {
-    let status = run(&["status", "--json", "--broker", &broker.address], "");
-    serde_json::from_str(&status.stdout).unwrap_or_else(|error| panic!("{error}: {}", status.stderr))
-}
-
-/// Polls until `condition` holds, and returns the last value.
-pub(crate) fn until<T: std::fmt::Debug>(what: &str, look: impl Fn() -> T, condition: impl Fn(&T) -> bool) -> T {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        let seen = look();
-        if condition(&seen) {
-            return seen;
-        }
-        assert!(Instant::now() < deadline, "{what}: not in time; it is {seen:#?}");
-    }
-}
 
 /// The network as each broker reports it.
 #[derive(Debug)]
@@ -39,7 +16,7 @@ struct View {
 impl View {
     fn of(brokers: &[&Broker]) -> View {
         let list = |status: &Value, name: &str| status["broker"][name].as_array().cloned().unwrap_or_default();
-        let statuses: Vec<Value> = brokers.iter().map(|broker| status(broker)).collect();
+        let statuses: Vec<Value> = brokers.iter().map(|broker| broker.status()).collect();
         let links = |status: &Value| {
             let links = list(status, "links");
             [links.iter().filter(|link| link["in_sync"] == true).count(), links.len()]
@@ -73,8 +50,7 @@ fn ten_brokers_that_know_one_address_make_a_mesh_and_outlive_the_one() {
     let others: Vec<Broker> = (0..9).map(|_| Broker::start(&["--peer", first.plain_address()])).collect();
     let others: Vec<&Broker> = others.iter().collect();
     meshed("ten brokers", &[&[&first], &others[..]].concat());
-    let text: String =
-        others.iter().map(|it| run(&["status", "--details", "--broker", &it.address], "").stdout).collect();
+    let text: String = others.iter().map(|it| it.run(&["status", "--details"], "").stdout).collect();
     for part in ["configured", "chosen", "inbound", "round trip", "known brokers"] {
         assert!(text.contains(part), "{part}: {text}");
     }
@@ -88,10 +64,10 @@ fn ten_brokers_that_know_one_address_make_a_mesh_and_outlive_the_one() {
     // It restarts without any configured peer.
     let first = Broker::start(&["--data-dir", &data]);
     meshed("ten brokers again", &[&[&first], &others[..]].concat());
-    let again = status(&first);
+    let again = first.status();
     assert_eq!(again["peers"].as_array().map(Vec::len), Some(0), "{again:#}");
     let mut subscriber = others[8].subscriber(&["n = 1", "--count", "1"]);
-    assert_eq!(run(&["pub", "--broker", &first.address], "{\"n\":1}\n{\"n\":2}\n").code, Some(0));
+    first.run(&["pub"], "{\"n\":1}\n{\"n\":2}\n").succeeds();
     assert_eq!(subscriber.line(), "{\"n\":1}");
 }
 
@@ -110,11 +86,11 @@ fn who_is_not_allowed_learns_so_and_the_others_see_who_it_was() {
     let friend = Broker::start(&["--peer", &closed.address, "--data-dir", &friend_data]);
     let mut stranger = Broker::start(&["--peer", &closed.address, "--data-dir", &stranger_data]);
     stranger.running.told("not on the allow-list");
-    let theirs = run(&["status", "--broker", &stranger.address], "").stdout;
+    let theirs = stranger.run(&["status"], "").stdout;
     assert!(theirs.contains("peer_unreachable") && theirs.contains("not on the allow-list"), "{theirs}");
-    let ours = run(&["status", "--broker", &closed.address], "").stdout;
+    let ours = closed.run(&["status"], "").stdout;
     assert!(ours.contains("refused") && ours.contains(&stranger_peer) && ours.contains("allow-list"), "{ours}");
-    let linked = |broker: &Broker| status(broker)["broker"]["links"].as_array().map(Vec::len);
+    let linked = |broker: &Broker| broker.status()["broker"]["links"].as_array().map(Vec::len);
     until("the friend's link", || linked(&friend), |links| *links == Some(1));
     assert_eq!(linked(&stranger), Some(0));
 }

@@ -1,49 +1,6 @@
 //! Brokers, publishers and subscribers as separate processes.
 
-use crate::files::Scratch;
-use crate::program::{Running, enroute, run};
-
-pub(crate) const JANUARY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/data/nyc-2013-01.jsonl.gz");
-
-/// A running broker.
-pub(crate) struct Broker {
-    pub(crate) running: Running,
-    pub(crate) id: String,
-    /// Includes /p2p/ID.
-    pub(crate) address: String,
-}
-
-impl Broker {
-    /// Starts a broker on a free port.
-    pub(crate) fn start(more: &[&str]) -> Broker {
-        Broker::start_at("/ip4/127.0.0.1/tcp/0", more)
-    }
-
-    pub(crate) fn start_at(listen: &str, more: &[&str]) -> Broker {
-        Broker::of(Running::start(&[&["run", "--listen", listen], more].concat()))
-    }
-
-    /// Reads the announcement of a broker that has just started.
-    pub(crate) fn of(mut running: Running) -> Broker {
-        let id = running.line().strip_prefix("id ").unwrap().to_owned();
-        let peer = running.line().strip_prefix("peer ").unwrap().to_owned();
-        let address = running.line().strip_prefix("listening ").unwrap().to_owned();
-        assert!(address.ends_with(&format!("/p2p/{peer}")), "{address}");
-        Broker { running, id, address }
-    }
-
-    /// The address without the peer id.
-    pub(crate) fn plain_address(&self) -> &str {
-        self.address.split("/p2p/").next().unwrap()
-    }
-
-    /// Starts a subscriber, and waits until its subscription is active.
-    pub(crate) fn subscriber(&self, arguments: &[&str]) -> Running {
-        let mut running = Running::start(&[&["sub", "--broker", &self.address], arguments].concat());
-        running.told_subscribed();
-        running
-    }
-}
+use crate::support::{Broker, JANUARY, Running, Scratch, enroute, run};
 
 #[test]
 fn an_event_goes_from_shell_to_shell() {
@@ -51,8 +8,7 @@ fn an_event_goes_from_shell_to_shell() {
     let here = Broker::start(&["--peer", there.plain_address()]);
     let mut subscriber = there.subscriber(&["a >= 2 and kind = 'x'", "--count", "2"]);
     let input = "{\"kind\":\"x\",\"a\":1}\n{\"kind\":\"x\",\"a\":2,\"b\":{\"c\":1.5}}\n\n{\"kind\":\"y\",\"a\":3}\n{\"kind\":\"x\",\"a\":4}";
-    let published = run(&["pub", "--broker", &here.address], input);
-    assert_eq!(published.code, Some(0), "{}", published.stderr);
+    let published = here.run(&["pub"], input).succeeds();
     assert!(published.stderr.contains("published 4 events"), "{}", published.stderr);
     assert!(published.stderr.contains(", sent to other brokers 2 times"), "{}", published.stderr);
     assert_eq!(published.stdout, "");
@@ -67,16 +23,15 @@ fn status_shows_what_merging_makes_of_the_roots_and_what_these_say() {
     let scratch = Scratch::new("merging");
     let file = scratch.write("merging.toml", "merge = true\nmerge_filters = 50\nmerge_false_interest = 0.02\n");
     let broker = Broker::start(&["--config", &file]);
-    let text = run(&["status", "--details", "--broker", &broker.address], "").stdout;
+    let text = broker.run(&["status", "--details"], "").stdout;
     let merging = "at most 50 filters and 2.0 % false positives; no estimate yet; 0 of 0 events unmatched";
     assert!(text.contains(merging), "{text}");
     let mut subscribers: Vec<Running> =
         (1..4).map(|n| broker.subscriber(&[&format!("dest = '{n}' and delay >= {}", 10 * (n % 2))])).collect();
-    let published = run(&["pub", "--broker", &broker.address], "{\"dest\":\"2\",\"delay\":7}\n");
-    assert_eq!(published.code, Some(0), "{}", published.stderr);
+    broker.run(&["pub"], "{\"dest\":\"2\",\"delay\":7}\n").succeeds();
     assert_eq!(subscribers[1].line(), r#"{"delay":7,"dest":"2"}"#);
 
-    let text = run(&["status", "--details", "--broker", &broker.address], "").stdout;
+    let text = broker.run(&["status", "--details"], "").stdout;
     let words: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
     for line in ["attribute filters predicates depth", "delay 3 2 2", "dest 3 3 1"] {
         assert!(words.contains(&line.split(' ').collect()), "{line}: {text}");
@@ -93,8 +48,7 @@ fn a_month_from_a_compressed_file() {
         "--count",
         "31",
     ]);
-    let published = run(&["pub", "--broker", &here.address, "--time", "time_hour", JANUARY], "");
-    assert_eq!(published.code, Some(0), "{}", published.stderr);
+    let published = here.run(&["pub", "--time", "time_hour", JANUARY], "").succeeds();
     assert!(published.stderr.contains("published 29,230 events"), "{}", published.stderr);
     assert!(published.stderr.contains(", sent to other brokers 31 times"), "{}", published.stderr);
     let ended = subscriber.end();
@@ -106,21 +60,19 @@ fn bad_lines_are_reported_by_number_and_skipped() {
     let broker = Broker::start(&[]);
     let subscriber = broker.subscriber(&["a = 1", "--count", "2"]);
     let input = "{\"a\":1}\nnonsense\n\n{\"a\":1,\"a\":2}\n{\"a\":1,\"list\":[1]}\n";
-    let published = run(&["pub", "--broker", &broker.address, "-"], input);
+    let published = broker.run(&["pub", "-"], input);
     assert_eq!(published.code, Some(1));
     for part in ["error: line 2: ", "error: line 4: ", "warning: ", "line 5", "published 2 events", "2 errors"] {
         assert!(published.stderr.contains(part), "{part}: {}", published.stderr);
     }
-    assert_eq!(subscriber.end().code, Some(0));
+    subscriber.end().succeeds();
 }
 
 #[test]
 fn strict_stops_at_the_first_bad_line() {
     let broker = Broker::start(&[]);
     let input = "{\"a\":1}\n{\"a\":[1]}\n{\"a\":1}\nnonsense\n";
-    let published = run(&["pub", "--strict", "--broker", &broker.address], input);
-    assert_eq!(published.code, Some(1));
-    assert!(published.stderr.contains("error: line 2: "), "{}", published.stderr);
+    let published = broker.run(&["pub", "--strict"], input).fails("error: line 2: ");
     assert!(!published.stderr.contains("line 4"), "{}", published.stderr);
     assert!(published.stderr.contains("published 1 event in"), "{}", published.stderr);
 }
@@ -129,9 +81,7 @@ fn strict_stops_at_the_first_bad_line() {
 fn what_is_not_advertised_is_refused() {
     let broker = Broker::start(&[]);
     let input = "{\"kind\":\"x\"}\n{\"kind\":\"y\"}\n";
-    let published = run(&["pub", "--broker", &broker.address, "--advertise", "kind = 'x'"], input);
-    assert_eq!(published.code, Some(1));
-    assert!(published.stderr.contains("error: line 2: "), "{}", published.stderr);
+    let published = broker.run(&["pub", "--advertise", "kind = 'x'"], input).fails("error: line 2: ");
     assert!(published.stderr.contains("advertise"), "{}", published.stderr);
 }
 
@@ -141,7 +91,7 @@ fn full_output_names_the_subscriptions() {
     let mut subscriber = broker.subscriber(&["a = 1", "a < 5", "a = 2", "--full", "--count", "1"]);
     subscriber.told_subscribed();
     subscriber.told_subscribed();
-    assert_eq!(run(&["pub", "--broker", &broker.address], "{\"a\":1}").code, Some(0));
+    broker.run(&["pub"], "{\"a\":1}").succeeds();
     let full: serde_json::Value = serde_json::from_str(&subscriber.line()).unwrap();
     assert!(full["id"].as_str().unwrap().starts_with(&broker.id), "{full}");
     assert_eq!(full["subscriptions"], serde_json::json!(["1", "2"]));
@@ -152,11 +102,11 @@ fn full_output_names_the_subscriptions() {
 #[test]
 fn the_time_runs_out() {
     let broker = Broker::start(&[]);
-    let ended = broker.subscriber(&["a = 1", "--timeout", "100ms"]).end();
-    assert_eq!(ended.code, Some(0), "{}", ended.stderr);
-    let ended = broker.subscriber(&["a = 1", "--timeout", "0.1", "--count", "1"]).end();
-    assert_eq!(ended.code, Some(1));
-    assert!(ended.stderr.contains("error: timed out after 0 of 1 events"), "{}", ended.stderr);
+    broker.subscriber(&["a = 1", "--timeout", "100ms"]).end().succeeds();
+    broker
+        .subscriber(&["a = 1", "--timeout", "0.1", "--count", "1"])
+        .end()
+        .fails("error: timed out after 0 of 1 events");
 }
 
 #[test]
@@ -185,25 +135,23 @@ fn status_shows_neighbours_and_interest() {
     let here = Broker::start(&["--peer", &there.address]);
     let _subscriber = there.subscriber(&["a > 1", "a > 2"]);
     // A publication waits until the brokers know of each other.
-    assert_eq!(run(&["pub", "--broker", &here.address], "{\"a\":2}").code, Some(0));
-    let status = run(&["status", "--broker", &here.address], "");
-    assert_eq!(status.code, Some(0), "{}", status.stderr);
+    here.run(&["pub"], "{\"a\":2}").succeeds();
+    let status = here.run(&["status"], "").succeeds();
     for part in [&*format!("({}) is healthy\n", here.id), &there.id, "\nlinks\n", "published      1\n", " 127.0.0.1:"] {
         assert!(status.stdout.contains(part), "{part}: {}", status.stdout);
     }
-    let json = run(&["status", "--json", "--broker", &here.address], "");
-    let json: serde_json::Value = serde_json::from_str(&json.stdout).unwrap();
+    let json = here.status();
     assert_eq!(json["broker"]["links"][0]["neighbour"], there.id);
     assert_eq!(json["broker"]["links"][0]["events_sent"], 1);
     assert_eq!(json["health"], serde_json::json!({ "state": "healthy", "problems": [] }));
-    assert_eq!(run(&["status", "--check", "--broker", &here.address], "").code, Some(0));
+    here.run(&["status", "--check"], "").succeeds();
 }
 
 #[test]
 fn a_degraded_broker_fails_only_the_check() {
     let broker = Broker::start(&["--peer", "127.0.0.1:1"]);
     for (options, code) in [(&[][..], 0), (&["--json"], 0), (&["--check"], 1), (&["--check", "--json"], 1)] {
-        let status = run(&[&["status", "--broker", &broker.address], options].concat(), "");
+        let status = broker.run(&[&["status"], options].concat(), "");
         assert_eq!(status.code, Some(code), "{options:?}: {}", status.stderr);
         assert!(status.stdout.contains("degraded") && status.stdout.contains("peer_unreachable"), "{}", status.stdout);
     }
@@ -244,7 +192,7 @@ fn signals_end_everything_cleanly() {
     let mut advertiser = Running::start(&["advertise", "a", "--broker", &broker.address]);
     advertiser.told("advertised");
     advertiser.interrupt();
-    assert_eq!(advertiser.end().code, Some(0));
+    advertiser.end().succeeds();
 
     // The delivery proves that the publisher has read all its input and is waiting for more.
     let mut subscriber = broker.subscriber(&["a", "--count", "1"]);
@@ -256,11 +204,10 @@ fn signals_end_everything_cleanly() {
     assert_eq!(publisher.end().code, Some(130), "its input has not ended");
 
     broker.running.interrupt();
-    let ended = broker.running.end();
-    assert_eq!(ended.code, Some(0), "{}", ended.stderr);
+    broker.running.end().succeeds();
     let terminated = Broker::start(&[]);
     terminated.running.signal("TERM");
-    assert_eq!(terminated.running.end().code, Some(0));
+    terminated.running.end().succeeds();
 }
 
 #[test]
@@ -270,7 +217,7 @@ fn a_subscriber_outlives_its_broker() {
     let broker = Broker::start(&["--data-dir", &data]);
     let (id, listen) = (broker.id.clone(), broker.plain_address().to_owned());
     let mut subscriber = broker.subscriber(&["a = 1", "--count", "2"]);
-    assert_eq!(run(&["pub", "--broker", &listen], "{\"a\":1,\"n\":1}").code, Some(0));
+    run(&["pub", "--broker", &listen], "{\"a\":1,\"n\":1}").succeeds();
     assert_eq!(subscriber.line(), r#"{"a":1,"n":1}"#);
 
     broker.running.kill();
@@ -279,9 +226,9 @@ fn a_subscriber_outlives_its_broker() {
     assert_eq!(broker.id, id);
     subscriber.told(&format!("connected again, to broker hub ({id})"));
     subscriber.told("subscribed (subscription 1)");
-    assert_eq!(run(&["pub", "--broker", &listen], "{\"a\":1,\"n\":2}").code, Some(0));
+    run(&["pub", "--broker", &listen], "{\"a\":1,\"n\":2}").succeeds();
     assert_eq!(subscriber.line(), r#"{"a":1,"n":2}"#);
-    assert_eq!(subscriber.end().code, Some(0));
+    subscriber.end().succeeds();
 }
 
 #[test]
@@ -298,8 +245,7 @@ fn a_publisher_outlives_its_broker_and_loses_no_line() {
     let _broker = Broker::start_at(&listen, &[]);
     publisher.told("connected again");
     publisher.write("{\"n\":4}\n");
-    let ended = publisher.end();
-    assert_eq!(ended.code, Some(0), "{}", ended.stderr);
+    let ended = publisher.end().succeeds();
     assert!(ended.stderr.contains("published 4 events"), "{}", ended.stderr);
 }
 
@@ -313,9 +259,7 @@ fn a_file_does_not_wait_for_a_broker_for_ever() {
     assert_eq!(subscriber.line(), "{\"n\":1}");
     broker.running.kill();
     publisher.told("trying again");
-    let ended = publisher.end();
-    assert_eq!(ended.code, Some(1), "{}", ended.stderr);
-    assert!(ended.stderr.contains("no broker was reachable for 30 s"), "{}", ended.stderr);
+    publisher.end().fails("no broker was reachable for 30 s");
 }
 
 #[test]
@@ -342,7 +286,7 @@ fn a_subscriber_whose_reader_pauses_stays_connected_and_loses_nothing() {
     subscriber.told_subscribed();
     let text = "x".repeat(1000);
     let events: String = (0..EVENTS).map(|n| format!("{{\"n\":{n},\"text\":\"{text}\"}}\n")).collect();
-    assert_eq!(run(&["pub", "--broker", &broker.address], events).code, Some(0));
+    broker.run(&["pub"], events).succeeds();
     subscriber.read_output();
     for n in 0..EVENTS {
         assert!(subscriber.line().starts_with(&format!("{{\"n\":{n},")), "{n}");
@@ -352,7 +296,7 @@ fn a_subscriber_whose_reader_pauses_stays_connected_and_loses_nothing() {
     paused.read_messages();
     paused.told_subscribed();
     let events = format!("{{\"n\":1,\"text\":\"{text}\"}}\n").repeat(EVENTS);
-    assert_eq!(run(&["pub", "--broker", &broker.address], events).code, Some(0));
+    broker.run(&["pub"], events).succeeds();
     broker.running.kill();
     // It still notices the disconnect.
     paused.told("trying again");
@@ -366,8 +310,7 @@ fn a_subscriber_whose_reader_goes_away_ends() {
     subscriber.told_subscribed();
     // Nothing is published, so no write can fail.
     subscriber.close_output();
-    let ended = subscriber.end();
-    assert_eq!(ended.code, Some(0));
+    let ended = subscriber.end().succeeds();
     assert!(!ended.stderr.contains("error"), "{}", ended.stderr);
 }
 
@@ -397,11 +340,7 @@ fn events_are_printed_while_a_broker_keeps_the_subscriptions_waiting() {
 
     there.running.signal("STOP");
     let subscriber = Running::start(&["sub", "--broker", &here.address, "n = 1", "n = 2", "--count", "1"]);
-    let placed = || {
-        let text = run(&["status", "--json", "--broker", &here.address], "").stdout;
-        let status: serde_json::Value = serde_json::from_str(&text).unwrap();
-        status["broker"]["subscriptions"].as_u64().unwrap()
-    };
+    let placed = || here.status()["broker"]["subscriptions"].as_u64().unwrap();
     assert!((0..1_000).any(|_| placed() == 3), "the subscriptions are placed");
     from_here.write("{\"n\":2}\n");
     let ended = subscriber.end();

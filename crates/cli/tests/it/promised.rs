@@ -1,9 +1,6 @@
 //! Everything that works in version 0.1.0 works in later versions. Files in `testdata/promised` may only be added to.
 
-use crate::files::Scratch;
-use crate::mesh::{status, until};
-use crate::network::Broker;
-use crate::program::{enroute, run};
+use crate::support::{Broker, Scratch, enroute, run, until};
 use std::fs;
 use std::path::Path;
 
@@ -77,7 +74,7 @@ fn a_data_directory_opens_with_its_identity_its_members_and_a_later_life() {
     assert!(key.stdout.contains(PEER), "{} {}", key.stdout, key.stderr);
     let broker = Broker::start(&["--data-dir", &data]);
     assert!(broker.address.ends_with(PEER), "{}", broker.address);
-    let links = || status(&member)["broker"]["links"].clone();
+    let links = || member.status()["broker"]["links"].clone();
     until("a link to the member", links, |links| links[0]["neighbour"] == broker.id.as_str());
     let life =
         |folder: &str| -> u64 { fs::read_to_string(format!("{folder}/incarnation")).unwrap().trim().parse().unwrap() };
@@ -95,7 +92,7 @@ fn a_log_opens_with_all_that_is_in_it() {
     }
     let broker = Broker::start(&["--data-dir", &data]);
     let orders: String = (1..=7).map(|n| format!("{{\"kind\":\"order\",\"n\":{n}}}\n")).collect();
-    let published = run(&["pub", "--broker", &broker.address, "--durable", "--as", "import"], &orders);
+    let published = broker.run(&["pub", "--durable", "--as", "import"], &orders);
     assert!(published.stderr.contains("published 2 events"), "{}", published.stderr);
     let rest = broker.subscriber(&["--durable", "orders", "kind = 'order'", "--count", "5"]).end();
     assert_eq!(rest.stdout.lines().collect::<Vec<_>>(), orders.lines().skip(2).collect::<Vec<_>>());

@@ -1,6 +1,6 @@
 //! Real brokers over links with injected faults: simulator scenarios, chains with killed brokers, and repeated resets.
 
-use crate::files::Scratch;
+use crate::support::{DEADLINE, Scratch};
 use enroute_client::{Builder, Client, Delivery};
 use enroute_filter::{Event, Filter, ValueRef};
 use enroute_netsim::{ClientLine, Dial, Report, Run, Scenario, Step};
@@ -9,9 +9,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, interval, timeout, timeout_at};
-
-/// Longer than any healing takes; a test that waits for it has failed.
-const DEADLINE: Duration = Duration::from_secs(60);
 
 fn program() -> std::path::PathBuf {
     env!("CARGO_BIN_EXE_enroute").into()
@@ -57,6 +54,23 @@ async fn after_all_that_happens_to_processes_connections_disks_and_clocks_every_
     assert!(report.is_good() && report.total.received > 100, "{report}");
 }
 
+/// Starts a tree of brokers with these links.
+async fn start_network(scratch: &Scratch, links: Vec<[usize; 2]>, dial: Dial) -> Network {
+    let plans = Plans {
+        brokers: (0..=links.len()).map(|index| format!("b{index}")).collect(),
+        links: links.into_iter().map(|ends| (ends, Wire::default())).collect(),
+        dial,
+        program: program(),
+        folder: scratch.path("brokers").into(),
+        keep_alive_ms: Some(300),
+        merge: false,
+        namespaces: false,
+    };
+    let mut network = Network::new(plans).await.expect("ports");
+    network.start_all().await.expect("they start");
+    network
+}
+
 /// A chain of brokers, each with a client that subscribes to everything.
 struct Chain {
     network: Network,
@@ -73,19 +87,8 @@ fn everything() -> Filter {
 impl Chain {
     async fn start(length: usize) -> Chain {
         let scratch = Scratch::new(&format!("real-chain-{length}"));
-        let plans = Plans {
-            brokers: (0..length).map(|place| format!("b{place}")).collect(),
-            links: (1..length).map(|place| ([place - 1, place], Wire::default())).collect(),
-            dial: Dial::One,
-            program: program(),
-            folder: scratch.path("brokers").into(),
-            keep_alive_ms: Some(300),
-            merge: false,
-            namespaces: false,
-        };
-        let network = Network::new(plans).await.expect("ports");
+        let network = start_network(&scratch, (1..length).map(|place| [place - 1, place]).collect(), Dial::One).await;
         let mut chain = Chain { network, clients: vec![None; length], round: 0, _scratch: scratch };
-        chain.network.start_all().await.expect("they start");
         for place in 0..length {
             chain.connect(place).await;
         }
@@ -178,18 +181,7 @@ async fn resets_in_the_middle_of_a_sync_lose_no_filter() {
     const RESETS: usize = 200;
     const PUBLISHERS: usize = 10;
     let scratch = Scratch::new("real-resets");
-    let plans = Plans {
-        brokers: (0..=PUBLISHERS).map(|place| format!("b{place}")).collect(),
-        links: (1..=PUBLISHERS).map(|place| ([0, place], Wire::default())).collect(),
-        dial: Dial::Both,
-        program: program(),
-        folder: scratch.path("brokers").into(),
-        keep_alive_ms: Some(300),
-        merge: false,
-        namespaces: false,
-    };
-    let mut network = Network::new(plans).await.expect("ports");
-    network.start_all().await.expect("they start");
+    let mut network = start_network(&scratch, (1..=PUBLISHERS).map(|place| [0, place]).collect(), Dial::Both).await;
     let connect = |network: &Network, place: usize| Builder::new(network.address(place).expect("it runs")).connect();
     let mut publishers = Vec::new();
     for place in 1..=PUBLISHERS {
@@ -209,7 +201,9 @@ async fn resets_in_the_middle_of_a_sync_lose_no_filter() {
     let (mut ticks, deadline) = (interval(Duration::from_millis(100)), Instant::now() + DEADLINE);
     while network.struck() < RESETS {
         ticks.tick().await;
-        (0..PUBLISHERS).for_each(|link| network.reset(link));
+        for link in 0..PUBLISHERS {
+            network.reset(link);
+        }
         while let Some(answer) = asked.try_join_next() {
             answer.expect("no panic").expect("not refused");
         }

@@ -1,11 +1,8 @@
 //! Six broker processes in a ring with two chords, with real data. Every subscriber receives exactly its matching
 //! events, once, also after each broker in turn is killed and restarted.
 
-use crate::files::Scratch;
-use crate::network::{Broker, JANUARY};
-use crate::program::{Running, run};
+use crate::support::{Broker, JANUARY, Running, Scratch, run, until};
 use std::io::Write;
-use std::time::{Duration, Instant};
 
 const NAMES: [&str; 6] = ["hub", "EWR", "JFK", "LGA", "west", "south"];
 
@@ -21,9 +18,6 @@ const SUBSCRIPTIONS: [(usize, &str, usize); 6] = [
     (5, "kind='flight' and dest_lat between 24.5 and 31 and dest_lon between -87.7 and -79.9", 5_144),
     (5, "kind='weather' and (wind_gust>=40 or visib<1)", 151),
 ];
-
-/// Longer than any healing takes; a test that waits for it has failed.
-const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The network's processes.
 struct Six {
@@ -66,22 +60,16 @@ impl Six {
 
     /// Waits until every broker has all its links and reaches all other brokers.
     fn settle(&self) {
-        let deadline = Instant::now() + DEADLINE;
-        let settled = |address: &String| {
-            let status = run(&["status", "--json", "--broker", address], "");
-            let status: serde_json::Value = serde_json::from_str(&status.stdout).unwrap_or_default();
-            let all = |list: &str, field: &str, count: usize| {
-                let list = status["broker"][list].as_array();
-                list.is_some_and(|list| list.len() == count && list.iter().all(|it| it[field] == true))
-            };
-            let index = self.addresses.iter().position(|it| it == address).expect("one of six");
+        for (index, broker) in self.brokers.iter().enumerate() {
             let degree = LINKS.iter().filter(|(a, b)| *a == index || *b == index).count();
-            all("brokers", "reachable", NAMES.len()) && all("links", "in_sync", degree)
-        };
-        for address in &self.addresses {
-            while !settled(address) {
-                assert!(Instant::now() < deadline, "the network does not settle: {address}");
-            }
+            let is_settled = |status: &serde_json::Value| {
+                let all = |list: &str, field: &str, count: usize| {
+                    let list = status["broker"][list].as_array();
+                    list.is_some_and(|list| list.len() == count && list.iter().all(|it| it[field] == true))
+                };
+                all("brokers", "reachable", NAMES.len()) && all("links", "in_sync", degree)
+            };
+            until("a settled network", || broker.as_ref().expect("it runs").status(), is_settled);
         }
     }
 }
@@ -117,8 +105,7 @@ fn january_comes_exactly_once_whichever_broker_was_killed_before() {
         let publisher = &six.addresses[(round + 2) % NAMES.len()];
         let month = six.scratch.path("month.jsonl.gz");
         write_month(&month, round);
-        let published = run(&["pub", "--broker", publisher, &month], "");
-        assert_eq!(published.code, Some(0), "{}", published.stderr);
+        run(&["pub", "--broker", publisher, &month], "").succeeds();
         for (subscriber, (at, filter, expected)) in subscribers.iter_mut().zip(SUBSCRIPTIONS) {
             let received = count_round(subscriber, round);
             assert_eq!(received, expected, "round {round}, {filter} at {}", NAMES[at]);

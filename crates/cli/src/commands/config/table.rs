@@ -29,11 +29,17 @@ pub(super) fn take(text: &str, name: &str) -> (String, String) {
 fn note_places(value: &Spanned<DeValue<'_>>, places: &mut Vec<Range<usize>>) {
     places.push(value.span());
     match value.get_ref() {
-        DeValue::Table(table) => table.iter().for_each(|(key, value)| {
-            places.push(key.span());
-            note_places(value, places);
-        }),
-        DeValue::Array(array) => array.iter().for_each(|value| note_places(value, places)),
+        DeValue::Table(table) => {
+            for (key, value) in table.iter() {
+                places.push(key.span());
+                note_places(value, places);
+            }
+        }
+        DeValue::Array(array) => {
+            for value in array.iter() {
+                note_places(value, places);
+            }
+        }
         DeValue::String(_) | DeValue::Integer(_) | DeValue::Float(_) | DeValue::Boolean(_) | DeValue::Datetime(_) => {}
     }
 }

@@ -1,8 +1,8 @@
 //! Real nodes in this process, six core brokers and two leaves, linked over loopback TCP.
 
 use super::reckoning::{Crossings, Routes};
-use super::scenario::{self, BROKERS, CORE, LINKS};
-use crate::failure::Failure;
+use super::scenario::{self, BROKERS, CORE};
+use crate::failure::{Context, Failure};
 use enroute_broker::{Config, Status};
 use enroute_node::{Client, Multiaddr, Node, NodeConfig, NodeStatus};
 use std::time::Duration;
@@ -20,11 +20,10 @@ pub(super) struct Network {
 impl Network {
     /// Starts the brokers in order. Each dials its neighbours that are already running.
     pub(super) async fn start() -> Result<Network, Failure> {
-        let anywhere: Multiaddr =
-            "/ip4/127.0.0.1/tcp/0".parse().map_err(|error| Failure::new("invalid loopback address").because(&error))?;
+        let anywhere: Multiaddr = "/ip4/127.0.0.1/tcp/0".parse().context("invalid loopback address")?;
         let mut nodes: Vec<Node> = Vec::new();
         for (broker, name) in BROKERS.into_iter().enumerate() {
-            let neighbours = LINKS.into_iter().filter(|&(a, b)| a.max(b) == broker).map(|(a, b)| a.min(b));
+            let neighbours = scenario::neighbours(broker).filter(|&other| other < broker);
             let addresses: Vec<Multiaddr> = neighbours.flat_map(|neighbour| nodes[neighbour].addresses()).collect();
             let (peers, leaf) = if broker < CORE { (addresses, Vec::new()) } else { (Vec::new(), addresses) };
             let config =
@@ -32,7 +31,7 @@ impl Network {
             // On one machine, round-trip times only reflect CPU load, so route by hop count.
             let core = Config { measured: false, ..Config::default() };
             let node = Node::builder().config(config).core(core).start().await;
-            nodes.push(node.map_err(|error| Failure::new(format!("cannot start broker {name}")).because(&error))?);
+            nodes.push(node.context(format!("cannot start broker {name}"))?);
         }
         let network = Network { nodes };
         network.come_together().await?;
@@ -41,8 +40,7 @@ impl Network {
 
     /// Connects an in-process client to a broker.
     pub(super) async fn client(&self, broker: usize) -> Result<Client, Failure> {
-        let client = self.nodes[broker].client().await;
-        client.map_err(|error| Failure::new(format!("cannot connect to broker {}", BROKERS[broker])).because(&error))
+        self.nodes[broker].client().await.context(format!("cannot connect to broker {}", BROKERS[broker]))
     }
 
     /// Waits until every broker has all its links and a route to every other broker.
@@ -77,8 +75,7 @@ impl Network {
 
     /// Whether all links of a broker are up, including its uplink and leaf links.
     fn is_linked(&self, at: usize, status: &Status) -> bool {
-        let mut neighbours = LINKS.into_iter().filter(|&(a, b)| a == at || b == at).map(|(a, b)| a + b - at);
-        neighbours.all(|other| {
+        scenario::neighbours(at).all(|other| {
             let id = self.nodes[other].id().to_string();
             let uplink = status.uplink.iter().filter_map(|uplink| uplink.path.first());
             status.links.iter().any(|link| link.in_sync && link.neighbour == id)
@@ -118,10 +115,7 @@ impl Network {
     }
 
     async fn status(&self, broker: usize) -> Result<NodeStatus, Failure> {
-        let status = self.nodes[broker].status().await;
-        status.map_err(|error| {
-            Failure::new(format!("cannot get the status of broker {}", BROKERS[broker])).because(&error)
-        })
+        self.nodes[broker].status().await.context(format!("cannot get the status of broker {}", BROKERS[broker]))
     }
 
     /// Looks up a broker by its hexadecimal id.

@@ -1,8 +1,8 @@
 //! Computes the expected deliveries and link traffic without a broker.
 
-use super::scenario::{AIRPORTS, BROKERS, Entry, LINKS, SUBSCRIPTIONS};
+use super::scenario::{AIRPORTS, BROKERS, Entry, SUBSCRIPTIONS, neighbours};
 use enroute_filter::Filter;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// `routes[a][b]` is the next hop from broker a to broker b, and `routes[a][a]` is a.
 pub(super) type Routes = [[usize; BROKERS.len()]; BROKERS.len()];
@@ -40,14 +40,12 @@ pub(super) fn expect(entries: &[Entry], filters: &[Filter; SUBSCRIPTIONS.len()],
 
 /// Counts each link on the paths from `origin` to the `wanted` brokers once.
 fn cross(origin: usize, wanted: &[bool; BROKERS.len()], routes: &Routes, crossings: &mut Crossings) {
-    let mut links = Vec::new();
+    let mut links = BTreeSet::new();
     for destination in (0..BROKERS.len()).filter(|&broker| wanted[broker]) {
         let mut at = origin;
         while at != destination {
             let next = routes[at][destination];
-            if !links.contains(&(at, next)) {
-                links.push((at, next));
-            }
+            links.insert((at, next));
             at = next;
         }
     }
@@ -56,7 +54,7 @@ fn cross(origin: usize, wanted: &[bool; BROKERS.len()], routes: &Routes, crossin
     }
 }
 
-/// Whether every route is a shortest path according to [`LINKS`]. Brokers may choose any of several equally short
+/// Whether every route is a shortest path according to `LINKS`. Brokers may choose any of several equally short
 /// paths.
 pub(super) fn are_shortest(routes: &Routes) -> bool {
     (0..BROKERS.len()).all(|destination| {
@@ -85,19 +83,11 @@ fn distances_to(destination: usize) -> [usize; BROKERS.len()] {
     distances
 }
 
-fn neighbours(broker: usize) -> impl Iterator<Item = usize> {
-    LINKS.into_iter().filter_map(move |(a, b)| match broker {
-        _ if a == broker => Some(b),
-        _ if b == broker => Some(a),
-        _ => None,
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Shortest routes over [`LINKS`]. Ties go to the first neighbour.
+    /// Shortest routes over `LINKS`. Ties go to the first neighbour.
     fn routes() -> Routes {
         let mut routes = [[0; BROKERS.len()]; BROKERS.len()];
         for destination in 0..BROKERS.len() {

@@ -2,7 +2,7 @@
 
 use super::network::Network;
 use super::scenario::{self, AIRPORTS, BROKERS, END_KIND, Entry, SUBSCRIPTIONS};
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use crate::output::Progress;
 use enroute_broker::EventId;
 use enroute_client::{Client, ClientError, Delivery, Publication, Subscribed};
@@ -68,7 +68,7 @@ pub(super) async fn replay(
     }
     let mut replayed = Replayed { published: 0, incomplete: 0, received: Default::default(), took: Duration::ZERO };
     while let Some(done) = publishing.join_next().await {
-        let (published, incomplete) = done.map_err(|error| Failure::new("a publisher failed").because(&error))??;
+        let (published, incomplete) = done.context("a publisher failed")??;
         replayed.published += published;
         replayed.incomplete += incomplete;
     }
@@ -76,7 +76,7 @@ pub(super) async fn replay(
     all_published.send_replace(true);
     let mut done = Vec::new();
     while let Some(subscriber) = subscribers.join_next().await {
-        done.push(subscriber.map_err(|error| Failure::new("a subscriber failed").because(&error))?);
+        done.push(subscriber.context("a subscriber failed")?);
     }
     replayed.took = start.elapsed();
     for mut subscriber in done {

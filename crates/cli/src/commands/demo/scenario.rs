@@ -1,7 +1,7 @@
 //! The demo's data, topology and subscriptions.
 
-use crate::failure::Failure;
-use crate::lines::Lines;
+use crate::failure::{Context, Failure};
+use crate::input::Lines;
 use enroute_filter::{Event, Filter, JsonReader, Timestamp, ValueRef};
 
 /// Flights and weather of January 2013 at New York's three airports; see `examples/data/README.md`.
@@ -19,6 +19,10 @@ pub(super) const AIRPORTS: [usize; 3] = [1, 6, 3];
 /// A ring of the core brokers, two chords, and the uplinks of the leaves.
 pub(super) const LINKS: [(usize, usize); 10] =
     [(0, 1), (1, 2), (2, 3), (3, 4), (4, 5), (0, 5), (0, 3), (2, 5), (2, 6), (4, 7)];
+
+pub(super) fn neighbours(broker: usize) -> impl Iterator<Item = usize> {
+    LINKS.into_iter().filter(move |&(a, b)| a == broker || b == broker).map(move |(a, b)| a + b - broker)
+}
 
 /// Returns a leaf's parent, or `None` for a core broker.
 pub(super) fn parent(broker: usize) -> Option<usize> {
@@ -82,7 +86,7 @@ pub(super) fn filters() -> Result<[Filter; SUBSCRIPTIONS.len()], Failure> {
 /// Returns an airport's end marker.
 pub(super) fn end_of(airport: usize) -> Result<Event, Failure> {
     let builder = Event::builder().attribute("kind", END_KIND).attribute("origin", BROKERS[airport]);
-    builder.build().map_err(|error| Failure::new("cannot build an event").because(&error))
+    builder.build().context("cannot build an event")
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The output of `durable list` and `durable show`.
 
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use crate::output::{Output, tell};
 use crate::table::{Table, count, counted, span};
 use enroute_client::{Client, DurableInfo, DurableListing};
@@ -41,10 +41,7 @@ impl Entry<'_> {
 pub(super) async fn list(client: &Client, local: bool, json: bool) -> Result<(), Failure> {
     let listings = match local {
         true => vec![client.list_durable().await],
-        false => client
-            .list_durable_in_network()
-            .await
-            .map_err(|error| Failure::new("cannot list durable subscriptions").because(&error))?,
+        false => client.list_durable_in_network().await.context("cannot list durable subscriptions")?,
     };
     let mut entries: Vec<_> = listings.iter().flat_map(entries).collect();
     entries.sort_by_key(|entry| (&entry.info.name, &entry.info.broker));

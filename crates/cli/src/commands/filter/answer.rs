@@ -1,7 +1,7 @@
 //! The request-response loop of `filter eval` and `filter covers`: one output line per input line.
 
-use crate::failure::Failure;
-use crate::lines::Lines;
+use crate::failure::{Context, Failure};
+use crate::input::Lines;
 use crate::output::Output;
 use enroute_filter::ParseError;
 use serde::Serialize;
@@ -48,7 +48,7 @@ pub(super) fn each_line<A: Serialize>(mut answer: impl FnMut(&str) -> Result<A, 
         if !lines.is_ready() {
             output.flush()?;
         }
-        let line = lines.next().map_err(|error| Failure::new("cannot read standard input").because(&error))?;
+        let line = lines.next().context("cannot read standard input")?;
         let Some(line) = line else { return output.flush() };
         match line.text.map_err(|message| Refusal::new("line", message)).and_then(&mut answer) {
             Ok(answer) => output.json(&answer)?,

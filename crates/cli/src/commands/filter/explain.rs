@@ -1,7 +1,7 @@
 //! `enroute filter explain`.
 
 use super::ExplainOptions;
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use crate::output::Output;
 use enroute_filter::{Class, Conjunction, Constraint, Explanation, Test, ValueSet};
 use serde::Serialize;
@@ -82,8 +82,7 @@ fn list(attributes: &[String]) -> String {
 
 fn read_all() -> Result<String, Failure> {
     let mut text = String::new();
-    let read = io::stdin().lock().take(LONGEST).read_to_string(&mut text);
-    read.map_err(|error| Failure::new("cannot read the filter from standard input").because(&error))?;
+    io::stdin().lock().take(LONGEST).read_to_string(&mut text).context("cannot read the filter from standard input")?;
     // Strip a byte-order mark.
     Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text))
 }

@@ -2,7 +2,7 @@
 
 use super::numbers::Decimal;
 use super::records::{Format, Record, Records};
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use crate::input::Source;
 use enroute_filter::{Event, JsonError, JsonEvents, JsonReader, Limits};
 use std::thread;
@@ -11,6 +11,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 /// A batch is sent when it reaches either limit, or when reading would block.
 const TOGETHER: usize = 64;
 const BYTES_TOGETHER: usize = 256 << 10;
+/// The number of batches that are read ahead.
 const AHEAD: usize = 16;
 
 /// The characters of context shown on each side of an error.
@@ -58,7 +59,7 @@ impl Feed {
             }
             batch.hand_over();
         });
-        spawned.map_err(|error| Failure::new("cannot start a thread").because(&error))?;
+        spawned.context("cannot start a thread")?;
         Ok(Feed { items, here: Vec::new().into_iter() })
     }
 
@@ -99,16 +100,11 @@ fn read(mut source: Source, manner: Manner, batch: &mut Batch) -> Result<(), Fai
     let mut events = JsonEvents::new(manner.reader);
     let mut is_empty = true;
     while !batch.sender.is_closed() {
-        let record = records.next(&mut || batch.hand_over());
-        let Some(record) = record.map_err(|error| Failure::new("cannot read the rest of the input").because(&error))?
-        else {
-            break;
-        };
+        let record = records.next(&mut || batch.hand_over()).context("cannot read the rest of the input")?;
+        let Some(record) = record else { break };
         is_empty = false;
-        match event_of(record, &mut events, manner.payload, batch) {
-            Ok(event) => batch.items.push(event),
-            Err((line, message)) => batch.items.push(Item::Bad { line, message }),
-        }
+        let item = event_of(record, &mut events, manner.payload, batch);
+        batch.items.push(item.unwrap_or_else(|(line, message)| Item::Bad { line, message }));
         if batch.items.len() >= TOGETHER || batch.bytes >= BYTES_TOGETHER {
             batch.hand_over();
         }

@@ -7,11 +7,12 @@ use crate::commands::config::{self, Configuration};
 use crate::commands::gateway;
 use crate::runtime::Hangups;
 use enroute_node::{AccessRules, Node, NodeBuilder, NodeConfig, Settings};
+use parking_lot::Mutex;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -50,7 +51,7 @@ impl Reloader {
         let Some(file) = self.file.clone() else { return builder };
         let (reloader, first) = (Arc::clone(self), Mutex::new(Some(rules)));
         builder.access(move || {
-            let first = first.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let first = first.lock().take();
             first.map_or_else(|| reloader.read(&file).inspect_err(|error| reloader.report_failure(error)), Ok)
         })
     }

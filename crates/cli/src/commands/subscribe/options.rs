@@ -72,8 +72,8 @@ pub(crate) struct Options {
     #[arg(long, alias = "handle", value_name = "PROGRAM", help_heading = WORKERS)]
     pub(super) exec: Option<String>,
 
-    /// Replay durable events from: start, end, 2h (ago), 2026-12-24 (UTC), 2026-12-24T08:00+01:00, an event id or a
-    /// resume token
+    /// Replay durable events first, from this position: start, end, 2h (ago), 2026-12-24 (UTC), 2026-12-24T08:00+01:00,
+    /// an event id or a resume token
     ///
     /// An event id resumes after that event, but only for the broker that published it. A resume token, which
     /// --resume-file saves, covers all brokers.

@@ -2,7 +2,7 @@
 
 use super::acks::Acks;
 use super::source::ended;
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use crate::output::{FullEvent, tell};
 use crate::table::counted;
 use enroute_client::{EventId, Message, SharedSubscription};
@@ -87,7 +87,7 @@ impl Handler {
     fn start(&mut self, message: Message) -> Result<(), Failure> {
         let input = match self.full {
             true => serde_json::to_string(&FullEvent::of(&message, message.redeliveries()))
-                .map_err(|error| Failure::new("cannot encode an event").because(&error))?,
+                .context("cannot encode an event")?,
             false => message.event.to_json(),
         };
         let (program, time_limit) = (self.program.clone(), self.time_limit);
@@ -97,7 +97,7 @@ impl Handler {
 
     /// Acknowledges or rejects the event of a finished program.
     fn settle(&mut self, finished: Result<(Message, Outcome), JoinError>) -> Result<(), Failure> {
-        let (message, outcome) = finished.map_err(|error| Failure::new("cannot run the program").because(&error))?;
+        let (message, outcome) = finished.context("cannot run the program")?;
         match outcome {
             Outcome::Succeeded => {
                 self.has_succeeded = true;

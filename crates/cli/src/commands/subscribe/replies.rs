@@ -2,7 +2,7 @@
 
 use super::program::run;
 use crate::event_text::{self, EventOptions};
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use crate::output::tell;
 use crate::table::counted;
 use enroute_client::{Client, Delivery};
@@ -67,8 +67,7 @@ async fn try_answer(client: &Client, program: &str, request: &Delivery) -> Resul
         .read(text.trim())
         .map_err(|error| failed("did not print a JSON object").because(&error))?;
     event_text::warn(&read.warnings);
-    let receipt = client.reply(request, read.event).await;
-    let receipt = receipt.map_err(|error| Failure::new("cannot send a reply").because(&error))?;
+    let receipt = client.reply(request, read.event).await.context("cannot send a reply")?;
     if receipt.destinations == 0 {
         tell(format_args!("the requester no longer waits for the reply to {}", request.id));
     }

@@ -5,7 +5,7 @@ use super::acks::Acks;
 use super::program::broker_ack_wait;
 use crate::commands::durable::refused;
 use crate::connection::{tell_narrowed, tell_subscribed};
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use crate::output::tell;
 use enroute_client::{
     Client, ClientError, ConsumerOptions, Delivery, DurableHandle, DurableInfo, DurableSubscription, EventId,
@@ -81,8 +81,7 @@ impl Source {
         if let Some(key) = &options.key {
             group = group.key(key);
         }
-        let member = client.join_group(name, filter, group).await;
-        let member = member.map_err(|error| Failure::new(format!("cannot join the group '{name}'")).because(&error))?;
+        let member = client.join_group(name, filter, group).await.context(format!("cannot join the group '{name}'"))?;
         tell_narrowed(client, name);
         tell_subscribed(client, member.subscribed());
         Ok(Source::Group(member, Vec::new()))
@@ -94,8 +93,7 @@ impl Source {
         start: &ResumeToken,
         options: &Options,
     ) -> Result<Source, Failure> {
-        let replay = client.resume("1", filter, start).await;
-        let replay = replay.map_err(|error| Failure::new("cannot subscribe").because(&error))?;
+        let replay = client.resume("1", filter, start).await.context("cannot subscribe")?;
         tell_narrowed(client, "1");
         tell_subscribed(client, replay.subscribed());
         Ok(Source::Replay(History {

@@ -1,11 +1,9 @@
 //! Reads numbered lines of bounded length.
 
-use crate::input::{LONGEST, Reader};
+use super::{BUFFER_BYTES, GZIP_MAGIC, LONGEST, Reader};
 use flate2::bufread::MultiGzDecoder;
 use std::io::{self, BufRead, BufReader};
 
-const BUFFER: usize = 64 << 10;
-const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// A line reader for plain or gzip-compressed text.
@@ -25,13 +23,13 @@ pub(crate) struct Line<'a> {
 impl Lines {
     /// Reads nothing yet. Gzip is detected on the first read.
     pub(crate) fn of(reader: Reader) -> Lines {
-        Lines { reader: BufReader::with_capacity(BUFFER, reader), number: 0, buffer: Vec::new() }
+        Lines { reader: BufReader::with_capacity(BUFFER_BYTES, reader), number: 0, buffer: Vec::new() }
     }
 
     fn decompress_if_gzip(&mut self) -> io::Result<()> {
         if self.reader.fill_buf()?.starts_with(&GZIP_MAGIC) {
             let compressed = std::mem::replace(&mut self.reader, BufReader::new(Box::new(io::empty())));
-            self.reader = BufReader::with_capacity(BUFFER, Box::new(MultiGzDecoder::new(compressed)));
+            self.reader = BufReader::with_capacity(BUFFER_BYTES, Box::new(MultiGzDecoder::new(compressed)));
         }
         Ok(())
     }

@@ -1,15 +1,13 @@
 //! Starts the program and reads its output.
 
+use super::DEADLINE;
 #[cfg(unix)]
 use rustix::process::{Pid, WaitOptions, waitpid};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
-use std::time::{Duration, Instant};
-
-/// A generous limit on every wait. Reaching it fails the test.
-const DEADLINE: Duration = Duration::from_secs(60);
+use std::time::Instant;
 
 /// The exit code and output of a finished process.
 #[derive(Debug)]
@@ -19,15 +17,33 @@ pub(crate) struct Ended {
     pub(crate) stderr: String,
 }
 
+impl Ended {
+    #[track_caller]
+    pub(crate) fn succeeds(self) -> Ended {
+        assert_eq!(self.code, Some(0), "{}", self.stderr);
+        self
+    }
+
+    /// Asserts exit code 1, and that standard error contains `message`.
+    #[track_caller]
+    pub(crate) fn fails(self, message: &str) -> Ended {
+        assert!(self.code == Some(1) && self.stderr.contains(message), "expected '{message}': {self:?}");
+        self
+    }
+
+    /// Parses standard output.
+    pub(crate) fn json(&self) -> serde_json::Value {
+        serde_json::from_str(&self.stdout).unwrap_or_else(|error| panic!("{error}: {self:?}"))
+    }
+}
+
 /// Returns a command for the program, without the environment variables that configure it.
 pub(crate) fn enroute(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_enroute"));
-    command
-        .args(arguments)
-        .env_remove("ENROUTE_BROKER")
-        .env_remove("ENROUTE_IDENTITY")
-        .env_remove("ENROUTE_INVITATION")
-        .env_remove("ENROUTE_LOG");
+    command.args(arguments);
+    for variable in ["ENROUTE_BROKER", "ENROUTE_IDENTITY", "ENROUTE_INVITATION", "ENROUTE_LOG"] {
+        command.env_remove(variable);
+    }
     command
 }
 
@@ -48,10 +64,14 @@ pub(crate) struct Running {
 
 impl Running {
     pub(crate) fn start(arguments: &[&str]) -> Running {
-        let mut running = Running::start_unread(arguments);
-        running.read_output();
-        running.read_messages();
-        running
+        Running::start_unread(arguments).read_all()
+    }
+
+    /// Starts reading both outputs.
+    pub(crate) fn read_all(mut self) -> Running {
+        self.read_output();
+        self.read_messages();
+        self
     }
 
     /// Starts the program with pipes that are not read yet.
@@ -167,28 +187,21 @@ impl Lines {
     fn of(output: impl Read + Send + 'static) -> Lines {
         let (sender, receiver) = channel();
         thread::spawn(move || {
-            for line in BufReader::new(output).lines() {
-                let Ok(line) = line else { return };
-                if sender.send(line).is_err() {
-                    return;
-                }
-            }
+            BufReader::new(output).lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
         });
         Lines { receiver, taken: String::new() }
     }
 
     fn next(&mut self) -> Result<String, String> {
         let line = self.receiver.recv_timeout(DEADLINE).map_err(|error| format!("no line: {error}"))?;
-        self.taken += &line;
-        self.taken.push('\n');
+        self.taken.extend([line.as_str(), "\n"]);
         Ok(line)
     }
 
     /// Returns all output so far, including lines already taken.
     fn so_far(&mut self) -> &str {
         for line in self.receiver.try_iter() {
-            self.taken += &line;
-            self.taken.push('\n');
+            self.taken.extend([line.as_str(), "\n"]);
         }
         &self.taken
     }
@@ -198,10 +211,7 @@ impl Lines {
         let deadline = Instant::now() + DEADLINE;
         loop {
             match self.receiver.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
-                Ok(line) => {
-                    self.taken += &line;
-                    self.taken.push('\n');
-                }
+                Ok(line) => self.taken.extend([line.as_str(), "\n"]),
                 Err(std::sync::mpsc::RecvTimeoutError::Disconnected) => return std::mem::take(&mut self.taken),
                 Err(std::sync::mpsc::RecvTimeoutError::Timeout) => panic!("it does not end; so far:\n{}", self.taken),
             }
