@@ -3,9 +3,9 @@
 //! A dedicated thread writes, so that a paused or closed reader blocks nothing. Lines that overflow the queue or cannot
 //! be written are dropped and counted. The count is logged as soon as writing works again.
 
-use super::patient::Patient;
+use super::blocking::Patient;
+use super::escape::visible;
 use super::queue::Queue;
-use super::visible::visible;
 use parking_lot::Mutex;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};

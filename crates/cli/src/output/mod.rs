@@ -1,12 +1,12 @@
 //! Standard output for results, and standard error for messages.
 
+mod blocking;
+mod escape;
 mod full;
 mod messages;
-mod patient;
 mod printer;
 mod progress;
 mod queue;
-mod visible;
 
 pub(crate) use full::FullEvent;
 pub(crate) use messages::{finish, tell};
@@ -14,11 +14,11 @@ pub(crate) use printer::{Printer, reader_gone};
 pub(crate) use progress::Progress;
 
 use crate::failure::Failure;
-use patient::Patient;
+use blocking::Patient;
+use escape::visible;
 use serde::Serialize;
 use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal, Write};
-use visible::visible;
 
 /// Buffered standard output whose errors are [`Failure`]s. A closed pipe leads to exit code 0.
 pub(crate) struct Output {

@@ -1,8 +1,8 @@
 //! Standard output for commands that must not block on a slow reader.
 
-use super::patient::Patient;
+use super::blocking::Patient;
+use super::escape::visible;
 use super::queue::Queue;
-use super::visible::visible;
 use crate::failure::{Context, Failure};
 use serde::Serialize;
 use std::io::{self, IsTerminal, Write};

@@ -1,23 +1,23 @@
 //! End-to-end tests of the built program.
 
-mod closed;
+mod closed_network;
+mod compatibility;
+mod config;
 mod consumers;
 mod demo;
 mod durable;
-mod files;
 mod filters;
 mod gateway;
 mod groups;
 mod health;
 mod input;
 mod leaves;
-mod log;
+mod logging;
 mod manual;
 mod mesh;
 mod network;
-mod promised;
 mod real;
 mod recovery;
 mod requests;
-mod six;
+mod restarts;
 mod support;

@@ -4,8 +4,8 @@
 //! month of flights and weather, one of them at a leaf. At the end, the deliveries are compared with a direct scan, and
 //! the traffic on each link with what shortest paths require.
 
+mod expected;
 mod network;
-mod reckoning;
 mod replay;
 mod report;
 mod scenario;
@@ -43,9 +43,9 @@ async fn demonstrate(options: &Options) -> Result<(), Failure> {
     };
     let crossings = network.crossings().await?;
     network.shut_down().await;
-    if !reckoning::are_shortest(&routes) {
+    if !expected::are_shortest(&routes) {
         return Err(Failure::new("the brokers' routes are not the shortest paths"));
     }
-    let expected = reckoning::expect(&entries, &filters, &routes);
+    let expected = expected::expect(&entries, &filters, &routes);
     report::print(&report::Outcome { replayed, crossings }, &expected)
 }

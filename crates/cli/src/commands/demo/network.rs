@@ -1,6 +1,6 @@
 //! Real nodes in this process, six core brokers and two leaves, linked over loopback TCP.
 
-use super::reckoning::{Crossings, Routes};
+use super::expected::{Crossings, Routes};
 use super::scenario::{self, BROKERS, CORE};
 use crate::failure::{Context, Failure};
 use enroute_broker::{Config, Status};

@@ -1,6 +1,6 @@
 //! Prints the demo's result tables and verdict.
 
-use super::reckoning::{Crossings, Expected};
+use super::expected::{Crossings, Expected};
 use super::replay::Replayed;
 use super::scenario::{AIRPORTS, BROKERS, LINKS, SUBSCRIPTIONS};
 use crate::failure::Failure;

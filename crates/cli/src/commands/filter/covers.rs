@@ -1,6 +1,6 @@
 //! `enroute filter covers`.
 
-use super::answer::{Refusal, each_line};
+use super::line_protocol::{Refusal, each_line};
 use crate::failure::Failure;
 use enroute_covering::relation;
 use enroute_filter::Filter;

@@ -1,7 +1,7 @@
 //! `enroute filter eval`.
 
 use super::EvalOptions;
-use super::answer::{Refusal, each_line};
+use super::line_protocol::{Refusal, each_line};
 use crate::event_text::{warn, warn_of_timestamp_arithmetic};
 use crate::failure::Failure;
 use enroute_filter::Filter;

@@ -3,10 +3,10 @@
 //! `eval` and `covers` print one line per input line, in order, and flush before they block on input. A program can
 //! therefore drive them interactively through pipes.
 
-mod answer;
 mod covers;
 mod eval;
 mod explain;
+mod line_protocol;
 
 use crate::event_text::EventOptions;
 use crate::failure::Failure;

@@ -3,7 +3,7 @@
 use super::numbers::Decimal;
 use super::objects::Objects;
 use super::rows::{Row, Rows};
-use super::{table::Table, unreadable};
+use super::{table::Table, unsupported};
 use crate::failure::Failure;
 use crate::input::{Reader, Source, Text, look};
 use clap::ValueEnum;
@@ -52,7 +52,7 @@ impl Records {
     ) -> Result<Records, Failure> {
         let failed = |error| Failure::new("cannot read the input").because(&error);
         let (head, text) = look(source.text()?, is_telling).map_err(failed)?;
-        if let Some(refusal) = unreadable::refusal(&head) {
+        if let Some(refusal) = unsupported::refusal(&head) {
             return Err(refusal);
         }
         let delimiter = match format {

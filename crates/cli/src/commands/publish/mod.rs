@@ -1,18 +1,18 @@
 //! `enroute pub`: publishes the records of a file or pipe.
 
 mod feed;
+mod in_flight;
 mod numbers;
 mod objects;
-mod pace;
-mod patience;
 mod preamble;
+mod rate_limit;
 mod records;
 mod resume;
 mod rows;
-mod sent;
+mod stall_timeout;
+mod summary;
 mod table;
-mod tally;
-mod unreadable;
+mod unsupported;
 
 use crate::arguments;
 use crate::connection::{BrokerOption, advertise_all, say_goodbye, tell_notices};
@@ -27,15 +27,15 @@ use enroute_broker::{Mode, Receipt, Refusal, RejectionKind};
 use enroute_client::{Client, ClientError};
 use enroute_filter::{Event, Filter, JsonReader};
 use feed::{Feed, Item, Manner};
-use pace::Pace;
-use patience::Patience;
+use in_flight::Sent;
+use rate_limit::Pace;
 use records::Format;
 use resume::{Producer, Skipped};
-use sent::Sent;
+use stall_timeout::Patience;
 use std::future::pending;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use tally::Tally;
+use summary::Tally;
 use tokio::time::timeout;
 
 /// The time to wait for outstanding receipts after an interrupt or error.

@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 /// The output of `config example`: every setting with its default.
-const EXAMPLE: &str = include_str!("config-example.toml");
+const EXAMPLE: &str = include_str!("example.toml");
 
 #[derive(Subcommand)]
 pub(crate) enum ConfigCommand {
