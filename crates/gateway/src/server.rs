@@ -77,7 +77,7 @@ pub enum GatewayError {
     Certificate {
         /// The file.
         file: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         reason: String,
     },
     /// The list of users is invalid, for example because two of them have the same token.

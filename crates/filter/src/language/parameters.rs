@@ -17,7 +17,7 @@ impl Filter {
     ///
     /// let user = "x' OR owner <> '";
     /// let filter = Filter::parse_bound("owner = :owner AND celsius > :warm", [("owner", user.into()), ("warm", 25.into())])?;
-    /// let event = Event::builder().attribute("owner", "somebody else").attribute("celsius", 30).build()?;
+    /// let event = Event::builder().attribute("owner", "bob").attribute("celsius", 30).build()?;
     /// assert!(!filter.matches(&event));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```

@@ -118,7 +118,7 @@ async fn a_compressed_file_is_told_from_broken_text() {
 async fn a_gateway_without_a_broker_says_so() {
     let site = Site::start().await;
     site.node.shutdown().await;
-    let answer = site.call("{}").await;
+    let answer = site.call("POST /v1/events", "", "{}").await;
     assert_eq!((answer.status, answer.problem().as_str()), (503, "no_broker"));
     assert_eq!(answer.headers["retry-after"], "1");
     site.gateway.shutdown().await;
