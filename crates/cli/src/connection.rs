@@ -4,7 +4,7 @@ use crate::arguments;
 use crate::commands::run::DEFAULT_LISTEN;
 use crate::failure::{Context, Failure};
 use crate::output::tell;
-use crate::runtime::{Interrupts, this_thread};
+use crate::runtime::{Interrupts, current_thread};
 use clap::Args;
 use enroute_broker::BrokerId;
 use enroute_client::{Builder, Client, ClientError, Keypair, Multiaddr, Notice, Subscribed};
@@ -18,12 +18,12 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-const GOODBYE: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The limit on unconfirmed filters. Each confirmation takes a round trip to the other brokers.
-const AT_ONCE: usize = 1_000;
+const MAX_PENDING_FILTERS: usize = 1_000;
 /// Up to this many subscriptions get a progress line each. Larger numbers are reported in ranges.
-const FEW: usize = 10;
+const MAX_LISTED_SUBSCRIPTIONS: usize = 10;
 
 static COMMAND: OnceLock<String> = OnceLock::new();
 
@@ -63,17 +63,17 @@ impl BrokerOption {
     }
 
     /// Opens a session that reconnects and restores its subscriptions.
-    pub(crate) async fn connect_for_good(&self) -> Result<Client, Failure> {
+    pub(crate) async fn connect_persistent(&self) -> Result<Client, Failure> {
         self.session(true).await
     }
 
     /// Runs a short command: connects, runs `work` unless it is interrupted, and closes the session.
     pub(crate) fn with_client(&self, work: impl AsyncFnOnce(&Client) -> Result<(), Failure>) -> Result<(), Failure> {
-        this_thread(async {
+        current_thread(async {
             let mut interrupts = Interrupts::new()?;
-            let client = interrupts.cut_short(self.connect()).await?;
-            let result = interrupts.cut_short(work(&client)).await;
-            say_goodbye(&client).await;
+            let client = interrupts.interruptible(self.connect()).await?;
+            let result = interrupts.interruptible(work(&client)).await;
+            close_session(&client).await;
             result
         })
     }
@@ -130,7 +130,7 @@ fn no_broker(error: &ClientError) -> Failure {
 }
 
 /// Fails if `session` has not connected by the deadline.
-pub(crate) async fn in_time<T>(
+pub(crate) async fn connect_before<T>(
     until: Option<Instant>,
     session: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
@@ -140,16 +140,16 @@ pub(crate) async fn in_time<T>(
 }
 
 /// Closes a session gracefully, within [`CLOSE_TIMEOUT`].
-pub(crate) async fn say_goodbye(client: &Client) {
+pub(crate) async fn close_session(client: &Client) {
     // After a timeout, the broker sees the connection drop instead.
-    let _ = timeout(GOODBYE, client.close()).await;
+    let _ = timeout(CLOSE_TIMEOUT, client.close()).await;
 }
 
 /// Creates advertisements named 1, 2, …, and reports the progress of each.
 pub(crate) async fn advertise_all(client: &Client, filters: Vec<Filter>) -> Result<(), Failure> {
-    let asked =
+    let requests =
         (1u64..).zip(filters).map(|(name, filter)| async move { client.advertise(&name.to_string(), filter).await });
-    let mut answers = pin!(stream::iter(asked).buffered(AT_ONCE));
+    let mut answers = pin!(stream::iter(requests).buffered(MAX_PENDING_FILTERS));
     while let Some(answer) = answers.next().await {
         let answer = answer.context("cannot advertise")?;
         tell(progress("advertised", &answer, client.broker()));
@@ -159,23 +159,23 @@ pub(crate) async fn advertise_all(client: &Client, filters: Vec<Filter>) -> Resu
 
 /// Creates subscriptions named 1, 2, …, and reports the progress of each. `placed` counts the confirmed ones.
 pub(crate) async fn subscribe_all(client: &Client, filters: Vec<Filter>, placed: &Cell<usize>) -> Result<(), Failure> {
-    let (are_few, is_only) = (filters.len() <= FEW, filters.len() == 1);
-    let asked = (1u64..).zip(filters).map(|(name, filter)| async move {
+    let (are_few, is_only) = (filters.len() <= MAX_LISTED_SUBSCRIPTIONS, filters.len() == 1);
+    let requests = (1u64..).zip(filters).map(|(name, filter)| async move {
         let name = name.to_string();
         (client.subscribe(&name, filter).await, name)
     });
-    let mut answers = pin!(stream::iter(asked).buffered(AT_ONCE).ready_chunks(AT_ONCE));
-    while let Some(some) = answers.next().await {
-        let (mut told, mut refusal) = (Vec::new(), None);
-        for (answer, name) in some {
+    let mut answers = pin!(stream::iter(requests).buffered(MAX_PENDING_FILTERS).ready_chunks(MAX_PENDING_FILTERS));
+    while let Some(batch) = answers.next().await {
+        let (mut progress_lines, mut refusal) = (Vec::new(), None);
+        for (answer, name) in batch {
             match answer {
-                Ok(answer) => told.push(progress("subscribed", &answer, client.broker())),
+                Ok(answer) => progress_lines.push(progress("subscribed", &answer, client.broker())),
                 Err(error) => refusal = refusal.or(Some((name.clone(), error))),
             }
-            tell_narrowed(client, &name);
+            report_narrowed(client, &name);
         }
-        tell_placed(placed.get() + 1, &told, are_few, is_only);
-        placed.set(placed.get() + told.len());
+        report_progress(placed.get() + 1, &progress_lines, are_few, is_only);
+        placed.set(placed.get() + progress_lines.len());
         if let Some((name, error)) = refusal {
             let which = if is_only { String::new() } else { format!(" to filter {name}") };
             return Err(Failure::new(format!("cannot subscribe{which}")).because(&error));
@@ -185,8 +185,8 @@ pub(crate) async fn subscribe_all(client: &Client, filters: Vec<Filter>, placed:
 }
 
 /// Reports the progress of consecutive subscriptions, numbered from `first`. Equal lines are merged unless `are_few`.
-fn tell_placed(mut first: usize, told: &[String], are_few: bool, is_only: bool) {
-    for same in told.chunk_by(|one, next| !are_few && one == next) {
+fn report_progress(mut first: usize, progress_lines: &[String], are_few: bool, is_only: bool) {
+    for same in progress_lines.chunk_by(|one, next| !are_few && one == next) {
         match same {
             [one] if is_only => tell(one),
             [one] => tell(format_args!("{one} (filter {first})")),
@@ -198,13 +198,13 @@ fn tell_placed(mut first: usize, told: &[String], are_few: bool, is_only: bool) 
 }
 
 /// Reports if the broker's access rules have narrowed a subscription.
-pub(crate) fn tell_narrowed(client: &Client, name: &str) {
+pub(crate) fn report_narrowed(client: &Client, name: &str) {
     if let Some(filter) = client.narrowed(name) {
         tell(format_args!("the broker's access rules narrow subscription {name} to: {filter}"));
     }
 }
 
-pub(crate) fn tell_subscribed(client: &Client, answer: &Subscribed) {
+pub(crate) fn report_subscribed(client: &Client, answer: &Subscribed) {
     tell(progress("subscribed", answer, client.broker()));
 }
 
@@ -232,18 +232,18 @@ pub(crate) fn pending_brokers(answer: &Subscribed, own: BrokerId) -> Option<Stri
 }
 
 /// Reports connection changes until the session ends.
-pub(crate) async fn tell_notices(client: &Client) {
-    while tell_notices_until_refused(client).await {}
+pub(crate) async fn report_notices(client: &Client) {
+    while report_notices_until_refused(client).await {}
 }
 
 /// Reports connection changes. Returns `true` if an active subscription is refused after a reconnect, and `false` when
 /// the session ends.
-pub(crate) async fn tell_notices_until_refused(client: &Client) -> bool {
+pub(crate) async fn report_notices_until_refused(client: &Client) -> bool {
     while let Some(notice) = client.next_notice().await {
         tell(describe(&notice, client));
         match &notice {
             Notice::Resubscribed { result: Err(ClientError::Refused(_)), .. } => return true,
-            Notice::Resubscribed { name, .. } => tell_narrowed(client, name),
+            Notice::Resubscribed { name, .. } => report_narrowed(client, name),
             _ => {}
         }
     }

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 const FAILED: u8 = 1;
 const USAGE: u8 = 2;
-const NOBODY: u8 = 3;
+const NO_RESPONDERS: u8 = 3;
 /// The code that a shell reports for a process killed by SIGINT.
 const INTERRUPTED: u8 = 130;
 
@@ -20,7 +20,7 @@ pub(crate) enum Failure {
     /// A signal arrived before the work was done.
     Interrupted,
     /// No subscription matches the request.
-    Nobody,
+    NoResponders,
     /// The error has already been printed.
     Reported,
     /// An error to print.
@@ -108,9 +108,9 @@ impl Failure {
         match self {
             Failure::BrokenPipe => ExitCode::SUCCESS,
             Failure::Interrupted => ExitCode::from(INTERRUPTED),
-            Failure::Nobody => {
+            Failure::NoResponders => {
                 tell("no responders: no subscription matches this request");
-                ExitCode::from(NOBODY)
+                ExitCode::from(NO_RESPONDERS)
             }
             Failure::Reported => ExitCode::from(FAILED),
             Failure::Problem(problem) => {

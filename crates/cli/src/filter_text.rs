@@ -60,7 +60,7 @@ impl Parameters {
 }
 
 /// Returns the warnings that suggest that a filter will miss events.
-pub(crate) fn doubts(text: &str) -> Vec<String> {
+pub(crate) fn filter_warnings(text: &str) -> Vec<String> {
     let warnings = Explanation::of(text, &Limits::default()).map_or_else(|_| Vec::new(), |it| it.warnings);
     warnings.into_iter().filter(|it| it.kind.may_miss()).map(|warning| warning.message).collect()
 }
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_hardly_matches_is_warned_of() {
+    fn filters_that_are_unlikely_to_match_cause_warnings() {
         let parameters = Parameters { values: Vec::new() };
         for (text, warns) in
             [("dep_delay >= '60'", true), ("n = 1 AND n = 2", true), ("NOT n = 1", false), ("TRUE", false)]

@@ -8,14 +8,14 @@ use std::io::{self, IsTerminal};
 use tracing_subscriber::EnvFilter;
 
 /// The environment variable that sets the log level if no option does.
-const VARIABLE: &str = "ENROUTE_LOG";
+const LOG_VARIABLE: &str = "ENROUTE_LOG";
 
 /// Installs the subscriber for this process.
 pub(crate) fn start(arguments: &Arguments) -> Result<(), Failure> {
-    let variable = env::var(VARIABLE).ok().filter(|_| arguments.verbose == 0);
+    let variable = env::var(LOG_VARIABLE).ok().filter(|_| arguments.verbose == 0);
     let (origin, directives) = match (&arguments.log, variable) {
         (Some(log), _) => ("--log", log.clone()),
-        (None, Some(log)) if !log.trim().is_empty() => (VARIABLE, log),
+        (None, Some(log)) if !log.trim().is_empty() => (LOG_VARIABLE, log),
         (None, _) => ("-v", default_directives(&arguments.command, arguments.verbose)),
     };
     let filter = EnvFilter::try_new(&directives).map_err(|error| {

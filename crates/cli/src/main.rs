@@ -32,7 +32,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     connection::set_command(matches.subcommand_name().unwrap_or_default());
     logging::report_panics();
-    let result = logging::start(&arguments).and_then(|()| call(arguments.command));
+    let result = logging::start(&arguments).and_then(|()| dispatch(arguments.command));
     let code = match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
@@ -41,7 +41,7 @@ fn main() -> ExitCode {
     code
 }
 
-fn call(command: Command) -> Result<(), Failure> {
+fn dispatch(command: Command) -> Result<(), Failure> {
     match command {
         Command::Demo(options) => commands::demo::run(&options),
         Command::Run(options) => commands::run::run(options),

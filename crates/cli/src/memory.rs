@@ -7,7 +7,7 @@ use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t};
 use std::time::Duration;
 
 /// How often free memory is returned to the operating system.
-const EVERY: Duration = Duration::from_secs(15);
+const PURGE_INTERVAL: Duration = Duration::from_secs(15);
 /// `mi_option_purge_delay` in mimalloc.h, which the crate does not export: the milliseconds after which any thread
 /// purges.
 const PURGE_DELAY: mi_option_t = 15;
@@ -15,7 +15,7 @@ const PURGE_DELAY: mi_option_t = 15;
 /// Returns free memory from a dedicated thread. By default, mimalloc does that in whichever thread frees memory next.
 ///
 /// Call this before the broker's threads start. It does nothing if the environment sets the purge delay.
-pub(crate) fn give_back_aside() {
+pub(crate) fn spawn_purge_thread() {
     if std::env::var_os("MIMALLOC_PURGE_DELAY").is_some() {
         return;
     }
@@ -26,7 +26,7 @@ pub(crate) fn give_back_aside() {
         // mimalloc collects nothing for a thread that has never allocated.
         drop(std::hint::black_box(Box::new(0_u8)));
         loop {
-            std::thread::sleep(EVERY); // sleep: memory that is used again meanwhile need not go back
+            std::thread::sleep(PURGE_INTERVAL); // sleep: memory that is used again meanwhile need not go back
             // SAFETY: any thread may call this at any time; it touches only unused memory.
             unsafe { mi_collect(true) };
         }
@@ -35,14 +35,14 @@ pub(crate) fn give_back_aside() {
 
 /// Disables transparent huge pages until the broker has enough filters to benefit from them.
 #[cfg(target_os = "linux")]
-pub(crate) async fn put_off_huge_pages(node: std::sync::Arc<enroute_node::Node>) {
+pub(crate) async fn defer_huge_pages(node: std::sync::Arc<enroute_node::Node>) {
     use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
-    const MANY: u64 = 20_000;
+    const MIN_HUGE_PAGE_FILTERS: u64 = 20_000;
     // If they are already disabled, respect that and never enable them.
     if transparent_huge_pages_are_disabled() != Ok(false) || disable_transparent_huge_pages(true).is_err() {
         return;
     }
-    while node.filter_count().await.is_some_and(|filters| filters < MANY) {
+    while node.filter_count().await.is_some_and(|filters| filters < MIN_HUGE_PAGE_FILTERS) {
         tokio::time::sleep(Duration::from_secs(1)).await; // sleep: until the next look
     }
     let _ = disable_transparent_huge_pages(false);
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_option_is_the_one_with_a_default_of_a_second() {
+    fn purge_delay_option_has_its_documented_default() {
         // SAFETY: this reads a number from mimalloc's table of options.
         assert_eq!(unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) }, 1_000);
     }

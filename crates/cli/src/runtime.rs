@@ -11,7 +11,7 @@ pub(crate) fn multi_thread(work: impl Future<Output = Result<(), Failure>>) -> R
 }
 
 /// Runs a client on the current thread.
-pub(crate) fn this_thread(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+pub(crate) fn current_thread(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     run(Builder::new_current_thread().enable_all().build(), work)
 }
 
@@ -45,7 +45,10 @@ impl Interrupts {
     }
 
     /// Runs `work`, and cancels it with [`Failure::Interrupted`] if a signal arrives.
-    pub(crate) async fn cut_short<T>(&mut self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    pub(crate) async fn interruptible<T>(
+        &mut self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
         tokio::select! {
             result = work => result,
             () = self.next() => Err(Failure::Interrupted),

@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// A longer cell, such as a long filter, widens only its own row.
-const WIDEST: usize = 120;
+const MAX_COLUMN_WIDTH: usize = 120;
 
 /// Rows of cells under a heading. Numeric columns are right-aligned.
 pub(crate) struct Table {
@@ -39,7 +39,7 @@ impl fmt::Display for Table {
         let columns = self.heading.len();
         let width = |column: usize| {
             let cells = self.rows.iter().map(|row| &row[column]).chain([&self.heading[column]]);
-            cells.map(|cell| cell.chars().count()).filter(|&width| width <= WIDEST).max().unwrap_or(0)
+            cells.map(|cell| cell.chars().count()).filter(|&width| width <= MAX_COLUMN_WIDTH).max().unwrap_or(0)
         };
         let widths: Vec<_> = (0..columns).map(width).collect();
         let numeric = |column: usize| {
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_stand_to_the_right() {
+    fn numbers_are_right_aligned() {
         let mut table = Table::new(&["name", "n"]);
         table.row(["a".into(), count(7)]);
         table.row(["longer".into(), count(1_234_567)]);
@@ -121,9 +121,9 @@ mod tests {
     #[test]
     fn a_very_long_cell_widens_its_own_row_alone() {
         let mut table = Table::new(&["a", "b"]);
-        table.row(["x".repeat(WIDEST + 1), "y".into()]);
+        table.row(["x".repeat(MAX_COLUMN_WIDTH + 1), "y".into()]);
         table.row(["xy".into(), "z".into()]);
-        assert_eq!(table.to_string(), format!("  a   b\n  {}  y\n  xy  z", "x".repeat(WIDEST + 1)));
+        assert_eq!(table.to_string(), format!("  a   b\n  {}  y\n  xy  z", "x".repeat(MAX_COLUMN_WIDTH + 1)));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 #[derive(Subcommand)]
 pub(crate) enum AccessCommand {
     /// Test what a configuration's access rules allow a client to do, without a broker
-    Check(Question),
+    Check(CheckOptions),
     /// Reload a running broker's access rules, gateway users and certificate, as SIGHUP does
     Reload {
         #[command(flatten)]
@@ -23,7 +23,7 @@ pub(crate) enum AccessCommand {
 
 /// See [`AccessCommand::Check`].
 #[derive(Args)]
-pub(crate) struct Question {
+pub(crate) struct CheckOptions {
     /// The broker's configuration file
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
@@ -45,7 +45,7 @@ pub(crate) struct Question {
 
 pub(crate) fn run(command: AccessCommand) -> Result<(), Failure> {
     match command {
-        AccessCommand::Check(question) => check(&question),
+        AccessCommand::Check(options) => check(&options),
         AccessCommand::Reload { broker } => broker.with_client(async |client| {
             let rules =
                 client.reload_access().await.context("the reload failed, and the broker keeps its previous rules")?;
@@ -55,15 +55,15 @@ pub(crate) fn run(command: AccessCommand) -> Result<(), Failure> {
 }
 
 /// Prints a line that starts with yes or no for each test. Fails if any answer is no.
-fn check(question: &Question) -> Result<(), Failure> {
-    let configuration = config::load(&question.config)?;
-    configuration.tell_doubts();
-    let permit = configuration.access.permit(&question.who);
-    let events = question.publish.iter().map(|text| question.reading.read(text)).collect::<Result<Vec<_>, _>>()?;
-    let filters = question.subscribe.iter().map(|text| filter_text::parse(text)).collect::<Result<Vec<_>, _>>()?;
+fn check(options: &CheckOptions) -> Result<(), Failure> {
+    let configuration = config::load(&options.config)?;
+    configuration.print_warnings();
+    let permit = configuration.access.permit(&options.who);
+    let events = options.publish.iter().map(|text| options.reading.read(text)).collect::<Result<Vec<_>, _>>()?;
+    let filters = options.subscribe.iter().map(|text| filter_text::parse(text)).collect::<Result<Vec<_>, _>>()?;
     let mut output = Output::new();
     output.line(format_args!("rule: {}", permit.rule().unwrap_or("none")))?;
-    if events.is_empty() && filters.is_empty() && question.names.is_empty() {
+    if events.is_empty() && filters.is_empty() && options.names.is_empty() {
         show(&permit, &mut output)?;
         return output.flush();
     }
@@ -75,7 +75,7 @@ fn check(question: &Question) -> Result<(), Failure> {
             Err(denial) => output.line(format_args!("no: {denial}")),
         }
     };
-    for (event, text) in events.iter().zip(&question.publish) {
+    for (event, text) in events.iter().zip(&options.publish) {
         answer(
             permit.publish(event).map(|()| format!("yes: it may publish {text}")).map_err(|denial| denial.to_string()),
         )?;
@@ -86,7 +86,7 @@ fn check(question: &Question) -> Result<(), Failure> {
             false => format!("yes, but narrowed to: {has}"),
         }))?;
     }
-    for name in &question.names {
+    for name in &options.names {
         answer(permit.use_name(name).map(|()| format!("yes: it may use the name {name:?}")))?;
     }
     output.flush()?;

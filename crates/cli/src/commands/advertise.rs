@@ -1,9 +1,9 @@
 //! `enroute advertise`: hold an advertisement.
 
-use crate::connection::{BrokerOption, advertise_all, tell_notices};
+use crate::connection::{BrokerOption, advertise_all, report_notices};
 use crate::failure::Failure;
 use crate::filter_text::Parameters;
-use crate::runtime::{Interrupts, this_thread};
+use crate::runtime::{Interrupts, current_thread};
 use clap::Args;
 use enroute_filter::Filter;
 
@@ -22,8 +22,8 @@ pub(crate) struct Options {
 /// matching subscriptions, so a new publisher need not wait for them.
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let filters = options.parameters.parse_all(&options.filters)?;
-    this_thread(async {
-        match Interrupts::new()?.cut_short(hold(&options.broker, filters)).await {
+    current_thread(async {
+        match Interrupts::new()?.interruptible(hold(&options.broker, filters)).await {
             // The broker withdraws the advertisements when the connection closes.
             Err(Failure::Interrupted) => Ok(()),
             other => other,
@@ -33,8 +33,8 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
 
 /// Advertises the filters. Returns only on an error.
 async fn hold(broker: &BrokerOption, filters: Vec<Filter>) -> Result<(), Failure> {
-    let client = broker.connect_for_good().await?;
+    let client = broker.connect_persistent().await?;
     advertise_all(&client, filters).await?;
-    tell_notices(&client).await;
+    report_notices(&client).await;
     Err(Failure::new("the session with the broker has ended"))
 }

@@ -50,7 +50,7 @@ impl Config {
     }
 
     /// Resolves relative paths against `directory`.
-    pub(crate) fn beside(&mut self, directory: &Path) {
+    pub(crate) fn resolve_paths(&mut self, directory: &Path) {
         for file in [&mut self.gateway.certificate, &mut self.gateway.key].into_iter().flatten() {
             *file = directory.join(&*file);
         }
@@ -64,7 +64,7 @@ impl Config {
         if let Some(warning) = self.gateway.check_certificate().context("cannot use the gateway's certificate")? {
             tell(format_args!("warning: {warning}"));
         }
-        match self.listens().find(|(_, address)| self.gateway.is_open(*address)) {
+        match self.listen_addresses().find(|(_, address)| self.gateway.is_open(*address)) {
             Some((name, address)) => Err(Failure::new(format!(
                 "`{name}` accepts remote connections on {address}, but the gateway has no users"
             ))
@@ -74,7 +74,7 @@ impl Config {
     }
 
     /// Returns each listen address with the name of its setting.
-    pub(crate) fn listens(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+    pub(crate) fn listen_addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
         let of = |name, address: Option<SocketAddr>| address.map(|address| (name, address));
         [of("http", self.gateway.http), of("mqtt", self.gateway.mqtt)].into_iter().flatten()
     }

@@ -30,7 +30,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
             return Err(Failure::new(format!("there is no key to rotate in {}", options.data_dir.display())));
         }
         None => {
-            let keypair = super::network::own_key(&options.data_dir)?;
+            let keypair = super::network::load_or_create_key(&options.data_dir)?;
             tell(format_args!("created a new identity in {}", options.data_dir.display()));
             keypair
         }

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The default directory of the network key.
-const KEY: &str = "enroute-network";
+const DEFAULT_KEY_DIR: &str = "enroute-network";
 
 #[derive(Subcommand)]
 pub(crate) enum NetworkCommand {
@@ -46,7 +46,7 @@ pub(crate) enum NetworkCommand {
 #[derive(Args)]
 pub(crate) struct NetworkKey {
     /// The directory that holds the network key
-    #[arg(long = "network-key", value_name = "DIR", default_value = KEY)]
+    #[arg(long = "network-key", value_name = "DIR", default_value = DEFAULT_KEY_DIR)]
     dir: PathBuf,
 }
 
@@ -112,7 +112,7 @@ pub(crate) fn run(command: NetworkCommand) -> Result<(), Failure> {
     match command {
         NetworkCommand::Init { key } => {
             let is_new = !key.dir.exists();
-            let network = own_key(&key.dir)?.public().to_peer_id();
+            let network = load_or_create_key(&key.dir)?.public().to_peer_id();
             let dir = key.dir.display();
             if is_new {
                 tell(format_args!(
@@ -164,7 +164,7 @@ pub(crate) fn invite(options: &InviteOptions) -> Result<(), Failure> {
     let key = options.key.read()?;
     let peer = match (&options.peer, &options.data_dir) {
         (Some(peer), _) => *peer,
-        (None, Some(dir)) => own_key(dir)?.public().to_peer_id(),
+        (None, Some(dir)) => load_or_create_key(dir)?.public().to_peer_id(),
         (None, None) => return Err(Failure::usage("--peer or --data-dir is required")),
     };
     let role = match options.role {
@@ -191,7 +191,7 @@ impl NetworkKey {
 }
 
 /// Returns the key in a directory, creating it if needed. Reading takes no lock, so a broker may be running there.
-pub(super) fn own_key(dir: &Path) -> Result<Keypair, Failure> {
+pub(super) fn load_or_create_key(dir: &Path) -> Result<Keypair, Failure> {
     let failed = |error| Failure::new("cannot read or create the key").because(&error);
     match read_keypair(dir).map_err(failed)? {
         Some(key) => Ok(key),

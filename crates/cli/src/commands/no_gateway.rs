@@ -26,13 +26,13 @@ impl Config {
         Vec::new()
     }
 
-    pub(crate) fn beside(&mut self, _: &Path) {}
+    pub(crate) fn resolve_paths(&mut self, _: &Path) {}
 
     pub(crate) fn check(&self) -> Result<(), Failure> {
         Ok(())
     }
 
-    pub(crate) fn listens(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+    pub(crate) fn listen_addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
         std::iter::empty()
     }
 

@@ -1,10 +1,10 @@
 //! `enroute producer`: the producer ids of a broker.
 
 use crate::arguments;
-use crate::connection::{BrokerOption, say_goodbye};
+use crate::connection::{BrokerOption, close_session};
 use crate::failure::{Context, Failure};
 use crate::output::{Output, tell};
-use crate::runtime::{Interrupts, this_thread};
+use crate::runtime::{Interrupts, current_thread};
 use clap::{Args, Subcommand};
 use enroute_broker::Refusal;
 use enroute_client::{Client, ClientError};
@@ -37,7 +37,7 @@ pub(crate) struct Target {
 }
 
 pub(crate) fn run(command: &ProducerCommand) -> Result<(), Failure> {
-    this_thread(async { Interrupts::new()?.cut_short(run_at_each_broker(command)).await })
+    current_thread(async { Interrupts::new()?.interruptible(run_at_each_broker(command)).await })
 }
 
 async fn run_at_each_broker(command: &ProducerCommand) -> Result<(), Failure> {
@@ -47,7 +47,7 @@ async fn run_at_each_broker(command: &ProducerCommand) -> Result<(), Failure> {
         let result = async {
             let client = target.broker.with_addresses(vec![address.clone()]).connect().await?;
             let result = run_at(&client, command, &target.id).await;
-            say_goodbye(&client).await;
+            close_session(&client).await;
             result
         };
         match result.await {

@@ -1,11 +1,11 @@
 //! `enroute request`: sends a request and prints the replies.
 
 use crate::arguments;
-use crate::connection::{BrokerOption, in_time, say_goodbye};
+use crate::connection::{BrokerOption, close_session, connect_before};
 use crate::event_text::EventOptions;
 use crate::failure::Failure;
 use crate::output::{Output, tell};
-use crate::runtime::{Interrupts, this_thread};
+use crate::runtime::{Interrupts, current_thread};
 use clap::Args;
 use enroute_client::{Client, RequestError};
 use enroute_filter::Event;
@@ -31,12 +31,12 @@ pub(crate) struct Options {
 
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let event = options.reading.read(&options.event)?;
-    this_thread(async {
+    current_thread(async {
         let mut interrupts = Interrupts::new()?;
         let until = Instant::now() + options.timeout;
-        let client = interrupts.cut_short(in_time(Some(until), options.broker.connect())).await?;
-        let result = interrupts.cut_short(print_answers(&client, event, until, options.all)).await;
-        say_goodbye(&client).await;
+        let client = interrupts.interruptible(connect_before(Some(until), options.broker.connect())).await?;
+        let result = interrupts.interruptible(print_answers(&client, event, until, options.all)).await;
+        close_session(&client).await;
         result
     })
 }
@@ -66,7 +66,7 @@ async fn print_answers(client: &Client, event: Event, until: Instant, all: bool)
             Ok(())
         }
         _ if count > 0 => Ok(()),
-        RequestError::Nobody => Err(Failure::Nobody),
+        RequestError::Nobody => Err(Failure::NoResponders),
         ended => Err(failed(&ended)),
     }
 }

@@ -4,7 +4,7 @@ use super::status::{Names, client_address, durable_table, health, no_status};
 use crate::connection::BrokerOption;
 use crate::failure::Failure;
 use crate::output::{Output, reader_gone};
-use crate::runtime::{Interrupts, this_thread};
+use crate::runtime::{Interrupts, current_thread};
 use crate::table::{Table, count};
 use clap::Args;
 use enroute_broker::GroupStatus;
@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, interval};
 
-const PAUSE: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The rows per table on a terminal, chosen so that all tables fit a small window.
-const ROWS: usize = 7;
+const MAX_ROWS: usize = 7;
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -28,9 +28,9 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
-    this_thread(async {
+    current_thread(async {
         let mut interrupts = Interrupts::new()?;
-        let client = interrupts.cut_short(options.broker.connect()).await?;
+        let client = interrupts.interruptible(options.broker.connect()).await?;
         tokio::select! {
             result = watch(&client, options.once) => result,
             () = interrupts.next() => Ok(()),
@@ -42,7 +42,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
 async fn watch(client: &Client, once: bool) -> Result<(), Failure> {
     let mut output = Output::new();
     let once = once || !output.is_terminal();
-    let mut pause = interval(PAUSE);
+    let mut pause = interval(REFRESH_INTERVAL);
     pause.tick().await;
     let (mut before, mut then) = (client.status().await.map_err(no_status)?, Instant::now());
     loop {
@@ -53,7 +53,7 @@ async fn watch(client: &Client, once: bool) -> Result<(), Failure> {
             output.line(rates.render(&report, usize::MAX))?;
             return output.flush();
         }
-        output.picture(&rates.render(&report, ROWS))?;
+        output.redraw(&rates.render(&report, MAX_ROWS))?;
         (before, then) = (report.status, now);
     }
 }
@@ -79,7 +79,7 @@ impl Rates<'_> {
         let (now, before) = (&status.broker.counters, &self.before.broker.counters);
         let [published, delivered, forwarded] =
             [(now.published, before.published), (now.delivered, before.delivered), (now.forwarded, before.forwarded)]
-                .map(|(now, before)| figure(self.of(now, before)));
+                .map(|(now, before)| format_rate(self.of(now, before)));
         let heading = ["client", "delivered/s", "dropped/s", "queued", "name", "address"];
         let clients = ranked_section("clients", &heading, self.clients(report), rows);
         let heading = ["neighbour", "out/s", "in/s", "dropped/s", "queued"];
@@ -116,7 +116,14 @@ impl Rates<'_> {
             let rank = [slow, client.waiting as f64, busy];
             (
                 rank,
-                vec![number, figure(busy), figure(slow), count(client.waiting), name, client_address(report, client)],
+                vec![
+                    number,
+                    format_rate(busy),
+                    format_rate(slow),
+                    count(client.waiting),
+                    name,
+                    client_address(report, client),
+                ],
             )
         };
         report.status.clients.iter().map(row).collect()
@@ -128,7 +135,7 @@ impl Rates<'_> {
         let row = |group: &GroupStatus| {
             let done = self.of(group.done, before.get(&*group.name).copied().unwrap_or(group.done));
             let numbers = [group.members, group.in_hand, group.waiting].map(count);
-            let row = [group.name.clone(), figure(done)].into_iter().chain(numbers).collect();
+            let row = [group.name.clone(), format_rate(done)].into_iter().chain(numbers).collect();
             ([0.0, group.waiting as f64, done], row)
         };
         groups.iter().map(row).collect()
@@ -143,9 +150,9 @@ impl Rates<'_> {
                 self.of(link.events_received, then.events_received),
                 self.of(link.events_dropped, then.events_dropped),
             ];
-            let name = names.call(&link.neighbour);
+            let name = names.label(&link.neighbour);
             let rank = [slow, link.events_waiting as f64, out + back];
-            (rank, vec![name, figure(out), figure(back), figure(slow), count(link.events_waiting)])
+            (rank, vec![name, format_rate(out), format_rate(back), format_rate(slow), count(link.events_waiting)])
         };
         links.iter().map(row).collect()
     }
@@ -170,7 +177,7 @@ fn section(name: &str, mut table: Table, rows: usize) -> String {
 }
 
 /// Formats a rate, with one decimal if it is below 10.
-fn figure(rate: f64) -> String {
+fn format_rate(rate: f64) -> String {
     if rate > 0.0 && rate < 9.95 { format!("{rate:.1}") } else { count(rate.round() as u64) }
 }
 
@@ -179,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_loses_events_comes_first_then_for_whom_they_wait_and_then_who_is_busy() {
+    fn clients_are_ranked_by_drops_then_queue_then_rate() {
         let client = |client, delivered, dropped, waiting| ClientStatus {
             client,
             delivered,

@@ -54,21 +54,21 @@ type Line<'a> = (String, String, &'a Verdict);
 fn render(trace: &Trace, status: &NodeStatus) -> String {
     let names = Names::of(status);
     let brokers = [&trace.brokers, &trace.leaves].into_iter().flatten().chain(&trace.parent);
-    let brokers = brokers.map(|broker| of_broker(broker, &names));
-    let lines: Vec<Line<'_>> = trace.subscriptions.iter().map(of_subscription).chain(brokers).collect();
+    let brokers = brokers.map(|broker| broker_line(broker, &names));
+    let lines: Vec<Line<'_>> = trace.subscriptions.iter().map(subscription_line).chain(brokers).collect();
     let (wanting, others): (Vec<_>, Vec<_>) = lines.into_iter().partition(|(_, _, verdict)| verdict.wants);
     let mut sections = vec![summary(trace)];
     if !wanting.is_empty() {
         let mut table = Table::new(&["matches", "route", "filter"]);
-        for (who, way, verdict) in wanting {
-            table.row([who, way, filter(verdict)]);
+        for (recipient, route, verdict) in wanting {
+            table.row([recipient, route, filter(verdict)]);
         }
         sections.push(table.to_string());
     }
     if !others.is_empty() {
         let mut table = Table::new(&["does not match", "route", "failed condition", "filter"]);
-        for (who, way, verdict) in others {
-            table.row([who, way, fails(verdict), filter(verdict)]);
+        for (recipient, route, verdict) in others {
+            table.row([recipient, route, fails(verdict), filter(verdict)]);
         }
         sections.push(table.to_string());
     }
@@ -98,17 +98,17 @@ fn summary(trace: &Trace) -> String {
     text
 }
 
-fn of_subscription(SubscriptionTrace { client, name, verdict }: &SubscriptionTrace) -> Line<'_> {
+fn subscription_line(SubscriptionTrace { client, name, verdict }: &SubscriptionTrace) -> Line<'_> {
     (format!("client {}, subscription {name}", count(*client)), "local".into(), verdict)
 }
 
-fn of_broker<'a>(BrokerTrace { id, path, verdict }: &'a BrokerTrace, names: &Names<'_>) -> Line<'a> {
-    let way = match &path[..] {
+fn broker_line<'a>(BrokerTrace { id, path, verdict }: &'a BrokerTrace, names: &Names<'_>) -> Line<'a> {
+    let route = match &path[..] {
         [] => "none".into(),
         [_] => "direct".into(),
-        [by @ .., _] => format!("via {}", by.iter().map(|id| names.call(id)).collect::<Vec<_>>().join(", ")),
+        [by @ .., _] => format!("via {}", by.iter().map(|id| names.label(id)).collect::<Vec<_>>().join(", ")),
     };
-    (names.call(id), way, verdict)
+    (names.label(id), route, verdict)
 }
 
 fn filter(verdict: &Verdict) -> String {
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn those_who_want_it_come_before_those_who_do_not() {
+    fn matching_recipients_come_first() {
         let verdict = |wants, filter: &str, fails: &[&str]| Verdict {
             wants,
             filter: Some(filter.into()),

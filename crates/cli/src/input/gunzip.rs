@@ -17,7 +17,7 @@ impl<R: BufRead> Gunzip<R> {
 impl<R: BufRead> Read for Gunzip<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while let Some(member) = &mut self.member {
-            let count = member.read(buffer).map_err(in_words)?;
+            let count = member.read(buffer).map_err(explain_error)?;
             if count > 0 || buffer.is_empty() {
                 return Ok(count);
             }
@@ -28,7 +28,7 @@ impl<R: BufRead> Read for Gunzip<R> {
     }
 }
 
-fn in_words(error: io::Error) -> io::Error {
+fn explain_error(error: io::Error) -> io::Error {
     let what = match error.kind() {
         io::ErrorKind::UnexpectedEof => "truncated",
         io::ErrorKind::InvalidInput | io::ErrorKind::InvalidData => "damaged",
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_cut_or_damaged_is_called_so() {
+    fn truncation_and_damage_are_distinguished() {
         let mut whole = Vec::new();
         flate2::read::GzEncoder::new(&[b'a'; 999][..], Default::default()).read_to_end(&mut whole).unwrap();
         let error = |bytes: &[u8]| Gunzip::new(bytes).read_to_end(&mut Vec::new()).unwrap_err().to_string();

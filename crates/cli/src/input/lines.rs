@@ -1,6 +1,6 @@
 //! Reads numbered lines of bounded length.
 
-use super::{BUFFER_BYTES, GZIP_MAGIC, LONGEST, Reader};
+use super::{BUFFER_BYTES, GZIP_MAGIC, MAX_RECORD_BYTES, Reader};
 use flate2::bufread::MultiGzDecoder;
 use std::io::{self, BufRead, BufReader};
 
@@ -53,7 +53,7 @@ impl Lines {
             let end = available.iter().position(|&byte| byte == b'\n');
             let part = &available[..end.unwrap_or(available.len())];
             length += part.len();
-            if length <= LONGEST {
+            if length <= MAX_RECORD_BYTES {
                 self.buffer.extend_from_slice(part);
             }
             let consumed = part.len() + usize::from(end.is_some());
@@ -72,8 +72,8 @@ impl Lines {
 
     fn line(&mut self, length: usize) -> Line<'_> {
         self.number += 1;
-        let text = if length > LONGEST {
-            Err(format!("the line is longer than {} MiB", LONGEST >> 20))
+        let text = if length > MAX_RECORD_BYTES {
+            Err(format!("the line is longer than {} MiB", MAX_RECORD_BYTES >> 20))
         } else {
             let bytes = self.buffer.strip_suffix(b"\r").unwrap_or(&self.buffer);
             let mark = if self.number == 1 { BYTE_ORDER_MARK } else { &[] };
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn bad_lines_are_skipped_and_counted() {
-        let mut bytes = vec![b'x'; LONGEST + 1];
+        let mut bytes = vec![b'x'; MAX_RECORD_BYTES + 1];
         bytes.extend_from_slice(b"\n\xff\nok\n");
         assert_eq!(read(bytes), [(1, Err(())), (2, Err(())), (3, Ok("ok".to_owned()))]);
     }

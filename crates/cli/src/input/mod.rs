@@ -17,7 +17,7 @@ use std::path::Path;
 
 /// The limit on a line, object or row. It exceeds the limits on events and filters, so that those report their own
 /// errors.
-pub(crate) const LONGEST: usize = 16 << 20;
+pub(crate) const MAX_RECORD_BYTES: usize = 16 << 20;
 
 pub(crate) const NOT_UTF8: &str =
     "the line is not UTF-8; if a Windows program wrote it, convert it with `iconv -f WINDOWS-1252 -t UTF-8 FILE`";
@@ -26,7 +26,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// The most bytes that format detection reads.
-const HEAD: usize = 64 << 10;
+const MAX_SNIFF_BYTES: usize = 64 << 10;
 
 pub(crate) type Reader = Box<dyn Read + Send>;
 
@@ -69,7 +69,7 @@ impl Source {
         }
         let mut reader: Reader = Box::new(self.file.try_clone().map_err(failed)?);
         loop {
-            let (head, whole) = look(reader, |head| head.len() >= 4 || head.contains(&b'\n')).map_err(failed)?;
+            let (head, whole) = sniff(reader, |head| head.len() >= 4 || head.contains(&b'\n')).map_err(failed)?;
             if !head.starts_with(&GZIP_MAGIC) {
                 return Ok(decode(&head, whole));
             }
@@ -91,10 +91,10 @@ fn standard_input() -> io::Result<File> {
 }
 
 /// Reads until `enough` accepts the prefix. Returns the prefix, and a reader for the whole input including it.
-pub(crate) fn look(mut reader: Reader, enough: impl Fn(&[u8]) -> bool) -> io::Result<(Vec<u8>, Reader)> {
-    let mut head = vec![0; HEAD];
+pub(crate) fn sniff(mut reader: Reader, enough: impl Fn(&[u8]) -> bool) -> io::Result<(Vec<u8>, Reader)> {
+    let mut head = vec![0; MAX_SNIFF_BYTES];
     let mut length = 0;
-    while length < HEAD && !enough(&head[..length]) {
+    while length < MAX_SNIFF_BYTES && !enough(&head[..length]) {
         match reader.read(&mut head[length..]) {
             Ok(0) => break,
             Ok(count) => length += count,
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_the_same_however_it_is_saved() {
+    fn all_encodings_yield_the_same_text() {
         const TEXT: &str = "{\"city\":\"Zürich ☂ 🚀\"}\n{}\n";
         let marked = format!("\u{feff}{TEXT}");
         let mut padded = [gzip(&TEXT.as_bytes()[..9]), gzip(&TEXT.as_bytes()[9..])].concat();
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_short_is_an_error() {
+    fn truncated_gzip_is_an_error() {
         let mut bytes = gzip(b"{}\n{}\n");
         bytes.truncate(bytes.len() - 6);
         assert!(read(&bytes).is_err());

@@ -20,7 +20,7 @@ impl Text {
     }
 
     /// Returns the buffered input, which is empty only at the end. Calls `before_wait` before it may block.
-    pub(crate) fn more(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<&[u8]> {
+    pub(crate) fn fill_buf(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<&[u8]> {
         if self.reader.buffer().is_empty() {
             before_wait();
         }
@@ -28,7 +28,7 @@ impl Text {
     }
 
     /// Consumes `count` buffered bytes.
-    pub(crate) fn pass(&mut self, count: usize) {
+    pub(crate) fn consume(&mut self, count: usize) {
         let mut passed = &self.reader.buffer()[..count];
         if let Some(end) = memrchr(b'\n', passed) {
             self.line += memchr_iter(b'\n', passed).count() as u64;

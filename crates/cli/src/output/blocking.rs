@@ -5,23 +5,23 @@ use std::io::{self, ErrorKind, Write};
 use std::thread::sleep;
 use std::time::Duration;
 
-const PAUSE: Duration = Duration::from_millis(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Retries writes that fail with `WouldBlock`.
-pub(super) struct Patient<W>(pub(super) W);
+pub(super) struct BlockingWriter<W>(pub(super) W);
 
-impl<W: Write> Patient<W> {
+impl<W: Write> BlockingWriter<W> {
     fn retry<T>(&mut self, mut attempt: impl FnMut(&mut W) -> io::Result<T>) -> io::Result<T> {
         loop {
             match attempt(&mut self.0) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => sleep(PAUSE), // sleep: nothing tells of room in it
+                Err(error) if error.kind() == ErrorKind::WouldBlock => sleep(RETRY_INTERVAL), // sleep: nothing tells of room in it
                 other => return other,
             }
         }
     }
 }
 
-impl<W: Write> Write for Patient<W> {
+impl<W: Write> Write for BlockingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.retry(|stream| stream.write(bytes))
     }

@@ -3,8 +3,8 @@
 //! A dedicated thread writes, so that a paused or closed reader blocks nothing. Lines that overflow the queue or cannot
 //! be written are dropped and counted. The count is logged as soon as writing works again.
 
-use super::blocking::Patient;
-use super::escape::visible;
+use super::blocking::BlockingWriter;
+use super::escape::escape_controls;
 use super::queue::Queue;
 use parking_lot::Mutex;
 use std::fmt::Display;
@@ -14,9 +14,9 @@ use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::Duration;
 
-const ROOM: usize = 1 << 20;
+const QUEUE_BYTES: usize = 1 << 20;
 /// How long a message waits for queue space, and how long the program waits for the queue to drain at exit.
-const PATIENCE: Duration = Duration::from_secs(1);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Clears the progress line.
 const CLEAR: &str = "\r\x1b[2K";
 
@@ -35,7 +35,7 @@ struct Messages {
 
 /// Prints a message to standard error. If the stream is blocked, only the first such call waits, for [`WRITE_TIMEOUT`].
 pub(crate) fn tell(message: impl Display) {
-    MESSAGES.tell(&format!("{}\n", visible(&message.to_string())));
+    MESSAGES.tell(&format!("{}\n", escape_controls(&message.to_string())));
 }
 
 /// Queues a log line without blocking.
@@ -55,13 +55,13 @@ pub(super) fn is_terminal() -> bool {
 
 /// Waits up to [`WRITE_TIMEOUT`] for the queue to drain. Call this before exiting.
 pub(crate) fn finish() {
-    MESSAGES.queue.wait_until_written(PATIENCE);
+    MESSAGES.queue.wait_until_written(WRITE_TIMEOUT);
 }
 
 impl Messages {
     fn start(stream: impl Write + Send + 'static, terminal: bool) -> Arc<Messages> {
         let messages = Arc::new(Messages {
-            queue: Queue::new(ROOM),
+            queue: Queue::new(QUEUE_BYTES),
             lost: AtomicU64::new(0),
             stalled: AtomicBool::new(false),
             terminal,
@@ -69,12 +69,13 @@ impl Messages {
         });
         let writer = Arc::clone(&messages);
         // If the thread cannot start, the command still runs, without messages.
-        let _ = thread::Builder::new().name("messages".to_owned()).spawn(move || writer.write(&mut Patient(stream)));
+        let _ =
+            thread::Builder::new().name("messages".to_owned()).spawn(move || writer.write(&mut BlockingWriter(stream)));
         messages
     }
 
     fn tell(&self, lines: &str) {
-        if !self.stalled.load(Relaxed) && !self.queue.wait_for_room(PATIENCE) {
+        if !self.stalled.load(Relaxed) && !self.queue.wait_for_space(WRITE_TIMEOUT) {
             self.stalled.store(true, Relaxed);
         }
         self.put(lines);
@@ -103,16 +104,16 @@ impl Messages {
 
     /// The writer thread's loop.
     fn write(&self, stream: &mut impl Write) {
-        let mut told = 0;
+        let mut reported = 0;
         loop {
             let unwritten = write_or_count(stream, &self.queue.take());
             let lost = self.lost.fetch_add(unwritten, Relaxed) + unwritten;
             if unwritten == 0 {
                 self.stalled.store(false, Relaxed);
                 // This line is queued like any other. If it is dropped too, the next report includes it.
-                if lost > told {
+                if lost > reported {
                     tracing::error!(lost, "log messages were dropped because standard error is blocked or failing");
-                    told = lost;
+                    reported = lost;
                 }
             }
             self.queue.done(None);
@@ -167,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_written_is_counted_and_the_next_line_comes() {
+    fn failed_writes_are_counted_and_writing_continues() {
         let (messages, verdict, written) = start();
         messages.put("one\ntwo\n");
         verdict.send(Err(io::ErrorKind::StorageFull.into())).unwrap();
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_pauses_costs_lines_and_no_time() {
+    fn paused_reader_drops_lines_without_blocking() {
         let (messages, verdict, written) = start();
         let line = format!("{}\n", "x".repeat(999));
         // Overflow the queue. Nothing is written before the verdict.

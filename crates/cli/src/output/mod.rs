@@ -14,28 +14,28 @@ pub(crate) use printer::{Printer, reader_gone};
 pub(crate) use progress::Progress;
 
 use crate::failure::Failure;
-use blocking::Patient;
-use escape::visible;
+use blocking::BlockingWriter;
+use escape::escape_controls;
 use serde::Serialize;
 use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal, Write};
 
 /// Buffered standard output whose errors are [`Failure`]s. A closed pipe leads to exit code 0.
 pub(crate) struct Output {
-    writer: BufWriter<Patient<io::Stdout>>,
+    writer: BufWriter<BlockingWriter<io::Stdout>>,
     terminal: bool,
 }
 
 impl Output {
     pub(crate) fn new() -> Output {
-        let writer = BufWriter::with_capacity(64 << 10, Patient(io::stdout()));
+        let writer = BufWriter::with_capacity(64 << 10, BlockingWriter(io::stdout()));
         Output { writer, terminal: io::stdout().is_terminal() }
     }
 
     /// Writes a line; it may stay in the buffer.
     pub(crate) fn line(&mut self, line: impl Display) -> Result<(), Failure> {
         let written = if self.terminal {
-            writeln!(self.writer, "{}", visible(&line.to_string()))
+            writeln!(self.writer, "{}", escape_controls(&line.to_string()))
         } else {
             writeln!(self.writer, "{line}")
         };
@@ -58,8 +58,8 @@ impl Output {
     }
 
     /// Replaces the terminal's contents with `text`.
-    pub(crate) fn picture(&mut self, text: &str) -> Result<(), Failure> {
-        let lines = visible(text).replace('\n', "\x1b[K\n");
+    pub(crate) fn redraw(&mut self, text: &str) -> Result<(), Failure> {
+        let lines = escape_controls(text).replace('\n', "\x1b[K\n");
         write!(self.writer, "\x1b[H{lines}\x1b[K\n\x1b[J").map_err(|error| Failure::output(&error))?;
         self.flush()
     }
@@ -85,7 +85,7 @@ impl Write for Log {
         let text = String::from_utf8_lossy(line);
         let text = text.trim_end_matches('\n').replace('\n', "\\n");
         // On a terminal, the line contains colour codes, and the formatter has escaped the rest.
-        messages::log(&if messages::is_terminal() { text } else { visible(&text).into_owned() });
+        messages::log(&if messages::is_terminal() { text } else { escape_controls(&text).into_owned() });
         Ok(line.len())
     }
 

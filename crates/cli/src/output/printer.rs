@@ -1,7 +1,7 @@
 //! Standard output for commands that must not block on a slow reader.
 
-use super::blocking::Patient;
-use super::escape::visible;
+use super::blocking::BlockingWriter;
+use super::escape::escape_controls;
 use super::queue::Queue;
 use crate::failure::{Context, Failure};
 use serde::Serialize;
@@ -9,8 +9,8 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
 use std::thread;
 
-const ROOM: usize = 1 << 20;
-const TOGETHER: usize = 64 << 10;
+const QUEUE_BYTES: usize = 1 << 20;
+const BATCH_BYTES: usize = 64 << 10;
 
 /// Prints JSON lines from a dedicated thread.
 pub(crate) struct Printer {
@@ -22,10 +22,10 @@ pub(crate) struct Printer {
 
 impl Printer {
     pub(crate) fn start() -> Result<Printer, Failure> {
-        let queue = Arc::new(Queue::new(ROOM));
-        let taker = Arc::clone(&queue);
+        let queue = Arc::new(Queue::new(QUEUE_BYTES));
+        let writer_queue = Arc::clone(&queue);
         // The thread is not joined, because its reader may never resume.
-        let spawned = thread::Builder::new().name("printer".to_owned()).spawn(move || write(&taker));
+        let spawned = thread::Builder::new().name("printer".to_owned()).spawn(move || write(&writer_queue));
         spawned.context("cannot start a thread")?;
         Ok(Printer { queue, buffer: Vec::new(), terminal: io::stdout().is_terminal() })
     }
@@ -34,18 +34,18 @@ impl Printer {
     pub(crate) async fn json(&mut self, value: &impl Serialize) -> Result<(), Failure> {
         if self.terminal {
             let line = serde_json::to_string(value).map_err(|error| Failure::output(&error.into()))?;
-            self.buffer.extend_from_slice(visible(&line).as_bytes());
+            self.buffer.extend_from_slice(escape_controls(&line).as_bytes());
         } else {
             serde_json::to_writer(&mut self.buffer, value).map_err(|error| Failure::output(&error.into()))?;
         }
         self.buffer.push(b'\n');
-        if self.buffer.len() < TOGETHER { Ok(()) } else { self.hand_over().await }
+        if self.buffer.len() < BATCH_BYTES { Ok(()) } else { self.flush().await }
     }
 
     /// Queues the buffered lines. Cancel safe.
-    pub(crate) async fn hand_over(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn flush(&mut self) -> Result<(), Failure> {
         if !self.buffer.is_empty() {
-            self.queue.room().await.map_err(|error| Failure::output(&error))?;
+            self.queue.space().await.map_err(|error| Failure::output(&error))?;
             self.queue.put(&self.buffer);
             self.buffer.clear();
         }
@@ -54,14 +54,14 @@ impl Printer {
 
     /// Waits until everything is written.
     pub(crate) async fn finish(&mut self) -> Result<(), Failure> {
-        self.hand_over().await?;
+        self.flush().await?;
         self.queue.written().await.map_err(|error| Failure::output(&error))
     }
 }
 
 /// The writer thread's loop, which ends at the first error.
 fn write(queue: &Queue) {
-    let mut stdout = Patient(io::stdout());
+    let mut stdout = BlockingWriter(io::stdout());
     loop {
         let lines = queue.take();
         let written = stdout.write_all(&lines).and_then(|()| stdout.flush());

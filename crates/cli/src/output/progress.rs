@@ -5,21 +5,21 @@ use crate::table::count;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-const PERIOD: Duration = Duration::from_millis(100);
+const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Counts events, and periodically shows the count until it is dropped.
 pub(crate) struct Progress {
     started: Instant,
     events: AtomicU64,
     /// The total, if known.
-    of: Option<u64>,
+    total: Option<u64>,
     /// The time of the next update, in milliseconds from the start.
     due: AtomicU64,
 }
 
 impl Progress {
-    pub(crate) fn new(of: Option<u64>) -> Progress {
-        Progress { started: Instant::now(), events: AtomicU64::new(0), of, due: AtomicU64::new(0) }
+    pub(crate) fn new(total: Option<u64>) -> Progress {
+        Progress { started: Instant::now(), events: AtomicU64::new(0), total, due: AtomicU64::new(0) }
     }
 
     /// Counts one event.
@@ -30,10 +30,10 @@ impl Progress {
         }
         let elapsed = self.started.elapsed();
         if elapsed.as_millis() as u64 >= self.due.load(Relaxed) {
-            self.due.store((elapsed + PERIOD).as_millis() as u64, Relaxed);
-            let of = self.of.map_or(String::new(), |of| format!(" of {}", count(of)));
+            self.due.store((elapsed + UPDATE_INTERVAL).as_millis() as u64, Relaxed);
+            let total = self.total.map_or(String::new(), |total| format!(" of {}", count(total)));
             let rate = events as f64 / elapsed.as_secs_f64().max(0.001);
-            messages::progress(&format!("{}{of} events, {} a second", count(events), count(rate as u64)));
+            messages::progress(&format!("{}{total} events, {} a second", count(events), count(rate as u64)));
         }
     }
 }

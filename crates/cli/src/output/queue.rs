@@ -13,7 +13,7 @@ pub(super) struct Queue {
     /// Wakes tasks after bytes were taken or written.
     emptied: Notify,
     /// A soft limit: a write is accepted whole while fewer bytes than this are queued.
-    room: usize,
+    capacity: usize,
 }
 
 #[derive(Default)]
@@ -26,35 +26,35 @@ struct State {
 }
 
 impl Queue {
-    pub(super) fn new(room: usize) -> Queue {
-        Queue { state: Mutex::default(), changed: Condvar::new(), emptied: Notify::new(), room }
+    pub(super) fn new(capacity: usize) -> Queue {
+        Queue { state: Mutex::default(), changed: Condvar::new(), emptied: Notify::new(), capacity }
     }
 
     /// Appends the bytes unless the queue is full, and returns whether it did.
     pub(super) fn put(&self, bytes: &[u8]) -> bool {
         let mut state = self.state.lock();
-        let has_room = self.has_room(&state);
-        if has_room {
+        let has_space = self.has_space(&state);
+        if has_space {
             state.waiting.extend_from_slice(bytes);
             drop(state);
             self.changed.notify_all();
         }
-        has_room
+        has_space
     }
 
     /// Blocks until the queue has space. Returns `false` on timeout.
-    pub(super) fn wait_for_room(&self, patience: Duration) -> bool {
-        self.wait(patience, |state| self.has_room(state))
+    pub(super) fn wait_for_space(&self, timeout: Duration) -> bool {
+        self.wait(timeout, |state| self.has_space(state))
     }
 
     /// Blocks until everything is written or the timeout expires.
-    pub(super) fn wait_until_written(&self, patience: Duration) {
-        self.wait(patience, State::is_written);
+    pub(super) fn wait_until_written(&self, timeout: Duration) {
+        self.wait(timeout, State::is_written);
     }
 
     /// Waits until the queue has space. Cancel safe. Fails if the writer thread has failed.
-    pub(super) async fn room(&self) -> io::Result<()> {
-        self.wait_as_task(|state| self.has_room(state)).await
+    pub(super) async fn space(&self) -> io::Result<()> {
+        self.wait_as_task(|state| self.has_space(state)).await
     }
 
     /// Waits until everything is written. Fails if the writer thread has failed.
@@ -69,7 +69,7 @@ impl Queue {
         let taken = std::mem::take(&mut state.waiting);
         state.writing = true;
         drop(state);
-        self.tell_others();
+        self.notify_all();
         taken
     }
 
@@ -79,15 +79,15 @@ impl Queue {
         state.writing = false;
         state.failed = failure;
         drop(state);
-        self.tell_others();
+        self.notify_all();
     }
 
-    fn has_room(&self, state: &State) -> bool {
-        state.waiting.len() < self.room
+    fn has_space(&self, state: &State) -> bool {
+        state.waiting.len() < self.capacity
     }
 
-    fn wait(&self, patience: Duration, until: impl Fn(&State) -> bool) -> bool {
-        !self.changed.wait_while_for(&mut self.state.lock(), patience, |state| !until(state)).timed_out()
+    fn wait(&self, timeout: Duration, until: impl Fn(&State) -> bool) -> bool {
+        !self.changed.wait_while_for(&mut self.state.lock(), timeout, |state| !until(state)).timed_out()
     }
 
     async fn wait_as_task(&self, until: impl Fn(&State) -> bool) -> io::Result<()> {
@@ -107,7 +107,7 @@ impl Queue {
         }
     }
 
-    fn tell_others(&self) {
+    fn notify_all(&self) {
         self.changed.notify_all();
         self.emptied.notify_waiters();
     }

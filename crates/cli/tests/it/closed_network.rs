@@ -1,14 +1,14 @@
 //! Closed networks, set up with the manual's commands.
 
 use crate::manual::{blocks, page};
-use crate::support::{Broker, Ended, Running, Scratch, enroute, run, until};
+use crate::support::{Broker, Finished, Running, Scratch, enroute, run, until};
 use serde_json::Value;
 use std::process::Command;
 
 /// A directory for a network's key and its brokers' data directories.
-struct Closed(Scratch);
+struct ClosedNetwork(Scratch);
 
-impl Closed {
+impl ClosedNetwork {
     /// Returns a shell command that runs `line` in the test's directory.
     fn shell(&self, line: &str) -> Command {
         let program = enroute(&[]).get_program().to_str().unwrap().to_owned();
@@ -18,7 +18,7 @@ impl Closed {
         command
     }
 
-    fn run(&self, line: &str) -> Ended {
+    fn run(&self, line: &str) -> Finished {
         Running::of(self.shell(line)).read_all().end()
     }
 
@@ -30,7 +30,7 @@ impl Closed {
 #[cfg(unix)]
 #[test]
 fn four_commands_make_a_closed_network_of_three_brokers() {
-    let (page, closed) = (page("security.md"), Closed(Scratch::new("closed")));
+    let (page, closed) = (page("security.md"), ClosedNetwork(Scratch::new("closed")));
     let lines: Vec<&str> =
         blocks(&page, "sh").into_iter().find(|it| it.contains("network init")).unwrap().lines().collect();
     assert_eq!(lines.len(), 4);
@@ -52,11 +52,11 @@ fn four_commands_make_a_closed_network_of_three_brokers() {
         until("three brokers", || broker.status(), |status| reached(status) == 3);
     }
     let mut subscriber = Running::start(&["sub", "--broker", &others[0].address, "n = 1", "--count", "1"]);
-    subscriber.told_subscribed();
+    subscriber.wait_until_subscribed();
 
     let stranger = Broker::start(&["--peer", first.plain_address()]);
     let mut stranger = stranger.running;
-    let refused = stranger.told("has no invitation");
+    let refused = stranger.wait_for_message("has no invitation");
     assert!(refused.contains("enroute invite --peer") && refused.contains("--invitation"), "{refused}");
     others[1].run(&["pub"], "{\"n\":1}").succeeds();
     assert_eq!(subscriber.line(), "{\"n\":1}");
@@ -65,13 +65,13 @@ fn four_commands_make_a_closed_network_of_three_brokers() {
     let revoked = closed.run(&format!("enroute network revoke --peer {peer}"));
     others[0].run(&["pub"], &revoked.stdout).succeeds();
     let [mut second, mut third] = others.map(|broker| broker.running);
-    second.told("has revoked");
-    third.told("is revoked");
+    second.wait_for_message("has revoked");
+    third.wait_for_message("is revoked");
 }
 
 #[test]
-fn a_client_that_is_put_out_gets_nothing_more() {
-    let closed = Closed(Scratch::new("revoked"));
+fn revoked_client_is_disconnected() {
+    let closed = ClosedNetwork(Scratch::new("revoked"));
     closed.run("enroute network init");
     let broker =
         closed.broker("enroute run --data-dir a --listen 127.0.0.1:0 --invitation \"$(enroute invite --data-dir a)\"");
@@ -80,17 +80,17 @@ fn a_client_that_is_put_out_gets_nothing_more() {
     let directory = closed.0.path("c");
     let identity = ["--identity", &directory, "--invitation", invitation.trim()];
     let mut subscriber = Running::start(&[&["sub", "--broker", &broker.address, "n = 1"], &identity[..]].concat());
-    subscriber.told_subscribed();
+    subscriber.wait_until_subscribed();
     let revoked = closed.run(&format!("enroute network revoke --peer {}", peer["peer"].as_str().unwrap()));
     broker.run(&["pub"], &revoked.stdout).succeeds();
-    subscriber.told("is revoked");
+    subscriber.wait_for_message("is revoked");
     let mut without = Running::start(&["sub", "--broker", &broker.address, "n = 1", "--identity", &directory]);
-    without.told("is revoked");
+    without.wait_for_message("is revoked");
 }
 
 #[test]
 fn an_invitation_is_for_one_broker_and_one_network() {
-    let closed = Closed(Scratch::new("invited"));
+    let closed = ClosedNetwork(Scratch::new("invited"));
     assert!(closed.run("enroute invite --data-dir a").stderr.contains("enroute network init"));
     closed.run("enroute network init");
     let line = closed.run("enroute invite --data-dir a").stdout;
@@ -99,8 +99,8 @@ fn an_invitation_is_for_one_broker_and_one_network() {
 }
 
 #[test]
-fn an_invitation_may_be_for_a_part_of_all_events() {
-    let closed = Closed(Scratch::new("bound"));
+fn invitation_filters_restrict_a_broker() {
+    let closed = ClosedNetwork(Scratch::new("bound"));
     closed.run("enroute network init");
     for (options, words) in [
         ("--publish 'site ='", "site ="),
@@ -124,7 +124,7 @@ fn an_invitation_may_be_for_a_part_of_all_events() {
 #[test]
 fn a_rotated_key_gets_a_new_invitation_and_the_old_one_is_revoked() {
     const START: &str = "enroute run --data-dir a --listen 127.0.0.1:0 --invitation \"$(enroute invite --data-dir a)\"";
-    let closed = Closed(Scratch::new("rotated"));
+    let closed = ClosedNetwork(Scratch::new("rotated"));
     let peer = |options: &str| {
         closed.run(&format!("enroute key --json --data-dir a {options}")).json()["peer"].as_str().unwrap().to_owned()
     };

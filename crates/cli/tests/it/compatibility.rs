@@ -61,7 +61,7 @@ fn configurations_are_accepted() {
 }
 
 #[test]
-fn a_data_directory_opens_with_its_identity_its_members_and_a_later_life() {
+fn old_data_directory_keeps_its_identity_and_members() {
     let scratch = Scratch::new("data-directory");
     let data = scratch.path("data");
     fs::create_dir(&data).unwrap();
@@ -76,14 +76,14 @@ fn a_data_directory_opens_with_its_identity_its_members_and_a_later_life() {
     assert!(broker.address.ends_with(PEER), "{}", broker.address);
     let links = || member.status()["broker"]["links"].clone();
     until("a link to the member", links, |links| links[0]["neighbour"] == broker.id.as_str());
-    let life =
+    let incarnation =
         |folder: &str| -> u64 { fs::read_to_string(format!("{folder}/incarnation")).unwrap().trim().parse().unwrap() };
-    assert!(life(&data) > life(&format!("{FOLDER}/data")));
+    assert!(incarnation(&data) > incarnation(&format!("{FOLDER}/data")));
 }
 
 /// The log has a durable subscription to five orders, of which two are acknowledged, and a publisher that has published them.
 #[test]
-fn a_log_opens_with_all_that_is_in_it() {
+fn old_log_keeps_its_contents() {
     let scratch = Scratch::new("log");
     let data = scratch.path("data");
     fs::create_dir_all(format!("{data}/log")).unwrap();

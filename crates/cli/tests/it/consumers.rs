@@ -72,13 +72,13 @@ fn a_consumer_with_two_addresses_waits_for_its_home_and_finds_it_at_a_new_addres
     let (home, other) = pair(&scratch);
     let both = format!("{},{}", home.plain_address(), other.address);
     let mut consumer = Running::start(&["sub", "--broker", &both, "--durable", "all", "n > 0"]);
-    consumer.told_subscribed();
+    consumer.wait_until_subscribed();
     home.running.kill();
-    consumer.told("trying again");
+    consumer.wait_for_message("trying again");
     let home = Broker::start(&["--data-dir", &scratch.path("home"), "--peer", &other.address]);
     store(&home, 1..=1);
     assert_eq!(consumer.line(), r#"{"n":1}"#);
-    assert!(consumer.told("connected again").contains(&home.id));
+    assert!(consumer.wait_for_message("connected again").contains(&home.id));
     fails(&other, &["durable", "show", "all", "--here"], "'all'");
 }
 

@@ -3,7 +3,7 @@
 use crate::support::{Broker, Scratch, lines, run};
 
 #[test]
-fn a_durable_subscription_lacks_nothing_though_both_brokers_are_killed() {
+fn durable_subscription_survives_killing_both_brokers() {
     let scratch = Scratch::new("durable");
     let [there, here] = ["there", "here"].map(|name| scratch.path(name));
     let subscribers = Broker::start(&["--data-dir", &there]);
@@ -23,8 +23,11 @@ fn a_durable_subscription_lacks_nothing_though_both_brokers_are_killed() {
     subscribers.running.kill();
     publishers.running.kill();
     let publishers = Broker::start_at(&publishers_at, &["--data-dir", &here, "--peer", &subscribers_at]);
-    let told = publish(&publishers, lines(1..=20));
-    assert!(told.contains("skipping the first 10 records") && told.contains("published 10 events"), "{told}");
+    let messages = publish(&publishers, lines(1..=20));
+    assert!(
+        messages.contains("skipping the first 10 records") && messages.contains("published 10 events"),
+        "{messages}"
+    );
     let subscribers = Broker::start_at(&subscribers_at, &["--data-dir", &there, "--peer", &publishers_at]);
     let rest = subscribers.subscriber(&["--durable", "all", "n > 0", "--count", "17"]).end();
     assert_eq!((rest.code, rest.stdout), (Some(0), lines(4..=20)));
@@ -43,7 +46,7 @@ fn a_durable_subscription_lacks_nothing_though_both_brokers_are_killed() {
 }
 
 #[test]
-fn those_who_share_a_durable_subscription_get_each_event_once() {
+fn shared_consumers_get_each_event_once() {
     let scratch = Scratch::new("shared");
     let data = scratch.path("data");
     let broker = Broker::start(&["--data-dir", &data]);
@@ -65,7 +68,7 @@ fn those_who_share_a_durable_subscription_get_each_event_once() {
 }
 
 #[test]
-fn a_program_handles_events_and_those_that_it_fails_come_again() {
+fn events_that_a_program_fails_are_redelivered() {
     let scratch = Scratch::new("handled");
     let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
     // Only the first run fails.
@@ -81,7 +84,7 @@ fn a_program_handles_events_and_those_that_it_fails_come_again() {
 }
 
 #[test]
-fn who_asks_another_broker_for_a_durable_subscription_is_sent_on() {
+fn consumer_is_redirected_to_the_home_broker() {
     let scratch = Scratch::new("elsewhere");
     let home = Broker::start(&["--data-dir", &scratch.path("home")]);
     let other = Broker::start(&["--peer", &home.address]);
@@ -114,7 +117,7 @@ fn a_subscription_can_begin_in_the_past() {
 }
 
 #[test]
-fn a_broker_that_stores_nothing_says_so() {
+fn durable_operations_need_a_data_directory() {
     let broker = Broker::start(&[]);
     for arguments in [&["pub", "--durable"][..], &["sub", "--durable", "all", "n > 0"]] {
         let refused = run(&[arguments, &["--broker", &broker.address]].concat(), lines(1..=3));

@@ -7,7 +7,7 @@ const COVERS: &str = include_str!("../../testdata/covers.txt");
 
 /// Sends all inputs of a test table to a command, and compares each output line. A case has two lines: the input, and
 /// `=> ` with the expected output, or its prefix followed by `…`. Other lines are comments.
-fn converse(command: &str, table: &str) {
+fn check_table(command: &str, table: &str) {
     let mut questions = String::new();
     let mut expected = Vec::new();
     let mut lines = table.lines().peekable();
@@ -33,13 +33,13 @@ fn converse(command: &str, table: &str) {
 #[test]
 fn eval_answers_line_by_line() {
     assert!(EVAL.matches("\n=> ").count() > 20);
-    converse("eval", EVAL);
+    check_table("eval", EVAL);
 }
 
 #[test]
 fn covers_answers_line_by_line() {
     assert!(COVERS.matches("\n=> ").count() > 10);
-    converse("covers", COVERS);
+    check_table("covers", COVERS);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn eval_and_trace_warn_of_arithmetic_on_timestamps() {
 }
 
 #[test]
-fn eval_survives_what_is_no_text() {
+fn eval_survives_binary_input() {
     let mut input = b"\xff\xfe\n".to_vec();
     input.extend(vec![b'['; 100_000]);
     input.extend(b"\n{\"filter\":\"x\",\"event\":{\"x\":true}}");

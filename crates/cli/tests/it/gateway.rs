@@ -28,7 +28,7 @@ fn gateway(broker: &mut Broker) -> String {
 
 #[cfg(unix)]
 #[test]
-fn what_is_posted_reaches_subscribers() {
+fn posted_events_reach_subscribers() {
     let mut broker = Broker::start(&["--http", "127.0.0.1:0"]);
     let gateway = gateway(&mut broker);
     let mut subscriber = broker.subscriber(&["n > 1"]);
@@ -40,7 +40,7 @@ fn what_is_posted_reaches_subscribers() {
 }
 
 #[test]
-fn the_configuration_has_a_table_for_it() {
+fn gateway_table_configures_the_gateway() {
     let scratch = Scratch::new("gateway");
     let file = scratch.write("enroute.toml", "listen = ['127.0.0.1:0']\n\n[gateway]\nhttp = '127.0.0.1:0'\n");
     let mut broker = Broker::of(Running::start(&["run", "--config", &file]));
@@ -93,12 +93,12 @@ fn a_certificate_is_checked_with_the_configuration() {
     check(0, "chain.pem: the certificate expired at 2025-01-01T00:00:00Z");
     // An expired certificate does not prevent a restart.
     let mut broker = Broker::of(Running::start(&["run", "--config", &file]));
-    broker.running.told("chain.pem: the certificate expired at 2025-01-01T00:00:00Z");
+    broker.running.wait_for_message("chain.pem: the certificate expired at 2025-01-01T00:00:00Z");
     assert!(broker.running.line().starts_with("gateway https://"));
 }
 
 #[test]
-fn a_user_is_made_by_one_line_of_shell() {
+fn token_output_creates_a_user() {
     let made = run(&["token", "a\"b"], "");
     let (_, token) = made.stderr.trim_end().rsplit_once(' ').unwrap();
     let scratch = Scratch::new("token");
@@ -112,7 +112,7 @@ fn a_user_is_made_by_one_line_of_shell() {
 
 #[cfg(unix)]
 #[test]
-fn the_page_and_the_examples_do_what_they_say() {
+fn http_manual_and_examples_work() {
     let mut broker = Broker::start(&["--http", "127.0.0.1:0"]);
     let gateway = gateway(&mut broker);
     run_examples(&page("http.md"), |command| command.replace("localhost:7480", &gateway));
@@ -142,13 +142,13 @@ fn sighup_applies_users_reports_failures_and_names_what_needs_a_restart() {
 
     scratch.write("enroute.toml", &format!("{settings}[[gateway.users]]\nname = 'ann'\ntoken = '{token}'"));
     broker.running.signal("HUP");
-    assert!(!broker.running.told("reload failed").contains(token));
+    assert!(!broker.running.wait_for_message("reload failed").contains(token));
     assert!(post(&gateway, "{}").starts_with("HTTP/1.1 200"));
 
     scratch.write("enroute.toml", &format!("mesh = false\n{settings}{}", made.stdout));
     assert!(ask(&gateway, "GET /status", "").contains("reload_failed"));
     broker.running.signal("HUP");
-    broker.running.told("only after a restart: mesh");
+    broker.running.wait_for_message("only after a restart: mesh");
     assert!(post(&gateway, "{}").starts_with("HTTP/1.1 401"));
     let status = ask(&gateway, &format!("GET /status?token={token}"), "");
     assert!(status.starts_with("HTTP/1.1 200") && !status.contains("reload_failed"), "{status}");
@@ -162,7 +162,7 @@ fn sighup_applies_users_reports_failures_and_names_what_needs_a_restart() {
 fn sighup_without_a_configuration_file_is_ignored() {
     let mut broker = Broker::start(&[]);
     broker.running.signal("HUP");
-    broker.running.told("ignoring SIGHUP");
+    broker.running.wait_for_message("ignoring SIGHUP");
     broker.running.interrupt();
     broker.running.end().succeeds();
 }

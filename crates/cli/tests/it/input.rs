@@ -41,22 +41,22 @@ fn thousands_are_read_when_the_decimal_sign_is_given() {
 }
 
 #[test]
-fn what_cannot_be_read_is_refused_once() {
+fn unreadable_input_gives_one_error() {
     let scratch = Scratch::new("refused");
     let broker = Broker::start(&[]);
     let zstd = scratch.path("january.jsonl.zst");
     fs::write(&zstd, b"\x28\xb5\x2f\xfd\x24\x26{\"n\":1}\n2}\n").unwrap();
     let text = scratch.write("access.log", "GET /\nGET /favicon.ico\nGET /\n");
-    for (file, cure) in [(&zstd, "zstd -dc FILE | enroute pub -"), (&text, "--format")] {
+    for (file, hint) in [(&zstd, "zstd -dc FILE | enroute pub -"), (&text, "--format")] {
         let refused = broker.run(&["pub", file], "");
         assert_eq!(refused.code, Some(1));
         assert!(refused.stderr.starts_with("error: the input is "), "{}", refused.stderr);
-        assert!(refused.stderr.contains(cure) && refused.stderr.lines().count() == 2, "{}", refused.stderr);
+        assert!(refused.stderr.contains(hint) && refused.stderr.lines().count() == 2, "{}", refused.stderr);
     }
 }
 
 #[test]
-fn a_table_without_rows_is_no_mistake() {
+fn table_without_rows_succeeds() {
     let scratch = Scratch::new("empty");
     let broker = Broker::start(&[]);
     for (header, names) in [
@@ -101,7 +101,7 @@ fn errors_name_the_line_and_column_in_the_text() {
 }
 
 #[test]
-fn what_has_come_through_a_pipe_is_published_before_more_comes() {
+fn piped_records_are_published_without_waiting_for_more() {
     let broker = Broker::start(&[]);
     for (pieces, end) in
         [(["{\"n\":1}\n", "{\"n\":2}\n"], "\n"), (["[{\"n\":1},", "\n{\"n\":2}"], "]"), (["n,m\n1,\n", "2,\n"], "")]
@@ -128,7 +128,7 @@ fn a_second_interrupt_does_not_wait_for_a_broker_that_hangs() {
     subscriber.line();
     broker.running.signal("STOP");
     publisher.write("{\"n\":2,\"tags\":[]}\n");
-    publisher.told("\"tags\" is an array");
+    publisher.wait_for_message("\"tags\" is an array");
     for signal in ["STOP", "INT", "TERM", "CONT"] {
         publisher.signal(signal);
     }
@@ -142,7 +142,7 @@ fn a_second_interrupt_does_not_wait_for_a_broker_that_hangs() {
 }
 
 #[test]
-fn odd_values_are_named_and_the_text_can_be_sent_along() {
+fn dropped_values_are_reported_and_payload_keeps_the_text() {
     let broker = Broker::start(&[]);
     let mut subscriber = broker.subscriber(&["n > 0", "--full"]);
     let attributes: String = (0..12).map(|number| format!(",\"a{number}\":NaN")).collect();
@@ -172,7 +172,7 @@ fn values_that_are_too_long_are_warned_of_once_and_counted() {
 }
 
 #[test]
-fn who_gives_an_event_in_place_of_a_file_is_told_how_to() {
+fn event_as_file_argument_gets_a_hint() {
     let tried = run(&["pub", r#"{"a":1}"#], "");
     assert!(tried.code != Some(0) && tried.stderr.contains("echo '{\"a\":1}' | enroute pub"), "{}", tried.stderr);
 }

@@ -3,7 +3,7 @@
 use crate::support::{Broker, Running, Scratch, lines, run, until};
 
 /// Waits until a leaf is attached to a parent.
-fn attached(leaf: &Broker, parent: &Broker) {
+fn wait_until_attached(leaf: &Broker, parent: &Broker) {
     until("the attachment", || leaf.status(), |status| status["broker"]["uplink"]["path"][0] == *parent.id);
 }
 
@@ -31,7 +31,7 @@ fn numbers(subscriber: &mut Running, closing: [u32; 2]) -> Vec<u32> {
 fn a_leaf_publishes_and_subscribes_through_its_uplink() {
     let core = Broker::start(&[]);
     let mut leaf = Broker::start(&["--leaf", core.plain_address()]);
-    leaf.running.told("attached");
+    leaf.running.wait_for_message("attached");
     let mut above = core.subscriber(&["n < 10"]);
     let mut below = leaf.subscriber(&["n >= 10"]);
     publish(&leaf, [1, 10, 2, 11]);
@@ -53,12 +53,12 @@ fn a_leaf_publishes_and_subscribes_through_its_uplink() {
 }
 
 #[test]
-fn two_leaves_of_one_parent_send_up_only_what_somebody_wants() {
+fn leaves_send_only_matching_events_upstream() {
     let parent = Broker::start(&[]);
     let publishing = Broker::start(&["--leaf", &parent.address]);
     let listening = Broker::start(&["--leaf", &parent.address]);
-    attached(&publishing, &parent);
-    attached(&listening, &parent);
+    wait_until_attached(&publishing, &parent);
+    wait_until_attached(&listening, &parent);
     let mut subscriber = listening.subscriber(&["n >= 98"]);
     publish(&publishing, 0..100);
     assert_eq!([number(&mut subscriber), number(&mut subscriber)], [98, 99]);
@@ -77,11 +77,11 @@ fn two_leaves_of_one_parent_send_up_only_what_somebody_wants() {
 }
 
 #[test]
-fn a_leaf_whose_parent_is_killed_goes_on_below_the_next_and_gets_nothing_twice() {
+fn leaf_fails_over_without_duplicates() {
     let second = Broker::start(&[]);
     let first = Broker::start(&["--peer", &second.address]);
     let mut leaf = Broker::start(&["--leaf", &first.address, &second.address]);
-    attached(&leaf, &first);
+    wait_until_attached(&leaf, &first);
     let mut below = leaf.subscriber(&["n IS NOT NULL"]);
     let mut above = second.subscriber(&["n IS NOT NULL"]);
     publish(&second, [1]);
@@ -98,8 +98,8 @@ fn a_leaf_whose_parent_is_killed_goes_on_below_the_next_and_gets_nothing_twice()
     first.running.kill();
     downwards.write(lines(1_100..1_200));
     upwards.write(lines(2_100..2_200));
-    leaf.running.told("uplink down");
-    attached(&leaf, &second);
+    leaf.running.wait_for_message("uplink down");
+    wait_until_attached(&leaf, &second);
     let again = leaf.subscriber(&["n IS NOT NULL"]);
     // From here on nothing may be lost.
     downwards.write(lines(1_200..1_300));
@@ -128,13 +128,13 @@ fn a_leaf_whose_parent_is_killed_goes_on_below_the_next_and_gets_nothing_twice()
 }
 
 #[test]
-fn a_leaf_goes_on_without_its_uplink_and_sends_up_afterwards_what_it_kept() {
+fn offline_leaf_buffers_events_and_sends_them_later() {
     let scratch = Scratch::new("leaf-offline");
     let data = scratch.path("parent");
     let far = Broker::start(&[]);
     let parent = Broker::start(&["--peer", &far.address, "--data-dir", &data]);
     let mut leaf = Broker::start(&["--leaf", &parent.address]);
-    attached(&leaf, &parent);
+    wait_until_attached(&leaf, &parent);
     let mut here = leaf.subscriber(&["n IS NOT NULL"]);
     let mut there = far.subscriber(&["n IS NOT NULL"]);
     publish(&leaf, [1]);
@@ -142,7 +142,7 @@ fn a_leaf_goes_on_without_its_uplink_and_sends_up_afterwards_what_it_kept() {
 
     let listen = parent.plain_address().to_owned();
     parent.running.kill();
-    leaf.running.told("uplink down");
+    leaf.running.wait_for_message("uplink down");
     publish(&leaf, 2..50);
     for n in 2..50 {
         assert_eq!(number(&mut here), n);
@@ -151,7 +151,7 @@ fn a_leaf_goes_on_without_its_uplink_and_sends_up_afterwards_what_it_kept() {
     assert_eq!(alone["broker"]["uplink"]["kept_events"], 48, "{alone:#}");
 
     let parent = Broker::start_at(&listen, &["--peer", &far.address, "--data-dir", &data]);
-    attached(&leaf, &parent);
+    wait_until_attached(&leaf, &parent);
     for n in 2..50 {
         assert_eq!(number(&mut there), n);
     }
@@ -163,25 +163,25 @@ fn a_leaf_goes_on_without_its_uplink_and_sends_up_afterwards_what_it_kept() {
 }
 
 #[test]
-fn who_will_not_take_a_leaf_in_says_so_and_the_next_is_tried() {
+fn refused_leaf_tries_the_next_parent() {
     let core = Broker::start(&[]);
     // A leaf without its own parent has no path to the core.
     let astray = Broker::start(&["--leaf", "/ip4/127.0.0.1/tcp/1"]);
     let mut leaf = Broker::start(&["--leaf", &astray.address, &core.address]);
-    leaf.running.told("no path to a core broker");
-    leaf.running.told("attached");
-    attached(&leaf, &core);
+    leaf.running.wait_for_message("no path to a core broker");
+    leaf.running.wait_for_message("attached");
+    wait_until_attached(&leaf, &core);
 
     let mut peer = Broker::start(&["--peer", &leaf.address]);
-    peer.running.told("a leaf broker accepts only other leaf brokers");
+    peer.running.wait_for_message("a leaf broker accepts only other leaf brokers");
     assert_eq!(leaf.status()["broker"]["leaves"].as_array().map(Vec::len), Some(0));
 }
 
 #[test]
-fn leaves_hang_off_leaves() {
+fn leaves_attach_to_leaves() {
     let core = Broker::start(&[]);
     let middle = Broker::start(&["--leaf", &core.address]);
-    attached(&middle, &core);
+    wait_until_attached(&middle, &core);
     let low = Broker::start(&["--leaf", &middle.address]);
     let way = until("the attachment", || low.status(), |status| status["broker"]["uplink"]["path"][1] == *core.id);
     assert_eq!(way["broker"]["uplink"]["path"][0], *middle.id);

@@ -19,24 +19,24 @@ fn serve(broker: &Broker, clients: u64) {
 }
 
 #[test]
-fn a_broker_whose_log_cannot_be_written_goes_on() {
+fn broker_survives_a_closed_log() {
     let mut broker = unread(&[]);
     broker.running.close_messages();
     serve(&broker, 5);
 }
 
 #[test]
-fn a_broker_whose_log_nobody_reads_goes_on_and_says_what_was_lost() {
+fn broker_survives_a_blocked_log_and_reports_dropped_lines() {
     let mut broker = unread(&["-vvv"]);
     // Each handshake logs about 90 kB. Fifty are four times the capacity of a pipe plus the program's own queue.
     serve(&broker, 50);
     broker.running.read_messages();
-    broker.running.told("log messages were dropped");
+    broker.running.wait_for_message("log messages were dropped");
     serve(&broker, 1);
 }
 
 #[test]
-fn flags_for_the_log_go_before_the_environment() {
+fn log_flags_override_the_environment() {
     let broker = Broker::start(&[]);
     let log = |arguments: &[&str], variable: &str| {
         let mut command = enroute(&[&["status", "--broker", &broker.address], arguments].concat());

@@ -40,12 +40,12 @@ fn every_option_of_every_command_is_in_the_manual() {
             continue;
         }
         let known = options(&help);
-        let mut told = options(section(&page, command.trim()));
-        told.extend(options(section(&page, "Every command")));
+        let mut messages = options(section(&page, command.trim()));
+        messages.extend(options(section(&page, "Every command")));
         if known.contains("--broker") {
-            told.extend(options(section(&page, "Which broker")));
+            messages.extend(options(section(&page, "Which broker")));
         }
-        assert_eq!(told, known, "docs/commands.md,{command}");
+        assert_eq!(messages, known, "docs/commands.md,{command}");
     }
 }
 

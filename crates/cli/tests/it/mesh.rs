@@ -30,7 +30,7 @@ impl View {
 }
 
 /// Waits until each broker has 3 to 8 links, and reaches exactly these brokers.
-fn meshed(what: &str, brokers: &[&Broker]) {
+fn wait_for_mesh(what: &str, brokers: &[&Broker]) {
     let all: BTreeSet<String> = brokers.iter().map(|broker| broker.id.clone()).collect();
     until(
         what,
@@ -43,13 +43,13 @@ fn meshed(what: &str, brokers: &[&Broker]) {
 }
 
 #[test]
-fn ten_brokers_that_know_one_address_make_a_mesh_and_outlive_the_one() {
+fn mesh_forms_from_one_seed_and_survives_its_loss() {
     let scratch = Scratch::new("mesh");
     let data = scratch.path("first");
     let first = Broker::start(&["--data-dir", &data]);
     let others: Vec<Broker> = (0..9).map(|_| Broker::start(&["--peer", first.plain_address()])).collect();
     let others: Vec<&Broker> = others.iter().collect();
-    meshed("ten brokers", &[&[&first], &others[..]].concat());
+    wait_for_mesh("ten brokers", &[&[&first], &others[..]].concat());
     let text: String = others.iter().map(|it| it.run(&["status", "--details"], "").stdout).collect();
     for part in ["configured", "chosen", "inbound", "round trip", "known brokers"] {
         assert!(text.contains(part), "{part}: {text}");
@@ -59,11 +59,11 @@ fn ten_brokers_that_know_one_address_make_a_mesh_and_outlive_the_one() {
     let members = || std::fs::read_to_string(scratch.path("first/members")).unwrap_or_default();
     until("neighbours remembered", members, |text| text.lines().count() >= 3);
     first.running.kill();
-    meshed("nine brokers", &others);
+    wait_for_mesh("nine brokers", &others);
 
     // It restarts without any configured peer.
     let first = Broker::start(&["--data-dir", &data]);
-    meshed("ten brokers again", &[&[&first], &others[..]].concat());
+    wait_for_mesh("ten brokers again", &[&[&first], &others[..]].concat());
     let again = first.status();
     assert_eq!(again["peers"].as_array().map(Vec::len), Some(0), "{again:#}");
     let mut subscriber = others[8].subscriber(&["n = 1", "--count", "1"]);
@@ -72,7 +72,7 @@ fn ten_brokers_that_know_one_address_make_a_mesh_and_outlive_the_one() {
 }
 
 #[test]
-fn who_is_not_allowed_learns_so_and_the_others_see_who_it_was() {
+fn allow_list_refusal_is_visible_at_both_ends() {
     let scratch = Scratch::new("refused");
     let key = |name: &str| {
         let data = scratch.path(name);
@@ -85,7 +85,7 @@ fn who_is_not_allowed_learns_so_and_the_others_see_who_it_was() {
     let closed = Broker::start(&["--allow", &friend_peer]);
     let friend = Broker::start(&["--peer", &closed.address, "--data-dir", &friend_data]);
     let mut stranger = Broker::start(&["--peer", &closed.address, "--data-dir", &stranger_data]);
-    stranger.running.told("not on the allow-list");
+    stranger.running.wait_for_message("not on the allow-list");
     let theirs = stranger.run(&["status"], "").stdout;
     assert!(theirs.contains("peer_unreachable") && theirs.contains("not on the allow-list"), "{theirs}");
     let ours = closed.run(&["status"], "").stdout;

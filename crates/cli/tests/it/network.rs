@@ -19,7 +19,7 @@ fn an_event_goes_from_shell_to_shell() {
 }
 
 #[test]
-fn status_shows_what_merging_makes_of_the_roots_and_what_these_say() {
+fn status_shows_merging_and_filter_attributes() {
     let scratch = Scratch::new("merging");
     let file = scratch.write("merging.toml", "merge = true\nmerge_filters = 50\nmerge_false_interest = 0.02\n");
     let broker = Broker::start(&["--config", &file]);
@@ -78,7 +78,7 @@ fn strict_stops_at_the_first_bad_line() {
 }
 
 #[test]
-fn what_is_not_advertised_is_refused() {
+fn unadvertised_events_are_refused() {
     let broker = Broker::start(&[]);
     let input = "{\"kind\":\"x\"}\n{\"kind\":\"y\"}\n";
     let published = broker.run(&["pub", "--advertise", "kind = 'x'"], input).fails("error: line 2: ");
@@ -89,8 +89,8 @@ fn what_is_not_advertised_is_refused() {
 fn full_output_names_the_subscriptions() {
     let broker = Broker::start(&[]);
     let mut subscriber = broker.subscriber(&["a = 1", "a < 5", "a = 2", "--full", "--count", "1"]);
-    subscriber.told_subscribed();
-    subscriber.told_subscribed();
+    subscriber.wait_until_subscribed();
+    subscriber.wait_until_subscribed();
     broker.run(&["pub"], "{\"a\":1}").succeeds();
     let full: serde_json::Value = serde_json::from_str(&subscriber.line()).unwrap();
     assert!(full["id"].as_str().unwrap().starts_with(&broker.id), "{full}");
@@ -100,7 +100,7 @@ fn full_output_names_the_subscriptions() {
 }
 
 #[test]
-fn the_time_runs_out() {
+fn timeout_fails_only_with_a_pending_count() {
     let broker = Broker::start(&[]);
     broker.subscriber(&["a = 1", "--timeout", "100ms"]).end().succeeds();
     broker
@@ -110,7 +110,7 @@ fn the_time_runs_out() {
 }
 
 #[test]
-fn nobody_there() {
+fn unreachable_broker_is_an_error() {
     for command in [&["sub", "a"][..], &["pub"], &["advertise", "a"], &["status"]] {
         // Nothing listens on loopback port 1.
         let ended = run(&[command, &["--broker", "/ip4/127.0.0.1/tcp/1"]].concat(), "");
@@ -185,12 +185,12 @@ fn signals_end_everything_cleanly() {
     let endless = broker.subscriber(&["a"]);
     endless.interrupt();
     assert_eq!(endless.end().code, Some(0), "it has all that came");
-    let cut_short = broker.subscriber(&["a", "--count", "1"]);
-    cut_short.interrupt();
-    assert_eq!(cut_short.end().code, Some(130));
+    let interrupted = broker.subscriber(&["a", "--count", "1"]);
+    interrupted.interrupt();
+    assert_eq!(interrupted.end().code, Some(130));
 
     let mut advertiser = Running::start(&["advertise", "a", "--broker", &broker.address]);
-    advertiser.told("advertised");
+    advertiser.wait_for_message("advertised");
     advertiser.interrupt();
     advertiser.end().succeeds();
 
@@ -200,7 +200,7 @@ fn signals_end_everything_cleanly() {
     publisher.write("{\"a\":true}\n");
     assert_eq!(subscriber.line(), r#"{"a":true}"#);
     publisher.interrupt();
-    publisher.told("published 1 event in");
+    publisher.wait_for_message("published 1 event in");
     assert_eq!(publisher.end().code, Some(130), "its input has not ended");
 
     broker.running.interrupt();
@@ -221,11 +221,11 @@ fn a_subscriber_outlives_its_broker() {
     assert_eq!(subscriber.line(), r#"{"a":1,"n":1}"#);
 
     broker.running.kill();
-    subscriber.told("trying again");
+    subscriber.wait_for_message("trying again");
     let broker = Broker::start_at(&listen, &["--data-dir", &data, "--name", "hub"]);
     assert_eq!(broker.id, id);
-    subscriber.told(&format!("connected again, to broker hub ({id})"));
-    subscriber.told("subscribed (subscription 1)");
+    subscriber.wait_for_message(&format!("connected again, to broker hub ({id})"));
+    subscriber.wait_for_message("subscribed (subscription 1)");
     run(&["pub", "--broker", &listen], "{\"a\":1,\"n\":2}").succeeds();
     assert_eq!(subscriber.line(), r#"{"a":1,"n":2}"#);
     subscriber.end().succeeds();
@@ -240,10 +240,10 @@ fn a_publisher_outlives_its_broker_and_loses_no_line() {
     publisher.write("{\"n\":1}\n");
     assert_eq!(subscriber.line(), "{\"n\":1}");
     broker.running.kill();
-    publisher.told("trying again");
+    publisher.wait_for_message("trying again");
     publisher.write("{\"n\":2}\n{\"n\":3}\n");
     let _broker = Broker::start_at(&listen, &[]);
-    publisher.told("connected again");
+    publisher.wait_for_message("connected again");
     publisher.write("{\"n\":4}\n");
     let ended = publisher.end().succeeds();
     assert!(ended.stderr.contains("published 4 events"), "{}", ended.stderr);
@@ -258,12 +258,12 @@ fn a_file_does_not_wait_for_a_broker_for_ever() {
     let mut publisher = Running::start(&["pub", "--rate", "100", "--broker", &broker.address, &file]);
     assert_eq!(subscriber.line(), "{\"n\":1}");
     broker.running.kill();
-    publisher.told("trying again");
+    publisher.wait_for_message("trying again");
     publisher.end().fails("no broker was reachable for 30 s");
 }
 
 #[test]
-fn the_first_broker_that_can_be_had_is_taken() {
+fn first_reachable_broker_is_used() {
     let broker = Broker::start(&[]);
     let port = broker.plain_address().rsplit('/').next().unwrap();
     let there = format!("localhost:{port}");
@@ -283,7 +283,7 @@ fn a_subscriber_whose_reader_pauses_stays_connected_and_loses_nothing() {
     let broker = Broker::start(&[]);
     let mut subscriber = Running::start_unread(&["sub", "n >= 0", "--broker", &broker.address]);
     subscriber.read_messages();
-    subscriber.told_subscribed();
+    subscriber.wait_until_subscribed();
     let text = "x".repeat(1000);
     let events: String = (0..EVENTS).map(|n| format!("{{\"n\":{n},\"text\":\"{text}\"}}\n")).collect();
     broker.run(&["pub"], events).succeeds();
@@ -294,12 +294,12 @@ fn a_subscriber_whose_reader_pauses_stays_connected_and_loses_nothing() {
 
     let mut paused = Running::start_unread(&["sub", "n >= 0", "--broker", &broker.address]);
     paused.read_messages();
-    paused.told_subscribed();
+    paused.wait_until_subscribed();
     let events = format!("{{\"n\":1,\"text\":\"{text}\"}}\n").repeat(EVENTS);
     broker.run(&["pub"], events).succeeds();
     broker.running.kill();
     // It still notices the disconnect.
-    paused.told("trying again");
+    paused.wait_for_message("trying again");
 }
 
 #[test]
@@ -307,7 +307,7 @@ fn a_subscriber_whose_reader_goes_away_ends() {
     let broker = Broker::start(&[]);
     let mut subscriber = Running::start_unread(&["sub", "a", "--broker", &broker.address]);
     subscriber.read_messages();
-    subscriber.told_subscribed();
+    subscriber.wait_until_subscribed();
     // Nothing is published, so no write can fail.
     subscriber.close_output();
     let ended = subscriber.end().succeeds();
@@ -318,7 +318,7 @@ fn a_subscriber_whose_reader_goes_away_ends() {
 fn the_log_is_json_if_asked() {
     let mut broker = Running::start(&["run", "--listen", "/ip4/127.0.0.1/tcp/0", "--log-format", "json", "-v"]);
     broker.line();
-    let line = broker.told("{");
+    let line = broker.wait_for_message("{");
     let entry: serde_json::Value = serde_json::from_str(&line).unwrap();
     assert!(entry["level"].is_string(), "{entry}");
 }

@@ -15,7 +15,7 @@ fn program() -> std::path::PathBuf {
 }
 
 /// Each client's required and optional deliveries, added up because the split depends on timing.
-fn got(report: &Report) -> Vec<(&str, u64)> {
+fn deliveries(report: &Report) -> Vec<(&str, u64)> {
     let count = |line: &ClientLine| line.verdict.received + line.verdict.optional;
     report.clients.iter().map(|line| (line.client.as_str(), count(line))).collect()
 }
@@ -39,12 +39,12 @@ async fn a_scenario_gives_the_same_deliveries_in_virtual_and_in_real_time() {
     assert!(simulated.is_good(), "{simulated}");
     assert!(real.is_good(), "{real}");
     assert_eq!((real.total.lost(), real.publications), (0, 8_000), "{real}");
-    assert_eq!(got(&real), got(&simulated), "{real}");
+    assert_eq!(deliveries(&real), deliveries(&simulated), "{real}");
     assert!(real.total.received > 1_000, "{real}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_all_that_happens_to_processes_connections_disks_and_clocks_every_event_comes_once() {
+async fn events_arrive_once_despite_process_link_disk_and_clock_faults() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../netsim/scenarios/real/short.toml");
     let trial = Trial::read(Path::new(path)).expect("a scenario");
     let scratch = Scratch::new("real-short");
@@ -87,34 +87,34 @@ fn everything() -> Filter {
 impl Chain {
     async fn start(length: usize) -> Chain {
         let scratch = Scratch::new(&format!("real-chain-{length}"));
-        let network = start_network(&scratch, (1..length).map(|place| [place - 1, place]).collect(), Dial::One).await;
+        let network = start_network(&scratch, (1..length).map(|index| [index - 1, index]).collect(), Dial::One).await;
         let mut chain = Chain { network, clients: vec![None; length], round: 0, _scratch: scratch };
-        for place in 0..length {
-            chain.connect(place).await;
+        for index in 0..length {
+            chain.connect(index).await;
         }
         chain.network.settle(DEADLINE).await.expect("it settles");
         chain
     }
 
     /// Connects a client and subscribes in the background, because confirmation may need brokers that are still down.
-    async fn connect(&mut self, place: usize) {
-        let address = self.network.address(place).expect("it runs");
+    async fn connect(&mut self, index: usize) {
+        let address = self.network.address(index).expect("it runs");
         let client = Builder::new(address).connect().await.expect("it serves clients");
         let subscribing = client.clone();
-        self.clients[place] = Some(client);
+        self.clients[index] = Some(client);
         tokio::spawn(async move { subscribing.subscribe("all", everything()).await });
     }
 
     /// Kills and restarts brokers, and waits until events flow between all pairs of clients again.
-    async fn kill_and_restart(&mut self, places: &[usize]) -> Duration {
-        for &place in places {
-            self.clients[place] = None;
-            self.network.kill(place).await.expect("it dies");
+    async fn kill_and_restart(&mut self, indices: &[usize]) -> Duration {
+        for &index in indices {
+            self.clients[index] = None;
+            self.network.kill(index).await.expect("it dies");
         }
         let start = Instant::now();
-        for &place in places {
-            self.network.start(place).await.expect("it starts");
-            self.connect(place).await;
+        for &index in indices {
+            self.network.start(index).await.expect("it starts");
+            self.connect(index).await;
         }
         let mut rounds = interval(Duration::from_millis(50));
         loop {
@@ -122,7 +122,7 @@ impl Chain {
             if self.all_directions().await {
                 return start.elapsed();
             }
-            assert!(start.elapsed() < DEADLINE, "{places:?} killed: some direction stays dead");
+            assert!(start.elapsed() < DEADLINE, "{indices:?} killed: some direction stays dead");
         }
     }
 
@@ -130,8 +130,8 @@ impl Chain {
     async fn all_directions(&mut self) -> bool {
         self.round += 1;
         let clients: Vec<&Client> = self.clients.iter().flatten().collect();
-        for (place, client) in clients.iter().enumerate() {
-            let event = Event::builder().attribute("round", self.round).attribute("from", place as i64);
+        for (index, client) in clients.iter().enumerate() {
+            let event = Event::builder().attribute("round", self.round).attribute("from", index as i64);
             // The receipt would wait for brokers that are still reconnecting.
             client.publish_nowait(event.build().expect("an event")).await.expect("the broker is there");
         }
@@ -164,10 +164,10 @@ async fn chains_deliver_in_all_directions_soon_after_brokers_were_killed() {
         let mut chain = Chain::start(length).await;
         for first in 0..length {
             for second in first..length {
-                let places: BTreeSet<usize> = [first, second].into();
-                let places: Vec<usize> = places.into_iter().collect();
-                let took = chain.kill_and_restart(&places).await;
-                println!("{length} brokers, {places:?} killed: all directions after {took:?}");
+                let indices: BTreeSet<usize> = [first, second].into();
+                let indices: Vec<usize> = indices.into_iter().collect();
+                let took = chain.kill_and_restart(&indices).await;
+                println!("{length} brokers, {indices:?} killed: all directions after {took:?}");
             }
         }
     });
@@ -181,11 +181,11 @@ async fn resets_in_the_middle_of_a_sync_lose_no_filter() {
     const RESETS: usize = 200;
     const PUBLISHERS: usize = 10;
     let scratch = Scratch::new("real-resets");
-    let mut network = start_network(&scratch, (1..=PUBLISHERS).map(|place| [0, place]).collect(), Dial::Both).await;
-    let connect = |network: &Network, place: usize| Builder::new(network.address(place).expect("it runs")).connect();
+    let mut network = start_network(&scratch, (1..=PUBLISHERS).map(|index| [0, index]).collect(), Dial::Both).await;
+    let connect = |network: &Network, index: usize| Builder::new(network.address(index).expect("it runs")).connect();
     let mut publishers = Vec::new();
-    for place in 1..=PUBLISHERS {
-        let publisher = connect(&network, place).await.expect("it serves clients");
+    for index in 1..=PUBLISHERS {
+        let publisher = connect(&network, index).await.expect("it serves clients");
         // Only brokers with publishers receive other brokers' filters.
         publisher.publish(Event::builder().attribute("n", -1).build().expect("an event")).await.expect("published");
         publishers.push(publisher);
@@ -215,10 +215,10 @@ async fn resets_in_the_middle_of_a_sync_lose_no_filter() {
         answer.expect("no panic").expect("not refused");
     }
     let (_, statuses) = network.settle(DEADLINE).await.expect("it settles, with as many filters held as announced");
-    for (place, publisher) in (1..).zip(&publishers) {
-        let held: u64 = statuses[&place].broker.brokers.iter().map(|broker| broker.interest).sum();
-        assert_eq!(held, FILTERS, "at {}", network.name(place));
-        let number = FILTERS - place as u64;
+    for (index, publisher) in (1..).zip(&publishers) {
+        let held: u64 = statuses[&index].broker.brokers.iter().map(|broker| broker.interest).sum();
+        assert_eq!(held, FILTERS, "at {}", network.name(index));
+        let number = FILTERS - index as u64;
         let event = Event::builder().attribute("n", number as i64).build().expect("an event");
         publisher.publish(event).await.expect("published");
         let delivery = timeout(DEADLINE, subscriber.next()).await.expect("in time").expect("connected");

@@ -1,9 +1,9 @@
 //! Damaged logs, backups and producer ids, from an operator's view.
 
-use crate::support::{Broker, Ended, Running, Scratch, lines, run};
+use crate::support::{Broker, Finished, Running, Scratch, lines, run};
 use std::fs;
 
-fn publish(brokers: &str, input: String, more: &[&str]) -> Ended {
+fn publish(brokers: &str, input: String, more: &[&str]) -> Finished {
     run(&[&["pub", "--broker", brokers, "--durable"], more].concat(), input)
 }
 
@@ -14,7 +14,7 @@ fn with_subscription(data_dir: &str) -> Broker {
     broker
 }
 
-fn consume(broker: &Broker, count: u32) -> Ended {
+fn consume(broker: &Broker, count: u32) -> Finished {
     broker.subscriber(&["--durable", "all", "n > 0", "--count", &count.to_string()]).end()
 }
 
@@ -99,13 +99,13 @@ fn a_producer_stays_with_the_broker_that_has_its_id_unless_failover_is_allowed()
     let start = |id, more: &[&str]| {
         publish(&home.address, lines(1..=3), &["--producer-id", id]).succeeds();
         let mut job = Running::start(&[&["pub", "--broker", &both, "--durable", "--producer-id", id], more].concat());
-        job.told("skipping the first 3 records");
+        job.wait_for_message("skipping the first 3 records");
         job
     };
     let (mut pinned, mut free) = (start("pinned", &[]), start("free", &["--allow-failover"]));
     home.running.kill();
     pinned.write(lines(1..=4));
-    pinned.told("cannot take over");
+    pinned.wait_for_message("cannot take over");
     free.write(lines(1..=4));
     assert!(free.end().succeeds().stderr.contains("published 1 event"));
     publish(&both, lines(1..=4), &["--producer-id", "pinned"]).fails("--allow-failover");

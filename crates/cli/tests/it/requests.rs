@@ -3,7 +3,7 @@
 use crate::support::{Broker, until};
 
 #[test]
-fn a_program_answers_what_another_one_asks() {
+fn reply_program_answers_requests() {
     let (there, question) = (Broker::start(&[]), r#"{"kind":"sum","a":1,"b":41}"#);
     let here = Broker::start(&["--peer", &there.address]);
     let ask = |arguments: &[&str]| here.run(&[&["request", question], arguments].concat(), "");
@@ -25,7 +25,7 @@ fn a_program_answers_what_another_one_asks() {
 }
 
 #[test]
-fn it_is_said_where_an_event_would_go() {
+fn trace_shows_recipients_without_publishing() {
     let there = Broker::start(&[]);
     let here = Broker::start(&["--peer", &there.address]);
     let mut late = there.subscriber(&["dep_delay >= 60"]);
@@ -45,7 +45,7 @@ fn it_is_said_where_an_event_would_go() {
 }
 
 #[test]
-fn who_is_busy_is_shown_once_where_there_is_no_terminal() {
+fn top_prints_once_without_a_terminal() {
     let (there, busy) = (Broker::start(&[]), "  127.0.0.1:");
     let _subscriber = there.subscriber(&["TRUE"]);
     let top = there.run(&["top"], "");

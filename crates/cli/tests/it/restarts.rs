@@ -20,26 +20,26 @@ const SUBSCRIPTIONS: [(usize, &str, usize); 6] = [
 ];
 
 /// The network's processes.
-struct Six {
+struct Ring {
     scratch: Scratch,
     addresses: Vec<String>,
     brokers: Vec<Option<Broker>>,
 }
 
-impl Six {
-    fn start() -> Six {
+impl Ring {
+    fn start() -> Ring {
         // Reserve free ports, because each broker must keep its address across restarts.
         let reserved: Vec<_> =
             NAMES.iter().map(|_| std::net::TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
         let port = |listener: &std::net::TcpListener| listener.local_addr().expect("bound").port();
         let addresses = reserved.iter().map(|it| format!("/ip4/127.0.0.1/tcp/{}", port(it))).collect();
         drop(reserved);
-        let mut six = Six { scratch: Scratch::new("six"), addresses, brokers: Vec::new() };
-        six.brokers.resize_with(NAMES.len(), || None);
+        let mut ring = Ring { scratch: Scratch::new("six"), addresses, brokers: Vec::new() };
+        ring.brokers.resize_with(NAMES.len(), || None);
         for index in 0..NAMES.len() {
-            six.start_one(index);
+            ring.start_one(index);
         }
-        six
+        ring
     }
 
     /// Starts a broker with all its neighbours as peers, so that each link is dialled from both ends.
@@ -81,29 +81,29 @@ fn count_round(subscriber: &mut Running, round: usize) -> usize {
 }
 
 #[test]
-fn january_comes_exactly_once_whichever_broker_was_killed_before() {
-    let mut six = Six::start();
-    six.settle();
+fn events_arrive_exactly_once_after_each_restart() {
+    let mut ring = Ring::start();
+    ring.settle();
     let mut subscribers: Vec<Running> = SUBSCRIPTIONS
         .iter()
         .map(|(at, filter, _)| {
             let filter = format!("({filter}) OR closing IS NOT NULL");
-            six.brokers[*at].as_ref().expect("it runs").subscriber(&[&filter])
+            ring.brokers[*at].as_ref().expect("it runs").subscriber(&[&filter])
         })
         .collect();
     for round in 0..=NAMES.len() {
         if let Some(killed) = round.checked_sub(1) {
-            six.kill(killed);
-            six.start_one(killed);
+            ring.kill(killed);
+            ring.start_one(killed);
             for (subscriber, (at, _, _)) in subscribers.iter_mut().zip(SUBSCRIPTIONS) {
                 if at == killed {
-                    subscriber.told("subscribed (subscription 1)");
+                    subscriber.wait_for_message("subscribed (subscription 1)");
                 }
             }
-            six.settle();
+            ring.settle();
         }
-        let publisher = &six.addresses[(round + 2) % NAMES.len()];
-        let month = six.scratch.path("month.jsonl.gz");
+        let publisher = &ring.addresses[(round + 2) % NAMES.len()];
+        let month = ring.scratch.path("month.jsonl.gz");
         write_month(&month, round);
         run(&["pub", "--broker", publisher, &month], "").succeeds();
         for (subscriber, (at, filter, expected)) in subscribers.iter_mut().zip(SUBSCRIPTIONS) {

@@ -35,10 +35,10 @@ pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
     match command {
         ConfigCommand::Check { file } => {
             let mut configuration = load(&file)?;
-            configuration.tell_doubts();
-            configuration.check_ports().map_err(|error| wrong(&file, error))?;
+            configuration.print_warnings();
+            configuration.check_ports().map_err(|error| parse_failure(&file, error))?;
             configuration.gateway.check()?;
-            configuration.tell_data_dir();
+            configuration.warn_of_relative_data_dir();
             configuration.check_membership()?;
             print(format_args!("{}: ok", file.display()))
         }
@@ -54,19 +54,19 @@ pub(crate) struct Configuration {
     pub(crate) gateway: gateway::Config,
     pub(crate) access: AccessRules,
     /// Warnings about access rules whose filters are unlikely to match.
-    pub(crate) doubts: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Configuration {
-    pub(crate) fn tell_doubts(&self) {
-        for warning in &self.doubts {
+    pub(crate) fn print_warnings(&self) {
+        for warning in &self.warnings {
             tell(format_args!("warning: {warning}"));
         }
     }
 
     /// Prints the absolute path of a relative data directory. Unlike other paths, it is not relative to the
     /// configuration file.
-    fn tell_data_dir(&self) {
+    fn warn_of_relative_data_dir(&self) {
         if let Some(relative) = self.node.data_dir.as_ref().filter(|path| path.is_relative())
             && let Ok(whole) = std::path::absolute(relative)
         {
@@ -134,7 +134,7 @@ impl Configuration {
         let default = socket_address(DEFAULT_LISTEN).filter(|_| self.node.listen.is_empty());
         let of_node = of_node.chain(default.map(|address| ("listen", address)));
         let mut taken: Vec<(&str, SocketAddr)> = Vec::new();
-        for (name, address) in of_node.chain(self.gateway.listens()) {
+        for (name, address) in of_node.chain(self.gateway.listen_addresses()) {
             let clashes = |(_, other): &&(&str, SocketAddr)| {
                 other.port() == address.port()
                     && other.is_ipv4() == address.is_ipv4()
@@ -164,22 +164,23 @@ fn socket_address(address: &str) -> Option<SocketAddr> {
 /// The setting that moves the access rules to a separate file.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Elsewhere {
+struct AccessFileSetting {
     access_file: Option<PathBuf>,
 }
 
 /// Reads a configuration file in UTF-8 or UTF-16.
 pub(crate) fn load(file: &Path) -> Result<Configuration, Failure> {
     let text = read(file)?;
-    let (mut configuration, elsewhere) = parse(&text).map_err(|error| wrong(file, secrets::hide(error, &text)))?;
+    let (mut configuration, access_file_setting) =
+        parse(&text).map_err(|error| parse_failure(file, secrets::hide(error, &text)))?;
     // Relative paths are resolved against the configuration file's directory.
     let directory = file.parent().unwrap_or(Path::new(""));
-    configuration.gateway.beside(directory);
-    if let Some(other) = elsewhere.access_file {
+    configuration.gateway.resolve_paths(directory);
+    if let Some(other) = access_file_setting.access_file {
         let other = directory.join(other);
         let text = read(&other)?;
-        configuration.access = rules(&text).map_err(|error| wrong(&other, secrets::hide(error, &text)))?;
-        configuration.doubts = doubts(&text);
+        configuration.access = rules(&text).map_err(|error| parse_failure(&other, secrets::hide(error, &text)))?;
+        configuration.warnings = filter_warnings(&text);
     }
     Ok(configuration)
 }
@@ -191,7 +192,7 @@ fn read(file: &Path) -> Result<String, Failure> {
 }
 
 /// The message shows the line with a caret. The hint names typical artefacts of copy and paste in that line.
-fn wrong(file: &Path, error: String) -> Failure {
+fn parse_failure(file: &Path, error: String) -> Failure {
     let hint = if error.contains(['\u{a0}', '\u{202f}', '\u{200b}', '\u{3000}']) {
         "the line has a no-break space or another invisible character, as copied text often does: retype it"
     } else if error.contains(['“', '”', '„', '‘', '’']) {
@@ -204,34 +205,38 @@ fn wrong(file: &Path, error: String) -> Failure {
     Failure::new(format!("in {}", file.display())).showing(error).hint(hint)
 }
 
-fn parse(text: &str) -> Result<(Configuration, Elsewhere), String> {
-    let (text, gateway) = table::take(text, "gateway");
-    let (text, access) = table::take(&text, "access");
-    let (text, elsewhere) = table::take(&text, "access_file");
+fn parse(text: &str) -> Result<(Configuration, AccessFileSetting), String> {
+    let (text, gateway) = table::split_off(text, "gateway");
+    let (text, access) = table::split_off(&text, "access");
+    let (text, access_file_setting) = table::split_off(&text, "access_file");
     let (node, settings) = Settings::from_toml(&text).map_err(|error| error.to_string())?;
-    let doubts = doubts(&access);
+    let warnings = filter_warnings(&access);
     let access = AccessRules::from_toml(&access).map_err(|error| error.to_string())?;
-    let elsewhere: Elsewhere = toml::from_str(&elsewhere).map_err(|error| error.to_string())?;
-    if access.count() > 0 && elsewhere.access_file.is_some() {
+    let access_file_setting: AccessFileSetting =
+        toml::from_str(&access_file_setting).map_err(|error| error.to_string())?;
+    if access.count() > 0 && access_file_setting.access_file.is_some() {
         return Err("the file has both access rules and an access_file: put all rules in one place".into());
     }
-    Ok((Configuration { node, settings, gateway: gateway::Config::read(&gateway)?, access, doubts }, elsewhere))
+    Ok((
+        Configuration { node, settings, gateway: gateway::Config::read(&gateway)?, access, warnings },
+        access_file_setting,
+    ))
 }
 
 /// Returns a warning for each filter in the access rules that is unlikely to match.
-fn doubts(text: &str) -> Vec<String> {
+fn filter_warnings(text: &str) -> Vec<String> {
     let file: toml::Table = toml::from_str(text).unwrap_or_default();
     let rules = file.get("access").and_then(|access| access.get("rule")?.as_array());
-    let mut doubts = Vec::new();
+    let mut warnings = Vec::new();
     for rule in rules.into_iter().flatten() {
         let name = rule.get("name").and_then(toml::Value::as_str).unwrap_or_default();
         for right in ["publish", "subscribe"] {
             let Some(filter) = rule.get(right).and_then(toml::Value::as_str) else { continue };
-            let of_filter = filter_text::doubts(filter).into_iter();
-            doubts.extend(of_filter.map(|doubt| format!("in `{right}` of the access rule '{name}': {doubt}")));
+            let of_filter = filter_text::filter_warnings(filter).into_iter();
+            warnings.extend(of_filter.map(|warning| format!("in `{right}` of the access rule '{name}': {warning}")));
         }
     }
-    doubts
+    warnings
 }
 
 /// Parses an `access_file`, which must contain at least one rule.
@@ -249,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_of_another_editor_says_the_same() {
+    fn utf16_configuration_is_read() {
         let file = std::env::temp_dir().join(format!("enroute-config-{}", std::process::id()));
         let text = "\u{feff}name = 'Zürich'\r\n";
         let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -260,16 +265,16 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_of_copying_is_named() {
+    fn hints_name_copy_and_paste_artefacts() {
         for (text, cause) in [("name =\u{a0}'hub'", "no-break"), ("name = “hub”", "curly"), ("```toml\n", "Markdown")]
         {
-            let failure = format!("{:?}", wrong(Path::new("enroute.toml"), parse(text).err().unwrap()));
+            let failure = format!("{:?}", parse_failure(Path::new("enroute.toml"), parse(text).err().unwrap()));
             assert!(failure.contains(cause), "{failure}");
         }
     }
 
     #[test]
-    fn each_port_is_named_once() {
+    fn port_conflicts_are_detected() {
         let clash = |text: &str| parse(text).unwrap().0.check_ports();
         assert_eq!(
             clash("listen = ['0.0.0.0:7440', '[::]:7440', '0.0.0.0:0', '0.0.0.0:0']\ngateway.http = '7480'"),

@@ -8,19 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) type Routes = [[usize; BROKERS.len()]; BROKERS.len()];
 
 /// The number of events on each link, keyed by sender and receiver.
-pub(super) type Crossings = BTreeMap<(usize, usize), u64>;
+pub(super) type LinkTraffic = BTreeMap<(usize, usize), u64>;
 
 /// The expected result of a run.
 pub(super) struct Expected {
     /// The number of events for each subscription.
     pub(super) received: [u64; SUBSCRIPTIONS.len()],
     /// Each event counts once on every link in the union of the paths to its subscribers.
-    pub(super) crossings: Crossings,
+    pub(super) traffic: LinkTraffic,
 }
 
 /// The link counts include the airports' end markers, which every subscriber receives.
 pub(super) fn expect(entries: &[Entry], filters: &[Filter; SUBSCRIPTIONS.len()], routes: &Routes) -> Expected {
-    let mut expected = Expected { received: [0; SUBSCRIPTIONS.len()], crossings: Crossings::new() };
+    let mut expected = Expected { received: [0; SUBSCRIPTIONS.len()], traffic: LinkTraffic::new() };
     for entry in entries {
         let mut wanted = [false; BROKERS.len()];
         for (index, filter) in filters.iter().enumerate() {
@@ -29,17 +29,17 @@ pub(super) fn expect(entries: &[Entry], filters: &[Filter; SUBSCRIPTIONS.len()],
                 wanted[SUBSCRIPTIONS[index].0] = true;
             }
         }
-        cross(entry.airport, &wanted, routes, &mut expected.crossings);
+        add_traffic(entry.airport, &wanted, routes, &mut expected.traffic);
     }
     let subscribers = std::array::from_fn(|broker| SUBSCRIPTIONS.iter().any(|&(at, _)| at == broker));
     for airport in AIRPORTS {
-        cross(airport, &subscribers, routes, &mut expected.crossings);
+        add_traffic(airport, &subscribers, routes, &mut expected.traffic);
     }
     expected
 }
 
 /// Counts each link on the paths from `origin` to the `wanted` brokers once.
-fn cross(origin: usize, wanted: &[bool; BROKERS.len()], routes: &Routes, crossings: &mut Crossings) {
+fn add_traffic(origin: usize, wanted: &[bool; BROKERS.len()], routes: &Routes, traffic: &mut LinkTraffic) {
     let mut links = BTreeSet::new();
     for destination in (0..BROKERS.len()).filter(|&broker| wanted[broker]) {
         let mut at = origin;
@@ -50,7 +50,7 @@ fn cross(origin: usize, wanted: &[bool; BROKERS.len()], routes: &Routes, crossin
         }
     }
     for link in links {
-        *crossings.entry(link).or_default() += 1;
+        *traffic.entry(link).or_default() += 1;
     }
 }
 
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn shortest_routes_are_told_from_others() {
+    fn longer_routes_are_detected() {
         let mut routes = routes();
         assert!(are_shortest(&routes));
         // Route from EWR to the east through the hub.
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn paths_that_share_a_link_cross_it_once() {
-        let mut crossings = Crossings::new();
+        let mut traffic = LinkTraffic::new();
         let mut wanted = [false; BROKERS.len()];
         // EWR reaches both west and south through the hub.
         let mut routes = routes();
@@ -121,14 +121,14 @@ mod tests {
         assert!(are_shortest(&routes));
         wanted[4] = true;
         wanted[5] = true;
-        cross(1, &wanted, &routes, &mut crossings);
-        assert_eq!(crossings, Crossings::from([((1, 0), 1), ((0, 5), 1), ((5, 4), 1)]));
+        add_traffic(1, &wanted, &routes, &mut traffic);
+        assert_eq!(traffic, LinkTraffic::from([((1, 0), 1), ((0, 5), 1), ((5, 4), 1)]));
     }
 
     #[test]
-    fn nobody_interested_no_crossing() {
-        let mut crossings = Crossings::new();
-        cross(1, &[false; BROKERS.len()], &routes(), &mut crossings);
-        assert!(crossings.is_empty());
+    fn unwanted_events_cause_no_traffic() {
+        let mut traffic = LinkTraffic::new();
+        add_traffic(1, &[false; BROKERS.len()], &routes(), &mut traffic);
+        assert!(traffic.is_empty());
     }
 }

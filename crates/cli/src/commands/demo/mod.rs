@@ -25,7 +25,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
-    multi_thread(async { Interrupts::new()?.cut_short(demonstrate(options)).await })
+    multi_thread(async { Interrupts::new()?.interruptible(demonstrate(options)).await })
 }
 
 async fn demonstrate(options: &Options) -> Result<(), Failure> {
@@ -41,11 +41,11 @@ async fn demonstrate(options: &Options) -> Result<(), Failure> {
     let Some(routes) = network.routes().await? else {
         return Err(Failure::new("a link between the brokers went down during the demo"));
     };
-    let crossings = network.crossings().await?;
+    let traffic = network.traffic().await?;
     network.shut_down().await;
     if !expected::are_shortest(&routes) {
         return Err(Failure::new("the brokers' routes are not the shortest paths"));
     }
     let expected = expected::expect(&entries, &filters, &routes);
-    report::print(&report::Outcome { replayed, crossings }, &expected)
+    report::print(&report::Outcome { replayed, traffic }, &expected)
 }

@@ -1,6 +1,6 @@
 //! Real nodes in this process, six core brokers and two leaves, linked over loopback TCP.
 
-use super::expected::{Crossings, Routes};
+use super::expected::{LinkTraffic, Routes};
 use super::scenario::{self, BROKERS, CORE};
 use crate::failure::{Context, Failure};
 use enroute_broker::{Config, Status};
@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The time allowed for the network to converge.
-const SETTLE: Duration = Duration::from_secs(30);
-const LOOK: Duration = Duration::from_millis(20);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The running brokers, in the order of [`BROKERS`].
 pub(super) struct Network {
@@ -34,7 +34,7 @@ impl Network {
             nodes.push(node.context(format!("cannot start broker {name}"))?);
         }
         let network = Network { nodes };
-        network.come_together().await?;
+        network.converge().await?;
         Ok(network)
     }
 
@@ -44,13 +44,16 @@ impl Network {
     }
 
     /// Waits until every broker has all its links and a route to every other broker.
-    async fn come_together(&self) -> Result<(), Failure> {
-        let deadline = Instant::now() + SETTLE;
+    async fn converge(&self) -> Result<(), Failure> {
+        let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
         while self.routes().await?.is_none() {
             if Instant::now() > deadline {
-                return Err(Failure::new(format!("the network did not converge within {} s", SETTLE.as_secs())));
+                return Err(Failure::new(format!(
+                    "the network did not converge within {} s",
+                    CONVERGENCE_TIMEOUT.as_secs()
+                )));
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -98,8 +101,8 @@ impl Network {
     }
 
     /// Returns the number of events that each broker has sent to each neighbour.
-    pub(super) async fn crossings(&self) -> Result<Crossings, Failure> {
-        let mut crossings = Crossings::new();
+    pub(super) async fn traffic(&self) -> Result<LinkTraffic, Failure> {
+        let mut traffic = LinkTraffic::new();
         for at in 0..BROKERS.len() {
             let status = self.status(at).await?.broker;
             let core = status.links.iter().map(|link| (Some(&link.neighbour), link.events_sent));
@@ -107,11 +110,11 @@ impl Network {
             let uplink = status.uplink.iter().map(|uplink| (uplink.path.first(), uplink.events_sent));
             for (neighbour, events_sent) in core.chain(leaves).chain(uplink) {
                 if let Some(neighbour) = neighbour.and_then(|id| self.broker(id)) {
-                    *crossings.entry((at, neighbour)).or_default() += events_sent;
+                    *traffic.entry((at, neighbour)).or_default() += events_sent;
                 }
             }
         }
-        Ok(crossings)
+        Ok(traffic)
     }
 
     async fn status(&self, broker: usize) -> Result<NodeStatus, Failure> {

@@ -16,19 +16,19 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// The limit on unacknowledged events per airport.
-const WINDOW: usize = 1024;
+const MAX_IN_FLIGHT: usize = 1024;
 /// The time that a subscriber waits for the end markers after publishing has finished.
-const PATIENCE: Duration = Duration::from_secs(30);
+const END_MARKER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of a replay.
-pub(super) struct Replayed {
+pub(super) struct ReplayResult {
     /// Events published, excluding the end markers.
     pub(super) published: u64,
     /// Events published before subscriptions were synchronized.
     pub(super) incomplete: u64,
     pub(super) received: [Received; SUBSCRIPTIONS.len()],
     /// The time from the first publication to the last delivery.
-    pub(super) took: Duration,
+    pub(super) elapsed: Duration,
 }
 
 /// A subscriber's event counts.
@@ -48,7 +48,7 @@ pub(super) async fn replay(
     entries: &[Entry],
     filters: &[Filter; SUBSCRIPTIONS.len()],
     speed: Option<f64>,
-) -> Result<Replayed, Failure> {
+) -> Result<ReplayResult, Failure> {
     let mut publishers = Vec::new();
     for airport in AIRPORTS {
         publishers.push(publisher(network, airport, entries, speed).await?);
@@ -66,7 +66,8 @@ pub(super) async fn replay(
     for publisher in publishers {
         publishing.spawn(publisher.publish_all(start, Arc::clone(&progress)));
     }
-    let mut replayed = Replayed { published: 0, incomplete: 0, received: Default::default(), took: Duration::ZERO };
+    let mut replayed =
+        ReplayResult { published: 0, incomplete: 0, received: Default::default(), elapsed: Duration::ZERO };
     while let Some(done) = publishing.join_next().await {
         let (published, incomplete) = done.context("a publisher failed")??;
         replayed.published += published;
@@ -78,9 +79,9 @@ pub(super) async fn replay(
     while let Some(subscriber) = subscribers.join_next().await {
         done.push(subscriber.context("a subscriber failed")?);
     }
-    replayed.took = start.elapsed();
+    replayed.elapsed = start.elapsed();
     for mut subscriber in done {
-        subscriber.take_what_is_left();
+        subscriber.drain_buffered();
         replayed.received[subscriber.index] = subscriber.received;
     }
     Ok(replayed)
@@ -91,7 +92,7 @@ struct Publisher {
     client: Client,
     /// Each event with its publication time, relative to the start.
     events: Vec<(Duration, Event)>,
-    closing: Event,
+    end_marker: Event,
 }
 
 async fn publisher(
@@ -102,7 +103,7 @@ async fn publisher(
 ) -> Result<Publisher, Failure> {
     let client = network.client(airport).await?;
     let what = crate::filter_text::parse(&format!("origin = '{}'", BROKERS[airport]))?;
-    in_force(client.advertise("airport", what).await)?;
+    require_active(client.advertise("airport", what).await)?;
     let first = entries.first().map_or(0, |entry| entry.hour.0);
     let due = |entry: &Entry| match speed {
         // Cap the delay at a century, so that a tiny speed cannot overflow an `Instant`.
@@ -114,25 +115,25 @@ async fn publisher(
     };
     let own = entries.iter().filter(|entry| entry.airport == airport);
     let events = own.map(|entry| (due(entry), entry.event.clone())).collect();
-    Ok(Publisher { client, events, closing: scenario::end_of(airport)? })
+    Ok(Publisher { client, events, end_marker: scenario::end_marker(airport)? })
 }
 
 impl Publisher {
     /// Returns the number of events published, and how many of them were sent before subscriptions were synchronized.
     async fn publish_all(self, start: Instant, progress: Arc<Progress>) -> Result<(u64, u64), Failure> {
-        let Publisher { client, events, closing } = self;
+        let Publisher { client, events, end_marker } = self;
         let published = events.len() as u64;
         let mut receipts = Receipts { waiting: VecDeque::new(), incomplete: 0, progress };
         for (due, event) in events {
             if start.elapsed() < due {
-                receipts.take_in(0).await?;
+                receipts.drain(0).await?;
                 sleep_until(start + due).await;
             }
             receipts.waiting.push_back(client.publish_nowait(event).await.map_err(not_published)?);
-            receipts.take_in(WINDOW).await?;
+            receipts.drain(MAX_IN_FLIGHT).await?;
         }
-        receipts.take_in(0).await?;
-        client.publish(closing).await.map_err(not_published)?;
+        receipts.drain(0).await?;
+        client.publish(end_marker).await.map_err(not_published)?;
         client.close().await;
         Ok((published, receipts.incomplete))
     }
@@ -147,7 +148,7 @@ struct Receipts {
 
 impl Receipts {
     /// Waits until at most `at_most` receipts are outstanding.
-    async fn take_in(&mut self, at_most: usize) -> Result<(), Failure> {
+    async fn drain(&mut self, at_most: usize) -> Result<(), Failure> {
         while self.waiting.len() > at_most {
             let Some(publication) = self.waiting.pop_front() else { break };
             let receipt = publication.await.map_err(not_published)?;
@@ -165,36 +166,36 @@ struct Subscriber {
     filter: Filter,
     seen: BTreeSet<EventId>,
     received: Received,
-    closings: usize,
+    end_markers: usize,
 }
 
 async fn subscriber(network: &Network, index: usize, filter: Filter) -> Result<Subscriber, Failure> {
     let client = network.client(SUBSCRIPTIONS[index].0).await?;
-    in_force(client.subscribe("demo", filter.clone()).await)?;
-    let closing = crate::filter_text::parse(&format!("kind = '{END_KIND}'"))?;
-    in_force(client.subscribe("end-marker", closing).await)?;
+    require_active(client.subscribe("demo", filter.clone()).await)?;
+    let end_marker = crate::filter_text::parse(&format!("kind = '{END_KIND}'"))?;
+    require_active(client.subscribe("end-marker", end_marker).await)?;
     let received = Received::default();
-    Ok(Subscriber { index, client, filter, seen: BTreeSet::new(), received, closings: 0 })
+    Ok(Subscriber { index, client, filter, seen: BTreeSet::new(), received, end_markers: 0 })
 }
 
 impl Subscriber {
     /// Receives events until all end markers have arrived, or [`END_MARKER_TIMEOUT`] after publishing has finished.
     async fn receive(mut self, mut published: watch::Receiver<bool>) -> Subscriber {
-        let mut patience = pin!(async move {
+        let mut deadline = pin!(async move {
             // An error means that the publishers have failed, so no more events will arrive either.
             let _ = published.wait_for(|published| *published).await;
-            sleep(PATIENCE).await;
+            sleep(END_MARKER_TIMEOUT).await;
         });
-        while self.closings < AIRPORTS.len() {
+        while self.end_markers < AIRPORTS.len() {
             tokio::select! {
                 Some(delivery) = self.client.next() => self.take(&delivery),
-                () = &mut patience => break,
+                () = &mut deadline => break,
             }
         }
         self
     }
 
-    fn take_what_is_left(&mut self) {
+    fn drain_buffered(&mut self) {
         while let Some(delivery) = self.client.try_next() {
             self.take(&delivery);
         }
@@ -204,7 +205,7 @@ impl Subscriber {
         if !self.seen.insert(delivery.id) {
             self.received.duplicates += 1;
         } else if delivery.event.get("kind") == Some(ValueRef::String(END_KIND)) {
-            self.closings += 1;
+            self.end_markers += 1;
         } else if self.filter.matches(&delivery.event) {
             self.received.matching += 1;
         } else {
@@ -214,7 +215,7 @@ impl Subscriber {
 }
 
 /// Fails unless all brokers have confirmed the subscription or advertisement.
-fn in_force(answer: Result<Subscribed, ClientError>) -> Result<(), Failure> {
+fn require_active(answer: Result<Subscribed, ClientError>) -> Result<(), Failure> {
     match answer {
         Ok(Subscribed::InForce { .. }) => Ok(()),
         Ok(Subscribed::Partial { missing }) => {

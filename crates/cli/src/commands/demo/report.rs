@@ -1,7 +1,7 @@
 //! Prints the demo's result tables and verdict.
 
-use super::expected::{Crossings, Expected};
-use super::replay::Replayed;
+use super::expected::{Expected, LinkTraffic};
+use super::replay::ReplayResult;
 use super::scenario::{AIRPORTS, BROKERS, LINKS, SUBSCRIPTIONS};
 use crate::failure::Failure;
 use crate::output::Output;
@@ -9,15 +9,15 @@ use crate::table::{Table, count};
 
 /// The result of a run.
 pub(super) struct Outcome {
-    pub(super) replayed: Replayed,
+    pub(super) replayed: ReplayResult,
     /// Events that the brokers have sent over each link in each direction.
-    pub(super) crossings: Crossings,
+    pub(super) traffic: LinkTraffic,
 }
 
 /// Prints the report. Fails if any count differs from the expected one.
 pub(super) fn print(outcome: &Outcome, expected: &Expected) -> Result<(), Failure> {
     let mut output = Output::new();
-    let seconds = outcome.replayed.took.as_secs_f64();
+    let seconds = outcome.replayed.elapsed.as_secs_f64();
     output.line(format_args!(
         "{} events published at {} airports in {seconds:.2} s ({} events/s)\n",
         count(outcome.replayed.published),
@@ -76,19 +76,19 @@ fn links(outcome: &Outcome, expected: &Expected, output: &mut Output) -> Result<
     let flooded = outcome.replayed.published + AIRPORTS.len() as u64;
     let mut table = Table::new(&["link", "events", "unneeded", "with flooding", ""]);
     for (a, b) in LINKS {
-        let (mut events, mut useless, mut fine) = (0, 0, true);
+        let (mut events, mut unneeded, mut fine) = (0, 0, true);
         for direction in [(a, b), (b, a)] {
-            let sent = outcome.crossings.get(&direction).copied().unwrap_or(0);
-            let needed = expected.crossings.get(&direction).copied().unwrap_or(0);
+            let sent = outcome.traffic.get(&direction).copied().unwrap_or(0);
+            let needed = expected.traffic.get(&direction).copied().unwrap_or(0);
             events += sent;
-            useless += sent.saturating_sub(needed);
+            unneeded += sent.saturating_sub(needed);
             fine &= sent == needed;
         }
         wrong += u32::from(!fine);
-        total = (total.0 + events, total.1 + useless);
+        total = (total.0 + events, total.1 + unneeded);
         let name = format!("{} - {}", BROKERS[a], BROKERS[b]);
         let verdict = if fine { "ok" } else { "WRONG" };
-        table.row([name, count(events), count(useless), count(flooded), verdict.to_owned()]);
+        table.row([name, count(events), count(unneeded), count(flooded), verdict.to_owned()]);
     }
     let flooding = flooded * LINKS.len() as u64;
     table.row(["total".to_owned(), count(total.0), count(total.1), count(flooding), String::new()]);

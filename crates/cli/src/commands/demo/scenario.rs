@@ -84,7 +84,7 @@ pub(super) fn filters() -> Result<[Filter; SUBSCRIPTIONS.len()], Failure> {
 }
 
 /// Returns an airport's end marker.
-pub(super) fn end_of(airport: usize) -> Result<Event, Failure> {
+pub(super) fn end_marker(airport: usize) -> Result<Event, Failure> {
     let builder = Event::builder().attribute("kind", END_KIND).attribute("origin", BROKERS[airport]);
     builder.build().context("cannot build an event")
 }
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_direct_scan_finds_what_is_known_of_january() {
+    fn direct_scan_matches_known_counts() {
         let entries = stream().unwrap();
         let filters = filters().unwrap();
         let counts = filters.map(|filter| entries.iter().filter(|entry| filter.matches(&entry.event)).count());

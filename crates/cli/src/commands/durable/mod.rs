@@ -4,7 +4,7 @@ mod report;
 
 use crate::arguments::{self, Position};
 use crate::commands::subscribe::any_of;
-use crate::connection::{BrokerOption, pending_brokers, say_goodbye};
+use crate::connection::{BrokerOption, close_session, pending_brokers};
 use crate::failure::Failure;
 use crate::filter_text::Parameters;
 use crate::output::{FullEvent, Output, tell};
@@ -210,7 +210,7 @@ fn create(create: &Create) -> Result<(), Failure> {
             if let Some(position) = from {
                 handle.seek(position.start()).await.map_err(failed)?;
             }
-            tell_done(&handle, &format!("updated '{name}'"), &subscribed);
+            report_done(&handle, &format!("updated '{name}'"), &subscribed);
             return Ok(());
         }
         let start = from.map(Position::start).unwrap_or_default();
@@ -222,7 +222,7 @@ fn create(create: &Create) -> Result<(), Failure> {
                 format!("'{name}' already exists and keeps its position; `enroute durable seek` moves it")
             }
         };
-        tell_done(&handle, &done, &subscribed);
+        report_done(&handle, &done, &subscribed);
         Ok(())
     })
 }
@@ -247,7 +247,7 @@ fn update(update: &Update) -> Result<(), Failure> {
         let handle = handle.force(update.force);
         let subscribed =
             handle.update(filter, options).await.map_err(|error| update.target.failed("update", &error))?;
-        tell_done(&handle, &format!("updated '{}'", handle.name()), &subscribed);
+        report_done(&handle, &format!("updated '{}'", handle.name()), &subscribed);
         Ok(())
     })
 }
@@ -275,7 +275,7 @@ async fn peek(target: &Target, handle: DurableHandle, count: u32, full: bool) ->
     Ok(())
 }
 
-fn tell_done(handle: &DurableHandle, done: &str, subscribed: &Subscribed) {
+fn report_done(handle: &DurableHandle, done: &str, subscribed: &Subscribed) {
     tell(done);
     if let Some(pending) = pending_brokers(subscribed, handle.client().broker()) {
         tell(format_args!("the filter is not active everywhere yet: {pending}"));
@@ -289,7 +289,7 @@ impl Target {
             let handle = open(client, &self.name, self.here).await?;
             let home = handle.client().clone();
             let result = operation(handle).await;
-            say_goodbye(&home).await;
+            close_session(&home).await;
             result
         })
     }

@@ -1,6 +1,6 @@
 //! `enroute filter covers`.
 
-use super::line_protocol::{Refusal, each_line};
+use super::line_protocol::{ErrorResponse, each_line};
 use crate::failure::Failure;
 use enroute_covering::relation;
 use enroute_filter::Filter;
@@ -8,7 +8,7 @@ use serde::Deserialize;
 use std::borrow::Cow;
 
 #[derive(Deserialize)]
-struct Question<'a> {
+struct Input<'a> {
     #[serde(borrow)]
     f: Cow<'a, str>,
     #[serde(borrow)]
@@ -17,9 +17,9 @@ struct Question<'a> {
 
 pub(super) fn run() -> Result<(), Failure> {
     each_line(|line| {
-        let question: Question<'_> = serde_json::from_str(line).map_err(|error| Refusal::line(&error))?;
-        let f = Filter::parse(&question.f).map_err(|error| Refusal::filter(&error, Some("f")))?;
-        let g = Filter::parse(&question.g).map_err(|error| Refusal::filter(&error, Some("g")))?;
+        let input: Input<'_> = serde_json::from_str(line).map_err(|error| ErrorResponse::line(&error))?;
+        let f = Filter::parse(&input.f).map_err(|error| ErrorResponse::filter(&error, Some("f")))?;
+        let g = Filter::parse(&input.g).map_err(|error| ErrorResponse::filter(&error, Some("g")))?;
         Ok(relation(&f, &g))
     })
 }

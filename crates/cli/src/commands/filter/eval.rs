@@ -1,7 +1,7 @@
 //! `enroute filter eval`.
 
 use super::EvalOptions;
-use super::line_protocol::{Refusal, each_line};
+use super::line_protocol::{ErrorResponse, each_line};
 use crate::event_text::{warn, warn_of_timestamp_arithmetic};
 use crate::failure::Failure;
 use enroute_filter::Filter;
@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use std::borrow::Cow;
 
 #[derive(Deserialize)]
-struct Question<'a> {
+struct Input<'a> {
     #[serde(borrow)]
     filter: Cow<'a, str>,
     /// Kept as raw text, so that the event reader can detect duplicate members and oversized integers.
@@ -29,20 +29,20 @@ pub(super) fn run(options: &EvalOptions) -> Result<(), Failure> {
     // Consecutive lines often use the same filter.
     let mut latest: Option<(String, Filter)> = None;
     each_line(|line| {
-        let question: Question<'_> = serde_json::from_str(line).map_err(|error| Refusal::line(&error))?;
+        let input: Input<'_> = serde_json::from_str(line).map_err(|error| ErrorResponse::line(&error))?;
         let filter = match latest.take() {
-            Some((text, filter)) if text == question.filter => filter,
-            _ => Filter::parse(&question.filter).map_err(|error| Refusal::filter(&error, None))?,
+            Some((text, filter)) if text == input.filter => filter,
+            _ => Filter::parse(&input.filter).map_err(|error| ErrorResponse::filter(&error, None))?,
         };
-        let event = reader.read(question.event.get());
+        let event = reader.read(input.event.get());
         has_read_event |= event.is_ok();
         let answer = event.map(|read| {
             warn(&read.warnings);
             has_warned_of_arithmetic = has_warned_of_arithmetic || warn_of_timestamp_arithmetic(&filter, &read.event);
             Answer { r#match: filter.matches(&read.event) }
         });
-        latest = Some((question.filter.into_owned(), filter));
-        answer.map_err(|error| Refusal::new(error.name(), error.to_string()))
+        latest = Some((input.filter.into_owned(), filter));
+        answer.map_err(|error| ErrorResponse::new(error.name(), error.to_string()))
     })?;
     if has_read_event {
         warn(&reader.unread_times());

@@ -8,7 +8,7 @@ use serde::Serialize;
 use std::io::{self, Read};
 
 /// The limit on input, which exceeds the length limit of any filter.
-const LONGEST: u64 = 1 << 20;
+const MAX_INPUT_BYTES: u64 = 1 << 20;
 
 #[derive(Serialize)]
 struct Answer {
@@ -82,7 +82,11 @@ fn list(attributes: &[String]) -> String {
 
 fn read_all() -> Result<String, Failure> {
     let mut text = String::new();
-    io::stdin().lock().take(LONGEST).read_to_string(&mut text).context("cannot read the filter from standard input")?;
+    io::stdin()
+        .lock()
+        .take(MAX_INPUT_BYTES)
+        .read_to_string(&mut text)
+        .context("cannot read the filter from standard input")?;
     // Strip a byte-order mark.
     Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text))
 }

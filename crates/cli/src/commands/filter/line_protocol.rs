@@ -9,7 +9,7 @@ use std::io;
 
 /// The response to an invalid line.
 #[derive(Debug, Serialize)]
-pub(super) struct Refusal {
+pub(super) struct ErrorResponse {
     error: Detail,
 }
 
@@ -24,24 +24,24 @@ struct Detail {
     member: Option<&'static str>,
 }
 
-impl Refusal {
-    pub(super) fn new(kind: impl Into<String>, message: impl Into<String>) -> Refusal {
-        Refusal { error: Detail { kind: kind.into(), message: message.into(), span: None, member: None } }
+impl ErrorResponse {
+    pub(super) fn new(kind: impl Into<String>, message: impl Into<String>) -> ErrorResponse {
+        ErrorResponse { error: Detail { kind: kind.into(), message: message.into(), span: None, member: None } }
     }
 
-    pub(super) fn filter(error: &ParseError, member: Option<&'static str>) -> Refusal {
+    pub(super) fn filter(error: &ParseError, member: Option<&'static str>) -> ErrorResponse {
         let span = Some([error.span.start, error.span.end]);
-        Refusal { error: Detail { kind: error.kind.name(), message: error.to_string(), span, member } }
+        ErrorResponse { error: Detail { kind: error.kind.name(), message: error.to_string(), span, member } }
     }
 
     /// The error for a line that is not the expected JSON object.
-    pub(super) fn line(error: &serde_json::Error) -> Refusal {
-        Refusal::new("line", error.to_string())
+    pub(super) fn line(error: &serde_json::Error) -> ErrorResponse {
+        ErrorResponse::new("line", error.to_string())
     }
 }
 
 /// Prints the result of `answer` for each line of standard input. Output is flushed before blocking on input.
-pub(super) fn each_line<A: Serialize>(mut answer: impl FnMut(&str) -> Result<A, Refusal>) -> Result<(), Failure> {
+pub(super) fn each_line<A: Serialize>(mut answer: impl FnMut(&str) -> Result<A, ErrorResponse>) -> Result<(), Failure> {
     let mut lines = Lines::of(Box::new(io::stdin()));
     let mut output = Output::new();
     loop {
@@ -50,7 +50,7 @@ pub(super) fn each_line<A: Serialize>(mut answer: impl FnMut(&str) -> Result<A, 
         }
         let line = lines.next().context("cannot read standard input")?;
         let Some(line) = line else { return output.flush() };
-        match line.text.map_err(|message| Refusal::new("line", message)).and_then(&mut answer) {
+        match line.text.map_err(|message| ErrorResponse::new("line", message)).and_then(&mut answer) {
             Ok(answer) => output.json(&answer)?,
             Err(refusal) => output.json(&refusal)?,
         }

@@ -6,28 +6,28 @@ use enroute_filter::Event;
 use std::collections::VecDeque;
 use std::future::pending;
 
-const EVENTS: usize = 1024;
-const BYTES: usize = 16 << 20;
+const MAX_EVENTS: usize = 1024;
+const MAX_BYTES: usize = 16 << 20;
 
 /// The events in flight, in order. Each is kept so that it can be resent.
 #[derive(Default)]
-pub(super) struct Sent {
+pub(super) struct InFlight {
     mode: Mode,
     /// The idempotent producer, which assigns sequence numbers.
     publisher: Option<Publisher>,
-    events: VecDeque<Sending>,
+    events: VecDeque<PendingEvent>,
     bytes: usize,
 }
 
-struct Sending {
+struct PendingEvent {
     line: u64,
     event: Event,
     receipt: Publication,
 }
 
-impl Sent {
-    pub(super) fn promised(mode: Mode, publisher: Option<Publisher>) -> Sent {
-        Sent { mode, publisher, ..Sent::default() }
+impl InFlight {
+    pub(super) fn new(mode: Mode, publisher: Option<Publisher>) -> InFlight {
+        InFlight { mode, publisher, ..InFlight::default() }
     }
 
     pub(super) fn has_producer(&self) -> bool {
@@ -43,7 +43,7 @@ impl Sent {
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.events.len() < EVENTS && self.bytes < BYTES
+        self.events.len() < MAX_EVENTS && self.bytes < MAX_BYTES
     }
 
     /// Publishes the event of a line. Fails if the session has ended.
@@ -53,7 +53,7 @@ impl Sent {
             None => client.publish_as_nowait(self.mode, event.clone()).await?,
         };
         self.bytes += event.as_bytes().len();
-        self.events.push_back(Sending { line, event, receipt });
+        self.events.push_back(PendingEvent { line, event, receipt });
         Ok(())
     }
 

@@ -15,33 +15,33 @@ mod table;
 mod unsupported;
 
 use crate::arguments;
-use crate::connection::{BrokerOption, advertise_all, say_goodbye, tell_notices};
+use crate::connection::{BrokerOption, advertise_all, close_session, report_notices};
 use crate::failure::Failure;
 use crate::filter_text::Parameters;
 use crate::input::Source;
 use crate::output::{Progress, tell};
-use crate::runtime::{Interrupts, this_thread};
+use crate::runtime::{Interrupts, current_thread};
 use crate::table::counted;
 use clap::Args;
 use enroute_broker::{Mode, Receipt, Refusal, RejectionKind};
 use enroute_client::{Client, ClientError};
 use enroute_filter::{Event, Filter, JsonReader};
-use feed::{Feed, Item, Manner};
-use in_flight::Sent;
-use rate_limit::Pace;
+use feed::{Feed, Item, ReadOptions};
+use in_flight::InFlight;
+use rate_limit::RateLimit;
 use records::Format;
 use resume::{Producer, Skipped};
-use stall_timeout::Patience;
+use stall_timeout::StallTimeout;
 use std::future::pending;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use summary::Tally;
+use summary::Summary;
 use tokio::time::timeout;
 
 /// The time to wait for outstanding receipts after an interrupt or error.
-const LAST_RECEIPTS: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-const UNKNOWN: &str = "events that were not acknowledged may or may not have been published";
+const UNACKNOWLEDGED_HINT: &str = "events that were not acknowledged may or may not have been published";
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -106,17 +106,18 @@ struct Publisher {
     refused_line: Option<u64>,
     strict: bool,
     /// `None` without `--rate`.
-    pace: Option<Pace>,
-    sent: Sent,
-    patience: Patience,
+    rate_limit: Option<RateLimit>,
+    in_flight: InFlight,
+    stall_timeout: StallTimeout,
     progress: Option<Progress>,
-    tally: Tally,
+    summary: Summary,
 }
 
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let filters = options.parameters.parse_all(&options.advertise)?;
     let reader = JsonReader { times: options.times, strict: options.strict, ..JsonReader::default() };
-    let manner = Manner { format: options.format, decimal: options.decimal, reader, payload: options.payload };
+    let read_options =
+        ReadOptions { format: options.format, decimal: options.decimal, reader, payload: options.payload };
     let mode = match (options.reliable, options.durable) {
         (true, _) => Mode::Reliable,
         (_, true) => Mode::Durable,
@@ -128,13 +129,13 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
     }
     let producer = options.producer_id.map(|id| Producer { id, force_resume, allow_failover });
     let source = Source::open(options.file.as_deref())?;
-    let patience = Patience::new(source.is_file());
-    let feed = Feed::start(source, manner)?;
-    this_thread(async {
+    let stall_timeout = StallTimeout::new(source.is_file());
+    let feed = Feed::start(source, read_options)?;
+    current_thread(async {
         let mut interrupts = Interrupts::new()?;
-        let client = interrupts.cut_short(connect(&options.broker, producer.as_ref(), filters)).await?;
+        let client = interrupts.interruptible(connect(&options.broker, producer.as_ref(), filters)).await?;
         let (named, skipped) = match &producer {
-            Some(producer) => Some(interrupts.cut_short(producer.begin(&client)).await?).unzip(),
+            Some(producer) => Some(interrupts.interruptible(producer.begin(&client)).await?).unzip(),
             None => (None, None),
         };
         let mut publisher = Publisher {
@@ -145,36 +146,36 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
             // An idempotent producer stops at an invalid line, so that a rerun can resume there once the line is
             // corrected.
             strict: options.strict || named.is_some(),
-            pace: options.rate.map(Pace::new),
-            sent: Sent::promised(mode, named),
-            patience,
+            rate_limit: options.rate.map(RateLimit::new),
+            in_flight: InFlight::new(mode, named),
+            stall_timeout,
             progress: Some(Progress::new(None)),
-            tally: Tally::default(),
+            summary: Summary::default(),
         };
         let started = Instant::now();
         let work = async {
             tokio::select! {
                 result = publisher.publish_all() => result,
-                () = async { tell_notices(&client).await; pending().await } => Ok(()),
+                () = async { report_notices(&client).await; pending().await } => Ok(()),
             }
         };
-        let result = interrupts.cut_short(work).await;
+        let result = interrupts.interruptible(work).await;
         if matches!(result, Err(Failure::Interrupted)) {
-            publisher.tell_wait();
+            publisher.report_wait();
         }
         let finish = async {
-            publisher.take_in_last_receipts().await;
+            publisher.drain_with_timeout().await;
             // Omit the summary if the command failed before it published anything.
-            if publisher.tally.published > 0 || !matches!(result, Err(Failure::Problem(_))) {
-                publisher.tally.tell(mode, started.elapsed());
+            if publisher.summary.published > 0 || !matches!(result, Err(Failure::Problem(_))) {
+                publisher.summary.print(mode, started.elapsed());
             }
-            say_goodbye(&client).await;
+            close_session(&client).await;
             Ok(())
         };
         // Interrupting the cleanup does not change the result.
-        let _ = interrupts.cut_short(finish).await;
+        let _ = interrupts.interruptible(finish).await;
         match result {
-            Ok(()) if publisher.tally.bad > 0 => Err(Failure::Reported),
+            Ok(()) if publisher.summary.errors > 0 => Err(Failure::Reported),
             other => other,
         }
     })
@@ -184,7 +185,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
 async fn connect(broker: &BrokerOption, producer: Option<&Producer>, filters: Vec<Filter>) -> Result<Client, Failure> {
     let client = match producer {
         Some(producer) => producer.connect(broker).await?,
-        None => broker.connect_for_good().await?,
+        None => broker.connect_persistent().await?,
     };
     advertise_all(&client, filters).await?;
     Ok(client)
@@ -194,29 +195,29 @@ impl Publisher {
     /// Publishes the whole input. Publishing is pipelined: receipts are handled while later events are in flight.
     async fn publish_all(&mut self) -> Result<(), Failure> {
         let mut more = true;
-        while more || !self.sent.is_empty() {
+        while more || !self.in_flight.is_empty() {
             tokio::select! {
                 // Resend failed events before sending new ones.
                 biased;
-                (line, event, receipt) = self.sent.first() => more &= self.take_in(line, event, receipt).await?,
-                item = next(&mut self.feed, &self.pace), if more && self.sent.has_room() => match item {
+                (line, event, receipt) = self.in_flight.first() => more &= self.handle_receipt(line, event, receipt).await?,
+                item = next(&mut self.feed, &self.rate_limit), if more && self.in_flight.has_room() => match item {
                     None => more = false,
-                    Some(item) => more = self.publish_with_what_is_here(item).await?,
+                    Some(item) => more = self.publish_batch(item).await?,
                 },
             }
         }
-        if self.tally.bad > 0 { Ok(()) } else { self.skipped.finish() }
+        if self.summary.errors > 0 { Ok(()) } else { self.skipped.finish() }
     }
 
     /// Publishes an item and, without a rate limit, the rest of its batch. Returns whether to continue.
-    async fn publish_with_what_is_here(&mut self, item: Item) -> Result<bool, Failure> {
+    async fn publish_batch(&mut self, item: Item) -> Result<bool, Failure> {
         let mut next = Some(item);
         while let Some(item) = next {
             if !self.publish(item).await? {
                 return Ok(false);
             }
-            let more = self.pace.is_none() && self.sent.has_room();
-            next = if more { self.feed.next_here() } else { None };
+            let more = self.rate_limit.is_none() && self.in_flight.has_room();
+            next = if more { self.feed.try_next() } else { None };
         }
         Ok(true)
     }
@@ -226,21 +227,21 @@ impl Publisher {
         match item {
             Item::Event { event, .. } if self.skipped.has_more() => self.skipped.skip(&event).map(|()| true),
             Item::Event { line, event, arrays, left_out } => {
-                if let Some(pace) = &mut self.pace {
-                    pace.advance();
+                if let Some(rate_limit) = &mut self.rate_limit {
+                    rate_limit.advance();
                 }
-                self.tally.arrays += arrays;
-                self.tally.left_out += left_out;
-                self.sent.publish(&self.client, line, event).await.map_err(|error| lost(&error))?;
+                self.summary.arrays += arrays;
+                self.summary.left_out += left_out;
+                self.in_flight.publish(&self.client, line, event).await.map_err(|error| lost(&error))?;
                 Ok(true)
             }
-            Item::Odd { line, message } => {
-                self.tally.warn(line, &message);
+            Item::Warning { line, message } => {
+                self.summary.warn(line, &message);
                 Ok(true)
             }
-            Item::Bad { line, message } => Ok(self.refuse(line, &message)),
-            Item::Nothing(why) => {
-                self.tally.nothing = Some(why);
+            Item::Invalid { line, message } => Ok(self.refuse(line, &message)),
+            Item::Empty(why) => {
+                self.summary.empty_reason = Some(why);
                 Ok(true)
             }
             Item::Failed(failure) => Err(failure),
@@ -249,7 +250,7 @@ impl Publisher {
 
     /// Handles an event's receipt, and returns whether to continue. An event that was lost with its connection is
     /// resent.
-    async fn take_in(
+    async fn handle_receipt(
         &mut self,
         line: u64,
         event: Event,
@@ -260,16 +261,16 @@ impl Publisher {
                 if let Some(refused) = self.refused_line.take() {
                     tell(format_args!("warning: the broker stored later records, so a rerun will skip line {refused}"));
                 }
-                self.tally.add(&receipt);
+                self.summary.add(&receipt);
                 if let Some(progress) = &self.progress {
                     progress.advance();
                 }
-                self.patience.renew();
+                self.stall_timeout.reset();
                 Ok(true)
             }
             Err(error @ ClientError::Refused(Refusal::TakenOver { .. })) => Err(lost(&error)),
             // The producer's events that were in flight after a refused one. A rerun publishes them.
-            Err(ClientError::Refused(_)) if self.sent.has_producer() && self.tally.bad > 0 => Ok(false),
+            Err(ClientError::Refused(_)) if self.in_flight.has_producer() && self.summary.errors > 0 => Ok(false),
             Err(error) if is_rejected(&error, RejectionKind::OutOfSequence) => {
                 let hint = "run the command again with the same input; it resumes after the last stored record";
                 Err(stopped_at(line, &error).hint(hint))
@@ -280,40 +281,40 @@ impl Publisher {
                 Err(stopped_at(line, &error))
             }
             Err(error @ (ClientError::Refused(_) | ClientError::Unsendable(_))) => {
-                if self.sent.has_producer() && self.tally.bad == 0 {
+                if self.in_flight.has_producer() && self.summary.errors == 0 {
                     self.refused_line = Some(line);
                 }
                 Ok(self.refuse(line, &error.to_string()))
             }
             Err(ClientError::Disconnected { .. }) => {
-                self.patience.wait_for_connection(&self.client).await?;
-                self.tally.again += 1;
-                self.sent.publish(&self.client, line, event).await.map_err(|error| lost(&error))?;
+                self.stall_timeout.wait_for_connection(&self.client).await?;
+                self.summary.resent += 1;
+                self.in_flight.publish(&self.client, line, event).await.map_err(|error| lost(&error))?;
                 Ok(true)
             }
             Err(error) => Err(lost(&error)),
         }
     }
 
-    async fn take_in_the_rest(&mut self) -> Result<(), Failure> {
-        while !self.sent.is_empty() {
-            let (line, event, receipt) = self.sent.first().await;
-            self.take_in(line, event, receipt).await?;
+    async fn drain(&mut self) -> Result<(), Failure> {
+        while !self.in_flight.is_empty() {
+            let (line, event, receipt) = self.in_flight.first().await;
+            self.handle_receipt(line, event, receipt).await?;
         }
         Ok(())
     }
 
     /// Reports an unpublished line, and returns whether to continue.
     fn refuse(&mut self, line: u64, message: &str) -> bool {
-        self.tally.bad += 1;
+        self.summary.errors += 1;
         tell(format_args!("error: line {line}: {message}"));
         !self.strict
     }
 
     /// Prints what the command is still waiting for after an interrupt.
-    fn tell_wait(&self) {
-        let published = counted(self.tally.published, "event", "events");
-        let awaited = match self.sent.len() {
+    fn report_wait(&self) {
+        let published = counted(self.summary.published, "event", "events");
+        let awaited = match self.in_flight.len() {
             0 => "the connection to close".to_owned(),
             receipts => counted(receipts as u64, "acknowledgement", "acknowledgements"),
         };
@@ -321,16 +322,16 @@ impl Publisher {
     }
 
     /// Waits briefly for the events in flight, so that the summary counts them.
-    async fn take_in_last_receipts(&mut self) {
-        let _ = timeout(LAST_RECEIPTS, self.take_in_the_rest()).await;
+    async fn drain_with_timeout(&mut self) {
+        let _ = timeout(DRAIN_TIMEOUT, self.drain()).await;
         self.progress = None;
     }
 }
 
 /// Returns the next item once the rate limit allows it. Cancel safe.
-async fn next(feed: &mut Feed, pace: &Option<Pace>) -> Option<Item> {
-    if let Some(pace) = pace {
-        pace.wait().await;
+async fn next(feed: &mut Feed, rate_limit: &Option<RateLimit>) -> Option<Item> {
+    if let Some(rate_limit) = rate_limit {
+        rate_limit.wait().await;
     }
     feed.next().await
 }
@@ -344,5 +345,5 @@ fn stopped_at(line: u64, error: &ClientError) -> Failure {
 }
 
 fn lost(error: &ClientError) -> Failure {
-    Failure::new("publishing has stopped").because(error).hint(UNKNOWN)
+    Failure::new("publishing has stopped").because(error).hint(UNACKNOWLEDGED_HINT)
 }

@@ -37,7 +37,7 @@ impl Notation {
     }
 
     /// Returns a suffix for a warning that lists the `--decimal` values that would read the cell differently, if any.
-    pub(super) fn cure(self, cell: &str) -> String {
+    pub(super) fn decimal_hint(self, cell: &str) -> String {
         let reading = |(decimal, name)| {
             let number = Notation::Given(decimal).number(cell)?;
             (self.number(cell).as_ref() != Some(&number)).then(|| format!("; --decimal {name} reads it as {number}"))
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn thousands_come_in_threes() {
+    fn thousands_separators_need_groups_of_three() {
         for (cell, point, comma) in [
             ("1,234", Some("1234"), Some("1.234")),
             ("-1,234,567.5", Some("-1234567.5"), None),

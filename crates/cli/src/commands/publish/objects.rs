@@ -1,7 +1,7 @@
 //! Splits input into JSON objects: one per line, spanning several lines, in an array, or concatenated.
 
 use super::records::Record;
-use crate::input::{LONGEST, NOT_UTF8, Text};
+use crate::input::{MAX_RECORD_BYTES, NOT_UTF8, Text};
 use enroute_filter::JsonScanner;
 use memchr::memchr;
 use std::io;
@@ -64,14 +64,16 @@ impl Objects {
         }
         if self.scanner.is_open()
             && first == b'{'
-            && self.object.len() <= LONGEST
+            && self.object.len() <= MAX_RECORD_BYTES
             && has_swallowed(&self.object, column)
         {
             self.tall = None;
             return Ok(Some(self.single_line(0, line, column)));
         }
         let json = match std::str::from_utf8(&self.object) {
-            _ if self.object.len() > LONGEST => Err(format!("the object is longer than {} MiB", LONGEST >> 20)),
+            _ if self.object.len() > MAX_RECORD_BYTES => {
+                Err(format!("the object is longer than {} MiB", MAX_RECORD_BYTES >> 20))
+            }
             Ok(json) => Ok(json),
             Err(_) => Err(NOT_UTF8.to_owned()),
         };
@@ -96,20 +98,20 @@ impl Objects {
     /// Skips separators and returns the first byte of the next record, or `None` at the end of the input.
     fn find(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<Option<u8>> {
         loop {
-            let available = self.text.more(before_wait)?;
+            let available = self.text.fill_buf(before_wait)?;
             let Some(&first) = available.first() else { return Ok(None) };
             // Concatenating files leaves byte-order marks between records. No object starts with these bytes.
             if !self.scanner.skip_separator(first) && !matches!(first, 0xef | 0xbb | 0xbf) {
                 return Ok(Some(first));
             }
-            self.text.pass(1);
+            self.text.consume(1);
         }
     }
 
     /// Skips to the next line that starts an object in this column or closes the enclosing array.
     fn pass_parts(&mut self, column: usize, before_wait: &mut dyn FnMut()) -> io::Result<()> {
         loop {
-            let Some(&first) = self.text.more(before_wait)?.first() else { return Ok(()) };
+            let Some(&first) = self.text.fill_buf(before_wait)?.first() else { return Ok(()) };
             let (is_start, at) = (self.text.is_line_start, self.text.column);
             if is_start
                 && ((first == b'{' && at == column) || (first == b']' && self.scanner.in_array() && at < column))
@@ -117,12 +119,12 @@ impl Objects {
                 return Ok(());
             }
             match first {
-                b' ' | b'\t' | b'\r' | b'\n' if is_start => self.text.pass(1),
+                b' ' | b'\t' | b'\r' | b'\n' if is_start => self.text.consume(1),
                 _ => {
                     self.object.clear();
                     self.read(before_wait, |_, bytes| memchr(b'\n', bytes))?;
-                    let line_end = self.text.more(before_wait)?.len().min(1);
-                    self.text.pass(line_end);
+                    let line_end = self.text.fill_buf(before_wait)?.len().min(1);
+                    self.text.consume(line_end);
                 }
             }
         }
@@ -135,13 +137,13 @@ impl Objects {
         mut end: impl FnMut(&mut JsonScanner, &[u8]) -> Option<usize>,
     ) -> io::Result<()> {
         loop {
-            let available = self.text.more(before_wait)?;
+            let available = self.text.fill_buf(before_wait)?;
             let end = end(&mut self.scanner, available);
             let count = end.unwrap_or(available.len());
-            let room = (LONGEST + 1).saturating_sub(self.object.len());
+            let room = (MAX_RECORD_BYTES + 1).saturating_sub(self.object.len());
             self.object.extend_from_slice(&available[..count.min(room)]);
             let is_last = end.is_some() || available.is_empty();
-            self.text.pass(count);
+            self.text.consume(count);
             if is_last {
                 return Ok(());
             }
@@ -223,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn however_objects_stand_they_are_found() {
+    fn objects_are_found_in_any_layout() {
         let (a, b) = (r#"{"a":"}\"{"}"#, r#"{"b":[{},{"c":[1]}]}"#);
         let layouts = [
             (format!("{a}\n{b}"), 2),
@@ -245,12 +247,12 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_cut_short_costs_no_other() {
+    fn truncated_line_does_not_affect_others() {
         for cut in [r#"{"a":1"#, r#"{"a":"x"#, r#"{"a":{"b":1}"#, r#"{"a":[1"#, r#"{"a"#, r#"{"a":1 {"b":2}"#, "{\"a\\"]
         {
             let found = read(&format!("{{}}\n{cut}\n{{\"c\":3}}\n"));
-            let [(1, first), (2, bad), (3, last)] = &found[..] else { panic!("{cut}: {found:?}") };
-            assert_eq!((first.as_str(), bad.trim_end(), last.as_str()), ("{}", cut, "{\"c\":3}"));
+            let [(1, first), (2, errors), (3, last)] = &found[..] else { panic!("{cut}: {found:?}") };
+            assert_eq!((first.as_str(), errors.trim_end(), last.as_str()), ("{}", cut, "{\"c\":3}"));
         }
         assert_eq!(read("{}\nno\n1,{}\n{}"), owned(&[(1, "{}"), (2, "no"), (3, "1,{}"), (4, "{}")]));
         assert_eq!(read("[1, {}]"), owned(&[(1, "1"), (1, "{}")]));
@@ -260,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn wherever_lines_are_cut_the_others_are_found() {
+    fn truncation_at_any_offset_does_not_affect_other_lines() {
         let good = r#"{"a": 1, "b":[1,{"c":"x\"y"},[2]],"d":{"e":null}}"#;
         for cut in (1..good.len()).map(|length| &good[..length]) {
             for lines in
@@ -285,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_a_broken_object_are_no_objects() {
+    fn nested_values_of_a_broken_object_are_skipped() {
         let found = read("{\n  \"a\": \"x\n  y\",\n  \"list\": [\n    {\"b\": 1}\n  ]\n}\n");
         assert!(found.len() == 2 && found[1].0 == 3 && found[1].1.contains("up to line 7"), "{found:?}");
         // An object that is closed too early, followed by the rest of its fields.

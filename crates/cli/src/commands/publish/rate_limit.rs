@@ -4,19 +4,19 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// The lag that may be caught up. It exceeds the timer's resolution, so high rates are reached, but allows no burst.
-const SLACK: Duration = Duration::from_millis(10);
+const MAX_CATCH_UP: Duration = Duration::from_millis(10);
 
-pub(super) struct Pace {
+pub(super) struct RateLimit {
     period: Duration,
     next: Instant,
 }
 
-impl Pace {
+impl RateLimit {
     /// `rate` is in events per second.
-    pub(super) fn new(rate: f64) -> Pace {
+    pub(super) fn new(rate: f64) -> RateLimit {
         // Cap the period at a day, so that a tiny rate cannot overflow an `Instant`.
         let period = Duration::try_from_secs_f64(1.0 / rate).unwrap_or(Duration::MAX).min(Duration::from_secs(86_400));
-        Pace { period, next: Instant::now() }
+        RateLimit { period, next: Instant::now() }
     }
 
     /// Waits until the next event may be sent.
@@ -26,7 +26,7 @@ impl Pace {
 
     /// Records that an event was sent.
     pub(super) fn advance(&mut self) {
-        let earliest = Instant::now().checked_sub(SLACK).unwrap_or(self.next);
+        let earliest = Instant::now().checked_sub(MAX_CATCH_UP).unwrap_or(self.next);
         self.next = self.next.max(earliest) + self.period;
     }
 }
@@ -35,26 +35,26 @@ impl Pace {
 mod tests {
     use super::*;
 
-    async fn time_for(pace: &mut Pace, events: u32) -> Duration {
+    async fn time_for(rate_limit: &mut RateLimit, events: u32) -> Duration {
         let start = Instant::now();
         for _ in 0..events {
-            pace.wait().await;
-            pace.advance();
+            rate_limit.wait().await;
+            rate_limit.advance();
         }
         start.elapsed()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_rate_is_kept_low_and_high() {
-        assert_eq!(time_for(&mut Pace::new(2.0), 5).await, Duration::from_secs(2));
-        let took = time_for(&mut Pace::new(100_000.0), 100_000).await;
-        assert!((Duration::from_millis(980)..=Duration::from_millis(1010)).contains(&took), "{took:?}");
+    async fn low_and_high_rates_are_accurate() {
+        assert_eq!(time_for(&mut RateLimit::new(2.0), 5).await, Duration::from_secs(2));
+        let elapsed = time_for(&mut RateLimit::new(100_000.0), 100_000).await;
+        assert!((Duration::from_millis(980)..=Duration::from_millis(1010)).contains(&elapsed), "{elapsed:?}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn idle_time_is_not_made_up_for() {
-        let mut pace = Pace::new(10.0);
+    async fn idle_time_allows_no_burst() {
+        let mut rate_limit = RateLimit::new(10.0);
         tokio::time::advance(Duration::from_secs(60)).await;
-        assert!(time_for(&mut pace, 11).await >= Duration::from_millis(980));
+        assert!(time_for(&mut rate_limit, 11).await >= Duration::from_millis(980));
     }
 }

@@ -5,7 +5,7 @@ use super::objects::Objects;
 use super::rows::{Row, Rows};
 use super::{table::Table, unsupported};
 use crate::failure::Failure;
-use crate::input::{Reader, Source, Text, look};
+use crate::input::{Reader, Source, Text, sniff};
 use clap::ValueEnum;
 use enroute_filter::JsonScanner;
 use std::io::{self, Cursor};
@@ -51,7 +51,7 @@ impl Records {
         decimal: Option<Decimal>,
     ) -> Result<Records, Failure> {
         let failed = |error| Failure::new("cannot read the input").because(&error);
-        let (head, text) = look(source.text()?, is_telling).map_err(failed)?;
+        let (head, text) = sniff(source.text()?, identifies_format).map_err(failed)?;
         if let Some(refusal) = unsupported::refusal(&head) {
             return Err(refusal);
         }
@@ -79,7 +79,7 @@ impl Records {
     }
 
     /// Explains why the input has no records.
-    pub(super) fn why_empty(&self) -> String {
+    pub(super) fn empty_reason(&self) -> String {
         match self {
             Records::Objects(_) => "the input has no records".to_owned(),
             Records::Table(table) => format!("the table has no rows below its header, '{}'", table.header()),
@@ -96,7 +96,7 @@ impl Records {
 }
 
 /// Whether `head` suffices to detect the format. JSON needs one byte, and a table needs two rows.
-fn is_telling(head: &[u8]) -> bool {
+fn identifies_format(head: &[u8]) -> bool {
     begins_like_json(head) || head.trim_ascii_start().iter().filter(|&&byte| byte == b'\n').count() >= 2
 }
 
@@ -116,11 +116,11 @@ fn delimiter(head: &[u8], known: &[u8]) -> Option<u8> {
         let mut next = || {
             rows.next(&mut || ())
                 .unwrap_or(false)
-                .then(|| (rows.row.cells().len(), has_names(&rows.row), is_entry(&rows.row)))
+                .then(|| (rows.row.cells().len(), has_names(&rows.row), is_log_or_json_line(&rows.row)))
         };
-        let (header, has_names, is_entry) = next()?;
+        let (header, has_names, is_log_or_json_line) = next()?;
         let is_table = next().map_or(has_names, |(first, ..)| first == header);
-        (is_table && !is_entry && header > 1).then_some((header, delimiter))
+        (is_table && !is_log_or_json_line && header > 1).then_some((header, delimiter))
     };
     // Ties go to the first delimiter.
     known.iter().rev().filter_map(cells).max_by_key(|&(count, _)| count).map(|(_, delimiter)| delimiter)
@@ -136,7 +136,7 @@ fn has_names(row: &Row) -> bool {
 }
 
 /// Whether a row is a log line that starts with a time, or the tail of a JSON object, and therefore not a header.
-fn is_entry(row: &Row) -> bool {
+fn is_log_or_json_line(row: &Row) -> bool {
     let first = row.cells().next().map(String::from_utf8_lossy).unwrap_or_default();
     let begins_with_time = first.starts_with(|first: char| first.is_ascii_digit()) && first.contains(':');
     begins_with_time || row.original.windows(2).any(|pair| pair == b"\":")
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_begins_like_a_log_or_within_an_object_is_no_table() {
+    fn log_lines_and_partial_json_are_not_tables() {
         for (text, expected) in [
             ("name,delay\nUA1,5\n", Some(b',')),
             ("station;00:00;01:00\nA;5;6\n", Some(b';')),

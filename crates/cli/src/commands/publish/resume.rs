@@ -1,6 +1,6 @@
 //! `--producer-id`: finds the broker that has the id, and verifies that the input is the one published before.
 
-use crate::connection::{BrokerOption, say_goodbye};
+use crate::connection::{BrokerOption, close_session};
 use crate::failure::Failure;
 use crate::output::tell;
 use crate::table::counted;
@@ -9,7 +9,7 @@ use enroute_client::{Client, ClientError, Publisher, chain_digest};
 use enroute_filter::Event;
 use futures::future::join_all;
 
-const OTHER_INPUT: &str = "use a new --producer-id for a new input, or free this one with `enroute producer delete`; \
+const DIFFERENT_INPUT_HINT: &str = "use a new --producer-id for a new input, or free this one with `enroute producer delete`; \
                            --force-resume skips the records without comparing them";
 
 /// The options of an idempotent producer.
@@ -36,7 +36,7 @@ impl Producer {
     pub(super) async fn connect(&self, brokers: &BrokerOption) -> Result<Client, Failure> {
         let addresses = brokers.addresses();
         if addresses.len() < 2 {
-            return brokers.connect_for_good().await;
+            return brokers.connect_persistent().await;
         }
         let singles: Vec<_> = addresses.iter().map(|address| brokers.with_addresses(vec![address.clone()])).collect();
         let (mut home, mut unknown) = (None, None);
@@ -50,7 +50,7 @@ impl Producer {
         let Some((index, id, last)) = home else {
             return match unknown {
                 Some((_, failure)) => Err(failure),
-                None => brokers.connect_for_good().await,
+                None => brokers.connect_persistent().await,
             };
         };
         if let Some((index, failure)) = unknown.filter(|_| last == 0 && !self.allow_failover) {
@@ -60,7 +60,7 @@ impl Producer {
         }
         let mut ordered = addresses.to_vec();
         ordered[..=index].rotate_right(1);
-        let client = brokers.with_addresses(ordered).connect_for_good().await?;
+        let client = brokers.with_addresses(ordered).connect_persistent().await?;
         if client.broker() != id && !self.allow_failover {
             return Err(self.unreachable(&addresses[index]));
         }
@@ -75,7 +75,7 @@ impl Producer {
             Err(ClientError::Unsendable(_)) => client.publisher(&self.id).await.map(|publisher| publisher.last()),
             info => info.map(|info| info.map_or(0, |info| info.last)),
         };
-        say_goodbye(&client).await;
+        close_session(&client).await;
         match last {
             Ok(last) => Ok(Some((client.broker(), last))),
             Err(ClientError::Refused(Refusal::NothingStored)) => Ok(None),
@@ -132,7 +132,7 @@ impl Skipped {
         }
         let (id, events) = (&self.id, counted(self.stored, "event", "events"));
         Err(Failure::new(format!("nothing was published: the input does not start with the {events} stored as '{id}'"))
-            .hint(OTHER_INPUT))
+            .hint(DIFFERENT_INPUT_HINT))
     }
 
     /// The input has ended. This fails if it is shorter than what the broker has.
@@ -144,6 +144,6 @@ impl Skipped {
         Err(Failure::new(format!(
             "nothing was published: the broker has {events} of '{id}', and the input only {seen}"
         ))
-        .hint(OTHER_INPUT))
+        .hint(DIFFERENT_INPUT_HINT))
     }
 }

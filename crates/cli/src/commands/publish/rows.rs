@@ -1,11 +1,11 @@
 //! Splits CSV or TSV text into rows.
 
-use crate::input::{LONGEST, Text};
+use crate::input::{MAX_RECORD_BYTES, Text};
 use csv_core::{ReadRecordResult, Reader, ReaderBuilder};
 use std::io;
 
 /// Extra capacity for the parser's output buffers, beyond the length of its input.
-const SPARE: usize = 16;
+const SPARE_CAPACITY: usize = 16;
 
 /// A row reader, which skips blank lines.
 pub(super) struct Rows {
@@ -45,22 +45,22 @@ impl Rows {
         row.original.clear();
         let (mut length, mut count, line) = (0, 0, text.line);
         loop {
-            let available = text.more(before_wait)?;
+            let available = text.fill_buf(before_wait)?;
             *is_last = available.is_empty();
-            row.content.resize(row.content.len().max(length + available.len() + SPARE), 0);
-            row.ends.resize(row.ends.len().max(count + available.len() + SPARE), 0);
+            row.content.resize(row.content.len().max(length + available.len() + SPARE_CAPACITY), 0);
+            row.ends.resize(row.ends.len().max(count + available.len() + SPARE_CAPACITY), 0);
             let (result, read, written, ended) =
                 parser.read_record(available, &mut row.content[length..], &mut row.ends[count..]);
             row.original.extend_from_slice(&available[..read]);
-            text.pass(read);
+            text.consume(read);
             (length, count) = (length + written, count + ended);
             match result {
                 ReadRecordResult::Record => break,
                 ReadRecordResult::End => return Ok(false),
-                _ if row.original.len() > LONGEST => {
+                _ if row.original.len() > MAX_RECORD_BYTES => {
                     let error = format!(
                         "the row in line {line} is longer than {} MiB: a closing quote may be missing",
-                        LONGEST >> 20
+                        MAX_RECORD_BYTES >> 20
                     );
                     return Err(io::Error::new(io::ErrorKind::InvalidData, error));
                 }
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quote_without_an_end_is_named() {
+    fn unclosed_quote_is_reported_with_its_line() {
         for (text, good, line) in [
             ("id,name\n1,\"unclosed\n2,b\n3,c\n", 1, 2),
             ("id,name\n\"1\",\"a \"\"b\"\"\nc\"\n\n2,\"x\ny\",\"\"\"\n", 2, 6),

@@ -32,9 +32,9 @@ struct Column {
     typed: u64,
     texts: u64,
     /// Whether a type mismatch has been reported.
-    told: bool,
+    has_warned_of_type: bool,
     /// Whether the guess of a decimal comma has been reported.
-    told_comma: bool,
+    has_warned_of_comma: bool,
 }
 
 /// The type of a column or cell.
@@ -183,8 +183,8 @@ impl Column {
         let kind = Kind::of(cell, notation);
         if self.kind == Kind::Unknown {
             self.kind = kind;
-            if kind == Kind::Text && !notation.cure(cell).is_empty() {
-                warnings.push((line, self.why_text(cell, notation)));
+            if kind == Kind::Text && !notation.decimal_hint(cell).is_empty() {
+                warnings.push((line, self.text_column_warning(cell, notation)));
             }
         }
         match kind {
@@ -195,15 +195,15 @@ impl Column {
             Kind::Number if kind == self.kind => {
                 let number = notation.number(cell)?;
                 let is_guess = notation == Notation::Guessed(Decimal::Comma) && cell.contains(',');
-                if is_guess && !std::mem::replace(&mut self.told_comma, true) {
-                    let (name, hint) = (&self.name, notation.cure(cell));
+                if is_guess && !std::mem::replace(&mut self.has_warned_of_comma, true) {
+                    let (name, hint) = (&self.name, notation.decimal_hint(cell));
                     warnings.push((line, format!("{name:?} is {cell:?}, which is read as {number}{hint}")));
                 }
                 Some(number)
             }
             Kind::Bool | Kind::Number | Kind::Text => {
-                if kind != self.kind && !std::mem::replace(&mut self.told, true) {
-                    let (name, hint) = (&self.name, notation.cure(cell));
+                if kind != self.kind && !std::mem::replace(&mut self.has_warned_of_type, true) {
+                    let (name, hint) = (&self.name, notation.decimal_hint(cell));
                     warnings.push((
                         line,
                         format!(
@@ -216,8 +216,8 @@ impl Column {
         }
     }
 
-    fn why_text(&self, cell: &str, notation: Notation) -> String {
-        format!("{:?} is {cell:?}, so the whole column is read as strings{}", self.name, notation.cure(cell))
+    fn text_column_warning(&self, cell: &str, notation: Notation) -> String {
+        format!("{:?} is {cell:?}, so the whole column is read as strings{}", self.name, notation.decimal_hint(cell))
     }
 }
 
@@ -246,8 +246,14 @@ fn columns(mut rows: Rows, notation: Notation, is_whole: bool) -> io::Result<(Ve
     let (mut columns, mut warnings) = (Vec::new(), Vec::new());
     if rows.next(&mut || ())? {
         let name = |cell| String::from_utf8_lossy(cell).trim().to_owned();
-        let column =
-            |cell| Column { name: name(cell), kind: Kind::Unknown, typed: 0, texts: 0, told: false, told_comma: false };
+        let column = |cell| Column {
+            name: name(cell),
+            kind: Kind::Unknown,
+            typed: 0,
+            texts: 0,
+            has_warned_of_type: false,
+            has_warned_of_comma: false,
+        };
         columns.extend(rows.row.cells().map(column));
     }
     let mut first_texts = vec![None; columns.len()];
@@ -270,9 +276,9 @@ fn columns(mut rows: Rows, notation: Notation, is_whole: bool) -> io::Result<(Ve
         if let Some((line, text)) = first_text
             && (column.typed > column.texts
                 || column.typed > 0 && is_integer(&text)
-                || !notation.cure(&text).is_empty())
+                || !notation.decimal_hint(&text).is_empty())
         {
-            warnings.push((line, column.why_text(&text, notation)));
+            warnings.push((line, column.text_column_warning(&text, notation)));
         }
     }
     Ok((columns, warnings))
@@ -348,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_text_of_numbers_is_named() {
+    fn cell_that_makes_a_column_text_is_reported() {
         let (objects, warnings) = whole("a,b\n1,x\n\"1,400\",y\n2,z\n", b',');
         assert_eq!(objects[0], r#"2 {"a":"1","b":"x"}"#);
         assert_eq!(
@@ -367,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_numbers_are_not_passed_over_without_a_word() {
+    fn nan_and_huge_integers_are_not_dropped_silently() {
         let (objects, warnings) = whole("a,n\nNaN,123456789012345678901234567890\n1.5,5\n", b',');
         assert_eq!(objects, [r#"2 {"a":NaN,"n":"123456789012345678901234567890"}"#, r#"3 {"a":1.5,"n":"5"}"#]);
         assert_eq!(warnings, [r#"2 "n" is "123456789012345678901234567890", so the whole column is read as strings"#]);
@@ -383,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn where_no_comma_stands_between_cells_it_may_be_the_decimal_point() {
+    fn decimal_comma_is_guessed_with_other_delimiters() {
         let (objects, warnings) = whole("a;b\n-,5;1.400\n2;3,25\n", b';');
         assert_eq!(objects, [r#"2 {"a":-0.5,"b":"1.400"}"#, r#"3 {"a":2,"b":"3,25"}"#]);
         assert!(warnings.len() == 2 && warnings[1].ends_with("is read as -0.5"), "{warnings:?}");
@@ -396,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pipe_is_judged_by_its_beginning() {
+    fn pipe_types_are_inferred_from_the_first_rows() {
         let text = "a,b,c\n1,,x\n2,true,y\nn/a,5,z\nmany,,z\nmore,,z\n";
         let (objects, warnings) = read(text, b',', 11).unwrap();
         let expected = [

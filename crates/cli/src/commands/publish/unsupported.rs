@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 
 /// The magic bytes, description and hint of each format.
-const FORMS: [(&[u8], &str, &str); 10] = [
+const FORMATS: [(&[u8], &str, &str); 10] = [
     (b"\x28\xb5\x2f\xfd", "compressed with zstd", "zstd -dc FILE | enroute pub -"),
     (b"\xfd7zXZ\0", "compressed with xz", "xz -dc FILE | enroute pub -"),
     (b"BZh", "compressed with bzip2", "bzip2 -dc FILE | enroute pub -"),
@@ -24,18 +24,18 @@ const SPREADSHEETS: [&[u8]; 3] = [b"[Content_Types].xml", b"xl/", b"opendocument
 /// Returns the error for an input that starts with `head`, or `None` if it is text.
 pub(super) fn refusal(head: &[u8]) -> Option<Failure> {
     let holds = |part: &&[u8]| head.windows(part.len()).any(|window| window == *part);
-    let known = FORMS.iter().find(|(magic, _, _)| head.starts_with(magic));
-    let (what, cure) = match known {
+    let known = FORMATS.iter().find(|(magic, _, _)| head.starts_with(magic));
+    let (what, hint) = match known {
         Some((b"PK\x03\x04", _, _)) if SPREADSHEETS.iter().any(holds) => ("a spreadsheet", SAVE_AS_CSV),
         // The magic bytes of tar are in the first file's header.
         _ if head.get(257..262) == Some(b"ustar") => ("a tar archive", "tar -xOf FILE | enroute pub -"),
-        Some((_, what, cure)) => (*what, *cure),
+        Some((_, what, hint)) => (*what, *hint),
         None if head.contains(&0) => {
             ("binary data", "the supported formats are JSON, CSV and TSV, plain or gzip-compressed")
         }
         None => return None,
     };
-    Some(Failure::new(format!("the input is {what}, which is not supported")).hint(cure))
+    Some(Failure::new(format!("the input is {what}, which is not supported")).hint(hint))
 }
 
 #[cfg(test)]
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_text_is_refused_with_the_cure() {
+    fn unsupported_formats_are_refused_with_a_hint() {
         let mut tar = vec![b'a'; 512];
         tar[257..262].copy_from_slice(b"ustar");
         let cases: [(&[u8], &str); 6] = [
@@ -54,9 +54,9 @@ mod tests {
             (b"\x7fELF\x02\x01\x01\0\0\0", "binary"),
             (&tar, "tar -xOf FILE"),
         ];
-        for (head, cure) in cases {
+        for (head, hint) in cases {
             let refusal = format!("{:?}", refusal(head));
-            assert!(refusal.contains(cure), "{refusal}");
+            assert!(refusal.contains(hint), "{refusal}");
         }
         assert!(refusal("{\"a\":\"é\"}\n".as_bytes()).is_none());
     }

@@ -61,7 +61,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
-    crate::memory::give_back_aside();
+    crate::memory::spawn_purge_thread();
     multi_thread(async {
         // First of all, because SIGHUP would otherwise end the process. A reload requested now happens after the start.
         let hangups = Hangups::new();
@@ -72,7 +72,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         let node = reloader.install(Node::builder().config(config).settings(settings), access).start().await;
         let node = Arc::new(node.context("cannot start the broker")?);
         #[cfg(target_os = "linux")]
-        tokio::spawn(crate::memory::put_off_huge_pages(Arc::clone(&node)));
+        tokio::spawn(crate::memory::defer_huge_pages(Arc::clone(&node)));
         let gateway = Arc::new(gateway.start(&node).await?);
         reloader.attach(&node, &gateway);
         announce(&node, gateway.announcements());

@@ -8,7 +8,7 @@ mod tables;
 use crate::connection::BrokerOption;
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::runtime::this_thread;
+use crate::runtime::current_thread;
 use clap::Args;
 use enroute_client::{ClientError, StatusReport};
 pub(crate) use health::health;
@@ -34,7 +34,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
-    this_thread(async {
+    current_thread(async {
         let client = options.broker.connect().await?;
         let json = client.status_json().await.map_err(no_status)?;
         client.close().await;

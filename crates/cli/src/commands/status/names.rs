@@ -20,10 +20,10 @@ impl<'a> Names<'a> {
     }
 
     pub(crate) fn own(&self) -> String {
-        self.call(self.own)
+        self.label(self.own)
     }
 
-    pub(crate) fn call(&self, id: &str) -> String {
+    pub(crate) fn label(&self, id: &str) -> String {
         self.names.get(id).map_or(id.to_owned(), |name| format!("{name} ({id})"))
     }
 }

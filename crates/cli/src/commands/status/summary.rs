@@ -70,7 +70,7 @@ pub(super) fn summary(report: &StatusReport, names: &Names<'_>, details: bool) -
 }
 
 fn add_uplink(lines: &mut Lines, broker: &Status, uplink: &UplinkStatus, names: &Names<'_>, details: bool) {
-    let path: Vec<String> = uplink.path.iter().map(|id| names.call(id)).collect();
+    let path: Vec<String> = uplink.path.iter().map(|id| names.label(id)).collect();
     lines.add("path to core", if path.is_empty() { "none".to_owned() } else { path.join(", ") });
     lines.counter("offline buffer", uplink.kept_events, "");
     if details {

@@ -47,7 +47,7 @@ fn links(status: &NodeStatus, names: &Names<'_>, details: bool) -> Table {
             LinkReason::ChosenFar => "chosen (random)",
         };
         let cells = [
-            names.call(&link.neighbour),
+            names.label(&link.neighbour),
             if link.in_sync { "up" } else { "syncing" }.to_owned(),
             link.round_trip_us.map_or("-".to_owned(), |us| format!("{}.{:03} ms", count(us / 1_000), us % 1_000)),
             count(link.events_sent),
@@ -73,7 +73,7 @@ fn leaves(status: &NodeStatus, names: &Names<'_>, details: bool) -> Table {
     for leaf in &status.broker.leaves {
         let queue = status.link_queues.iter().find(|queue| queue.link == leaf.link);
         let cells = [
-            names.call(&leaf.id),
+            names.label(&leaf.id),
             count(leaf.events_sent),
             count(leaf.events_received),
             count(queue.map_or(0, |queue| queue.events_waiting)),
@@ -174,9 +174,9 @@ fn routes(brokers: &[BrokerStatus], names: &Names<'_>) -> Table {
     let mut table = Table::new(&["broker", "path cost", "next hop", "links", "filters in", "filters out", "publishes"]);
     for broker in brokers {
         table.row([
-            names.call(&broker.id),
+            names.label(&broker.id),
             if broker.reachable { count(broker.distance) } else { "unreachable".to_owned() },
-            broker.next_hop.as_deref().map_or("-".to_owned(), |hop| names.call(hop)),
+            broker.next_hop.as_deref().map_or("-".to_owned(), |hop| names.label(hop)),
             count(broker.neighbours.len() as u64),
             count(broker.interest),
             count(broker.announced),

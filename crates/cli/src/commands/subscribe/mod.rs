@@ -11,10 +11,10 @@ mod source;
 pub(crate) use options::Options;
 
 use crate::commands::durable::open;
-use crate::connection::{in_time, say_goodbye, subscribe_all, tell_notices_until_refused};
+use crate::connection::{close_session, connect_before, report_notices_until_refused, subscribe_all};
 use crate::failure::Failure;
 use crate::output::{FullEvent, Printer, reader_gone, tell};
-use crate::runtime::{Interrupts, this_thread};
+use crate::runtime::{Interrupts, current_thread};
 use acks::Acks;
 use enroute_client::{Client, Delivery, DurableHandle, ResumeToken};
 use enroute_filter::{Filter, Limits};
@@ -49,7 +49,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let mut filters = options.parameters.parse_all(&options.filters)?;
     let is_plain = options.durable.is_none() && options.group.is_none() && !options.is_replay();
     let combined = if is_plain { None } else { any_of(&std::mem::take(&mut filters))? };
-    this_thread(subscribe(&options, filters, combined))
+    current_thread(subscribe(&options, filters, combined))
 }
 
 /// `plain` are the filters of plain subscriptions, and `combined` is the filter of any other kind.
@@ -58,7 +58,7 @@ async fn subscribe(options: &Options, plain: Vec<Filter>, combined: Option<Filte
     let until = options.timeout.map(|time| Instant::now() + time);
     let resume_file = options.resume_file.clone().map(ResumeFile::new);
     let start = start_of_replay(options, resume_file.as_ref())?;
-    let (client, handle) = interrupts.cut_short(in_time(until, connect(options))).await?;
+    let (client, handle) = interrupts.interruptible(connect_before(until, connect(options))).await?;
     let acks = Acks::default();
     let mut losses = Losses::new(client.clone(), options.fail_on_gap, handle.is_some() || start.is_some());
     let mut subscriber = Subscriber {
@@ -84,7 +84,7 @@ async fn subscribe(options: &Options, plain: Vec<Filter>, combined: Option<Filte
         result = subscriber.work(handle.as_ref(), start, combined) => Some(result),
         failure = acks.watch(options.exit_when_caught_up) => Some(Err(failure)),
         // This also runs while the reader pauses. Events that arrived before the session ended are still printed.
-        true = tell_notices_until_refused(&client) => Some(Err(Failure::new("the broker has ended the subscription"))),
+        true = report_notices_until_refused(&client) => Some(Err(Failure::new("the broker has ended the subscription"))),
     };
     if ended.is_none() && confirmed.get() < expected {
         tell(format_args!("timed out with {} of {expected} subscriptions confirmed", confirmed.get()));
@@ -93,7 +93,7 @@ async fn subscribe(options: &Options, plain: Vec<Filter>, combined: Option<Filte
     // Lines that were in a pipe when its reader left have not been read, so they are not acknowledged.
     let settled = match result {
         Err(Failure::BrokenPipe) => Ok(()),
-        _ => interrupts.cut_short(subscriber.end()).await,
+        _ => interrupts.interruptible(subscriber.end()).await,
     };
     let complete = losses.finish(options.exit_when_caught_up);
     if matches!(settled, Err(Failure::Interrupted)) {
@@ -101,8 +101,8 @@ async fn subscribe(options: &Options, plain: Vec<Filter>, combined: Option<Filte
     }
     // This hands the unprinted events of a group or a shared subscription to other consumers.
     subscriber.source = None;
-    say_goodbye(&client).await;
-    interrupts.cut_short(subscriber.printer.finish()).await?;
+    close_session(&client).await;
+    interrupts.interruptible(subscriber.printer.finish()).await?;
     match result {
         // A signal is the normal way to stop a subscriber that has no goal.
         Err(Failure::Interrupted) if options.count.is_none() && !options.exit_when_caught_up => settled.and(complete),
@@ -113,7 +113,7 @@ async fn subscribe(options: &Options, plain: Vec<Filter>, combined: Option<Filte
 
 /// Connects to the broker, or to the home of the durable subscription.
 async fn connect(options: &Options) -> Result<(Client, Option<DurableHandle>), Failure> {
-    let client = options.broker.connect_for_good().await?;
+    let client = options.broker.connect_persistent().await?;
     let Some(name) = &options.durable else { return Ok((client, None)) };
     let handle = open(&client, name, options.here).await?.force(options.force_filter);
     if handle.client().broker() != client.broker() {
@@ -175,7 +175,7 @@ impl Subscriber<'_> {
                 Some(delivery) => delivery,
                 None => {
                     self.acknowledge().await?;
-                    self.printer.hand_over().await?;
+                    self.printer.flush().await?;
                     let Some(source) = &mut self.source else { break };
                     let next = tokio::select! {
                         next = source.next() => next?,

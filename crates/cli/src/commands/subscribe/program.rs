@@ -190,7 +190,7 @@ async fn forward(errors: Option<ChildStderr>) -> Vec<u8> {
     let Some(mut errors) = errors else { return tail };
     let mut own = stderr();
     while let Ok(length @ 1..) = errors.read(&mut buffer).await {
-        // The program continues even if nobody reads its errors.
+        // The program continues even if standard error is closed.
         let _ = own.write_all(&buffer[..length]).await;
         tail.extend_from_slice(&buffer[..length]);
         tail.drain(..tail.len().saturating_sub(STDERR_TAIL_BYTES));

@@ -4,7 +4,7 @@ use super::Options;
 use super::acks::Acks;
 use super::program::broker_ack_wait;
 use crate::commands::durable::refused;
-use crate::connection::{tell_narrowed, tell_subscribed};
+use crate::connection::{report_narrowed, report_subscribed};
 use crate::failure::{Context, Failure};
 use crate::output::tell;
 use enroute_client::{
@@ -63,8 +63,8 @@ impl Source {
         if let Some(change) = change {
             tell(change);
         }
-        tell_narrowed(client, name);
-        tell_subscribed(client, &subscribed);
+        report_narrowed(client, name);
+        report_subscribed(client, &subscribed);
         Ok(source)
     }
 
@@ -82,8 +82,8 @@ impl Source {
             group = group.key(key);
         }
         let member = client.join_group(name, filter, group).await.context(format!("cannot join the group '{name}'"))?;
-        tell_narrowed(client, name);
-        tell_subscribed(client, member.subscribed());
+        report_narrowed(client, name);
+        report_subscribed(client, member.subscribed());
         Ok(Source::Group(member, Vec::new()))
     }
 
@@ -94,8 +94,8 @@ impl Source {
         options: &Options,
     ) -> Result<Source, Failure> {
         let replay = client.resume("1", filter, start).await.context("cannot subscribe")?;
-        tell_narrowed(client, "1");
-        tell_subscribed(client, replay.subscribed());
+        report_narrowed(client, "1");
+        report_subscribed(client, replay.subscribed());
         Ok(Source::Replay(History {
             replay,
             newest_by: options.newest_by.clone(),

@@ -1,6 +1,6 @@
 //! A broker process, and commands that connect to it.
 
-use super::{Ended, Running, run};
+use super::{Finished, Running, run};
 use serde_json::Value;
 
 /// A running broker.
@@ -38,12 +38,12 @@ impl Broker {
     /// Starts a subscriber, and waits until its subscription is active.
     pub(crate) fn subscriber(&self, arguments: &[&str]) -> Running {
         let mut running = Running::start(&[&["sub", "--broker", &self.address], arguments].concat());
-        running.told_subscribed();
+        running.wait_until_subscribed();
         running
     }
 
     /// Runs a client command against this broker.
-    pub(crate) fn run(&self, arguments: &[&str], input: impl AsRef<[u8]>) -> Ended {
+    pub(crate) fn run(&self, arguments: &[&str], input: impl AsRef<[u8]>) -> Finished {
         run(&[arguments, &["--broker", &self.address]].concat(), input)
     }
 

@@ -5,7 +5,7 @@ mod process;
 mod scratch;
 
 pub(crate) use broker::Broker;
-pub(crate) use process::{Ended, Running, enroute, run};
+pub(crate) use process::{Finished, Running, enroute, run};
 pub(crate) use scratch::Scratch;
 
 use std::time::{Duration, Instant};

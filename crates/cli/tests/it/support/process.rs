@@ -11,22 +11,22 @@ use std::time::Instant;
 
 /// The exit code and output of a finished process.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) struct Finished {
     pub(crate) code: Option<i32>,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
 
-impl Ended {
+impl Finished {
     #[track_caller]
-    pub(crate) fn succeeds(self) -> Ended {
+    pub(crate) fn succeeds(self) -> Finished {
         assert_eq!(self.code, Some(0), "{}", self.stderr);
         self
     }
 
     /// Asserts exit code 1, and that standard error contains `message`.
     #[track_caller]
-    pub(crate) fn fails(self, message: &str) -> Ended {
+    pub(crate) fn fails(self, message: &str) -> Finished {
         assert!(self.code == Some(1) && self.stderr.contains(message), "expected '{message}': {self:?}");
         self
     }
@@ -48,7 +48,7 @@ pub(crate) fn enroute(arguments: &[&str]) -> Command {
 }
 
 /// Runs the program to completion with this input.
-pub(crate) fn run(arguments: &[&str], input: impl AsRef<[u8]>) -> Ended {
+pub(crate) fn run(arguments: &[&str], input: impl AsRef<[u8]>) -> Finished {
     let mut running = Running::start(arguments);
     running.write(input);
     running.end()
@@ -118,7 +118,7 @@ impl Running {
     }
 
     /// Waits for a line of standard error that contains `part`.
-    pub(crate) fn told(&mut self, part: &str) -> String {
+    pub(crate) fn wait_for_message(&mut self, part: &str) -> String {
         loop {
             let line = match self.stderr.next() {
                 Ok(line) => line,
@@ -131,8 +131,8 @@ impl Running {
     }
 
     /// Waits until a subscription is active at all brokers.
-    pub(crate) fn told_subscribed(&mut self) {
-        while !self.told("subscribed").starts_with("subscribed") {}
+    pub(crate) fn wait_until_subscribed(&mut self) {
+        while !self.wait_for_message("subscribed").starts_with("subscribed") {}
     }
 
     /// Sends SIGINT, as ctrl-C does.
@@ -160,13 +160,13 @@ impl Running {
     }
 
     /// Closes standard input and waits for the process to exit.
-    pub(crate) fn end(mut self) -> Ended {
+    pub(crate) fn end(mut self) -> Finished {
         self.stdin = None;
         let stdout = self.stdout.rest();
         let stderr = self.stderr.rest();
         // Both outputs are closed, so the process is exiting.
         let code = self.child.wait().unwrap().code();
-        Ended { code, stdout, stderr }
+        Finished { code, stdout, stderr }
     }
 }
 
