@@ -198,13 +198,14 @@ fn report_progress(mut first: usize, progress_lines: &[String], are_few: bool, i
 }
 
 /// Reports if the broker's access rules have narrowed a subscription.
-pub(crate) fn report_narrowed(client: &Client, name: &str) {
+fn report_narrowed(client: &Client, name: &str) {
     if let Some(filter) = client.narrowed(name) {
         tell(format_args!("the broker's access rules narrow subscription {name} to: {filter}"));
     }
 }
 
-pub(crate) fn report_subscribed(client: &Client, answer: &Subscribed) {
+pub(crate) fn report_subscribed(client: &Client, name: &str, answer: &Subscribed) {
+    report_narrowed(client, name);
     tell(progress("subscribed", answer, client.broker()));
 }
 

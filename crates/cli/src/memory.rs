@@ -26,7 +26,7 @@ pub(crate) fn spawn_purge_thread() {
         // mimalloc collects nothing for a thread that has never allocated.
         drop(std::hint::black_box(Box::new(0_u8)));
         loop {
-            std::thread::sleep(PURGE_INTERVAL); // sleep: memory that is used again meanwhile need not go back
+            std::thread::sleep(PURGE_INTERVAL); // sleep: memory that is reused meanwhile need not be purged
             // SAFETY: any thread may call this at any time; it touches only unused memory.
             unsafe { mi_collect(true) };
         }
@@ -43,7 +43,7 @@ pub(crate) async fn defer_huge_pages(node: std::sync::Arc<enroute_node::Node>) {
         return;
     }
     while node.filter_count().await.is_some_and(|filters| filters < MIN_HUGE_PAGE_FILTERS) {
-        tokio::time::sleep(Duration::from_secs(1)).await; // sleep: until the next look
+        tokio::time::sleep(Duration::from_secs(1)).await; // sleep: poll interval
     }
     let _ = disable_transparent_huge_pages(false);
 }

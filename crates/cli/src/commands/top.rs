@@ -114,17 +114,8 @@ impl Rates<'_> {
             let (busy, slow) = (self.of(client.delivered, delivered), self.of(client.dropped, dropped));
             let (number, name) = (client.client.to_string(), client.name().to_owned());
             let rank = [slow, client.waiting as f64, busy];
-            (
-                rank,
-                vec![
-                    number,
-                    format_rate(busy),
-                    format_rate(slow),
-                    count(client.waiting),
-                    name,
-                    client_address(report, client),
-                ],
-            )
+            let address = client_address(report, client);
+            (rank, vec![number, format_rate(busy), format_rate(slow), count(client.waiting), name, address])
         };
         report.status.clients.iter().map(row).collect()
     }

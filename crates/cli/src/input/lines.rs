@@ -87,7 +87,8 @@ impl Lines {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::{Cursor, Write};
+    use crate::input::tests::gzip;
+    use std::io::Cursor;
 
     fn read(bytes: Vec<u8>) -> Vec<(u64, Result<String, ()>)> {
         let mut lines = Lines::of(Box::new(Cursor::new(bytes)));
@@ -117,9 +118,7 @@ mod tests {
 
     #[test]
     fn gzip_is_noticed() {
-        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-        encoder.write_all(b"a\nb\n").unwrap();
-        let mut bytes = encoder.finish().unwrap();
+        let mut bytes = gzip(b"a\nb\n");
         assert_eq!(read(bytes.clone()).len(), 2);
         bytes.truncate(bytes.len() - 6);
         let mut lines = Lines::of(Box::new(Cursor::new(bytes)));

@@ -19,6 +19,10 @@ impl Text {
         Text { reader: BufReader::with_capacity(BUFFER_BYTES, reader), line: 1, column: 0, is_line_start: true }
     }
 
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Text {
+        Text::new(Box::new(io::Cursor::new(bytes.to_vec())))
+    }
+
     /// Returns the buffered input, which is empty only at the end. Calls `before_wait` before it may block.
     pub(crate) fn fill_buf(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<&[u8]> {
         if self.reader.buffer().is_empty() {

@@ -14,7 +14,7 @@ impl<W: Write> BlockingWriter<W> {
     fn retry<T>(&mut self, mut attempt: impl FnMut(&mut W) -> io::Result<T>) -> io::Result<T> {
         loop {
             match attempt(&mut self.0) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => sleep(RETRY_INTERVAL), // sleep: nothing tells of room in it
+                Err(error) if error.kind() == ErrorKind::WouldBlock => sleep(RETRY_INTERVAL), // sleep: polling
                 other => return other,
             }
         }

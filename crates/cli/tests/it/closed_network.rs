@@ -51,11 +51,9 @@ fn four_commands_make_a_closed_network_of_three_brokers() {
         };
         until("three brokers", || broker.status(), |status| reached(status) == 3);
     }
-    let mut subscriber = Running::start(&["sub", "--broker", &others[0].address, "n = 1", "--count", "1"]);
-    subscriber.wait_until_subscribed();
+    let mut subscriber = others[0].subscriber(&["n = 1", "--count", "1"]);
 
-    let stranger = Broker::start(&["--peer", first.plain_address()]);
-    let mut stranger = stranger.running;
+    let mut stranger = Broker::start(&["--peer", first.plain_address()]).running;
     let refused = stranger.wait_for_message("has no invitation");
     assert!(refused.contains("enroute invite --peer") && refused.contains("--invitation"), "{refused}");
     others[1].run(&["pub"], "{\"n\":1}").succeeds();
@@ -79,8 +77,7 @@ fn revoked_client_is_disconnected() {
     let peer = closed.run("enroute key --data-dir c --json").json();
     let directory = closed.0.path("c");
     let identity = ["--identity", &directory, "--invitation", invitation.trim()];
-    let mut subscriber = Running::start(&[&["sub", "--broker", &broker.address, "n = 1"], &identity[..]].concat());
-    subscriber.wait_until_subscribed();
+    let mut subscriber = broker.subscriber(&[&["n = 1"], &identity[..]].concat());
     let revoked = closed.run(&format!("enroute network revoke --peer {}", peer["peer"].as_str().unwrap()));
     broker.run(&["pub"], &revoked.stdout).succeeds();
     subscriber.wait_for_message("is revoked");

@@ -81,7 +81,7 @@ fn old_data_directory_keeps_its_identity_and_members() {
     assert!(incarnation(&data) > incarnation(&format!("{FOLDER}/data")));
 }
 
-/// The log has a durable subscription to five orders, of which two are acknowledged, and a publisher that has published them.
+/// The log has five orders from an idempotent producer, and a durable subscription that has acknowledged two.
 #[test]
 fn old_log_keeps_its_contents() {
     let scratch = Scratch::new("log");

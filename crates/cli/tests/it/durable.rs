@@ -1,6 +1,6 @@
 //! Durable events across killed processes.
 
-use crate::support::{Broker, Scratch, lines, run};
+use crate::support::{Broker, Scratch, lines};
 
 #[test]
 fn durable_subscription_survives_killing_both_brokers() {
@@ -9,10 +9,8 @@ fn durable_subscription_survives_killing_both_brokers() {
     let subscribers = Broker::start(&["--data-dir", &there]);
     let publishers = Broker::start(&["--data-dir", &here, "--peer", &subscribers.address]);
     let mut subscriber = subscribers.subscriber(&["--durable", "all", "n > 0", "--count", "3"]);
-    let publish = |broker: &Broker, input: String| {
-        let published = broker.run(&["pub", "--durable", "--as", "import"], input).succeeds();
-        published.stderr
-    };
+    let publish =
+        |broker: &Broker, input: String| broker.run(&["pub", "--durable", "--as", "import"], input).succeeds().stderr;
     publish(&publishers, lines(1..=10));
     for n in 1..=3 {
         assert_eq!(subscriber.line(), format!("{{\"n\":{n}}}"));
@@ -32,8 +30,7 @@ fn durable_subscription_survives_killing_both_brokers() {
     let rest = subscribers.subscriber(&["--durable", "all", "n > 0", "--count", "17"]).end();
     assert_eq!((rest.code, rest.stdout), (Some(0), lines(4..=20)));
 
-    let durable =
-        |arguments: &[&str]| run(&[&["durable"], arguments, &["--broker", &subscribers.address]].concat(), "");
+    let durable = |arguments: &[&str]| subscribers.run(&[&["durable"], arguments].concat(), "");
     let listed = durable(&["list"]).stdout;
     assert!(
         listed
@@ -55,8 +52,7 @@ fn shared_consumers_get_each_event_once() {
     };
     let (one, other) = (take(&broker, "40"), take(&broker, "60"));
     broker.run(&["pub", "--durable"], lines(1..=100)).succeeds();
-    let (one, other) = (one.end(), other.end());
-    assert_eq!((one.code, other.code), (Some(0), Some(0)), "{} {}", one.stderr, other.stderr);
+    let (one, other) = (one.end().succeeds(), other.end().succeeds());
     let mut all: Vec<String> = one.stdout.lines().chain(other.stdout.lines()).map(|line| format!("{line}\n")).collect();
     all.sort_by_key(|line| (line.len(), line.clone()));
     assert_eq!(all.concat(), lines(1..=100));
@@ -91,8 +87,7 @@ fn consumer_is_redirected_to_the_home_broker() {
     let near = home.subscriber(&["--durable", "all", "--shared", "--at-once", "1", "n > 0", "--count", "50"]);
     let far = other.subscriber(&["--durable", "all", "--shared", "--at-once", "1", "n > 0", "--count", "50"]);
     home.run(&["pub", "--durable"], lines(1..=100)).succeeds();
-    let (near, far) = (near.end(), far.end());
-    assert_eq!((near.code, far.code), (Some(0), Some(0)), "{} {}", near.stderr, far.stderr);
+    let (near, far) = (near.end().succeeds(), far.end().succeeds());
     assert!(far.stderr.contains("the home of 'all'"), "{}", far.stderr);
     let mut all: Vec<&str> = near.stdout.lines().chain(far.stdout.lines()).collect();
     all.sort_by_key(|line| (line.len(), *line));
@@ -120,7 +115,7 @@ fn a_subscription_can_begin_in_the_past() {
 fn durable_operations_need_a_data_directory() {
     let broker = Broker::start(&[]);
     for arguments in [&["pub", "--durable"][..], &["sub", "--durable", "all", "n > 0"]] {
-        let refused = run(&[arguments, &["--broker", &broker.address]].concat(), lines(1..=3));
+        let refused = broker.run(arguments, lines(1..=3));
         assert_eq!(refused.code, Some(1));
         assert_eq!(refused.stderr.matches("start it with --data-dir").count(), 1, "{}", refused.stderr);
     }

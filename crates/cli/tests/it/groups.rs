@@ -9,7 +9,7 @@ fn members_share_the_work_also_when_one_leaves() {
     let peers = ["--peer", left.plain_address(), "--peer", right.plain_address()];
     let here = Broker::start(&peers);
     let join = |broker: &Broker| broker.subscriber(&["n > 0", "--group", "jobs"]);
-    let [mut first, second] = [&left, &right].map(join);
+    let [mut first, mut second] = [&left, &right].map(join);
     let publish = |numbers| {
         here.run(&["pub"], lines(numbers)).succeeds();
     };
@@ -20,7 +20,6 @@ fn members_share_the_work_also_when_one_leaves() {
     publish(101..=200);
     let status = right.run(&["status"], "").stdout;
     assert!(status.lines().any(|line| line.split_whitespace().take(2).eq(["jobs", "1"])), "{status}");
-    let mut second = second;
     while got.len() < 200 {
         got.push(second.line());
     }

@@ -171,10 +171,8 @@ fn a_data_directory_serves_one_broker_at_a_time() {
 fn a_configuration_starts_a_broker_too() {
     let scratch = Scratch::new("run-config");
     let file = scratch.write("enroute.toml", "listen = ['/ip4/127.0.0.1/tcp/0']\nkeep_alive_ms = 500\n");
-    let mut running = Running::start(&["run", "--config", &file]);
-    assert!(running.line().starts_with("id "));
-    assert!(running.line().starts_with("peer "));
-    assert!(running.line().starts_with("listening /ip4/127.0.0.1/tcp/"));
+    let broker = Broker::of(Running::start(&["run", "--config", &file]));
+    assert!(broker.address.starts_with("/ip4/127.0.0.1/tcp/"));
 }
 
 #[cfg(unix)]
@@ -276,14 +274,20 @@ fn first_reachable_broker_is_used() {
     }
 }
 
+/// Starts a subscriber whose standard output is not read yet.
+fn unread_subscriber(broker: &Broker, filter: &str) -> Running {
+    let mut subscriber = Running::start_unread(&["sub", filter, "--broker", &broker.address]);
+    subscriber.read_messages();
+    subscriber.wait_until_subscribed();
+    subscriber
+}
+
 #[test]
 fn a_subscriber_whose_reader_pauses_stays_connected_and_loses_nothing() {
     // More than a pipe and the program's own queue hold.
     const EVENTS: usize = 3000;
     let broker = Broker::start(&[]);
-    let mut subscriber = Running::start_unread(&["sub", "n >= 0", "--broker", &broker.address]);
-    subscriber.read_messages();
-    subscriber.wait_until_subscribed();
+    let mut subscriber = unread_subscriber(&broker, "n >= 0");
     let text = "x".repeat(1000);
     let events: String = (0..EVENTS).map(|n| format!("{{\"n\":{n},\"text\":\"{text}\"}}\n")).collect();
     broker.run(&["pub"], events).succeeds();
@@ -292,9 +296,7 @@ fn a_subscriber_whose_reader_pauses_stays_connected_and_loses_nothing() {
         assert!(subscriber.line().starts_with(&format!("{{\"n\":{n},")), "{n}");
     }
 
-    let mut paused = Running::start_unread(&["sub", "n >= 0", "--broker", &broker.address]);
-    paused.read_messages();
-    paused.wait_until_subscribed();
+    let mut paused = unread_subscriber(&broker, "n >= 0");
     let events = format!("{{\"n\":1,\"text\":\"{text}\"}}\n").repeat(EVENTS);
     broker.run(&["pub"], events).succeeds();
     broker.running.kill();
@@ -305,9 +307,7 @@ fn a_subscriber_whose_reader_pauses_stays_connected_and_loses_nothing() {
 #[test]
 fn a_subscriber_whose_reader_goes_away_ends() {
     let broker = Broker::start(&[]);
-    let mut subscriber = Running::start_unread(&["sub", "a", "--broker", &broker.address]);
-    subscriber.read_messages();
-    subscriber.wait_until_subscribed();
+    let mut subscriber = unread_subscriber(&broker, "a");
     // Nothing is published, so no write can fail.
     subscriber.close_output();
     let ended = subscriber.end().succeeds();

@@ -16,7 +16,8 @@ impl Filter {
     /// use enroute_filter::{Event, Filter};
     ///
     /// let user = "x' OR owner <> '";
-    /// let filter = Filter::parse_bound("owner = :owner AND celsius > :warm", [("owner", user.into()), ("warm", 25.into())])?;
+    /// let values = [("owner", user.into()), ("warm", 25.into())];
+    /// let filter = Filter::parse_bound("owner = :owner AND celsius > :warm", values)?;
     /// let event = Event::builder().attribute("owner", "bob").attribute("celsius", 30).build()?;
     /// assert!(!filter.matches(&event));
     /// # Ok::<(), Box<dyn std::error::Error>>(())

@@ -87,7 +87,8 @@ impl Event {
     ///     gust: f32,
     /// }
     ///
-    /// let reading = Reading { sensor: "s1".into(), wind: Wind { gust: 41.3 }, at: "2013-01-01T06:00:00Z".parse()?, note: None };
+    /// let at = "2013-01-01T06:00:00Z".parse()?;
+    /// let reading = Reading { sensor: "s1".into(), wind: Wind { gust: 41.3 }, at, note: None };
     /// let event = Event::from_serialize(&reading)?;
     /// assert_eq!(event.to_json(), r#"{"at":"2013-01-01T06:00:00Z","sensor":"s1","wind.gust":41.3}"#);
     /// assert_eq!(event.deserialize::<Reading>()?, reading);

@@ -171,12 +171,12 @@ struct AccessFileSetting {
 /// Reads a configuration file in UTF-8 or UTF-16.
 pub(crate) fn load(file: &Path) -> Result<Configuration, Failure> {
     let text = read(file)?;
-    let (mut configuration, access_file_setting) =
+    let (mut configuration, rules_file) =
         parse(&text).map_err(|error| parse_failure(file, secrets::hide(error, &text)))?;
     // Relative paths are resolved against the configuration file's directory.
     let directory = file.parent().unwrap_or(Path::new(""));
     configuration.gateway.resolve_paths(directory);
-    if let Some(other) = access_file_setting.access_file {
+    if let Some(other) = rules_file.access_file {
         let other = directory.join(other);
         let text = read(&other)?;
         configuration.access = rules(&text).map_err(|error| parse_failure(&other, secrets::hide(error, &text)))?;
@@ -208,19 +208,15 @@ fn parse_failure(file: &Path, error: String) -> Failure {
 fn parse(text: &str) -> Result<(Configuration, AccessFileSetting), String> {
     let (text, gateway) = table::split_off(text, "gateway");
     let (text, access) = table::split_off(&text, "access");
-    let (text, access_file_setting) = table::split_off(&text, "access_file");
+    let (text, rules_file) = table::split_off(&text, "access_file");
     let (node, settings) = Settings::from_toml(&text).map_err(|error| error.to_string())?;
     let warnings = filter_warnings(&access);
     let access = AccessRules::from_toml(&access).map_err(|error| error.to_string())?;
-    let access_file_setting: AccessFileSetting =
-        toml::from_str(&access_file_setting).map_err(|error| error.to_string())?;
-    if access.count() > 0 && access_file_setting.access_file.is_some() {
+    let rules_file: AccessFileSetting = toml::from_str(&rules_file).map_err(|error| error.to_string())?;
+    if access.count() > 0 && rules_file.access_file.is_some() {
         return Err("the file has both access rules and an access_file: put all rules in one place".into());
     }
-    Ok((
-        Configuration { node, settings, gateway: gateway::Config::read(&gateway)?, access, warnings },
-        access_file_setting,
-    ))
+    Ok((Configuration { node, settings, gateway: gateway::Config::read(&gateway)?, access, warnings }, rules_file))
 }
 
 /// Returns a warning for each filter in the access rules that is unlikely to match.

@@ -16,7 +16,7 @@ pub(super) fn split_off(text: &str, name: &str) -> (String, String) {
     }
     let (mut others, mut own, mut at) = (String::new(), String::new(), 0);
     for line in text.split_inclusive('\n') {
-        let is_own = spans.iter().any(|place| place.start < at + line.len() && place.end > at);
+        let is_own = spans.iter().any(|span| span.start < at + line.len() && span.end > at);
         at += line.len();
         let (has_it, has_not) = if is_own { (&mut own, &mut others) } else { (&mut others, &mut own) };
         has_it.push_str(line);

@@ -48,10 +48,8 @@ impl Network {
         let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
         while self.routes().await?.is_none() {
             if Instant::now() > deadline {
-                return Err(Failure::new(format!(
-                    "the network did not converge within {} s",
-                    CONVERGENCE_TIMEOUT.as_secs()
-                )));
+                let seconds = CONVERGENCE_TIMEOUT.as_secs();
+                return Err(Failure::new(format!("the network did not converge within {seconds} s")));
             }
             sleep(POLL_INTERVAL).await;
         }

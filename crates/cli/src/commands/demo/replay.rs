@@ -21,6 +21,7 @@ const MAX_IN_FLIGHT: usize = 1024;
 const END_MARKER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of a replay.
+#[derive(Default)]
 pub(super) struct ReplayResult {
     /// Events published, excluding the end markers.
     pub(super) published: u64,
@@ -66,8 +67,7 @@ pub(super) async fn replay(
     for publisher in publishers {
         publishing.spawn(publisher.publish_all(start, Arc::clone(&progress)));
     }
-    let mut replayed =
-        ReplayResult { published: 0, incomplete: 0, received: Default::default(), elapsed: Duration::ZERO };
+    let mut replayed = ReplayResult::default();
     while let Some(done) = publishing.join_next().await {
         let (published, incomplete) = done.context("a publisher failed")??;
         replayed.published += published;

@@ -82,11 +82,8 @@ fn list(attributes: &[String]) -> String {
 
 fn read_all() -> Result<String, Failure> {
     let mut text = String::new();
-    io::stdin()
-        .lock()
-        .take(MAX_INPUT_BYTES)
-        .read_to_string(&mut text)
-        .context("cannot read the filter from standard input")?;
+    let mut input = io::stdin().lock().take(MAX_INPUT_BYTES);
+    input.read_to_string(&mut text).context("cannot read the filter from standard input")?;
     // Strip a byte-order mark.
     Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text))
 }

@@ -3,7 +3,6 @@
 use super::numbers::{Decimal, Notation};
 use super::rows::{Row, Rows};
 use crate::input::Text;
-use std::io::Cursor;
 
 const DELIMITERS: &[u8] = b",;|\t";
 
@@ -42,7 +41,7 @@ struct WidestRow {
 
 /// Finds the first of the rows with the most named columns.
 fn widest_row(head: &[u8], delimiter: u8) -> Option<WidestRow> {
-    let mut rows = Rows::new(Text::new(Box::new(Cursor::new(head.to_vec()))), delimiter);
+    let mut rows = Rows::new(Text::from_bytes(head), delimiter);
     if declared_delimiter(head).is_some() {
         rows.next(&mut || ()).ok()?;
     }

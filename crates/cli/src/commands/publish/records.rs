@@ -5,10 +5,10 @@ use super::objects::Objects;
 use super::rows::{Row, Rows};
 use super::{table::Table, unsupported};
 use crate::failure::Failure;
-use crate::input::{Reader, Source, Text, sniff};
+use crate::input::{Source, Text, sniff};
 use clap::ValueEnum;
 use enroute_filter::JsonScanner;
-use std::io::{self, Cursor};
+use std::io;
 
 /// An input format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -111,8 +111,7 @@ fn delimiter(head: &[u8], known: &[u8]) -> Option<u8> {
         return Some(declared);
     }
     let cells = |&delimiter: &u8| {
-        let text: Reader = Box::new(Cursor::new(head.to_vec()));
-        let mut rows = Rows::new(Text::new(text), delimiter);
+        let mut rows = Rows::new(Text::from_bytes(head), delimiter);
         let mut next = || {
             rows.next(&mut || ())
                 .unwrap_or(false)

@@ -9,8 +9,8 @@ use enroute_client::{Client, ClientError, Publisher, chain_digest};
 use enroute_filter::Event;
 use futures::future::join_all;
 
-const DIFFERENT_INPUT_HINT: &str = "use a new --producer-id for a new input, or free this one with `enroute producer delete`; \
-                           --force-resume skips the records without comparing them";
+const DIFFERENT_INPUT_HINT: &str = "use a new --producer-id for a new input, or free this one with \
+    `enroute producer delete`; --force-resume skips the records without comparing them";
 
 /// The options of an idempotent producer.
 pub(super) struct Producer {

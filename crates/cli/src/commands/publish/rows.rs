@@ -113,11 +113,10 @@ impl Row {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::Cursor;
 
     /// Returns the number of valid rows, and the error in the next one.
     fn read(text: &str) -> (usize, Option<String>) {
-        let mut rows = Rows::new(Text::new(Box::new(Cursor::new(text.as_bytes().to_vec()))), b',');
+        let mut rows = Rows::new(Text::from_bytes(text.as_bytes()), b',');
         let mut good = 0;
         while rows.next(&mut || ()).unwrap() {
             if let Err(error) = rows.check_quotes() {

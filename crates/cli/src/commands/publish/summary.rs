@@ -48,18 +48,8 @@ impl Summary {
     }
 
     pub(super) fn print(&self, mode: Mode, elapsed: Duration) {
-        let Summary {
-            published,
-            destinations,
-            incomplete,
-            errors,
-            arrays,
-            left_out,
-            resent,
-            warnings,
-            ref empty_reason,
-        } = *self;
-        if let Some(why) = empty_reason {
+        let Summary { published, destinations, incomplete, errors, arrays, left_out, resent, warnings, .. } = *self;
+        if let Some(why) = &self.empty_reason {
             return tell(format_args!("nothing to publish: {why}"));
         }
         let mut text = format!("published {} in {:.2} s", counted(published, "event", "events"), elapsed.as_secs_f64());

@@ -24,6 +24,7 @@ pub(super) struct Table {
     warnings: Warnings,
 }
 
+#[derive(Default)]
 struct Column {
     /// A column with an empty name is dropped.
     name: String,
@@ -38,9 +39,10 @@ struct Column {
 }
 
 /// The type of a column or cell.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Kind {
     /// No value has been seen.
+    #[default]
     Unknown,
     Bool,
     Number,
@@ -246,14 +248,7 @@ fn columns(mut rows: Rows, notation: Notation, is_whole: bool) -> io::Result<(Ve
     let (mut columns, mut warnings) = (Vec::new(), Vec::new());
     if rows.next(&mut || ())? {
         let name = |cell| String::from_utf8_lossy(cell).trim().to_owned();
-        let column = |cell| Column {
-            name: name(cell),
-            kind: Kind::Unknown,
-            typed: 0,
-            texts: 0,
-            has_warned_of_type: false,
-            has_warned_of_comma: false,
-        };
+        let column = |cell| Column { name: name(cell), ..Column::default() };
         columns.extend(rows.row.cells().map(column));
     }
     let mut first_texts = vec![None; columns.len()];

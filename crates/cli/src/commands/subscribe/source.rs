@@ -4,7 +4,7 @@ use super::Options;
 use super::acks::Acks;
 use super::program::broker_ack_wait;
 use crate::commands::durable::refused;
-use crate::connection::{report_narrowed, report_subscribed};
+use crate::connection::report_subscribed;
 use crate::failure::{Context, Failure};
 use crate::output::tell;
 use enroute_client::{
@@ -63,8 +63,7 @@ impl Source {
         if let Some(change) = change {
             tell(change);
         }
-        report_narrowed(client, name);
-        report_subscribed(client, &subscribed);
+        report_subscribed(client, name, &subscribed);
         Ok(source)
     }
 
@@ -82,8 +81,7 @@ impl Source {
             group = group.key(key);
         }
         let member = client.join_group(name, filter, group).await.context(format!("cannot join the group '{name}'"))?;
-        report_narrowed(client, name);
-        report_subscribed(client, member.subscribed());
+        report_subscribed(client, name, member.subscribed());
         Ok(Source::Group(member, Vec::new()))
     }
 
@@ -94,8 +92,7 @@ impl Source {
         options: &Options,
     ) -> Result<Source, Failure> {
         let replay = client.resume("1", filter, start).await.context("cannot subscribe")?;
-        report_narrowed(client, "1");
-        report_subscribed(client, replay.subscribed());
+        report_subscribed(client, "1", replay.subscribed());
         Ok(Source::Replay(History {
             replay,
             newest_by: options.newest_by.clone(),
