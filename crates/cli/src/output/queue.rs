@@ -87,7 +87,7 @@ impl Queue {
     }
 
     fn wait(&self, timeout: Duration, until: impl Fn(&State) -> bool) -> bool {
-        !self.changed.wait_while_for(&mut self.state.lock(), timeout, |state| !until(state)).timed_out()
+        !self.changed.wait_while_for(&mut self.state.lock(), |state| !until(state), timeout).timed_out()
     }
 
     async fn wait_as_task(&self, until: impl Fn(&State) -> bool) -> io::Result<()> {

@@ -9,7 +9,7 @@
 //! constraint  = attribute as a string, test
 //! test        = 0 absent | 1 present | the parts that follow, as bits: 2 false, 4 true, 8 numbers, 16 times,
 //!               32 intervals of strings, 64 terms with patterns
-//! numbers     = count, intervals: a byte with the form of the first number in its low half, of the last in its high half
+//! numbers     = count, intervals: a byte with the forms of the first number (low half) and of the last (high half)
 //!               (0 integer, 1 float, 2 infinite, 3 the same as the first), then the two
 //! times       = count, intervals: first, then the nanoseconds from there to the last
 //! strings     = count, intervals: first, then 0 for only that, 1 for all that follow, 2 for all that start with it,

@@ -11,7 +11,7 @@ use super::session::{with_qos, without_qos};
 use super::subscription::{Refused, SHARED, Selection, Subscription, filters};
 use enroute_filter::Filter;
 use enroute_protocol::{Refusal, RejectionKind};
-use enroute_session::{Client, ClientError, DurableSubscription, Sharing};
+use enroute_session::{Client, ClientError, DurableSubscription, MemberOptions};
 use futures::future::{join, join_all};
 use futures::{FutureExt, StreamExt};
 use std::num::NonZeroU16;
@@ -189,7 +189,7 @@ pub(super) async fn place(
     let consumer = match consumer {
         Some(ConsumerName::Durable(consumer)) => consumer,
         Some(ConsumerName::Group(group)) => {
-            let member = client.group(&group, filter.clone(), Sharing::default()).await?;
+            let member = client.group(&group, filter.clone(), MemberOptions::default()).await?;
             return Ok(Some(Attachment::Group(member, Vec::new())));
         }
         None => return subscribe_live(&client, &name, filter.clone()).await.map(|()| None),

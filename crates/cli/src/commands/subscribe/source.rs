@@ -167,8 +167,8 @@ impl Source {
     /// The number of unread events of a durable subscription.
     pub(super) fn buffered(&self) -> usize {
         match self {
-            Source::Durable(durable, _) => durable.buffered(),
-            Source::Shared(shared, _) => shared.buffered(),
+            Source::Durable(durable, _) => durable.buffered_len(),
+            Source::Shared(shared, _) => shared.buffered_len(),
             Source::Plain(_) | Source::Group(..) | Source::Replay(_) => 0,
         }
     }
