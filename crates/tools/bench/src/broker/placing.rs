@@ -34,7 +34,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     let read = |(number, filter): (usize, Filter)| Ok((number, Filter::from_bytes(&filter.to_bytes())?));
     let mut filters = filters.enumerate().map(read).peekable();
     while filters.peek().is_some() {
-        let some: Result<Vec<_>, DecodeError> = filters.by_ref().take(Broker::EXPECTED).collect();
+        let some: Result<Vec<_>, DecodeError> = filters.by_ref().take(Broker::PREFETCH_BATCH).collect();
         let some = some.map_err(|error| error.to_string())?;
         placed.time(|| core.subscribe_all(some));
     }

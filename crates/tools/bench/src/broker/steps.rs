@@ -160,7 +160,7 @@ impl Core {
     pub(crate) fn subscribe_all(&mut self, some: Vec<(usize, Filter)>) {
         let names: Vec<String> = some.iter().map(|(number, _)| number.to_string()).collect();
         let coming: Vec<_> = names.iter().zip(&some).map(|(name, (_, filter))| (&**name, filter)).collect();
-        self.broker.expect_subscriptions(ClientId(1), &coming);
+        self.broker.prefetch_subscriptions(ClientId(1), &coming);
         for (number, filter) in some {
             self.subscribe(number, filter);
         }

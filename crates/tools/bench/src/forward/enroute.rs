@@ -76,7 +76,7 @@ impl Sender for Publisher {
 
     /// Waits until every event is acknowledged.
     fn finish(&mut self) {
-        self.runtime.block_on(self.client.handed_over().answered());
+        self.runtime.block_on(self.client.pending_publications().answered());
     }
 }
 
