@@ -165,11 +165,6 @@ impl SharedSubscription {
         self.consumer.queue.lock().items.len()
     }
 
-    /// Old name of [`SharedSubscription::buffered_len`].
-    pub fn buffered(&self) -> usize {
-        self.buffered_len()
-    }
-
     /// The session with the subscription's home, for its connection state and notices.
     pub fn client(&self) -> &Client {
         &self.consumer.client
