@@ -75,7 +75,7 @@ impl World {
         self.administer(client, about, DurableCommand::Create { filter, start, options });
     }
 
-    /// Attaches the client that has created a subscription, unless it has changed its mind.
+    /// Attaches the client that has created a subscription, unless it has deleted it meanwhile.
     pub(crate) fn attach_creator(&mut self, client: usize, place: &Place) {
         if let Some(Some((filter, shares))) = self.clients[client].taking.wishes.get(&place.1).cloned() {
             self.subscribe_durably(client, &place.1, filter, shares);

@@ -1,5 +1,5 @@
-//! Clients that ask, and those who get the question and answer. And the oracle of that: each answer comes once, and an asker hears that
-//! nobody is left who could answer only when that is so.
+//! The oracle for request-reply. Each reply arrives once, and the requester is notified that no responder remains only
+//! when that is true.
 
 use crate::book::Book;
 use crate::client::Ticket;
@@ -11,27 +11,27 @@ use rand::RngExt;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What an answer says, with the connection that it comes from.
+/// The prefix of a reply's payload. The responder's connection number follows it.
 const ANSWER: &str = "answer of ";
 
-/// One of so many connections gives no answers.
+/// One connection in this many never replies.
 const SILENT: u64 = 7;
 
-/// How often a connection has got a question: for its subscriptions, and as a member of groups.
+/// The counts for one connection that received a request, through subscriptions or as a member of groups.
 #[derive(Clone, Copy, Debug, Default)]
 struct Hearer {
     got: u32,
     answered: u32,
-    /// Answers that have come to the asker.
+    /// The replies that have reached the requester.
     came: u32,
 }
 
-/// A request, by the number of its publication.
+/// A request and its responders.
 #[derive(Debug)]
 struct Question {
     asker: ClientId,
     hearers: BTreeMap<u64, Hearer>,
-    /// Whether its asker has been told that nobody is left who could answer.
+    /// Whether the requester has been notified that no responder remains.
     is_over: bool,
 }
 
@@ -41,14 +41,14 @@ impl Question {
     }
 }
 
-/// See the module's page. A question may wait for a member of a group for about a minute, also while nothing else happens.
+/// All requests, by publication number. A request may wait about a minute for a group member, even in an idle network.
 #[derive(Debug, Default)]
 pub(crate) struct Questions {
     asked: BTreeMap<usize, Question>,
     numbers: BTreeMap<EventId, usize>,
 }
 
-/// Whether an event is a question, or something that is said about one.
+/// Whether an event is a request, or a reply or control message that belongs to one.
 pub(crate) fn is_of_request(id: EventId) -> bool {
     id.is_request() || is_about_request(id)
 }
@@ -58,7 +58,7 @@ impl Questions {
         self.asked.insert(number, Question { asker, hearers: BTreeMap::new(), is_over: false });
     }
 
-    /// The id of a publication is known, which may be a question.
+    /// Records the id of a publication if it is a request.
     pub(crate) fn name(&mut self, id: EventId, number: usize) {
         if id.is_request() {
             self.numbers.insert(id, number);
@@ -82,7 +82,7 @@ impl Questions {
         question.into_iter().for_each(|hearer| hearer.answered += 1);
     }
 
-    /// An answer has come to a client, or none if there will be no more. The error says what is wrong with that.
+    /// Checks a reply, or the end of the replies if `from` is `None`. The error describes the violation.
     fn answered(&mut self, number: usize, asker: ClientId, from: Option<u64>) -> Result<(), &'static str> {
         let question = self
             .asked
@@ -105,7 +105,8 @@ impl Questions {
         (hearer.came <= hearer.answered).then_some(()).ok_or("received a reply twice")
     }
 
-    /// A publication of a network at rest is over: if it is a question that all have answered, its asker must know.
+    /// Checks a finished request of a converged network. If all responders have replied, the requester must have been
+    /// notified.
     pub(crate) fn judge(&self, number: usize, book: &mut Book) {
         if let Some(question) = self.asked.get(&number)
             && question.is_answered()
@@ -121,13 +122,13 @@ fn read_answer(event: &Event) -> Option<u64> {
 }
 
 impl World {
-    /// Publishes an event that whoever gets it may answer. None while the broker is down.
+    /// Publishes a request. Returns `None` while the client is disconnected.
     pub fn request(&mut self, client: usize, event: &Event) -> Option<Ticket> {
         let token = self.random.random();
         self.publish_for(client, event, Purpose::Request(token))
     }
 
-    /// A client has got an event, which it answers some milliseconds later if it can.
+    /// Records the delivery of a request, and schedules the reply for a few milliseconds later.
     pub(crate) fn hear_question(&mut self, session: ClientId, delivery: &Delivery) {
         let id = delivery.id;
         if !id.is_request() {
@@ -150,7 +151,7 @@ impl World {
         self.answer_question(client, to, event);
     }
 
-    /// An answer has come to who asked, or an empty one if there will be no more. Who has gone meanwhile does not care.
+    /// Checks a reply. An empty one marks the end of the replies. Replies to a closed connection are ignored.
     pub(crate) fn on_answer(&mut self, session: ClientId, to: EventId, answer: Bytes) {
         let Some(&client) = self.sessions.get(&session) else { return };
         let event = Event::from_bytes(answer.clone(), &Limits::default()).ok();

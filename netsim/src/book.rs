@@ -1,49 +1,50 @@
-//! What every oracle notes down: who wanted what from when to when, what came of it, and what is wrong.
+//! The history that every oracle keeps: the lifetime of each subscription, the deliveries and the violations.
 //!
-//! Moments are counted, not timed. Who keeps the book begins a new one ([`Book::tick`]) with each thing that happens, so that
-//! nothing happens at the same one. An event lives from the moment its publication is asked for until its last one, which the
-//! oracle knows.
+//! The history uses a logical clock, whose values are called moments. Its owner calls [`Book::tick`] for every
+//! occurrence, so no two share a moment. An event's lifetime lasts from its publication until its last moment, which
+//! the oracle determines.
 //!
-//! - A subscription answered before that life and not withdrawn before its end **must** get the event, once.
-//! - One that stood for a part of it **may**.
-//! - Any other **must not**.
+//! - A subscription that was confirmed before that lifetime and not withdrawn before its end **must** receive the event
+//!   once.
+//! - A subscription that existed for a part of it **may** receive the event.
+//! - Any other subscription **must not** receive it.
 
 use enroute_filter::{Event, Filter};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// More complaints than this help nobody.
+/// Further violations are not recorded.
 const MOST_COMPLAINTS: usize = 100;
 
-/// What has been judged, in all or for a client.
+/// The delivery counts of one client, or of all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Verdict {
-    /// Events that must come.
+    /// Events that had to be delivered.
     pub expected: u64,
-    /// Of these, those that came.
+    /// Expected events that were delivered.
     pub received: u64,
-    /// Events that might come, and did.
+    /// Events that were delivered although they were not required.
     pub optional: u64,
-    /// Copies too many.
+    /// Extra copies.
     pub duplicates: u64,
-    /// Events that must come, and went down with a link or broker.
+    /// Expected events that were lost with a link or a broker.
     pub lost_with_link: u64,
-    /// Events that must come, and had no path for a while.
+    /// Expected events that had no path for a while.
     pub lost_without_path: u64,
-    /// Events that must come, whose receipts said that not all brokers had been heard.
+    /// Expected events whose receipt said that the subscriptions were not yet synchronised.
     pub lost_incomplete: u64,
-    /// Reliable events that must come and could not be had any more, which the client was told.
+    /// Expected reliable events that were no longer available, and were reported to the client as a gap.
     #[serde(default, skip_serializing_if = "is_none")]
     pub lost_and_told: u64,
-    /// Events that must come and did not, and no fault explains it.
+    /// Expected events whose loss no fault explains.
     pub missed: u64,
-    /// Events that must not come, and did.
+    /// Events that were delivered without a matching subscription.
     pub wrong: u64,
 }
 
 impl Verdict {
-    /// Adds what another one counts.
+    /// Adds the counts of another verdict.
     pub fn add(&mut self, other: &Verdict) {
         self.expected += other.expected;
         self.received += other.received;
@@ -57,12 +58,12 @@ impl Verdict {
         self.wrong += other.wrong;
     }
 
-    /// Everything lost for a reason.
+    /// The number of explained losses.
     pub fn lost(&self) -> u64 {
         self.lost_with_link + self.lost_without_path + self.lost_incomplete + self.lost_and_told
     }
 
-    /// What is wrong, in words, if so many events were to come, each once.
+    /// Describes the difference, unless exactly `expected` events were delivered, each once.
     pub fn differs(&self, expected: u64) -> Option<String> {
         let (came, duplicates) = (self.received + self.optional, self.duplicates);
         let wrong = came != expected || duplicates > 0;
@@ -70,20 +71,20 @@ impl Verdict {
     }
 }
 
-/// A subscription of a client, with its moments.
+/// A client's subscription, with the moments of its lifetime.
 #[derive(Clone, Debug)]
 pub struct Subscription {
     client: usize,
-    /// What the client calls it.
+    /// The client's name for it.
     pub name: Arc<str>,
     filter: Filter,
     placed: u64,
     in_force: Option<u64>,
-    /// When it was answered, in force or not.
+    /// The moment of its confirmation, whether or not it had reached all brokers.
     pub answered: Option<u64>,
-    /// When its withdrawal was asked for.
+    /// The moment at which its withdrawal was requested.
     pub withdrawal_asked: Option<u64>,
-    /// When its withdrawal was answered.
+    /// The moment at which its withdrawal was confirmed.
     pub withdrawn: Option<u64>,
 }
 
@@ -91,108 +92,108 @@ fn is_none(count: &u64) -> bool {
     *count == 0
 }
 
-/// The clients that must get an event, and all that may, those that must among them.
+/// The clients that must or may receive an event.
 #[derive(Clone, Debug, Default)]
 pub struct Audience {
-    /// Those that must.
+    /// The clients that must receive it.
     pub must: BTreeSet<usize>,
-    /// Those that may.
+    /// The clients that may receive it, including those that must.
     pub may: BTreeSet<usize>,
 }
 
-/// How often each client has got an event, over each of its connections.
+/// The number of deliveries of one event, per client and connection.
 #[derive(Clone, Debug, Default)]
 pub struct Copies(BTreeMap<(usize, u64), u64>);
 
 impl Copies {
-    /// A client has got one over a connection.
+    /// Counts one delivery.
     pub fn add(&mut self, client: usize, connection: u64) {
         *self.0.entry((client, connection)).or_default() += 1;
     }
 
-    /// The most that a client has got over one connection: what one has been given says nothing about the next.
+    /// The most deliveries over any one connection of a client. Duplicates across connections are allowed.
     fn most(&self, client: usize) -> u64 {
         self.0.range((client, 0)..=(client, u64::MAX)).map(|(_, &copies)| copies).max().unwrap_or(0)
     }
 }
 
-/// The event of a publication: its number instead of the payload, which keeps an event within the limits that it was in.
+/// Replaces an event's payload with its publication number. Adding the number instead could exceed the event's limits.
 pub fn numbered(event: &Event, number: usize) -> Event {
     let payload = number.to_le_bytes().to_vec();
     event.to_builder().payload(payload).build().unwrap_or_else(|_| event.clone())
 }
 
-/// The number that [`numbered`] has put into an event; `None` if it is none of those.
+/// The number that [`numbered`] has put into an event, if it has one.
 pub fn number_of(event: &Event) -> Option<usize> {
     event.payload().as_ref().try_into().ok().map(usize::from_le_bytes)
 }
 
-/// See the module's page.
+/// The subscriptions, delivery counts and violations of a run.
 #[derive(Debug, Default)]
 pub struct Book {
     moment: u64,
-    /// By the numbers given for their answers. Those withdrawn before the last [`Book::close`] are forgotten.
+    /// The subscriptions by number. Those that were withdrawn before the last [`Book::close`] are removed.
     subscriptions: BTreeMap<u64, Subscription>,
     next_subscription: u64,
-    /// The numbers of each client's.
+    /// The subscription numbers of each client.
     of_client: BTreeMap<usize, BTreeSet<u64>>,
     verdicts: Vec<Verdict>,
-    /// The publications that clients lack, as often as one does.
+    /// The missing publications, once for each client that lacks them.
     missing: Vec<usize>,
     complaints: Vec<String>,
 }
 
 impl Book {
-    /// Something happens: a new moment.
+    /// Advances the logical clock.
     pub fn tick(&mut self) {
         self.moment += 1;
     }
 
-    /// The present moment.
+    /// The current moment.
     pub fn moment(&self) -> u64 {
         self.moment
     }
 
-    /// Something is wrong. Only the first hundred times are noted down.
+    /// Records a violation. Only the first hundred are kept.
     pub fn complain(&mut self, complaint: String) {
         if self.complaints.len() < MOST_COMPLAINTS {
             self.complaints.push(complaint);
         }
     }
 
-    /// What is wrong, in words.
+    /// The descriptions of the violations.
     pub fn complaints(&self) -> &[String] {
         &self.complaints
     }
 
-    /// There is one more client; they are numbered from 0.
+    /// Adds a client. Clients are numbered from 0.
     pub fn add_client(&mut self) {
         self.verdicts.push(Verdict::default());
     }
 
-    /// How many clients there are.
+    /// The number of clients.
     pub fn clients(&self) -> usize {
         self.verdicts.len()
     }
 
-    /// What has been judged of each client.
+    /// The verdict of each client.
     pub fn verdicts(&self) -> &[Verdict] {
         &self.verdicts
     }
 
-    /// The verdict of a client, to be added to.
+    /// The verdict of one client, for updating.
     pub fn verdict_mut(&mut self, client: usize) -> &mut Verdict {
         &mut self.verdicts[client]
     }
 
-    /// All verdicts together.
+    /// The sum of all verdicts.
     pub fn total(&self) -> Verdict {
         let mut total = Verdict::default();
         self.verdicts.iter().for_each(|verdict| total.add(verdict));
         total
     }
 
-    /// A subscription is asked for, in place of one of the same name, and a number given for its answer.
+    /// Records a subscription request, which replaces one of the same name. Returns the number for [`Book::answer`].
     pub fn subscribe(&mut self, client: usize, name: Arc<str>, filter: Filter) -> u64 {
         self.withdraw(client, &name);
         self.withdrawn(client, &name);
@@ -213,7 +214,7 @@ impl Book {
         number
     }
 
-    /// A subscription is answered: it is in force, or some brokers have not heard of it yet.
+    /// Records a subscription's confirmation. `in_force` is false if it has not yet reached all brokers.
     pub fn answer(&mut self, number: u64, in_force: bool) {
         if let Some(subscription) = self.subscriptions.get_mut(&number) {
             subscription.in_force = in_force.then_some(self.moment);
@@ -221,12 +222,12 @@ impl Book {
         }
     }
 
-    /// What a subscription wants, while it is known.
+    /// The filter of a subscription that is still recorded.
     pub fn filter(&self, number: u64) -> Option<&Filter> {
         self.subscriptions.get(&number).map(|subscription| &subscription.filter)
     }
 
-    /// A withdrawal is asked for.
+    /// Records the request to withdraw a subscription.
     pub fn withdraw(&mut self, client: usize, name: &str) {
         let moment = self.moment;
         self.change_standing(client, Some(name), |subscription| {
@@ -234,7 +235,7 @@ impl Book {
         });
     }
 
-    /// A withdrawal is answered.
+    /// Records the confirmation of a withdrawal.
     pub fn withdrawn(&mut self, client: usize, name: &str) {
         let moment = self.moment;
         self.change_standing(client, Some(name), |subscription| {
@@ -242,7 +243,7 @@ impl Book {
         });
     }
 
-    /// A client's connection ends, and its subscriptions with it.
+    /// Records the end of a client's connection, which withdraws its subscriptions.
     pub fn session_ends(&mut self, client: usize) {
         let moment = self.moment;
         self.change_standing(client, None, |subscription| {
@@ -251,7 +252,7 @@ impl Book {
         });
     }
 
-    /// Changes the subscriptions of a client that are not withdrawn, all or those of a name.
+    /// Changes a client's current subscriptions: those with a given name, or all.
     fn change_standing(&mut self, client: usize, name: Option<&str>, change: impl Fn(&mut Subscription)) {
         for number in self.of_client.get(&client).into_iter().flatten() {
             let subscription = self.subscriptions.get_mut(number);
@@ -261,7 +262,7 @@ impl Book {
         }
     }
 
-    /// The subscriptions of a client that match an event, those among them that have been withdrawn since the last
+    /// A client's subscriptions that match an event, including those that were withdrawn since the last
     /// [`Book::close`].
     pub fn matching(&self, client: usize, event: &Event) -> impl Iterator<Item = &Subscription> {
         let numbers = self.of_client.get(&client).into_iter().flatten();
@@ -269,9 +270,9 @@ impl Book {
         subscriptions.filter(move |subscription| subscription.filter.matches(event))
     }
 
-    /// Who must and who may get an event that lives from one moment to another, if its publication is not refused.
+    /// The audience of an accepted event whose lifetime spans the given moments.
     ///
-    /// Linear in the subscriptions that stood since the last [`Book::close`].
+    /// The cost is linear in the subscriptions that existed since the last [`Book::close`].
     pub fn audience(&self, event: &Event, [asked, last]: [u64; 2]) -> Audience {
         let mut audience = Audience::default();
         for subscription in self.subscriptions.values() {
@@ -288,8 +289,8 @@ impl Book {
         audience
     }
 
-    /// Judges what a client has got of a publication, and says whether an event is missing that must come: why, the oracle has
-    /// to say.
+    /// Judges a client's deliveries of a publication. Returns true if a required event is missing, which the oracle
+    /// must then classify.
     pub fn judge(&mut self, client: usize, number: usize, audience: &Audience, copies: &Copies) -> bool {
         let (must, may) = (audience.must.contains(&client), audience.may.contains(&client));
         let copies = copies.most(client);
@@ -315,13 +316,13 @@ impl Book {
         false
     }
 
-    /// The publications that were judged to be missing since the last time, each as often as a client lacks it.
+    /// Takes the publications that were found missing since the last call, once for each client that lacks them.
     pub fn take_missing(&mut self) -> Vec<usize> {
         std::mem::take(&mut self.missing)
     }
 
-    /// The network has settled, and all publications have been judged: forgets what has been withdrawn. A subscription whose
-    /// wait ran out, and which was to follow, has done so by now.
+    /// Removes the withdrawn subscriptions, after the network has converged and all publications are judged.
+    /// Subscriptions that were confirmed only partially count as active from now on.
     pub fn close(&mut self) {
         self.subscriptions.retain(|_, subscription| subscription.withdrawn.is_none());
         for numbers in self.of_client.values_mut() {

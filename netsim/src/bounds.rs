@@ -1,4 +1,4 @@
-//! Brokers that may publish and get only so much, and do not keep to it: what the others let through.
+//! Restricted brokers. They ignore their own publish and subscribe limits, so the other brokers must enforce them.
 
 use crate::world::World;
 use enroute_broker::{Bound, Input};
@@ -6,10 +6,10 @@ use enroute_filter::Event;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// By the places of the brokers.
+/// The restrictions of brokers, by broker index.
 pub type Bounds = BTreeMap<usize, Arc<Bound>>;
 
-/// Whether an event may go from the broker where it is published to another one. At its own broker it is nobody else's affair.
+/// Whether an event may travel from its source broker to another one. Local delivery is never restricted.
 pub(crate) fn may_go(bounds: &Bounds, [from, to]: [usize; 2], event: &Event) -> bool {
     let may_leave = || bounds.get(&from).is_none_or(|bound| bound.may_publish(event));
     let may_enter = || bounds.get(&to).is_none_or(|bound| bound.may_get(event));
@@ -17,7 +17,7 @@ pub(crate) fn may_go(bounds: &Bounds, [from, to]: [usize; 2], event: &Event) -> 
 }
 
 impl World {
-    /// A broker that has just begun hears to what it is to hold the others.
+    /// Gives a starting broker the restrictions of the other brokers.
     pub(crate) fn tell_bounds(&mut self, host: usize) {
         let others = self.settings.bounds.iter().filter(|(bound, _)| **bound != host);
         let told = others.map(|(&other, bound)| (self.hosts[other].id, bound.clone())).collect::<Vec<_>>();

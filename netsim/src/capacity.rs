@@ -1,4 +1,4 @@
-//! What a broker's processor can do: events wait for each other in it.
+//! The CPU model, in which events queue for a broker's processor.
 
 use crate::ScenarioError;
 use crate::world::World;
@@ -6,20 +6,20 @@ use enroute_broker::Time;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What events cost a broker's processor. What is left out is what a broker was measured to need on two threads of a server
-/// (docs/BENCHMARKS.md, forwarding by size and subscribers). Control costs nothing here.
+/// The CPU cost of events. The defaults were measured on two threads of a server (docs/BENCHMARKS.md, forwarding by
+/// size and subscribers). Control messages cost nothing.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Capacity {
-    /// Nanoseconds for each event that comes in.
+    /// Nanoseconds per incoming event.
     pub event_ns: f64,
-    /// Nanoseconds for each of its bytes.
+    /// Nanoseconds per byte of an incoming event.
     pub byte_ns: f64,
-    /// Nanoseconds for each copy that goes out, to a client or a neighbour.
+    /// Nanoseconds per outgoing copy, to a client or a neighbour.
     pub copy_ns: f64,
-    /// How many times longer all of it takes: on a smaller machine, or with more to match.
+    /// A factor for all costs, which models a slower machine or more matching work.
     pub slower: f64,
-    /// The same for brokers by name, in place of `slower`.
+    /// Factors for individual brokers by name, which replace `slower`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub brokers: BTreeMap<String, f64>,
 }
@@ -31,7 +31,7 @@ impl Default for Capacity {
 }
 
 impl Capacity {
-    /// Whether these are durations.
+    /// Checks that all values are in range.
     ///
     /// # Errors
     /// [`ScenarioError::Value`].
@@ -48,25 +48,25 @@ impl Capacity {
     }
 }
 
-/// A broker's processor, in nanoseconds.
+/// The state of a broker's CPU. All times are in nanoseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Processor {
-    /// When it has done all that there is.
+    /// The time at which its queued work is finished.
     free_at: f64,
     pub(crate) busy: f64,
-    /// The longest that an event waited for it.
+    /// The longest time that an event has waited for it.
     pub(crate) longest_wait: f64,
 }
 
 impl World {
-    /// An event of so many bytes has come to a broker.
+    /// Charges the cost of an incoming event.
     pub(crate) fn take_in(&mut self, host: usize, bytes: usize) {
         let Some(capacity) = &self.settings.capacity else { return };
         let cost = capacity.event_ns + capacity.byte_ns * bytes as f64;
         self.work_for(host, cost);
     }
 
-    /// A broker hands out a copy of an event: when that leaves.
+    /// Charges the cost of an outgoing copy, and returns the time at which the copy leaves.
     pub(crate) fn hand_out(&mut self, host: usize) -> Time {
         let Some(capacity) = &self.settings.capacity else { return self.now };
         let cost = capacity.copy_ns;

@@ -1,4 +1,4 @@
-//! Random things in a random order, all from the seed.
+//! Random actions that are derived from the seed.
 
 use crate::traffic::Traffic;
 use crate::world::World;
@@ -7,25 +7,25 @@ use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// How many random things to do, and how often which. The weights are relative; 0 means never.
+/// The number and the mix of random actions. The weights are relative, and 0 disables an action.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Chaos {
-    /// How many things to do.
+    /// The number of actions.
     pub actions: u64,
-    /// At most so long between two of them, in microseconds of virtual time.
+    /// The longest pause between two actions, in microseconds of virtual time.
     pub gap_us: u64,
     /// Publish an event.
     pub publish: u32,
-    /// Place a subscription, or replace one.
+    /// Add or replace a subscription.
     pub subscribe: u32,
     /// Withdraw a subscription.
     pub unsubscribe: u32,
-    /// Make an advertisement, or replace one.
+    /// Add or replace an advertisement.
     pub advertise: u32,
     /// Withdraw an advertisement.
     pub unadvertise: u32,
-    /// Dial over a link that is there already. No fault.
+    /// Dial a link that is already connected. This is not a fault.
     pub dial_again: u32,
     /// Cut a link.
     pub cut: u32,
@@ -56,16 +56,16 @@ impl Default for Chaos {
     }
 }
 
-/// Names that a client uses in chaos: few, so that it replaces and withdraws what stands.
+/// The names that clients use. There are few, so that clients often replace and withdraw existing entries.
 const NAMES: [&str; 4] = ["w", "x", "y", "z"];
 
 impl Chaos {
-    /// A time without faults: links and brokers stay as they are.
+    /// The default mix without link and broker faults.
     pub fn without_faults() -> Chaos {
         Chaos { cut: 0, heal: 0, crash: 0, restart: 0, ..Chaos::default() }
     }
 
-    /// Does it. `round` makes two such times in one run differ.
+    /// Runs the actions. A different `round` gives different actions for the same seed.
     pub fn run(&self, world: &mut World, seed: u64, round: u64) {
         let mut random = seeded(seed.wrapping_add(round.wrapping_mul(0x9e37_79b9_7f4a_7c15)), "chaos");
         let mut traffic = Traffic::over(world.settings.domain, seeded(random.random(), "traffic"));
@@ -134,7 +134,7 @@ impl Chaos {
     }
 }
 
-/// One of these, if there is any.
+/// A random element, if there is one.
 fn any(random: &mut Random, places: Vec<usize>) -> Option<usize> {
     (!places.is_empty()).then(|| places[random.random_range(0..places.len())])
 }

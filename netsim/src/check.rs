@@ -1,4 +1,4 @@
-//! What must be so when the network has settled.
+//! The invariants of routes and tables in a converged network.
 
 use crate::link::Connection;
 use crate::oracle::Crossed;
@@ -7,22 +7,22 @@ use crate::world::World;
 use enroute_broker::{BrokerId, LinkId, LinkStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The scope of a broker where nobody publishes, in its status.
+/// The scope in the status of a broker without publishers.
 pub(crate) const NOBODY: &str = enroute_broker::NO_PUBLISHERS;
 
-/// Paths of which so many are looked through, all if there are no more: of larger networks those from some brokers, evenly drawn.
+/// The most paths to check. In a larger network, only the paths from an evenly spaced sample of brokers are checked.
 const PATHS: usize = 250_000;
 
 impl World {
-    /// Nothing waits, views are complete, and every broker sees the true network: who is reachable, over which cost, and the
-    /// way back is the way there.
+    /// Checks that nothing is pending, that subscriptions are synchronised, and that every broker's routes match the
+    /// true network in reachability and cost and are symmetric.
     pub(crate) fn check_settled(&mut self) {
         self.places = self.places();
         for host in 0..self.hosts.len() {
             let Some(status) = self.hosts[host].core.as_mut().map(|core| core.brief_status()) else { continue };
             self.note_costs(&status.links);
-            // A broker where nobody publishes is told nothing, and its view does not matter.
-            // A leaf without a path to the core cannot know what is wanted beyond, and must say so.
+            // A broker without publishers receives no announcements, so its view does not matter. A leaf without a path
+            // to the core cannot know the remote subscriptions, and must report that.
             let (reaches_core, name) = (self.reaches_core(host), self.hosts[host].name.clone());
             let incomplete = !status.complete && status.scope != NOBODY && reaches_core;
             if status.complete && status.scope != NOBODY && !reaches_core {
@@ -49,7 +49,7 @@ impl World {
         complaints.into_iter().for_each(|complaint| self.complain(complaint));
     }
 
-    /// Links whose round trips are measured cost what a broker makes of these, and that follows a change only slowly.
+    /// Adopts a broker's costs for measured links, because its estimate follows a change of the round trip only slowly.
     fn note_costs(&mut self, links: &[LinkStatus]) {
         let links = if self.settings.link.measured { links } else { &[] };
         for link in links {
@@ -62,7 +62,7 @@ impl World {
         }
     }
 
-    /// What is wrong with the routes of one broker.
+    /// The violations in one broker's routes.
     fn check_routes(&self, graph: &Graph, host: usize) -> Vec<String> {
         let Some(core) = &self.hosts[host].core else { return Vec::new() };
         let (distances, name) = (graph.distances(host), &self.hosts[host].name);
@@ -80,20 +80,20 @@ impl World {
         complaints
     }
 
-    /// The broker that another one sends to on the way to a third, as it has it.
+    /// The next hop from `at` towards `to`, according to the routing table of `at`.
     fn next_hop(&self, at: usize, to: usize) -> Option<usize> {
         let (next, _) = self.hosts[at].core.as_ref()?.route_to(self.hosts[to].id)?;
         self.places.get(&next).copied()
     }
 
     fn places(&self) -> BTreeMap<BrokerId, usize> {
-        // Of two with one identity, one that is up.
+        // If two brokers share an identity, prefer one that is up.
         let (mut down, up): (Vec<_>, Vec<_>) = self.hosts.iter().enumerate().partition(|(_, host)| host.core.is_none());
         down.extend(up);
         down.into_iter().map(|(place, host)| (host.id, place)).collect()
     }
 
-    /// Each event of a calm time crossed exactly the links of the union of the shortest paths to those who want it.
+    /// Checks that each event of a converged period crossed exactly the union of the shortest paths to its subscribers.
     pub(crate) fn check_crossings(&mut self, crossed: &[Crossed]) {
         let graph = self.whole_graph();
         let tree = graph.shared_tree();
@@ -128,8 +128,8 @@ impl World {
         }
     }
 
-    /// The links that an event must take from one broker to another: up from leaf to parent, over the core, down again; not
-    /// higher up than it must.
+    /// The links that an event must take between two brokers: up through the leaves' parents, across the core and down
+    /// again. It turns at the lowest common ancestor.
     fn route(&self, from: usize, to: usize) -> Vec<[usize; 2]> {
         let (up, mut down) = (self.chain(from), self.chain(to));
         let meet = up.iter().position(|broker| down.contains(broker));
@@ -146,7 +146,7 @@ impl World {
         [steps(up), path(self.hosts.len(), top, turn, |at, to| self.next_hop(at, to)), steps(&down)].concat()
     }
 
-    /// So many brokers have gone down because their identity is in use.
+    /// Checks the number of brokers that have stopped because their identity is in use.
     pub(crate) fn expect_in_use(&mut self, brokers: u64) {
         let found = std::mem::take(&mut self.in_use);
         if found != brokers {
@@ -154,7 +154,7 @@ impl World {
         }
     }
 
-    /// No broker holds anything of anybody's interest: how it must be when nobody subscribes.
+    /// Checks that no broker holds any filter, as required when there are no subscriptions.
     pub fn check_empty(&mut self) {
         for host in 0..self.hosts.len() {
             let Some(status) = self.status(host) else { continue };
@@ -180,7 +180,7 @@ impl World {
     }
 }
 
-/// The links from one broker to another as the brokers' tables have it; what was found if they lead nowhere.
+/// The path between two brokers according to their routing tables. It is incomplete if the tables lead nowhere.
 fn path(brokers: usize, from: usize, to: usize, next_hop: impl Fn(usize, usize) -> Option<usize>) -> Vec<[usize; 2]> {
     let mut path = Vec::new();
     let mut at = from;
@@ -192,7 +192,7 @@ fn path(brokers: usize, from: usize, to: usize, next_hop: impl Fn(usize, usize) 
     path
 }
 
-/// For each broker that wanted an event: the cost of the path by which it came, in percent of the least.
+/// The cost of an event's path to each interested broker, in percent of the shortest path.
 fn stretches(graph: &Graph, event: &Crossed) -> Vec<u64> {
     let mut costs = BTreeMap::from([(event.host, 0)]);
     for [from, to] in &event.crossings {
@@ -205,7 +205,7 @@ fn stretches(graph: &Graph, event: &Crossed) -> Vec<u64> {
     event.interested.iter().filter_map(percent).collect()
 }
 
-/// Brokers to which the paths from one do not arrive, cost more than the least, or differ there and back.
+/// Describes the paths from one broker that do not arrive, are not the shortest, or differ from their return path.
 fn asymmetries(
     graph: &Graph,
     from: usize,
@@ -236,7 +236,7 @@ fn asymmetries(
 mod tests {
     use super::*;
 
-    /// What is found of tables that are given as (at, to, next).
+    /// Counts the violations in routing tables that are given as (at, to, next).
     fn found(graph: &Graph, list: &[(usize, usize, usize)]) -> usize {
         let hops: BTreeMap<(usize, usize), usize> = list.iter().map(|&(at, to, next)| ((at, to), next)).collect();
         let of_one = |from: usize| {

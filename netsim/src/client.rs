@@ -1,7 +1,7 @@
-//! Clients: what they ask, and what they are told.
+//! Simulated clients, their requests and the handling of replies.
 //!
-//! A client sits on its broker's machine, so that asking and hearing takes no time. When its broker comes back from a crash
-//! it connects again and places again all that it wants, under the same names.
+//! A client runs on its broker's machine, so requests and replies take no time. After a restart of its broker, it
+//! reconnects and restores its subscriptions under the same names.
 
 use crate::book::Verdict;
 use crate::durable::{About, Taking};
@@ -19,34 +19,34 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A client, through all its connections.
+/// A client, across all its connections.
 pub(crate) struct Client {
     pub(crate) name: Arc<str>,
-    /// The broker it belongs to.
+    /// The index of its broker.
     pub(crate) host: usize,
     pub(crate) session: Option<ClientId>,
     next_request: u64,
-    /// Whether it has published without having advertised, which makes its broker's scope "anything" as long as it is
-    /// connected and does not advertise.
+    /// Whether it has published without an advertisement. That widens its broker's scope to "anything" until it
+    /// disconnects or advertises.
     pub(crate) publishes_anything: bool,
-    /// What it wants to stand, by name.
+    /// The subscriptions to restore after a reconnect, by name.
     pub(crate) subscriptions: BTreeMap<Arc<str>, Filter>,
     pub(crate) advertisements: BTreeMap<Arc<str>, Filter>,
     pub(crate) taking: Taking,
     pub(crate) memberships: Memberships,
     pub(crate) producer: Producer,
-    /// Deliveries that it has not read, and how many there may be, while it reads nothing.
+    /// The unread deliveries and their limit, while the client is stalled.
     unread: Option<(VecDeque<Delivery>, usize)>,
-    /// Counts the times that it has stopped reading.
+    /// The number of stalls so far.
     stalls: u64,
-    /// Deliveries that fell out of its queue.
+    /// The deliveries that its full queue has dropped.
     pub(crate) dropped: u64,
-    /// Whether it is away of its own will.
+    /// Whether a scenario step has disconnected it.
     away: bool,
 }
 
 impl Client {
-    /// A delivery comes; the queue of a client that reads nothing drops the oldest when it is full.
+    /// Receives a delivery. The full queue of a stalled client drops its oldest entry.
     pub(crate) fn read(&mut self, delivery: Delivery) {
         let Some((queue, most)) = &mut self.unread else { return };
         queue.push_back(delivery);
@@ -57,14 +57,14 @@ impl Client {
     }
 }
 
-/// A request that was made.
+/// The handle of a client's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket {
     client: ClientId,
     request: RequestId,
 }
 
-/// What an answer to a request will be about.
+/// The context of a request that awaits its reply.
 #[derive(Clone, Debug)]
 pub(crate) enum Answer {
     Subscription {
@@ -78,20 +78,20 @@ pub(crate) enum Answer {
     Advertisement {
         asked: Time,
     },
-    /// The number, the broker, and whether the client's advertisements allow it.
+    /// `allowed` says whether the event matches the client's advertisements.
     Publication {
         number: usize,
         host: usize,
         allowed: bool,
     },
     Durable(About),
-    /// Where a durable subscription is, and when that was asked if the network was settled.
+    /// A lookup of a durable subscription's home. `calm_at` is the time of the request, if the network had converged.
     Home {
         client: usize,
         name: Arc<str>,
         calm_at: Option<Time>,
     },
-    /// A client is a member of a group.
+    /// A client joins a group.
     Member(Member),
     /// A client claims its producer id.
     Producer {
@@ -102,7 +102,7 @@ pub(crate) enum Answer {
         client: usize,
         placed: Time,
     },
-    /// Something about a group is done, or a question answered.
+    /// A request whose reply needs no check, such as a group acknowledgement.
     Done,
 }
 
@@ -131,32 +131,32 @@ impl World {
         client
     }
 
-    /// How many clients there are.
+    /// The number of clients.
     pub fn client_count(&self) -> usize {
         self.clients.len()
     }
 
-    /// The number of a client.
+    /// The number of the client with this name.
     pub fn client(&self, name: &str) -> Option<usize> {
         self.clients.iter().position(|client| *client.name == *name)
     }
 
-    /// The names of the subscriptions that a client wants to stand.
+    /// The names of a client's subscriptions.
     pub fn subscriptions(&self, client: usize) -> Vec<Arc<str>> {
         self.clients[client].subscriptions.keys().cloned().collect()
     }
 
-    /// The names of the advertisements that a client wants to stand.
+    /// The names of a client's advertisements.
     pub fn advertisements(&self, client: usize) -> Vec<Arc<str>> {
         self.clients[client].advertisements.keys().cloned().collect()
     }
 
-    /// What has been judged of a client's deliveries; see [`World::settle`].
+    /// A client's delivery counts as of the last [`World::settle`].
     pub fn verdict(&self, client: usize) -> Verdict {
         self.oracle.book.verdicts()[client]
     }
 
-    /// All verdicts together.
+    /// The sum of all clients' verdicts.
     pub fn total(&self) -> Verdict {
         self.oracle.book.total()
     }
@@ -187,7 +187,7 @@ impl World {
         self.resume_producer(client);
     }
 
-    /// The clients of a crashed broker are cut off.
+    /// Disconnects the clients of a crashed broker.
     pub(crate) fn disconnect_clients(&mut self, host: usize) {
         for client in 0..self.clients.len() {
             if self.clients[client].host == host {
@@ -195,7 +195,7 @@ impl World {
                 self.clients[client].producer.abandon();
             }
         }
-        // What they asked, nobody answers any more.
+        // Their pending requests will never be answered.
         let sessions = &self.sessions;
         self.open.retain(|ticket, answer| match answer {
             Answer::Publication { host: at, .. } => *at != host,
@@ -217,7 +217,7 @@ impl World {
         if let Some(workload) = &mut self.workload {
             workload.disconnected(client, &self.clients[client]);
         }
-        // What it has published goes out all the same, when the view is complete, and what was to be stored is.
+        // The broker still sends the client's publications once it is synchronised, and completes pending writes.
         let stands = |answer: &Answer| match answer {
             Answer::Publication { .. } => true,
             Answer::Durable(about) => about.is_answered_anyway(),
@@ -240,7 +240,7 @@ impl World {
         Some(session)
     }
 
-    /// A client's connection ends; it stays away until [`World::connect`].
+    /// Disconnects a client until [`World::connect`].
     pub fn disconnect(&mut self, client: usize) {
         self.clients[client].away = true;
         self.disturb();
@@ -249,7 +249,7 @@ impl World {
         }
     }
 
-    /// A client that was away connects again and places again all that it wants.
+    /// Reconnects a disconnected client and restores its subscriptions.
     pub fn connect(&mut self, client: usize) {
         if std::mem::take(&mut self.clients[client].away) {
             self.disturb();
@@ -257,12 +257,12 @@ impl World {
         }
     }
 
-    /// Connects all clients that are away.
+    /// Reconnects all disconnected clients.
     pub fn connect_all(&mut self) {
         (0..self.clients.len()).for_each(|client| self.connect(client));
     }
 
-    /// A client reads nothing for a while: its queue takes so many deliveries, then drops the oldest.
+    /// Makes a client stop reading for a while. Its queue holds `queue` deliveries and then drops the oldest.
     pub fn stall_client(&mut self, client: usize, span: Duration, queue: usize) {
         let stalled = &mut self.clients[client];
         stalled.stalls += 1;
@@ -278,8 +278,8 @@ impl World {
         }
     }
 
-    /// Places a subscription, or replaces that of the name. None while the client's broker is down: it will be placed when
-    /// that is up again.
+    /// Adds or replaces a subscription. Returns `None` while the client is disconnected, and subscribes after the
+    /// reconnect.
     pub fn subscribe(&mut self, client: usize, name: &str, filter: Filter) -> Option<Ticket> {
         self.disturb();
         let name: Arc<str> = name.into();
@@ -310,7 +310,7 @@ impl World {
         }
     }
 
-    /// Makes an advertisement, or replaces that of the name; as [`World::subscribe`] else.
+    /// Adds or replaces an advertisement, in the manner of [`World::subscribe`].
     pub fn advertise(&mut self, client: usize, name: &str, filter: Filter) -> Option<Ticket> {
         self.disturb();
         let name: Arc<str> = name.into();
@@ -327,12 +327,13 @@ impl World {
         self.ask(client, Answer::Advertisement { asked: self.now }, Command::Unadvertise { name })
     }
 
-    /// Publishes an event, whose payload becomes the number of the publication. None while the broker is down.
+    /// Publishes an event, with the publication's number as its payload. Returns `None` while the client is
+    /// disconnected.
     pub fn publish(&mut self, client: usize, event: &Event) -> Option<Ticket> {
         self.publish_as(client, event, Mode::BestEffort)
     }
 
-    /// As [`World::publish`], with a promise.
+    /// Like [`World::publish`], with a delivery guarantee.
     pub fn publish_as(&mut self, client: usize, event: &Event, mode: Mode) -> Option<Ticket> {
         self.publish_for(client, event, Purpose::Event(mode))
     }
@@ -367,7 +368,7 @@ impl World {
         Some(ticket)
     }
 
-    /// A client answers a question.
+    /// Sends a client's reply to a request.
     pub(crate) fn answer_question(&mut self, client: usize, to: EventId, event: Event) {
         let Some(session) = self.clients[client].session else { return };
         let ticket = self.ticket(client, session);
@@ -463,7 +464,7 @@ impl World {
             (&Answer::Replay { client, placed }, Reply::InForce { .. } | Reply::Partial { .. }) => {
                 self.oracle.replays.confirm(client, placed, self.oracle.book.moment());
             }
-            // The log may have it, and then it comes when the broker has started again.
+            // The log may have stored the event, which is then delivered after a restart.
             (&Answer::Publication { host, .. }, Reply::Refused(Refusal::StorageFailed { .. }))
                 if self.hosts[host].disk.has_failed() => {}
             (&Answer::Subscription { number, .. }, Reply::Partial { .. }) => {
@@ -475,7 +476,7 @@ impl World {
                 self.oracle.sharing.answered(member, self.oracle.book.moment());
             }
             (Answer::Member(_), Reply::Partial { .. }) => self.partial += 1,
-            // Who has left meanwhile has nothing to acknowledge.
+            // A member that has left meanwhile has nothing to acknowledge, so a refusal is valid.
             (Answer::Done, Reply::Withdrawn | Reply::Stored | Reply::Published(_) | Reply::Refused(_)) => {}
             (Answer::Home { client, name, calm_at }, reply) => self.on_home(*client, name, *calm_at, reply),
             (Answer::Durable(about), reply) => self.on_durable_reply(client, about, reply),

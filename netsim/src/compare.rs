@@ -1,7 +1,8 @@
-//! The same workload under three schemes: flooding, one shared tree with covering hop by hop, and the brokers' own.
+//! Compares three routing schemes on one workload: flooding, a shared tree with hop-by-hop covering, and Enroute.
 //!
-//! A scenario runs as always; what its clients ask is then done once more by the other schemes, over the same links, with the
-//! same faults, found at the same times. What the network does before it has first settled, they do over the links of then.
+//! The scenario runs normally. Its clients' requests are then replayed under the other schemes, with the same links,
+//! faults and detection times. Requests from before the first convergence use the links as they were at that
+//! convergence.
 
 mod meter;
 mod replay;
@@ -22,64 +23,65 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The schemes side by side.
+/// The results of the three schemes.
 #[derive(Clone, Debug, Serialize)]
 pub struct Comparison {
-    /// Of the scenario.
+    /// The scenario's name.
     pub name: String,
-    /// Everything random came from this.
+    /// The random seed.
     pub seed: u64,
-    /// How many there are.
+    /// The number of brokers.
     pub brokers: usize,
-    /// How many were up when the network had first settled.
+    /// The number of links that were up at the first convergence.
     pub links: usize,
-    /// Events published.
+    /// The number of published events.
     pub events: usize,
-    /// Flooding, the shared tree, and the brokers' own.
+    /// Flooding, the shared tree and Enroute, in that order.
     pub schemes: [Scheme; 3],
-    /// What is wrong with the run of the brokers' own, in words.
+    /// The violations in the Enroute run.
     pub complaints: Vec<String>,
 }
 
-/// What one scheme made of the workload.
+/// The results of one scheme.
 #[derive(Clone, Debug, Serialize)]
 pub struct Scheme {
-    /// Its name.
+    /// The scheme's name.
     pub name: &'static str,
-    /// Events handed to clients.
+    /// The number of deliveries to clients.
     pub deliveries: u64,
-    /// Times that an event came over a link; what went down with one is not among them.
+    /// The number of link crossings, without the copies that were lost with a link.
     pub crossings: u64,
-    /// Their bytes, as frames.
+    /// The frame bytes of those crossings.
     pub event_bytes: u64,
-    /// Of these, bytes on links that led to nobody who wanted the event and got it.
+    /// The event bytes that led to no successful delivery.
     pub useless_bytes: u64,
-    /// Mean over all events and brokers that wanted and got them: the cost of the path taken, by that of the shortest while
-    /// all links were whole.
+    /// The mean cost of an event's path to a receiving broker, divided by that of the shortest path in the intact
+    /// network.
     pub stretch: f64,
-    /// Bytes of control messages, as frames. Of the brokers' own this is all there is, of the tree only what covering tells.
+    /// The frame bytes of control messages. For Enroute these are all messages, and for the tree only those of
+    /// covering.
     pub control_bytes: u64,
-    /// Events on the link that carried most.
+    /// The number of events on the busiest link.
     pub busiest: u64,
-    /// What was lost, for each time that the network settled.
+    /// The losses up to each convergence.
     pub losses: Vec<Loss>,
 }
 
-/// What was lost until a step in which the network settled, since the one before.
+/// The losses between two `settle` steps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Loss {
-    /// The place of the step, from 0.
+    /// The index of the later step, from 0.
     pub step: usize,
-    /// Events that clients had to get: with the brokers' own scheme not before their subscriptions are in force.
+    /// The required deliveries. Under Enroute, a subscription counts only once it is active.
     pub expected: u64,
-    /// Of these, those that they did not get because of a fault.
+    /// The required deliveries that a fault prevented.
     pub lost: u64,
 }
 
-/// Runs a scenario, and its workload under the other schemes.
+/// Runs a scenario, and replays its workload under the other schemes.
 ///
 /// # Errors
-/// What is wrong with the scenario.
+/// If the scenario is invalid.
 pub fn compare(scenario: Scenario, seed: u64) -> Result<Comparison, ScenarioError> {
     let mut run = Run::new(scenario, seed)?;
     run.world_mut().record_workload();
@@ -148,7 +150,7 @@ impl fmt::Display for Comparison {
 }
 
 impl Comparison {
-    /// A line for each time that the network settled and something had been lost.
+    /// Writes a line for each `settle` step with losses.
     fn write_losses(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let columns = self.schemes.each_ref().map(|scheme| &scheme.losses);
         let settled = (0..columns[0].len()).map(|place| columns.map(|losses| losses[place]));
@@ -194,15 +196,15 @@ mod tests {
         let [flooding, tree, own] = &compared.schemes;
         assert_eq!((compared.events, &compared.complaints[..]), (200, &[] as &[String]));
         assert_eq!([flooding.deliveries, tree.deliveries], [own.deliveries; 2], "{compared}");
-        // On a ring of seven, each broker but the one that came first sends to one neighbour, the last two to each other.
+        // On a ring of seven, the source sends two copies and each other broker one. The last two send to each other.
         assert_eq!(flooding.crossings, 200 * 8);
         assert!(own.crossings < tree.crossings && tree.crossings < flooding.crossings, "{compared}");
         assert_eq!((own.useless_bytes, tree.useless_bytes), (0, 0), "{compared}");
         assert!(flooding.useless_bytes > 0 && own.stretch == 1.0 && tree.stretch > 1.0, "{compared}");
     }
 
-    /// The ring b00 to b04: its tree from b00 lacks the link b02-b03. Of what b02 publishes, b01, b00, b04 and b03 get each a
-    /// copy over the tree in this order; the shortest ways are b01, b00 and b03, b04. A fault is found after 100 ms.
+    /// In the ring b00 to b04, the tree from b00 lacks the link b02-b03. An event from b02 visits b01, b00, b04 and b03
+    /// in this order over the tree. The shortest paths are b01, b00 and b03, b04. A fault is detected after 100 ms.
     #[test]
     fn what_is_lost_until_a_fault_is_found_comes_out_as_counted_by_hand() {
         let mut text = "
@@ -230,7 +232,7 @@ mod tests {
         });
         assert_eq!(flooding, [[0, 20], [0, 20], [10, 20], [10, 20], [0, 15], [0, 15]]);
         assert_eq!(tree, [[15, 20], [0, 20], [15, 20], [10, 20], [10, 15], [0, 15]]);
-        // What the transport had not taken yet goes another way, if there is one.
+        // Events that the transport had not yet accepted are rerouted, if there is another path.
         assert!(own[0][0] <= 5 && own[0][1] == 20, "{compared}");
         assert_eq!(own[1..], [[0, 20], [10, 20], [10, 20], [0, 15], [0, 15]]);
     }

@@ -1,38 +1,38 @@
-//! Where the copies of events are: in the core, each (event, destination) is in exactly one place; from a parent down to a leaf
-//! an event goes at most once in the parent's life.
+//! Tracks the location of every copy of an event. In the core, the copy for each destination is in exactly one
+//! location. A parent sends an event to a leaf at most once between two of its restarts.
 
 use enroute_broker::{BrokerId, EventFrame, EventId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Where a copy of an event for a destination is.
+/// The location of an event's copy for one destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// Under way between two brokers.
+    /// It is in flight between two brokers.
     OnLink,
-    /// In a broker that is not its destination.
+    /// It is in a broker that is not its destination.
     At(BrokerId),
-    /// It has arrived.
+    /// It has reached its destination.
     Arrived,
-    /// It went down with a link or a broker.
+    /// It was lost with a link or a broker.
     Lost,
 }
 
-/// Keeps books of all copies.
+/// The locations of all copies.
 #[derive(Debug, Default)]
 pub(crate) struct Custody {
     places: BTreeMap<(EventId, BrokerId), Place>,
-    /// Events that have come up to a broker from a leaf.
+    /// The events that a broker has received from a leaf or a parent.
     come_up: BTreeSet<(EventId, BrokerId)>,
-    /// Events that have gone down from a parent to a leaf.
+    /// The events that a parent has sent to a leaf.
     gone_down: BTreeSet<(EventId, [usize; 2])>,
 }
 
 impl Custody {
-    /// A broker sends a copy on.
+    /// Records that a broker forwards a frame.
     ///
     /// # Errors
-    /// A complaint if the destinations are not sorted, none twice and at least one, or if the broker does not have the
-    /// copy that it sends.
+    /// A violation if the destination list is empty, unsorted or has duplicates, or if the broker does not hold the
+    /// copy.
     pub(crate) fn forwarded(&mut self, from: BrokerId, frame: &EventFrame) -> Result<(), String> {
         let mut result = Ok(());
         if frame.destinations.is_empty() || !frame.destinations.is_sorted_by(|a, b| a < b) {
@@ -54,7 +54,7 @@ impl Custody {
         result
     }
 
-    /// A copy comes to a broker.
+    /// Records the arrival of a frame.
     pub(crate) fn arrived(&mut self, at: BrokerId, frame: &EventFrame) {
         for &destination in &frame.destinations {
             let place = if destination == at { Place::Arrived } else { Place::At(at) };
@@ -62,21 +62,21 @@ impl Custody {
         }
     }
 
-    /// A copy is lost.
+    /// Records the loss of a frame.
     pub(crate) fn lost(&mut self, frame: &EventFrame) {
         for &destination in &frame.destinations {
             self.places.insert((frame.id, destination), Place::Lost);
         }
     }
 
-    /// A copy is given back to the broker that sent it.
+    /// Records that a dead link has returned a frame to its sender.
     pub(crate) fn returned(&mut self, to: BrokerId, frame: &EventFrame) {
         for &destination in &frame.destinations {
             self.places.insert((frame.id, destination), Place::At(to));
         }
     }
 
-    /// All copies in a broker are lost; the events they were of.
+    /// Marks all copies in a crashed broker as lost, and returns their event ids.
     pub(crate) fn crashed(&mut self, (host, broker): (usize, BrokerId)) -> Vec<EventId> {
         self.gone_down.retain(|&(_, [parent, _])| parent != host);
         let mut events = Vec::new();
@@ -89,10 +89,10 @@ impl Custody {
         events
     }
 
-    /// An event goes down from a parent to a leaf.
+    /// Records that a parent sends an event to a leaf.
     ///
     /// # Errors
-    /// A complaint if it has done so before.
+    /// A violation if it has done so before.
     pub(crate) fn goes_down(&mut self, hop: [usize; 2], frame: &EventFrame) -> Result<(), String> {
         if self.gone_down.insert((frame.id, hop)) {
             return Ok(());
@@ -100,12 +100,12 @@ impl Custody {
         Err(format!("event {} was sent twice from broker {} to leaf {}", frame.id, hop[0], hop[1]))
     }
 
-    /// An event has come up or down to a broker.
+    /// Records an arrival over a link between a leaf and its parent.
     pub(crate) fn hop_arrived(&mut self, frame: &EventFrame) {
         self.come_up.extend(frame.destinations.iter().map(|&at| (frame.id, at)));
     }
 
-    /// How many copies are in each broker that is not their destination.
+    /// The number of copies that each broker holds for other destinations.
     pub(crate) fn held(&self) -> BTreeMap<BrokerId, u64> {
         let mut held = BTreeMap::new();
         for place in self.places.values() {

@@ -1,4 +1,4 @@
-//! How long events take from their publishers to clients.
+//! The latency from publication to delivery.
 
 use crate::book::number_of;
 use enroute_broker::{Delivery, EventId, Time};
@@ -6,10 +6,10 @@ use enroute_filter::{Event, Limits};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// How many bits of a duration are told apart: less than one percent is not.
+/// The significant bits that a histogram keeps, which gives an error below 1 %.
 const BITS: u32 = 8;
 
-/// Durations in microseconds, by their first bits.
+/// A histogram of durations in microseconds, with logarithmic buckets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Histogram {
     counts: BTreeMap<u64, u64>,
@@ -19,7 +19,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// One more.
+    /// Adds a duration.
     pub fn add(&mut self, microseconds: u64) {
         let shift = (u64::BITS - microseconds.leading_zeros()).saturating_sub(BITS);
         *self.counts.entry(microseconds >> shift << shift).or_default() += 1;
@@ -28,7 +28,7 @@ impl Histogram {
         self.max = self.max.max(microseconds);
     }
 
-    /// The duration that so many of a thousand do not exceed.
+    /// The quantile at `share` / 1000.
     fn thousandths(&self, share: u64) -> u64 {
         let mut left = (self.count * share).div_ceil(1_000).max(1);
         for (&duration, &count) in &self.counts {
@@ -40,12 +40,12 @@ impl Histogram {
         self.max
     }
 
-    /// How many there are of each duration, to less than a percent.
+    /// The count of each bucket. Buckets are less than 1 % wide.
     pub fn counts(&self) -> &BTreeMap<u64, u64> {
         &self.counts
     }
 
-    /// In short.
+    /// The summary statistics.
     pub fn delays(&self) -> Delays {
         if self.count == 0 {
             return Delays::default();
@@ -61,54 +61,54 @@ impl Histogram {
     }
 }
 
-/// How long deliveries took, from the moment in which the event was published; all 0 if there was none.
+/// The latency from publication to delivery. All fields are 0 if there was no delivery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delays {
-    /// How many were measured.
+    /// The number of measured deliveries.
     pub deliveries: u64,
-    /// Their mean, in microseconds.
+    /// The mean, in microseconds.
     pub mean_us: u64,
-    /// Half of them took no longer.
+    /// The median.
     pub p50_us: u64,
-    /// Nine in ten took no longer.
+    /// The 90th percentile.
     pub p90_us: u64,
-    /// Ninety-nine in a hundred took no longer.
+    /// The 99th percentile.
     pub p99_us: u64,
-    /// The longest.
+    /// The maximum.
     pub max_us: u64,
 }
 
-/// The moments of publications, and what came of them.
+/// Measures delivery latencies from the recorded publication times.
 #[derive(Debug, Default)]
 pub(crate) struct Clock {
-    /// By the number of the publication, as long as it may be under way.
+    /// The time of each publication that may still be in flight, by number.
     published: BTreeMap<usize, Time>,
-    /// The same by the ids of events that have come to somebody.
+    /// The same times by event id, for events that have been delivered.
     known: BTreeMap<EventId, Time>,
     pub(crate) all: Histogram,
-    /// By client, of those that got any.
+    /// The histogram of each client that has received an event.
     pub(crate) clients: BTreeMap<usize, Histogram>,
 }
 
 impl Clock {
-    /// An event with the number of its publication goes to a broker.
+    /// Records the publication time of a numbered event.
     pub(crate) fn published(&mut self, event: &Event, now: Time) {
         if let Some(number) = number_of(event) {
             self.published.insert(number, now);
         }
     }
 
-    /// When a publication was made, if it is not long over.
+    /// The time of a publication since the last convergence.
     pub(crate) fn moment(&self, number: usize) -> Option<Time> {
         self.published.get(&number).copied()
     }
 
-    /// How many publications have not been judged.
+    /// The number of publications that are not yet judged.
     pub(crate) fn under_way(&self) -> usize {
         self.published.len()
     }
 
-    /// A client gets an event at a moment; gives the moment in which it was published.
+    /// Records a delivery, and returns the time of the event's publication.
     pub(crate) fn delivered(&mut self, client: usize, delivery: &Delivery, at: Time) -> Option<Time> {
         let published = match self.known.get(&delivery.id) {
             Some(&published) => published,
@@ -125,7 +125,7 @@ impl Clock {
         Some(published)
     }
 
-    /// Nothing is under way any more.
+    /// Forgets the publication times after the network has converged.
     pub(crate) fn forget(&mut self) {
         self.published.clear();
         self.known.clear();

@@ -1,4 +1,4 @@
-//! Two reports in JSON, and in which numbers they differ.
+//! Compares two JSON reports.
 
 use crate::print::table;
 use serde::Serialize;
@@ -6,27 +6,27 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What differs.
+/// The differences between two reports.
 #[derive(Clone, Debug, Serialize)]
 pub struct Difference {
-    /// All numbers and words that differ, the largest change first.
+    /// The values that differ, with the largest change first.
     pub changes: Vec<Change>,
-    /// How many are the same.
+    /// The number of equal values.
     pub same: usize,
 }
 
-/// Something that differs.
+/// A value that differs.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Change {
-    /// What it is: the names that lead there.
+    /// The path of the value.
     pub what: String,
-    /// In the first report; nothing if it is not there.
+    /// The value in the first report, if it has one.
     pub before: Option<Value>,
-    /// In the second.
+    /// The value in the second report, if it has one.
     pub after: Option<Value>,
 }
 
-/// Lists of numbers over time, of which single ones say nothing.
+/// The time series and histograms, whose individual entries are not worth comparing.
 const OVER_TIME: [&str; 4] = ["seconds", "load", "steps", "delay_counts"];
 
 /// Compares two reports.
@@ -46,7 +46,7 @@ pub fn diff(before: &Value, after: &Value) -> Difference {
     Difference { same: all - changes.len(), changes }
 }
 
-/// Numbers and words by the names that lead to them. Entries of lists go by what they are about, not by their places.
+/// Collects all scalar values by path. List entries are identified by their subject rather than their index.
 fn flatten(value: &Value, name: String, into: &mut BTreeMap<String, Value>) {
     let inner = |more: &str| if name.is_empty() { more.to_owned() } else { format!("{name} {more}") };
     match value {
@@ -75,7 +75,7 @@ impl Change {
         Some([self.before.as_ref()?.as_f64()?, self.after.as_ref()?.as_f64()?])
     }
 
-    /// How large it is by the larger of the two numbers; words come first.
+    /// The size of the change relative to the larger number. Other changes sort first.
     fn size(&self) -> f64 {
         self.numbers().map_or(2.0, |[before, after]| (after - before).abs() / before.abs().max(after.abs()).max(1e-9))
     }
@@ -95,7 +95,7 @@ impl fmt::Display for Difference {
             };
             vec![change.what.clone(), text(&change.before), text(&change.after), share]
         };
-        // What is about the whole run first, then single clients, links and brokers.
+        // List the totals before individual clients, links and brokers.
         let (single, whole): (Vec<&Change>, Vec<&Change>) = self.changes.iter().partition(|change| {
             ["clients ", "links ", "tables ", "incidents ", "failures "]
                 .iter()
@@ -113,7 +113,7 @@ impl fmt::Display for Difference {
     }
 }
 
-/// Changes of single clients, links and brokers that are told.
+/// The most changes of individual clients, links and brokers to print.
 const MOST_LINES: usize = 40;
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ struct Written {
     wall_us: i64,
 }
 
-/// See the module's page.
+/// A simulated disk.
 #[derive(Debug)]
 pub(crate) struct Disk {
     random: Random,

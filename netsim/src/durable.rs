@@ -1,6 +1,6 @@
-//! Durable subscriptions of clients: placed, taken, acknowledged and ended.
+//! The clients' use of durable subscriptions: attaching, acknowledging and deleting.
 //!
-//! A client that connects takes again what it wants to take, and ends what it could not end before.
+//! After a reconnect, a client attaches again and repeats the deletions that it could not complete.
 
 use crate::client::{Answer, Ticket};
 use crate::gathered::Place;
@@ -15,48 +15,48 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Events of a shared durable subscription that a client has in hand at most.
+/// The most unacknowledged events per consumer of a shared durable subscription.
 const AT_ONCE: u16 = 3;
 
-/// What a client has to do with durable subscriptions.
+/// A client's state as a consumer of durable subscriptions.
 #[derive(Debug, Default)]
 pub(crate) struct Taking {
-    /// What it wants to take, by name, and whether it shares that; nothing if it is to end.
+    /// The filter of each subscription, and whether it is shared. `None` marks a pending deletion.
     pub(crate) wishes: BTreeMap<Arc<str>, Option<(Filter, bool)>>,
     /// The ordering keys that it asks for, by subscription name.
     pub(crate) keys: BTreeMap<Arc<str>, Arc<str>>,
-    /// Positions of what has come over the present connection.
+    /// The log positions that were delivered over the current connection.
     came: BTreeMap<Arc<str>, Vec<Position>>,
-    /// What it has over that of shared ones.
+    /// The unacknowledged events of shared subscriptions on the current connection.
     pub(crate) in_hand: InHand,
 }
 
-/// What an answer is about.
+/// A request about a durable subscription that awaits its reply.
 #[derive(Clone, Debug)]
 pub(crate) enum About {
-    /// A durable subscription with this filter is in force.
+    /// An attachment with this filter.
     Force(Place, Filter),
-    /// A new filter is active. The number counts the changes of the filter, including this one.
+    /// A filter change. The number counts the changes of the filter, including this one.
     Changed(Place, Filter, usize),
-    /// A subscription that starts with the oldest event is active. Its broker knew these sources at the request.
+    /// The creation of a subscription that starts with the oldest event. Its broker knew these sources at the request.
     Created { place: Place, filter: Filter, client: usize, sources: BTreeSet<usize> },
-    /// All up to a position is acknowledged.
+    /// A cumulative acknowledgement.
     Acknowledged(Place, Position),
-    /// It has ended.
+    /// A deletion.
     End(Place),
-    /// An event of a shared one is dealt with.
+    /// The acknowledgement of one event of a shared subscription.
     Done(Place, Position),
-    /// An event of a shared one is given back.
+    /// A nack of one event of a shared subscription.
     Refused(Place),
 }
 
 impl About {
-    /// Whether a client is answered that has gone meanwhile.
+    /// Whether the broker replies even after the client has disconnected.
     pub(crate) fn is_answered_anyway(&self) -> bool {
         !matches!(self, About::Force(..) | About::Changed(..) | About::Created { .. })
     }
 
-    /// The subscription in question.
+    /// The subscription that the request is about.
     pub(crate) fn place(&self) -> &Place {
         match self {
             About::Force(place, _)
@@ -69,7 +69,7 @@ impl About {
         }
     }
 
-    /// The broker that was asked.
+    /// The broker that received the request.
     pub(crate) fn host(&self) -> usize {
         self.place().0
     }
@@ -80,8 +80,8 @@ impl World {
         (self.clients[client].host, name.into())
     }
 
-    /// Places a durable subscription, or takes the one of that name, alone or besides others that share it. None while the client is not
-    /// connected.
+    /// Attaches a client to a durable subscription, exclusively or shared, and creates it if needed. Returns `None`
+    /// while the client is disconnected.
     pub fn subscribe_durably(&mut self, client: usize, name: &str, filter: Filter, shares: bool) -> Option<Ticket> {
         self.disturb();
         let place = self.place_of(client, name);
@@ -102,7 +102,7 @@ impl World {
         self.ask_ext(client, answer, CommandExt::Durable { name, command: DurableCommand::Attach(attachment) })
     }
 
-    /// Acknowledges what a durable subscription has brought over the present connection, but for the last few.
+    /// Acknowledges the events that were delivered over the current connection, except for the last `but` of them.
     pub fn acknowledge(&mut self, client: usize, name: &str, but: usize) -> Option<Ticket> {
         let came = self.clients[client].taking.came.get(name)?;
         let upto = *came.get(came.len().checked_sub(1 + but)?)?;
@@ -114,7 +114,7 @@ impl World {
         self.ask(client, Answer::Durable(About::Acknowledged(place, upto)), command)
     }
 
-    /// Ends a durable subscription, whoever takes it. None while the client is not connected.
+    /// Deletes a durable subscription, even if it has consumers. Returns `None` while the client is disconnected.
     pub fn forget(&mut self, client: usize, name: &str) -> Option<Ticket> {
         self.disturb();
         let place = self.place_of(client, name);
@@ -130,21 +130,21 @@ impl World {
         self.ask(client, Answer::Durable(About::End(place.clone())), Command::Forget { name: place.1 })
     }
 
-    /// Ends all durable subscriptions.
+    /// Deletes all durable subscriptions.
     pub fn forget_all(&mut self) {
         let standing = self.oracle.gathered.standing();
         let standing: Vec<(usize, Arc<str>)> = standing.map(|((_, name), client, _)| (client, name.clone())).collect();
         standing.into_iter().for_each(|(client, name)| _ = self.forget(client, &name));
     }
 
-    /// Asks which other broker has a durable subscription.
+    /// Looks up the home of a durable subscription among the other brokers.
     pub fn find_durable(&mut self, client: usize, name: &str) -> Option<Ticket> {
         let name: Arc<str> = name.into();
         let answer = Answer::Home { client, name: name.clone(), calm_at: self.calm.then_some(self.now) };
         self.ask(client, answer, Command::FindDurable { name })
     }
 
-    /// If it was asked in a settled network, that must be true.
+    /// Checks the result of a lookup. It must be correct if the network had converged.
     pub(crate) fn on_home(&mut self, client: usize, name: &Arc<str>, calm_at: Option<Time>, reply: &Reply) {
         let host = self.clients[client].host;
         let places = self.oracle.gathered.standing().filter(|((_, known), ..)| known == name);
@@ -159,9 +159,9 @@ impl World {
             _ => vec!["an unexpected reply"],
         };
         let said: BTreeSet<&str> = said.into_iter().collect();
-        // Where there is none, clients that ask at the same time are sent to one broker, to place it there.
+        // If the subscription does not exist, concurrent lookups all name one broker at which to create it.
         let is_first = others.is_empty() && said.len() == 1;
-        // On slow links the last answers are not waited for.
+        // On slow links, the lookup times out before the last replies arrive.
         let is_late = calm_at.is_some_and(|at| self.now.since(at) >= Duration::from_secs(2));
         let is_part = is_late && !said.is_empty() && said.is_subset(&others);
         if calm_at.is_some() && self.calm && !is_first && !is_part && said != others {
@@ -171,7 +171,7 @@ impl World {
         }
     }
 
-    /// A client has connected: it goes on with its durable subscriptions.
+    /// Resumes the durable subscriptions of a client that has connected.
     pub(crate) fn take_again(&mut self, client: usize) {
         for (name, filter) in self.clients[client].taking.wishes.clone() {
             match filter {
@@ -181,21 +181,21 @@ impl World {
         }
     }
 
-    /// A client's connection has ended.
+    /// Detaches a client whose connection has ended.
     pub(crate) fn stop_taking(&mut self, client: usize, session: ClientId) {
         self.clients[client].taking.came.clear();
         self.clients[client].taking.in_hand.clear();
         self.oracle.gathered.session_ends(session.0);
     }
 
-    /// A durable subscription brings a client an event.
+    /// Handles a delivery from a durable subscription.
     pub(crate) fn on_durable_delivery(&mut self, session: ClientId, (at, tries): (Position, u8), delivery: &Delivery) {
         let Some(&client) = self.sessions.get(&session) else {
             return self.complain(format!("a durable event was delivered to the closed connection {session:?}"));
         };
         for name in delivery.subscriptions.iter() {
             let place = self.place_of(client, name);
-            // Nobody can take it over any more, though some may have asked for that.
+            // With a failed disk, a requested takeover cannot complete, so the previous consumer still receives events.
             if self.hosts[place.0].disk.has_failed() && !self.oracle.gathered.is_taken_by(&place, session.0) {
                 continue;
             }
@@ -209,7 +209,7 @@ impl World {
         }
     }
 
-    /// Somebody else takes a durable subscription, or has ended it.
+    /// Checks that a detached consumer was really replaced, or that its subscription was deleted.
     pub(crate) fn on_taken_over(&mut self, session: ClientId, name: &Arc<str>) {
         let place = self.sessions.get(&session).map(|&client| self.place_of(client, name));
         if place.is_none_or(|place| self.oracle.gathered.is_taken_by(&place, session.0)) {

@@ -1,5 +1,5 @@
-//! Echoes: in the moment in which a subscription is answered, some client publishes what it wants. From then on nothing of that
-//! may be missed, and whoever promised too early is found out only so soon after.
+//! Probes for subscriptions. As soon as a subscription is confirmed, a random client publishes a matching event, which
+//! must be delivered. Only such an immediate publication exposes a premature confirmation.
 
 use crate::traffic::Traffic;
 use crate::world::World;
@@ -7,20 +7,20 @@ use crate::{Random, seeded};
 use enroute_filter::Filter;
 use rand::RngExt;
 
-/// Events drawn for a filter before it is taken to match none.
+/// The most random events to try before assuming that a filter matches none.
 const DRAWS: usize = 100;
 
-/// What is published when subscriptions are answered.
+/// The state for publishing probes.
 #[derive(Debug)]
 pub(crate) struct Echoes {
     random: Random,
     traffic: Traffic,
-    /// Filters of subscriptions that have just been answered.
+    /// The filters of the subscriptions that have just been confirmed.
     answered: Vec<Filter>,
 }
 
 impl World {
-    /// From now on some client publishes, whenever a subscription has been answered, an event that it wants.
+    /// From now on, a random client publishes a matching event whenever a subscription is confirmed.
     pub fn publish_on_answers(&mut self) {
         let seed = self.settings.seed;
         let traffic = Traffic::over(self.settings.domain, seeded(seed, "events of echoes"));
@@ -28,14 +28,14 @@ impl World {
         self.echoes = Some(Echoes { random, traffic, answered: Vec::new() });
     }
 
-    /// A subscription is in force.
+    /// Queues a probe for a subscription that has become active.
     pub(crate) fn note_answer(&mut self, number: u64) {
         if let Some(echoes) = &mut self.echoes {
             echoes.answered.extend(self.oracle.book.filter(number).cloned());
         }
     }
 
-    /// A broker has said all it had to say for now: those that were answered are tried.
+    /// Publishes the queued probes, after a broker's outputs have been handled.
     pub(crate) fn publish_echoes(&mut self) {
         while let Some(echoes) = &mut self.echoes
             && let Some(filter) = echoes.answered.pop()

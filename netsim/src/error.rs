@@ -1,30 +1,30 @@
-//! What can be wrong with a scenario, in words for whoever wrote it.
+//! Errors in a scenario, worded for its author.
 
 use std::path::PathBuf;
 
-/// What is wrong with a scenario.
+/// An error in a scenario.
 #[derive(Debug, thiserror::Error)]
 pub enum ScenarioError {
     /// The file cannot be read.
     #[error("{0}")]
     Read(std::io::Error),
-    /// The file is no scenario.
+    /// The file is not a valid scenario.
     #[error("{0}")]
     Syntax(#[from] toml::de::Error),
-    /// No brokers, or too many.
+    /// There are no brokers, or too many.
     #[error("the number of brokers must be between 1 and {limit}, but is {brokers}")]
     Brokers {
-        /// How many were asked for.
+        /// The requested number.
         brokers: usize,
-        /// How many there may be.
+        /// The maximum.
         limit: usize,
     },
-    /// Numbers that do not fit.
+    /// The number of names differs from the number of brokers.
     #[error("the topology lists {names} names for {brokers} brokers")]
     Names {
-        /// How many names.
+        /// The number of names.
         names: usize,
-        /// How many brokers.
+        /// The number of brokers.
         brokers: usize,
     },
     /// A name occurs twice.
@@ -33,61 +33,61 @@ pub enum ScenarioError {
         /// The name.
         name: String,
     },
-    /// No broker is called so.
+    /// No broker has this name.
     #[error("there is no broker '{name}'")]
     UnknownBroker {
         /// The name.
         name: String,
     },
-    /// No client is called so.
+    /// No client has this name.
     #[error("there is no client '{name}'")]
     UnknownClient {
         /// The name.
         name: String,
     },
-    /// Nobody can publish.
+    /// A step publishes, but the scenario has no clients.
     #[error("there is no client to publish")]
     NoClients,
-    /// No link joins the two.
+    /// There is no link between two brokers.
     #[error("there is no link between '{from}' and '{to}'")]
     UnknownLink {
         /// One end.
         from: String,
-        /// The other.
+        /// The other end.
         to: String,
     },
-    /// A link to itself; `links.self_dials` makes brokers dial themselves.
+    /// A link connects a broker to itself. Use `links.self_dials` to make brokers dial themselves.
     #[error("a link cannot connect '{name}' to itself")]
     LinkToItself {
         /// The broker.
         name: String,
     },
-    /// A link has two descriptions that differ.
+    /// A link has two conflicting definitions.
     #[error("the link between '{from}' and '{to}' is defined twice with different properties")]
     LinkTwice {
         /// One end.
         from: String,
-        /// The other.
+        /// The other end.
         to: String,
     },
-    /// A value that cannot be.
+    /// A value is invalid.
     #[error("{what}")]
     Value {
-        /// Which, and what would do.
+        /// The value, and the valid alternatives.
         what: String,
     },
-    /// Something is wrong, and the file says where.
+    /// Another error, with its line in the file.
     #[error("line {line}: {error}")]
     At {
         /// The line, from 1.
         line: usize,
-        /// What is wrong.
+        /// The error.
         error: Box<ScenarioError>,
     },
-    /// A filter is wrong.
+    /// A filter is invalid.
     #[error("{0}")]
     Filter(String),
-    /// An event is wrong.
+    /// An event is invalid.
     #[error("{0}")]
     Event(String),
     /// A file of events cannot be read.
@@ -95,9 +95,9 @@ pub enum ScenarioError {
     Events {
         /// The file.
         path: PathBuf,
-        /// The line; 0 if it cannot be opened.
+        /// The line, or 0 if the file cannot be opened.
         line: usize,
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }

@@ -1,4 +1,4 @@
-//! Explores: runs random schedules, one for each seed, and cuts those down that fail.
+//! Runs one random fault schedule per seed, and shrinks those that fail.
 
 mod ask;
 mod gather;
@@ -24,15 +24,15 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, Once};
 
-/// Far more than any schedule needs for each broker: messages that beget each other without end are found out.
+/// The limit on simulation events per broker. It is far above any schedule's need, so it only catches message loops.
 const MOST_HAPPENINGS: u64 = 50_000;
 
 thread_local! {
-    /// Whether a panic on this thread will be told as what is wrong with a schedule, so that nobody else need be.
+    /// Whether a panic on this thread is reported as a schedule's failure, which makes printing it unnecessary.
     static TOLD: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Lets panics that are told otherwise pass in silence.
+/// Installs a panic hook that does not print the panics which are reported as failures.
 fn silence_told_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -45,37 +45,37 @@ fn silence_told_panics() {
     });
 }
 
-/// What to explore.
+/// The parameters of an exploration.
 #[derive(Clone, Debug)]
 pub struct Explore {
-    /// How many seeds.
+    /// The number of seeds.
     pub seeds: u64,
-    /// The first of them; the others follow.
+    /// The first of the consecutive seeds.
     pub first_seed: u64,
-    /// Brokers of each network, leaves among them.
+    /// The number of brokers in each network, including leaves.
     pub brokers: usize,
-    /// Stop after so many seeds that fail.
+    /// Stop after this many failing seeds.
     pub failures: usize,
-    /// Runs that shrinking one schedule may take.
+    /// The most runs to spend on shrinking one schedule.
     pub shrink_runs: usize,
 }
 
-/// What came of it.
+/// The results of an exploration.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Explored {
-    /// Brokers of each network.
+    /// The number of brokers in each network.
     pub brokers: usize,
     /// The first seed.
     pub first_seed: u64,
-    /// Seeds that were run.
+    /// The number of seeds that were run.
     pub seeds: u64,
-    /// Publications of all runs.
+    /// The number of publications in all runs.
     pub publications: u64,
-    /// What came and what did not, in all runs.
+    /// The delivery counts of all runs.
     pub total: Verdict,
-    /// Virtual time of all runs, in microseconds.
+    /// The virtual time of all runs, in microseconds.
     pub virtual_time_us: u64,
-    /// Seeds that failed, in order.
+    /// The failing seeds, in order.
     pub failures: Vec<Failed>,
 }
 
@@ -84,18 +84,18 @@ pub struct Explored {
 pub struct Failed {
     /// Its seed.
     pub seed: u64,
-    /// What was wrong first.
+    /// The first violation.
     pub complaint: String,
-    /// How many steps it had.
+    /// The number of steps before shrinking.
     pub steps: usize,
-    /// The shortest that was found with such a complaint.
+    /// The smallest scenario that was found with the same kind of violation.
     #[serde(skip)]
     pub shrunk: Scenario,
-    /// What is wrong first with that.
+    /// The first such violation in the shrunk scenario.
     pub shrunk_complaint: String,
 }
 
-/// What one run came to.
+/// The result of one run.
 struct Outcome {
     seed: u64,
     publications: u64,
@@ -105,11 +105,11 @@ struct Outcome {
 }
 
 impl Explore {
-    /// Runs all seeds, on as many threads as the machine has, and says after each how many have been run and how many
-    /// failed. The same seeds give the same result on any number of threads.
+    /// Runs all seeds on all CPU cores. After each seed, it calls `progress` with the numbers of finished and failed
+    /// seeds. The result does not depend on the number of cores.
     ///
     /// # Errors
-    /// If there cannot be so many brokers.
+    /// If the number of brokers is invalid.
     pub fn run(&self, progress: impl Fn(u64, usize) + Sync) -> Result<Explored, ScenarioError> {
         schedule(self.first_seed, self.brokers)?;
         silence_told_panics();
@@ -128,13 +128,13 @@ impl Explore {
         Ok(explored)
     }
 
-    /// In the order of the seeds.
+    /// Runs the seeds, and returns their outcomes in order.
     fn outcomes(&self, progress: impl Fn(u64, usize) + Sync) -> Vec<Outcome> {
         let next = AtomicU64::new(0);
         let (done, failed) = (AtomicU64::new(0), AtomicUsize::new(0));
         let outcomes = Mutex::new(Vec::new());
         let work = || {
-            // Seeds are begun in order, so that with one that failed all before it are known.
+            // Seeds start in order, so all seeds before a failing one are complete at the end.
             while failed.load(Ordering::Relaxed) < self.failures {
                 let number = next.fetch_add(1, Ordering::Relaxed);
                 if number >= self.seeds {
@@ -177,7 +177,7 @@ impl Explored {
     }
 }
 
-/// Runs a scenario, and takes a panic for what it is: something wrong.
+/// Runs a scenario, and converts a panic to a violation.
 fn run(scenario: &Scenario) -> Result<Report, String> {
     let run = || {
         let mut run = Run::new(scenario.clone(), scenario.seed)?;
@@ -225,7 +225,7 @@ fn explore(seed: u64, brokers: usize) -> Outcome {
     }
 }
 
-/// What a complaint is about: its first words, without numbers, names and times.
+/// The kind of a violation: its first words, without numbers, names and times.
 fn kind(complaint: &str) -> String {
     let text = match complaint.strip_prefix("at ").and_then(|rest| rest.split_once(" us: ")) {
         Some((_, text)) => text,

@@ -1,4 +1,4 @@
-//! A report as CSV files, one for each kind of line, for pandas and spreadsheets.
+//! Writes a report as CSV files, one per table, for pandas and spreadsheets.
 
 use crate::delays::Delays;
 use crate::report::{ClientLine, LinkLine, Report};
@@ -6,10 +6,10 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-/// Writes the files of a report into a folder, which is made if need be; those of an earlier report are replaced.
+/// Writes a report's files into a directory. It creates the directory if needed, and replaces earlier files.
 ///
 /// # Errors
-/// If one cannot be written.
+/// If a file cannot be written.
 pub fn write(report: &Report, folder: &Path) -> io::Result<()> {
     std::fs::create_dir_all(folder)?;
     let table = |name: &str| Table::new(&folder.join(name));
@@ -21,7 +21,7 @@ pub fn write(report: &Report, folder: &Path) -> io::Result<()> {
     times(report, folder)
 }
 
-/// Rows of a file, whose first one names the columns.
+/// A CSV file whose first row names the columns.
 struct Table(csv::Writer<File>);
 
 impl Table {
@@ -152,7 +152,7 @@ fn links(report: &Report, mut table: Table) -> io::Result<()> {
     table.end()
 }
 
-/// A row for each link, direction and span of time in which it carried anything.
+/// Writes a row for each link, direction and interval with traffic.
 fn load(report: &Report, mut table: Table) -> io::Result<()> {
     table.row([&"time_us", &"from", &"to", &"bytes", &"bytes_a_second"])?;
     let span = report.load_span_us.max(1);
@@ -194,7 +194,7 @@ fn brokers(report: &Report, mut table: Table) -> io::Result<()> {
     table.end()
 }
 
-/// What happened when.
+/// Writes the steps, faults, convergence times and latencies.
 fn times(report: &Report, folder: &Path) -> io::Result<()> {
     let mut table = Table::new(&folder.join("steps.csv"))?;
     table.row([&"step", &"time_us", &"what"])?;

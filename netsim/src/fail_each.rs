@@ -1,4 +1,4 @@
-//! A scenario once for each of its links, or brokers, with that one failing: which ones the network can do without.
+//! Runs a scenario once for each link or broker with that one failing, to find the critical ones.
 
 use crate::ScenarioError;
 use crate::delays::Delays;
@@ -13,45 +13,45 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// What came of it.
+/// The results of all runs.
 #[derive(Clone, Debug, Serialize)]
 pub struct Failures {
-    /// Of the scenario.
+    /// The scenario's name.
     pub name: String,
-    /// Everything random came from this.
+    /// The random seed.
     pub seed: u64,
-    /// The run in which nothing failed.
+    /// The run without a failure.
     pub whole: Report,
-    /// The others, the worst first.
+    /// The runs with a failure, worst first.
     pub failures: Vec<Failure>,
 }
 
-/// A run in which one thing failed.
+/// A run with one failure.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Failure {
-    /// What failed: a link's two ends, or a broker.
+    /// The two ends of the failed link, or the failed broker.
     pub what: Vec<String>,
-    /// Brokers that no path joins to most of the others without it.
+    /// The brokers that lose their path to the majority.
     pub cut_off: Vec<String>,
-    /// Events that clients had to get.
+    /// The required deliveries.
     pub expected: u64,
-    /// Of these, those that they did not.
+    /// The required deliveries that were lost.
     pub lost: u64,
-    /// For how long after the failure events were published that some client did not get, in microseconds.
+    /// The time after the failure during which published events missed a subscriber, in microseconds.
     pub outage_us: u64,
-    /// How long deliveries took.
+    /// The delivery latency.
     pub delays: Delays,
-    /// Bytes of events on the link that carried most.
+    /// The event bytes on the busiest link.
     pub busiest_bytes: u64,
-    /// What was wrong, in words.
+    /// The violations.
     pub complaints: Vec<String>,
 }
 
-/// Runs a scenario without a failure, and once for each link or broker of the core with that failing while events are published:
-/// in the first step that publishes after the network has first settled.
+/// Runs a scenario without a failure, and once for each link or core broker. The failure happens during the first
+/// publishing step after the first `settle`.
 ///
 /// # Errors
-/// What is wrong with the scenario, or if nothing is published in it.
+/// If the scenario is invalid or publishes nothing.
 pub fn fail_each(
     mut scenario: Scenario,
     seed: u64,
@@ -59,7 +59,7 @@ pub fn fail_each(
     progress: impl Fn(usize, usize) + Sync,
 ) -> Result<Failures, ScenarioError> {
     Run::new(scenario.clone(), seed)?;
-    // What was right to expect of a whole network is not now.
+    // The expected counts hold only for the intact network.
     scenario.steps.retain(|step| !matches!(step, Step::Expect { .. }));
     let settled = scenario.steps.iter().position(|step| matches!(step, Step::Settle { .. })).unwrap_or(0);
     let publishes = |step: &Step| matches!(step, Step::Publish { .. } | Step::Traffic(_) | Step::Replay { .. });
@@ -103,7 +103,7 @@ pub fn fail_each(
     let kept = |number: usize| {
         run(number).map(|(what, report)| {
             let failure = Failure::of(what, cases[number].1.iter().map(|&host| names[host].clone()).collect(), &report);
-            // All others would take the memory of as many networks.
+            // Keep only the first report, because each one is about as large as its network.
             (failure, (number == 0).then_some(report))
         })
     };
@@ -111,14 +111,14 @@ pub fn fail_each(
     let whole = results.next().transpose()?.and_then(|(_, report)| report).unwrap_or_default();
     let mut failures = results.map(|result| Ok(result?.0)).collect::<Result<Vec<Failure>, ScenarioError>>()?;
     for failure in failures.iter_mut().filter(|failure| failure.lost <= whole.total.lost()) {
-        // What some clients never get was so before.
+        // These losses also occur without the failure.
         failure.outage_us = 0;
     }
     failures.sort_by_key(|it| Reverse((it.complaints.len(), it.lost, it.outage_us, it.delays.p99_us)));
     Ok(Failures { name: scenario.name, seed, whole, failures })
 }
 
-/// A quarter of the time that a step publishes for, as far as it says.
+/// A quarter of a publishing step's duration, or 0 if that is unknown.
 fn quarter_ms(step: &Step) -> u64 {
     match step {
         Step::Publish { count, gap_us, .. } => count.saturating_mul(*gap_us) / 4_000,
@@ -128,7 +128,7 @@ fn quarter_ms(step: &Step) -> u64 {
     }
 }
 
-/// For each broker the first one of its part, which links join.
+/// The connected component of each broker, as its lowest index.
 fn parts<'a>(brokers: usize, links: impl Iterator<Item = &'a [usize; 2]>) -> Vec<usize> {
     let mut neighbours = vec![Vec::new(); brokers];
     for &[a, b] in links {
@@ -148,7 +148,8 @@ fn parts<'a>(brokers: usize, links: impl Iterator<Item = &'a [usize; 2]>) -> Vec
     first
 }
 
-/// The brokers that no path joins any more to most of those that they had one to. A network may have been in parts before.
+/// The brokers that are separated from the majority of their former component. The network may have been partitioned
+/// before.
 fn cut_off(before: &[usize], after: &[usize]) -> Vec<usize> {
     let mut sizes: BTreeMap<(usize, usize), usize> = BTreeMap::new();
     before.iter().zip(after).for_each(|(before, after)| *sizes.entry((*before, *after)).or_default() += 1);
@@ -176,7 +177,7 @@ impl Failure {
         }
     }
 
-    /// What failed, in a word.
+    /// The name of the failed link or broker.
     pub(crate) fn name(&self) -> String {
         self.what.join(" - ")
     }
@@ -196,7 +197,7 @@ impl Failure {
 }
 
 impl Failures {
-    /// Whether the brokers did nothing wrong in any run.
+    /// Whether no run had a violation.
     pub fn is_good(&self) -> bool {
         self.whole.is_good() && self.failures.iter().all(|failure| failure.complaints.is_empty())
     }

@@ -1,4 +1,4 @@
-//! Dials, breaks, crashes and restarts.
+//! The lifecycle of brokers and connections: starts, dials, cuts and crashes.
 
 use crate::asking::is_of_request;
 use crate::link::{Connection, End, Standing};
@@ -10,14 +10,14 @@ use rand::Rng;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Real incarnations are at least the Unix time in milliseconds; this stands for the day the world begins.
+/// The Unix time in milliseconds at which the simulation starts. Real incarnations are at least the current Unix time.
 const FIRST_DAY: u64 = 1_700_000_000_000;
 
-/// Milliseconds that clocks may differ by.
+/// The largest accepted difference between clocks, in milliseconds.
 const CLOCKS_DIFFER: u64 = 24 * 60 * 60 * 1_000;
 
 impl World {
-    /// Starts all brokers that are down, but for clones.
+    /// Starts all brokers that are down, except for clones.
     pub fn start_all(&mut self) {
         for host in 0..self.hosts.len() {
             if !self.settings.clones.contains_key(&host) {
@@ -26,7 +26,7 @@ impl World {
         }
     }
 
-    /// Starts a broker that is down: it dials its neighbours and is dialled, its clients come and place all again.
+    /// Starts a broker that is down. It connects to its neighbours, and its clients reconnect and subscribe again.
     pub fn start(&mut self, host: usize) {
         if self.hosts[host].core.is_some() {
             return;
@@ -42,7 +42,7 @@ impl World {
         self.connect_clients_soon(host);
     }
 
-    /// Makes a broker out of what its machine has stored.
+    /// Creates a broker from its machine's stored state.
     pub(crate) fn create(&mut self, host: usize) {
         self.trace(host, &"starts");
         let milliseconds = FIRST_DAY.saturating_add_signed(self.hosts[host].disk.wall_us(self.now) / 1_000);
@@ -121,7 +121,7 @@ impl World {
         }
     }
 
-    /// The outcome of a dial at the start is known.
+    /// Records that one of a broker's initial dials has succeeded or failed.
     pub(crate) fn tried(&mut self, host: usize, edge: usize) {
         if self.hosts[host].untried.remove(&edge) && self.hosts[host].untried.is_empty() {
             self.give(host, Input::PeersTried);
@@ -134,7 +134,8 @@ impl World {
         if self.hosts[host].life != life || self.hosts[host].core.is_none() {
             return;
         }
-        // One that hears of the other's dial only after its own makes a double dial; one that has a link does not dial.
+        // A broker with a link does not dial. If it learns of the other end's dial only after its own, both connections
+        // open.
         let mut of_edge = self.connections.values().filter(|connection| connection.edge == edge);
         if of_edge.any(|connection| match connection.ends[side].standing {
             Standing::Up => true,
@@ -150,8 +151,8 @@ impl World {
         self.open(edge, side);
     }
 
-    /// A broker dials a neighbour that it may have a link to already, as one does that has not been told: no fault, and
-    /// nothing may be lost by it.
+    /// Opens a second connection over a link, as a broker does that has not noticed the first. This is not a fault, so
+    /// it must lose nothing.
     pub fn dial_again(&mut self, link: usize, side: usize) {
         // A leaf's uplink never dials it.
         let side = if self.edges[link].uplink { 0 } else { side };
@@ -161,18 +162,18 @@ impl World {
         }
     }
 
-    /// As [`World::dial_again`], by the broker that dials.
+    /// Like [`World::dial_again`], with the index of the dialling broker.
     pub(crate) fn dial_again_from(&mut self, link: usize, from: usize) {
         self.dial_again(link, usize::from(self.edges[link].hosts[0] != from));
     }
 
-    /// A new connection, whose ends come up in their own time.
+    /// Opens a connection, whose ends come up at different times.
     pub(crate) fn open(&mut self, edge: usize, side: usize) {
         let host = self.edges[edge].hosts[side];
         self.hosts[host].dials += 1;
         let dial = self.hosts[host].dials;
         let delay = self.edges[edge].delay;
-        // The one that is dialled has the link when it has answered, the one that dials when the answer has come.
+        // The listener's end is up when it has replied, and the dialler's when that reply arrives.
         let answered = self.after([delay, 2 * delay]);
         let comes = answered + Duration::from_micros(delay);
         let ends = [0, 1].map(|end| End::new(if end == side { comes } else { answered }));
@@ -205,7 +206,7 @@ impl World {
         self.on_probe(number, side);
     }
 
-    /// Who is at the other end of a connection, as a side's driver tells its broker.
+    /// The neighbour at the other end of a connection, as the driver describes it to its broker.
     pub(crate) fn neighbour(&self, connection: &Connection, side: usize) -> Neighbour {
         let &Connection { edge, dialler, dial, told, .. } = connection;
         let hosts = self.edges[edge].hosts;
@@ -227,7 +228,7 @@ impl World {
         }
     }
 
-    /// The broker at a side closes its end.
+    /// Closes one end of a connection at its broker's request.
     pub(crate) fn close_end(&mut self, number: u64, side: usize, again: bool) {
         self.links_change();
         let Some(connection) = self.connections.get_mut(&number) else { return };
@@ -273,7 +274,7 @@ impl World {
         self.count_links();
     }
 
-    /// The broker at a side dials again, if that is its part.
+    /// Schedules a new dial, if this side of the link dials.
     fn redial(&mut self, edge: usize, side: usize) {
         let host = self.edges[edge].hosts[side];
         if self.edges[edge].uplink {
@@ -286,7 +287,7 @@ impl World {
         }
     }
 
-    /// Breaks a link: what is in flight is lost, each end learns of it in its own time, and no dial succeeds until
+    /// Cuts a link. Messages in flight are lost, each end detects the failure after its own delay, and dials fail until
     /// [`World::heal`].
     pub fn cut(&mut self, link: usize) {
         if !self.edges[link].cut {
@@ -298,7 +299,7 @@ impl World {
         }
     }
 
-    /// Makes a cut link whole, so that it is dialled again, and lifts all rules from it.
+    /// Repairs a cut link so that it is redialled, and removes its impairments.
     pub fn heal(&mut self, link: usize) {
         self.lift_rules(link);
         self.make_whole(link);
@@ -328,7 +329,7 @@ impl World {
         }
     }
 
-    /// Cuts all links between brokers of different groups; those in no group make a group of their own.
+    /// Cuts all links between groups. The brokers that are in no group form one more.
     pub fn partition(&mut self, groups: &[Vec<usize>]) {
         let group = |host: usize| groups.iter().position(|group| group.contains(&host));
         for link in 0..self.edges.len() {
@@ -339,7 +340,7 @@ impl World {
         }
     }
 
-    /// A broker is gone from one moment to the next, with all it had in memory; its links break.
+    /// Crashes a broker, which loses its memory and its connections.
     pub fn crash(&mut self, host: usize) {
         if self.hosts[host].core.take().is_none() {
             return;
@@ -370,7 +371,7 @@ impl World {
         self.disconnect_clients(host);
     }
 
-    /// An end has gone with all it had sent.
+    /// Discards the end of a crashed broker, with its messages in flight.
     fn lose(&mut self, number: u64, side: usize) {
         self.links_change();
         let Some(connection) = self.connections.get_mut(&number) else { return };
@@ -383,7 +384,7 @@ impl World {
         }
     }
 
-    /// An event goes down with a link that it was sent on from a side.
+    /// Reports to the oracle that an event was lost with the link that it was sent on.
     pub(crate) fn lose_event(&mut self, edge: usize, side: usize, frame: &EventFrame) {
         if self.edges[edge].uplink {
             let below = self.leaves_below(self.edges[edge].hosts[0]);
@@ -393,7 +394,7 @@ impl World {
         }
     }
 
-    /// Breaks those connections that are whole, by their numbers.
+    /// Breaks the intact connections that `which` selects.
     fn break_connections(&mut self, which: impl Fn(u64, &Connection) -> bool) {
         let whole = |(&number, connection): (&u64, &Connection)| {
             (connection.broken.is_none() && which(number, connection)).then_some(number)
@@ -425,7 +426,7 @@ impl World {
         if connection.is_over() {
             self.connections.remove(&number);
         }
-        // The transport had taken some that never left the machine.
+        // The transport had accepted some events that never left the machine.
         let taken = crate::link::draw(&mut self.random, [0, unsent.len() as u64]) as usize;
         let kept = if standing == Standing::Up { unsent.split_off(taken) } else { Vec::new() };
         lost.append(&mut unsent);
@@ -436,7 +437,7 @@ impl World {
             match (self.edges[edge].uplink, side) {
                 (false, _) => self.oracle.returned(self.hosts[host].id, frame, self.now),
                 (true, 0) => self.oracle.hop_returned(host, frame, self.now),
-                // A parent has no use for what was for a leaf that is gone.
+                // A parent discards the events for a disconnected leaf.
                 (true, _) => self.lose_event(edge, side, frame),
             }
         }
@@ -458,14 +459,15 @@ impl World {
         }
     }
 
-    /// How long a new link is not counted on: its ends sync, then tell all others.
+    /// The time until the oracle relies on a new link. Its ends must first synchronise and then flood their link
+    /// states.
     pub(crate) fn allowance(&self) -> Duration {
         let [low, high] = self.settings.link.delay_us;
         Duration::from_micros(1_000_000 + 20 * (low.max(high) + self.slowest))
     }
 
-    /// Records which brokers can count on reaching each other now. A link that counts goes on counting when a second
-    /// connection takes over.
+    /// Records which brokers the oracle expects to reach each other. A reliable link stays so when a second connection
+    /// replaces the first.
     pub(crate) fn count_links(&mut self) {
         let allowance = self.allowance();
         let held = |end: &End| matches!(end.standing, Standing::Up | Standing::Closed);

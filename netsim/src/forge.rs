@@ -1,4 +1,4 @@
-//! Forged words: somebody says under a broker's name what that broker has never said.
+//! Spoofing: messages under a broker's name that this broker never sent.
 
 use crate::link::{Connection, Standing};
 use crate::proofs::{code, sign};
@@ -10,12 +10,13 @@ use enroute_broker::{
 use enroute_wire::{seal_link_state, seal_scope};
 use std::sync::Arc;
 
-/// Later than whatever a broker says in a life.
+/// A sequence number above any that a broker reaches in one incarnation.
 const LATE: u64 = 1 << 40;
 
 impl World {
-    /// A broker tells its neighbours that another one has no links and publishes nothing, and tells all others in that one's name that it
-    /// wants nothing and has taken in whatever they said: without signatures and codes, and with those that it can make itself.
+    /// Makes `liar` spoof the broker `of`. It announces that `of` has no links, publishers or subscribers, and
+    /// acknowledges all messages in its name. Each message is sent once unauthenticated and once with the liar's own
+    /// signature or MAC.
     pub fn lie(&mut self, liar: usize, of: usize) {
         if !self.settings.signed {
             self.disturb();
@@ -57,7 +58,7 @@ impl World {
             last: true,
             digest: Digest::default(),
         };
-        // Scopes and channels are numbered from 1 on.
+        // Scopes and channels are numbered from 1.
         let nothing = |number| RoutedBody::Data {
             epoch: LATE,
             sequence: number,
@@ -78,7 +79,7 @@ impl World {
         letters.map(|letter| Message::Routed(Letters(vec![letter]))).collect()
     }
 
-    /// What a broker would say that has no links and publishes nothing.
+    /// The records of a broker without links and publishers.
     fn empty_records(&self, of: usize, version: Version) -> (LinkState, ScopeRecord) {
         let (origin, peer_id) = (self.hosts[of].id, self.hosts[of].peer_id.clone());
         let links = LinkState {
@@ -96,8 +97,8 @@ impl World {
         (links, ScopeRecord { origin, version, scope: Scope::Nobody, seal: None })
     }
 
-    /// Both ends of a link hear of a life that a broker has not begun, so many milliseconds after its present one: it has no links in
-    /// that, and nobody publishes there.
+    /// Sends both ends of a link a forged incarnation of a broker, `later_ms` after its current one, without links and
+    /// publishers.
     pub fn forge_life(&mut self, link: usize, of: usize, later_ms: u64) {
         self.disturb();
         self.forged = true;

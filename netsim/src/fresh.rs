@@ -1,4 +1,4 @@
-//! A network against one that is built afresh: with the same links, and clients that want the same.
+//! Compares a network with a freshly built one that has the same links and subscriptions.
 
 use crate::check::NOBODY;
 use crate::traffic::read_filter;
@@ -9,17 +9,17 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The scope of a broker that may publish anything, in its status.
+/// The scope in the status of a broker that may publish anything.
 const ANYTHING: &str = "anything";
 
 impl World {
-    /// Compares all tables with those of a network built afresh with the links that are up, the brokers that are up and what
-    /// their clients want now. Call it when the network has settled and all that is kept for a while has run out.
+    /// Compares all tables with those of a freshly built network with the same running brokers, links and
+    /// subscriptions. Call it when the network has converged and all temporary state has expired.
     ///
-    /// What differs is told in [`World::complaints`].
+    /// Differences are reported in [`World::complaints`].
     pub fn check_fresh(&mut self) {
         let mut fresh = self.fresh();
-        // First, or other filters might stand for the same scope.
+        // Copy the scopes first, or different filters might represent the same scope.
         let sources = self.keep_scopes(&mut fresh);
         self.ask_for_the_same(&mut fresh);
         if let Err(unsettled) = fresh.settle(Duration::from_secs(6), Duration::from_secs(600)) {
@@ -33,7 +33,7 @@ impl World {
             if sources.contains(&host) {
                 (other.clients, other.advertisements) = (mine.clients, mine.advertisements);
             }
-            // A leaf without an uplink keeps, with events, the scope that they need; in a fresh build there are none.
+            // An offline leaf keeps the scope that its buffered events need. A fresh build has no such events.
             if mine.uplink.as_ref().is_some_and(|uplink| uplink.kept_events > 0) {
                 mine.brokers
                     .iter_mut()
@@ -48,8 +48,8 @@ impl World {
         }
     }
 
-    /// A broker that has durable events gives up nothing of its scope, whatever its clients say now: one client more says the
-    /// same in the fresh build. Gives these brokers.
+    /// A broker with durable events never narrows its scope, so an extra client advertises that scope in the fresh
+    /// build. Returns these brokers.
     fn keep_scopes(&mut self, fresh: &mut World) -> BTreeSet<usize> {
         let mut sources = self.oracle.promises.durable_sources();
         // A broker that has lost the tail of its log cannot know whether it had durable events.
@@ -99,7 +99,7 @@ impl World {
         fresh
     }
 
-    /// The clients of the fresh build want the same as those here.
+    /// Repeats the clients' subscriptions and advertisements in the fresh build.
     fn ask_for_the_same(&self, fresh: &mut World) {
         for (number, client) in self.clients.iter().enumerate() {
             if client.publishes_anything {
@@ -126,12 +126,12 @@ impl World {
     }
 }
 
-/// A status without what differs between two networks that are the same: lives, counts, numbers of links, events.
+/// Removes the fields that differ between equivalent networks: incarnations, counters, link ids and events.
 fn plain(mut status: Status) -> Status {
     status.incarnation = 0;
     status.complete |= status.scope == NOBODY;
     status.counters = Counters::default();
-    // Which root stands for a filter that several cover depends on what was there first.
+    // If several roots cover a filter, the choice depends on the order of insertion.
     status.roots.clear();
     status.reliable = ReliableStatus::default();
     status.scope = in_one_form(&status.scope);
@@ -141,9 +141,8 @@ fn plain(mut status: Status) -> Status {
         let (name, filter) = (std::mem::take(&mut it.name), std::mem::take(&mut it.filter));
         *it = DurableSubscriptionStatus { name, filter, ..DurableSubscriptionStatus::default() };
     }
-    // Some of many that are as good, and an example each.
     status.roots.clear();
-    // Events that wait for a member to come back are no table.
+    // Events that wait for a returning member are not part of the tables.
     status.groups.retain(|group| group.members > 0);
     status.groups.iter_mut().for_each(|group| (group.in_hand, group.waiting, group.done) = (0, 0, 0));
     for link in &mut status.links {
@@ -171,7 +170,7 @@ fn plain(mut status: Status) -> Status {
             control_received: 0,
             events_sent: 0,
             events_received: 0,
-            // No table: what leaves without an uplink have published, of which there is nothing in a fresh build.
+            // A fresh build has no events that an offline leaf has buffered.
             kept_events: 0,
             ..std::mem::take(uplink)
         };
@@ -180,12 +179,12 @@ fn plain(mut status: Status) -> Status {
     status
 }
 
-/// The same text for the same scope, whatever filters stand for it.
+/// The canonical text of a scope.
 fn in_one_form(scope: &str) -> String {
     read_filter(scope).map_or(scope.to_owned(), |filter| filter.to_string())
 }
 
-/// Where two statuses differ, in words.
+/// Describes the differences between two statuses.
 fn differences(mine: &Status, other: &Status) -> String {
     let (mine, other) = (json(mine), json(other));
     let mut words = Vec::new();

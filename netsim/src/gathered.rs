@@ -1,10 +1,10 @@
-//! The oracle of durable subscriptions. Each belongs to its broker, whoever takes it.
+//! The oracle for durable subscriptions. Each subscription belongs to its broker, independently of its consumers.
 //!
-//! What is published durably after one was answered, and has a receipt, must have come to whoever takes it when the network
-//! has settled, whatever crashed meanwhile; all else that matches may come. What has been acknowledged never comes again. What
-//! has not comes again to the next one who takes it, from the same place in the log. To each it comes in the order of that, and
-//! what a publisher has published with one promise in the order in which it was published. What had come to its broker before the
-//! network last settled without it must not come.
+//! An acknowledged durable event that was published after the subscription's confirmation must have reached a consumer
+//! when the network converges, despite any crash. Other matching events may be delivered. An event that a consumer has
+//! acknowledged is never redelivered. Any other is redelivered to the next consumer with the same log position. Each
+//! consumer receives events in log order, and those of one publisher and guarantee in publication order. An event that
+//! had reached the broker before the network last converged without the subscription must not be delivered.
 //!
 //! A change of the filter releases only the events that the new filter does not match. The module [`loss`](crate::loss) has
 //! the rule for events that a log has lost.
@@ -19,78 +19,79 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A broker, by its number, and the name of a durable subscription there.
+/// The index of a broker, and the name of a durable subscription there.
 pub(crate) type Place = (usize, Arc<str>);
 
-/// A durable subscription.
+/// The oracle's model of a durable subscription.
 #[derive(Clone, Debug)]
 struct Gathering {
     filter: Filter,
-    /// The client that placed it last.
+    /// The client that attached last.
     client: usize,
-    /// The moment since when it must gather.
+    /// The moment from which it must retain events.
     answered: Option<u64>,
     /// Its previous filters, oldest first, each with the moment at which it became active.
     earlier_filters: Vec<(Filter, Option<u64>)>,
-    /// By the numbers of the publications that have come: their places in the log.
+    /// The log position of each delivered publication, by number.
     came: BTreeMap<usize, Position>,
     /// The stored acknowledgements, each with the moment of its reply.
     acknowledged: Vec<(Position, u64)>,
     /// The publications that are no longer owed: they were purged, or acknowledged before the log lost its tail.
     finished: BTreeSet<usize>,
-    /// The last acknowledgement that was asked for: if its broker crashed before the answer, it may stand or not.
+    /// The last requested acknowledgement. If the broker crashed before its reply, it may or may not be stored.
     perhaps: Position,
-    /// Publications that count in the client's verdict.
+    /// The publications that the client's verdict counts.
     judged: BTreeSet<usize>,
-    /// By connection; one at most, unless it is shared.
+    /// The consumers by connection. There is at most one unless the subscription is shared.
     takers: BTreeMap<u64, Taken>,
-    /// What those who share it have done.
+    /// The state of each event, if the subscription is shared.
     tasks: Option<Tasks>,
-    /// What those who took it have been told that it may lack.
+    /// The gaps that were reported to its consumers.
     gaps: Vec<Gap>,
     /// If it starts with the oldest event: the moment of its creation, and the sources that its broker knew.
     backfill: Option<Settled>,
     /// Whether the oracle may not know all of its earlier deliveries, because a restore has brought it back.
     is_adopted: bool,
-    /// Whether it has been answered, with this filter or another one.
+    /// Whether it has been confirmed with any filter.
     is_placed: bool,
     is_on_leaf: bool,
-    /// What came before this is older than it.
+    /// Events from before this point predate the subscription.
     before: Settled,
 }
 
-/// A moment at which the network had settled, and the brokers whose events had come by then. Of events that are not for it a broker
-/// hears only now and then, so that this moment is not the last one.
+/// A moment of convergence, and the sources whose events had arrived by then. It is not the latest one, because a
+/// broker learns only periodically of the events that do not match.
 #[derive(Clone, Debug, Default)]
 struct Settled {
     moment: u64,
     sources: BTreeSet<usize>,
 }
 
-/// What somebody who takes a durable subscription has got of it.
+/// The deliveries to one consumer.
 #[derive(Clone, Debug, Default)]
 struct Taken {
     came: BTreeSet<usize>,
     last: Position,
-    /// The last of each publisher, durable ones apart.
+    /// The last publication of each publisher, with durable events tracked separately.
     last_of: BTreeMap<(usize, bool), usize>,
 }
 
-/// See the module's page.
+/// The models of all durable subscriptions.
 #[derive(Debug, Default)]
 pub(crate) struct Gathered {
     places: BTreeMap<Place, Gathering>,
-    /// By broker, when the network last settled.
+    /// The cutoff for new subscriptions at each broker, as of the last convergence.
     settled: BTreeMap<usize, Settled>,
-    /// When it settled lately, and the moment of an earlier time that is long enough ago.
+    /// The time and moment of a recent convergence. `long_ago` is the moment of an earlier one that is old enough as a
+    /// cutoff.
     lately: (Time, u64),
     long_ago: u64,
-    /// Those that are to end: if their broker crashes before the answer, they may still be there.
+    /// The subscriptions with a pending deletion. They may survive if their broker crashes before the reply.
     ending: BTreeSet<Place>,
 }
 
 impl Gathered {
-    /// A client asks for a durable subscription, and takes it from now on.
+    /// Records that a client attaches to a subscription, which is created if needed.
     pub(crate) fn take(
         &mut self,
         (place, is_on_leaf): (&Place, bool),
@@ -116,7 +117,7 @@ impl Gathered {
         gathering.takers.insert(connection, Taken::default());
     }
 
-    /// A durable subscription is answered, for the one who takes it. Who shares it may have given it another filter meanwhile.
+    /// Records the confirmation of an attachment, unless another consumer has changed the filter meanwhile.
     pub(crate) fn answered(&mut self, place: &Place, (connection, filter): (u64, &Filter), moment: u64) {
         let is_meant = |it: &&mut Gathering| it.is_taken_by(connection) && it.filter == *filter;
         let gathering = self.places.get_mut(place).filter(is_meant);
@@ -126,35 +127,35 @@ impl Gathered {
         }
     }
 
-    /// Whether this is the connection that takes a durable subscription.
+    /// Whether a connection is a consumer of a subscription.
     pub(crate) fn is_taken_by(&self, place: &Place, connection: u64) -> bool {
         self.places.get(place).is_some_and(|it| it.is_taken_by(connection))
     }
 
-    /// A connection ends: it takes nothing more.
+    /// Detaches a closed connection from all subscriptions.
     pub(crate) fn session_ends(&mut self, connection: u64) {
         self.places.values_mut().for_each(|it| it.session_ends(connection));
     }
 
-    /// What the clients have done that share a durable subscription.
+    /// The state of a subscription's events, if it is shared.
     pub(crate) fn tasks(&mut self, place: &Place) -> Option<&mut Tasks> {
         self.places.get_mut(place)?.tasks.as_mut()
     }
 
-    /// A client is told of a gap, for whichever durable subscription that it takes.
+    /// Records a gap notification for all subscriptions of a connection.
     pub(crate) fn gap(&mut self, connection: u64, gap: Gap) {
         let taken = self.places.values_mut().filter(|it| it.is_taken_by(connection));
         taken.for_each(|it| it.gaps.push(gap));
     }
 
-    /// A broker has crashed. What it had read and published before may come again to durable subscriptions that are placed from now
-    /// on, as long as the network has not settled.
+    /// Records a broker's crash. Until the network converges, events that it had read or published may be delivered to
+    /// new subscriptions.
     pub(crate) fn crash(&mut self, host: usize) {
         self.settled.remove(&host);
         self.settled.values_mut().for_each(|settled| _ = settled.sources.remove(&host));
         let unanswered = self.places.iter_mut().filter(|((home, _), it)| *home == host && !it.is_placed);
         unanswered.for_each(|(_, it)| it.before = Settled::default());
-        // A broker that starts again takes what it published before for younger than it is.
+        // A restarted broker underestimates the age of its earlier events.
         self.places.values_mut().for_each(|it| _ = it.before.sources.remove(&host));
         let here = self.places.iter_mut().filter(|((home, _), _)| *home == host);
         here.filter_map(|(_, it)| it.tasks.as_mut()).for_each(Tasks::crash);
@@ -254,46 +255,46 @@ impl Gathered {
         self.places.get(place).map_or(0, |it| it.earlier_filters.len())
     }
 
-    /// A leaf broker has crashed. It knows only of events that it wanted that they came before.
+    /// Records a leaf's crash. Afterwards, it recognises only the earlier events that matched its subscriptions.
     pub(crate) fn crash_of_leaf(&mut self, host: usize) {
         let here = self.places.iter_mut().filter(|((home, _), _)| *home == host);
         here.for_each(|(_, it)| it.before = Settled::default());
     }
 
-    /// All up to a position is to be acknowledged.
+    /// Records the request for a cumulative acknowledgement.
     pub(crate) fn acknowledge(&mut self, place: &Place, upto: Position) {
         self.places.get_mut(place).into_iter().for_each(|it| it.perhaps = it.perhaps.max(upto));
     }
 
-    /// All up to a position is acknowledged.
+    /// Records that a cumulative acknowledgement is stored.
     pub(crate) fn acknowledged(&mut self, place: &Place, upto: Position, moment: u64) {
         if let Some(gathering) = self.places.get_mut(place).filter(|it| it.acknowledged_upto() < upto) {
             gathering.acknowledged.push((upto, moment));
         }
     }
 
-    /// A durable subscription is to end.
+    /// Records the request to delete a subscription.
     pub(crate) fn forget(&mut self, place: &Place) {
         self.places.remove(place);
         self.ending.insert(place.clone());
     }
 
-    /// A durable subscription has ended.
+    /// Records that a deletion is stored.
     pub(crate) fn forgotten(&mut self, place: &Place) {
         self.ending.remove(place);
     }
 
-    /// The durable subscriptions that there are, each with the client that placed it.
+    /// The existing subscriptions, each with its last client and its filter.
     pub(crate) fn standing(&self) -> impl Iterator<Item = (&Place, usize, &Filter)> {
         self.places.iter().map(|(place, it)| (place, it.client, &it.filter))
     }
 
-    /// The brokers that gather an event.
+    /// The brokers with a subscription that matches an event.
     pub(crate) fn homes(&self, event: &Event) -> impl Iterator<Item = usize> {
         self.places.iter().filter(|(_, it)| it.filter.matches(event)).map(|((host, _), _)| *host)
     }
 
-    /// A client gets an event, which stands at a position of its broker's log.
+    /// Records and checks the delivery of an event from a position in the broker's log.
     pub(crate) fn delivered(
         &mut self,
         place: &Place,
@@ -311,8 +312,8 @@ impl Gathered {
             complain("was redelivered after its acknowledgement");
         }
         let before = gathering.came.insert(number, at).filter(|before| *before != at);
-        // Leaf brokers promise nothing of reliable events that are not durable. One that starts again does not know which ordinary events came
-        // before.
+        // Leaves give no guarantee for reliable events that are not durable. A restarted leaf also does not know which
+        // best-effort events it had received.
         let in_one_life = before.is_none_or(|before| before.incarnation == at.incarnation);
         let is_promised = !gathering.is_on_leaf || promised.map_or(in_one_life, Promised::is_durable);
         if before.is_some() && is_promised {
@@ -339,7 +340,7 @@ impl Gathered {
         }
     }
 
-    /// The network has settled, as `joins` says between which brokers there is a path.
+    /// Judges the subscriptions of a converged network. `joins` says whether there is a path between two brokers.
     pub(crate) fn judge(
         &mut self,
         promises: &Promises,
@@ -445,7 +446,7 @@ impl Gathering {
         self.tasks.iter_mut().for_each(|tasks| tasks.end(connection));
     }
 
-    /// Whether a publication has come to the one who takes it, or has been dealt with.
+    /// Whether a publication has reached the current consumer or has been acknowledged.
     fn has_done(&self, number: usize) -> bool {
         let at = self.came.get(&number);
         match &self.tasks {

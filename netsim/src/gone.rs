@@ -1,5 +1,5 @@
-//! What is gone must not stay behind: brokers that are down, copies of events, requests that wait for nobody any more. And what
-//! need not go must stay: links that are dialled twice.
+//! Checks for leftovers: state about dead brokers, stranded copies of events, and requests that wait needlessly. It
+//! also checks that a link survives a double dial.
 
 use crate::link::Standing;
 use crate::world::World;
@@ -7,23 +7,24 @@ use enroute_broker::{BrokerId, Counters, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// More than what is sent, and waits in a queue, takes on its way besides what [`World::allowance`] reckons with.
+/// An upper bound on the queueing and transit time of a message, in addition to [`World::allowance`].
 const UNDER_WAY: Duration = Duration::from_secs(2);
 
 impl World {
-    /// Whether a broker has been down for longer than it takes until everybody has found out, and for the time of grace after that.
+    /// Whether a broker has been down long enough for all others to notice, plus the grace period.
     fn is_long_gone(&self, broker: BrokerId) -> bool {
         let Some(&since) = self.down.get(&broker) else { return false };
         let [low, high] = self.settings.link.detection_us;
         let found_out = Duration::from_micros(low.max(high)) + self.allowance() + UNDER_WAY;
-        // Parts that meet again believe each other for a moment that it is there; the time of grace begins anew then.
+        // After a partition heals, the two sides briefly believe each other's stale records, which restarts the grace
+        // period.
         let since = since.max(self.stalled_until).max(self.healed_at);
-        // Of two with one identity the other one may be up.
+        // If two brokers share an identity, the other one may be up.
         self.now.since(since) > found_out + self.settings.config.grace && self.settings.clones.is_empty()
     }
 
-    /// Whoever has been down for longer than the time of grace is known to nobody, and nothing is kept of what it wanted or was
-    /// told. Call it when the network has settled.
+    /// Checks that no broker of a converged network keeps records or filters for a broker that has been down for longer
+    /// than the grace period.
     pub(crate) fn check_forgotten(&mut self) {
         let gone = self.down.keys().filter(|&&broker| self.is_long_gone(broker));
         let gone: BTreeSet<String> = gone.map(BrokerId::to_string).collect();
@@ -49,7 +50,7 @@ impl World {
         }
     }
 
-    /// Every copy of an event that is still in a broker when the network has settled has been given up, and is counted.
+    /// Checks that every copy which is still in a broker of a converged network is counted as dropped.
     pub(crate) fn check_copies(&mut self) {
         let held = self.oracle.held();
         for host in 0..self.hosts.len() {
@@ -68,15 +69,15 @@ impl World {
         }
     }
 
-    /// Whoever waits for nobody any more is answered at once, not when the time is up.
+    /// Checks that a request was confirmed as soon as no broker was pending, rather than at its timeout.
     pub(crate) fn check_promptness(&mut self, what: &str, asked: Time, wait: Duration) {
         if self.now.since(asked) >= wait {
             self.complain(format!("{what} was confirmed only after the timeout of {wait:?}, with no broker pending"));
         }
     }
 
-    /// The broker at a side of a link has been told that a connection is over since there is another one. If that is whole, it must
-    /// have that one too.
+    /// Checks a broker whose connection was closed as a duplicate. If the other connection is intact, the broker must
+    /// have it.
     pub(crate) fn check_doubled(&mut self, edge: usize, side: usize) {
         let [host, other] = [side, 1 - side].map(|side| self.edges[edge].hosts[side]);
         let mut whole = self.connections.values().filter(|it| it.edge == edge && it.broken.is_none());
@@ -115,7 +116,7 @@ mod tests {
         world.run_for(Duration::from_secs(100));
         world.check_forgotten();
         assert_eq!(world.complaints(), [""; 0]);
-        // It is up and known, and is taken to be down.
+        // Pretend that a running, known broker is down.
         world.down.insert(world.hosts[1].id, Time(0));
         world.check_forgotten();
         assert!(world.complaints()[0].contains("a still knows b"), "{:?}", world.complaints());

@@ -1,4 +1,4 @@
-//! Reports as HTML pages for a talk: each is one file that needs nothing else, drawn in SVG.
+//! Reports as self-contained HTML pages with SVG charts.
 
 mod axes;
 mod drawing;
@@ -15,7 +15,7 @@ use std::fmt::Write;
 
 const STYLE: &str = include_str!("html/style.css");
 
-/// The page of a report.
+/// Renders a report as an HTML page.
 pub fn page(report: &Report) -> String {
     let verdict = if report.is_good() { "all checks passed" } else { "checks failed" };
     let mut page = begin(&report.name, verdict);
@@ -83,7 +83,7 @@ fn begin(name: &str, verdict: &str) -> String {
     )
 }
 
-/// Numbers that the last row reads.
+/// Writes the headline figures in large type.
 fn tiles(page: &mut String, tiles: &[(&str, String, String)]) {
     page.push_str("<div class=\"tiles\">");
     for (what, number, more) in tiles {
@@ -103,7 +103,7 @@ fn heading(page: &mut String, title: &str, note: &str) {
     let _ = writeln!(page, "<h2>{title}</h2><p class=\"note\">{}</p>", escape(note));
 }
 
-/// What the colours of bars mean.
+/// Writes the legend of a bar chart.
 fn key(page: &mut String, series: &[&str]) {
     let name = |(number, name): (usize, &&str)| format!("<span><i class=\"b{number}\"></i>{}</span>", escape(name));
     let names: String = series.iter().enumerate().map(name).collect();
@@ -170,7 +170,7 @@ fn tables(page: &mut String, report: &Report) {
     bars(page, report.tables.iter().map(row).collect(), 40, "filters");
 }
 
-/// Text of users stays text.
+/// Escapes user-supplied text for HTML.
 fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;").replace('\'', "&#39;")
 }

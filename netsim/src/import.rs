@@ -1,7 +1,7 @@
-//! Scenarios from networks as public sources and other tools save them.
+//! Converts topology files from public sources and other tools to scenarios.
 //!
-//! Each format gives what it says in its own words (`found.rs`); what that means for brokers and links is decided once for
-//! all formats (`network.rs`).
+//! Each format has a parser that returns raw nodes and links (`parsed.rs`). One conversion for all formats then derives
+//! brokers and links from them (`convert.rs`).
 
 mod edges;
 mod found;
@@ -18,36 +18,36 @@ use crate::text::decode;
 use found::Found;
 use std::path::{Path, PathBuf};
 
-/// What a file does not say.
+/// The options that supply data which a file lacks.
 #[derive(Clone, Debug, Default)]
 pub struct Import {
-    /// The delay of links for which nothing says one, in microseconds.
+    /// The delay of links that have none, in microseconds.
     pub delay_us: Option<u64>,
-    /// A list of places: name, degrees north, degrees east.
+    /// A CSV file with names, latitudes and longitudes.
     pub places: Option<PathBuf>,
-    /// What capacities without a unit are in, such as `Gbit/s`.
+    /// The unit of capacities that have none, such as `Gbit/s`.
     pub unit: Option<String>,
 }
 
-/// A scenario, ready to be run.
+/// A runnable scenario.
 #[derive(Clone, Debug)]
 pub struct Imported {
-    /// Its text.
+    /// The scenario's text.
     pub toml: String,
-    /// What had to be guessed or left out; the text says so too.
+    /// The assumptions and omissions, which the text also lists.
     pub notes: Vec<String>,
 }
 
 impl Import {
-    /// Makes a scenario of a file: GraphML, SNDlib, Rocketfuel, JSON of NetworkX, or a list of links.
+    /// Converts a file in GraphML, SNDlib, Rocketfuel, NetworkX JSON or edge list format.
     ///
     /// # Errors
-    /// [`ScenarioError::Read`], or [`ScenarioError::Value`] with what the file is not.
+    /// [`ScenarioError::Read`], or [`ScenarioError::Value`] if the content is invalid.
     pub fn read(&self, path: &Path) -> Result<Imported, ScenarioError> {
         let bytes = std::fs::read(path).map_err(ScenarioError::Read)?;
         let (text, is_latin) = match decode(bytes.clone()) {
             Ok(text) => (text, false),
-            // Each byte is a letter.
+            // Decode the file as Latin-1.
             Err(_) => (bytes.iter().map(|&byte| char::from(byte)).collect(), true),
         };
         let mut found = parse(&text).map_err(ScenarioError::value)?;

@@ -1,24 +1,24 @@
-//! What is done to a network, when, and what it costs: for each fault until when events were lost.
+//! The faults of a run, with the losses and the outage that each caused.
 
 use enroute_broker::Time;
 use serde::{Deserialize, Serialize};
 
-/// More of them nobody reads; what they cost is counted with the last one.
+/// The most incidents to record. Later losses are attributed to the last one.
 const MOST: usize = 10_000;
 
-/// A fault, or its end.
+/// A fault or a repair.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
-    /// When, in microseconds from the beginning.
+    /// The time since the start, in microseconds.
     pub at_us: u64,
-    /// What is done, and to whom.
+    /// The action and its target.
     pub what: String,
-    /// Deliveries that did not come, of events published from then on and before the next incident; those that it caught under
-    /// way too, if it is the first since the network had settled.
+    /// The lost deliveries of events that were published between this incident and the next. The first incident after a
+    /// convergence also counts the events that were in flight.
     pub lost: u64,
-    /// Until the last of these events was published: for so long something was lost.
+    /// The time until the last of those events was published.
     pub outage_us: u64,
-    /// The longest that a delivery of an event took that was published then.
+    /// The highest latency of an event that was published in that period.
     pub slowest_us: u64,
 }
 
@@ -26,7 +26,7 @@ pub struct Incident {
 #[derive(Debug, Default)]
 pub(crate) struct Incidents {
     pub(crate) list: Vec<Incident>,
-    /// How many there were when the network last settled.
+    /// The number of incidents at the last convergence.
     settled: usize,
 }
 
@@ -37,13 +37,13 @@ impl Incidents {
         }
     }
 
-    /// The one that was the last when an event was published.
+    /// The last incident before a publication.
     fn before(&mut self, published: Time) -> Option<&mut Incident> {
         let after = self.list.partition_point(|incident| incident.at_us <= published.0);
         self.list[..after].last_mut()
     }
 
-    /// A client got an event.
+    /// Records a delivery.
     pub(crate) fn delivered(&mut self, published: Time, at: Time) {
         let took = at.since(published).as_micros() as u64;
         if let Some(incident) = self.before(published) {
@@ -51,7 +51,7 @@ impl Incidents {
         }
     }
 
-    /// A client did not get an event.
+    /// Records a lost delivery.
     pub(crate) fn lost(&mut self, published: Time) {
         let first = self.settled.min(self.list.len().saturating_sub(1));
         let before = self.list.partition_point(|incident| incident.at_us <= published.0);
@@ -62,7 +62,7 @@ impl Incidents {
         }
     }
 
-    /// All that was published has been judged.
+    /// Records that all publications have been judged.
     pub(crate) fn settled(&mut self) {
         self.settled = self.list.len();
     }
@@ -79,7 +79,7 @@ mod tests {
         incidents.settled();
         incidents.add(Time(1_000), || "a cut".into());
         incidents.add(Time(5_000), || "a crash".into());
-        // Under way when the link was cut.
+        // This event was in flight when the link was cut.
         incidents.lost(Time(990));
         incidents.lost(Time(1_700));
         incidents.lost(Time(5_000));

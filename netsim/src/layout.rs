@@ -1,18 +1,18 @@
-//! Where to draw brokers: on a map if their places are known, else so that neighbours are near.
+//! The layout of the map: geographic if coordinates are known, and force-directed otherwise.
 
 use rand::RngExt;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Of larger networks only the outline is drawn, not each broker's surroundings.
+/// Larger networks get only the global layout, without the force-directed refinement.
 const MOST_REFINED: usize = 2_000;
 
-/// Brokers from which distances are counted.
+/// The number of pivots for multidimensional scaling.
 const PIVOTS: usize = 50;
 
-/// A point of the drawing, from 0 to 1 in both directions.
+/// A point in the unit square.
 pub(crate) type Point = [f64; 2];
 
-/// Points for so many brokers. `places` are degrees north and east of those that have any.
+/// Lays out the brokers. `places` has the known latitudes and longitudes.
 pub(crate) fn layout(brokers: usize, links: &[[usize; 2]], places: &BTreeMap<usize, [f64; 2]>) -> Vec<Point> {
     let mut neighbours = vec![Vec::new(); brokers];
     for &[a, b] in links.iter().filter(|[a, b]| a != b) {
@@ -26,7 +26,7 @@ pub(crate) fn layout(brokers: usize, links: &[[usize; 2]], places: &BTreeMap<usi
     fit(points)
 }
 
-/// As on a map; those without a place are in the middle of their neighbours.
+/// A geographic layout. Brokers without coordinates are placed amid their neighbours.
 fn map(neighbours: &[Vec<usize>], places: &BTreeMap<usize, [f64; 2]>) -> Vec<Point> {
     let middle = places.values().map(|place| place[0]).sum::<f64>() / places.len() as f64;
     let wide = middle.to_radians().cos().max(0.1);
@@ -37,7 +37,7 @@ fn map(neighbours: &[Vec<usize>], places: &BTreeMap<usize, [f64; 2]>) -> Vec<Poi
             let near: Vec<Point> = others.iter().filter_map(|other| points.get(other).copied()).collect();
             if !near.is_empty() {
                 let mean = |axis: usize| near.iter().map(|point| point[axis]).sum::<f64>() / near.len() as f64;
-                // Beside it, so that one neighbour does not hide another.
+                // The offset keeps a broker from hiding its only neighbour.
                 let aside = [0.4, 0.8].map(|step| step * (1.0 + (broker % 3) as f64) * f64::from(round == 0));
                 points.insert(broker, [mean(0) + aside[0], mean(1) + aside[1]]);
             }
@@ -47,12 +47,12 @@ fn map(neighbours: &[Vec<usize>], places: &BTreeMap<usize, [f64; 2]>) -> Vec<Poi
     (0..neighbours.len()).map(|broker| points.get(&broker).copied().unwrap_or(corner)).collect()
 }
 
-/// Near neighbours: first by the links between brokers far apart (pivot MDS), then each broker by its surroundings.
+/// A layout from the links alone: pivot MDS, followed by force-directed refinement.
 fn free(neighbours: &[Vec<usize>]) -> Vec<Point> {
     let mut points = fit(outline(neighbours));
     let mut random = crate::seeded(1, "layout");
     for point in &mut points {
-        // Leaves of one broker are at one point until something parts them.
+        // The leaves of one broker coincide unless noise separates them.
         point.iter_mut().for_each(|it| *it += random.random_range(-0.01..0.01));
     }
     if neighbours.len() <= MOST_REFINED {
@@ -71,7 +71,7 @@ fn outline(neighbours: &[Vec<usize>]) -> Vec<Point> {
         nearest.iter_mut().zip(&hops).for_each(|(near, hops)| *near = near.min(*hops));
         columns.push(hops.iter().map(|hops| hops * hops).collect::<Vec<f64>>());
     }
-    // Centred in both directions: what is left are products of coordinates.
+    // Double centring turns squared distances into inner products.
     let mean = |column: &Vec<f64>| column.iter().sum::<f64>() / brokers as f64;
     let means: Vec<f64> = columns.iter().map(mean).collect();
     let all = means.iter().sum::<f64>() / means.len().max(1) as f64;
@@ -87,7 +87,7 @@ fn outline(neighbours: &[Vec<usize>]) -> Vec<Point> {
     rows.iter().map(|row| [along(row, &first), along(row, &second)]).collect()
 }
 
-/// The direction in which rows differ most, at a right angle to another one.
+/// The principal direction of the rows by power iteration, optionally orthogonal to another one.
 fn direction(rows: &[Vec<f64>], other: Option<&[f64]>) -> Vec<f64> {
     let width = rows.first().map_or(0, Vec::len);
     let mut axis: Vec<f64> = (0..width).map(|place| 1.0 + (place % 7) as f64).collect();
@@ -107,7 +107,7 @@ fn direction(rows: &[Vec<f64>], other: Option<&[f64]>) -> Vec<f64> {
     axis
 }
 
-/// Links on the shortest way to each; parts that nothing joins are a little further away than all that is.
+/// The hop count to each broker. Unreachable brokers count as slightly farther than the farthest one.
 fn hops(neighbours: &[Vec<usize>], from: usize) -> Vec<f64> {
     let mut hops = vec![None; neighbours.len()];
     let mut queue = VecDeque::from([(from, 0.0)]);
@@ -121,7 +121,7 @@ fn hops(neighbours: &[Vec<usize>], from: usize) -> Vec<f64> {
     hops.into_iter().map(|hops| hops.unwrap_or(longest + 2.0)).collect()
 }
 
-/// Brokers push each other away, and links pull (Fruchterman and Reingold).
+/// Refines a layout with repelling brokers and attracting links (Fruchterman and Reingold).
 fn refine(neighbours: &[Vec<usize>], points: &mut [Point]) {
     let near = (0.6 / points.len().max(1) as f64).sqrt();
     let rounds = if points.len() > 500 { 60 } else { 200 };
@@ -145,7 +145,7 @@ fn refine(neighbours: &[Vec<usize>], points: &mut [Point]) {
     }
 }
 
-/// Into the square from 0 to 1, with the same scale in both directions.
+/// Scales points uniformly into the unit square.
 fn fit(mut points: Vec<Point>) -> Vec<Point> {
     let bound =
         |axis: usize, pick: fn(f64, f64) -> f64| points.iter().map(|point| point[axis]).reduce(pick).unwrap_or(0.0);

@@ -1,4 +1,4 @@
-//! Leaf brokers: how their machines go about their uplinks, and who truly hangs off whom.
+//! Leaf brokers: the dialling of uplinks, the true tree of parents, and the checks of offline buffers.
 
 use crate::link::{Connection, Standing};
 use crate::world::{Happening, World};
@@ -10,28 +10,28 @@ use std::time::Duration;
 
 use crate::Random;
 
-/// After so many fruitless dials for each of its uplinks a leaf waits for [`SLOW`] between two.
+/// After this many failed dials per uplink, a leaf waits for [`SLOW`] between dials.
 const QUICK_ROUNDS: usize = 2;
 
-/// Longer than a network is quiet that counts as settled: a leaf that nobody can take in does not keep it busy.
+/// This exceeds the quiet period, so a leaf without a reachable uplink does not prevent convergence.
 const SLOW: Duration = Duration::from_secs(10);
 
-/// An uplink that has lasted so long was not fruitless.
+/// An uplink that lasts this long resets the count of failed dials.
 const LASTING: Duration = Duration::from_secs(1);
 
-/// Leaf brokers below the core: how many, and where they may hang.
+/// Randomly placed leaf brokers below the core.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Leaves {
-    /// How many there are; they are called `l00`, `l01`, ….
+    /// The number of leaves. They are called `l00`, `l01` and so on.
     pub count: usize,
-    /// How many levels they form: those of the first hang off core brokers, those of the others off leaves of the level above.
+    /// The number of levels. The first level connects to the core, and each other level to the one above it.
     #[serde(default = "one")]
     pub depth: usize,
-    /// Uplinks that each may choose from, as far as there are so many.
+    /// The number of uplinks per leaf, if there are enough candidates.
     #[serde(default = "one")]
     pub uplinks: usize,
-    /// Whether all brokers may be uplinks, whatever their level, so that leaves may be each other's.
+    /// Whether any broker may be an uplink regardless of its level, so that leaves may be each other's uplinks.
     #[serde(default)]
     pub anywhere: bool,
 }
@@ -47,8 +47,7 @@ impl Leaves {
         (0..self.count).map(|number| format!("l{number:0width$}")).collect()
     }
 
-    /// For each leaf the places of its uplinks, in the order in which it tries them; the core brokers have the places before
-    /// the leaves.
+    /// The indices of each leaf's uplinks, in dialling order. Core brokers are numbered before leaves.
     pub fn uplinks(&self, core: usize, random: &mut Random) -> Vec<Vec<usize>> {
         let level = |leaf: usize| 1 + leaf * self.depth.max(1) / self.count.max(1);
         let uplinks = |leaf: usize| {
@@ -65,15 +64,15 @@ impl Leaves {
     }
 }
 
-/// How a leaf's machine goes about its uplinks; a core broker has none.
+/// The dialling state of a leaf. It is empty for a core broker.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Uplinks {
-    /// The links to them, in the order in which they are tried.
+    /// The links to its uplinks, in dialling order.
     pub(crate) edges: Vec<usize>,
     next: usize,
-    /// Dials since the last uplink that lasted.
+    /// The number of dials since the last stable uplink.
     fruitless: usize,
-    /// Counts the dials, so that one that is put off is not made.
+    /// Numbers the scheduled dials, so that a superseded one is skipped.
     dials: u64,
     up_since: Time,
 }
@@ -83,7 +82,7 @@ impl World {
         self.settings.uplinks.contains_key(&host)
     }
 
-    /// Whether a leaf's machine has a connection to an uplink, or is about to.
+    /// Whether a leaf has an open or opening connection to an uplink.
     fn has_uplink(&self, host: usize) -> bool {
         self.connections.values().any(|connection| {
             let edge = &self.edges[connection.edge];
@@ -92,7 +91,7 @@ impl World {
         })
     }
 
-    /// A leaf's machine dials its next uplink after a while.
+    /// Schedules a leaf's next dial.
     pub(crate) fn dial_uplink_later(&mut self, host: usize) {
         if self.hosts[host].core.is_none() || self.hosts[host].uplinks.edges.is_empty() || self.has_uplink(host) {
             return;
@@ -126,7 +125,7 @@ impl World {
         }
     }
 
-    /// A leaf's machine has a connection to an uplink.
+    /// Handles a leaf's new connection to an uplink.
     pub(crate) fn on_uplink_up(&mut self, host: usize) {
         self.hosts[host].uplinks.up_since = self.now;
         for edge in self.hosts[host].uplinks.edges.clone() {
@@ -134,7 +133,7 @@ impl World {
         }
     }
 
-    /// A leaf's machine has lost a connection to an uplink.
+    /// Handles the loss of a leaf's connection to an uplink.
     pub(crate) fn on_uplink_lost(&mut self, host: usize) {
         if self.now.since(self.hosts[host].uplinks.up_since) >= LASTING {
             self.hosts[host].uplinks.fruitless = 0;
@@ -142,7 +141,7 @@ impl World {
         self.dial_uplink_later(host);
     }
 
-    /// Something is there again: leaves without an uplink try at once.
+    /// Makes offline leaves retry promptly after a repair or a start.
     pub(crate) fn wake_leaves(&mut self) {
         for host in self.settings.uplinks.keys().copied().collect::<Vec<_>>() {
             self.hosts[host].uplinks.fruitless = 0;
@@ -150,7 +149,7 @@ impl World {
         }
     }
 
-    /// The broker that a leaf hangs off, over a connection that both use.
+    /// A leaf's parent, if both ends use their connection.
     fn parent(&self, host: usize) -> Option<usize> {
         if !self.is_leaf(host) {
             return None;
@@ -162,7 +161,7 @@ impl World {
         self.connections.values().find(hangs).map(|connection| self.edges[connection.edge].hosts[1])
     }
 
-    /// A broker, what it hangs off, and so on.
+    /// A broker followed by its ancestors.
     pub(crate) fn chain(&self, host: usize) -> Vec<usize> {
         let mut chain = vec![host];
         while let Some(parent) = chain.last().and_then(|&last| self.parent(last)) {
@@ -174,23 +173,23 @@ impl World {
         chain
     }
 
-    /// A leaf and all leaves that hang off it, over however many others.
+    /// A leaf and all its descendants.
     pub(crate) fn leaves_below(&self, leaf: usize) -> Vec<usize> {
         self.settings.uplinks.keys().copied().filter(|&other| self.chain(other).contains(&leaf)).collect()
     }
 
-    /// For each leaf the core broker that it hangs off, if it does.
+    /// The core ancestor of each leaf that has one.
     pub(crate) fn tops(&self) -> BTreeMap<usize, BrokerId> {
         let top = |leaf: usize| self.chain(leaf).last().copied().filter(|&top| !self.is_leaf(top));
         self.settings.uplinks.keys().filter_map(|&leaf| Some((leaf, self.hosts[top(leaf)?].id))).collect()
     }
 
-    /// Whether a broker is in the core or hangs off it, over however many leaves.
+    /// Whether a broker is in the core or has a core ancestor.
     pub(crate) fn reaches_core(&self, host: usize) -> bool {
         self.chain(host).last().is_some_and(|&last| !self.is_leaf(last))
     }
 
-    /// Whether a leaf without an uplink could have one: then the network is not at rest.
+    /// Whether an offline leaf could attach, in which case the network has not converged.
     pub(crate) fn a_leaf_may_attach(&self) -> bool {
         let may = |edge: &crate::link::Edge| {
             let [leaf, parent] = edge.hosts;
@@ -202,7 +201,7 @@ impl World {
         !self.settings.uplinks.is_empty() && self.edges.iter().any(may)
     }
 
-    /// Notes what waits in a broker to go up, and what has ended its wait.
+    /// Tracks the events that a leaf buffers for its uplink, and reports those that have left the buffer.
     pub(crate) fn note_waiting(&mut self, host: usize) {
         let Some(core) = &self.hosts[host].core else { return };
         if self.settings.uplinks.is_empty() {
@@ -214,7 +213,7 @@ impl World {
         for &id in &gone {
             self.oracle.wait_ended(id, self.now);
         }
-        // Questions are not kept.
+        // Requests are not buffered.
         gone.retain(|id| !id.is_request());
         if !gone.is_empty() && self.is_cut_off(host) {
             let name = self.hosts[host].name.clone();
@@ -222,7 +221,7 @@ impl World {
         }
     }
 
-    /// Whether a leaf has no connection to an uplink: all that is published there is kept, and nothing of it is given up.
+    /// Whether a leaf has no connection to an uplink. It must then buffer all its events and drop none.
     fn is_cut_off(&self, host: usize) -> bool {
         self.is_leaf(host)
             && !self.connections.values().any(|connection| {
@@ -231,7 +230,7 @@ impl World {
             })
     }
 
-    /// An event has been published at a broker: a leaf without an uplink keeps it for the next one.
+    /// Checks that an offline leaf has buffered an event that was published there.
     pub(crate) fn check_published(&mut self, host: usize, id: EventId) {
         let Some(core) = &self.hosts[host].core else { return };
         if self.is_cut_off(host) && !id.is_request() && !core.waiting_to_go_up().any(|kept| kept == id) {
@@ -240,7 +239,7 @@ impl World {
         }
     }
 
-    /// What an uplink had not begun to send when it broke waits in the leaf for the next one, in order.
+    /// Checks that a leaf has buffered the unsent events of a broken uplink, in order.
     pub(crate) fn check_kept(&mut self, host: usize, unsent: Vec<EventId>) {
         let Some(core) = &self.hosts[host].core else { return };
         let kept: Vec<EventId> = core.waiting_to_go_up().filter(|id| unsent.contains(id)).collect();
@@ -250,7 +249,7 @@ impl World {
         }
     }
 
-    /// What the leaves say of themselves against what is.
+    /// Compares the status of each leaf with the true topology.
     pub(crate) fn check_leaves(&mut self) {
         for host in self.settings.uplinks.keys().copied().collect::<Vec<_>>() {
             let Some(status) = self.status(host) else { continue };

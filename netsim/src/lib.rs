@@ -1,34 +1,46 @@
-//! Many brokers, one process, virtual time: the protocol core of the daemon under every topology and fault.
+//! A deterministic network simulator, which runs the protocol core of many brokers in one process and in virtual time.
 //!
-//! A [`World`] drives [`enroute_broker::Broker`]s as a daemon would, with links that delay, keep the order and break; an
-//! oracle that knows every subscription says what each client must, may and must not get; and whenever the network has
-//! settled, what every broker knows and which links each event used is compared with the true network. A [`Scenario`] is a
-//! file that says what to do to a world, and a [`Report`] what came of it. A [`Script`] makes [`Action`]s of its steps, which
-//! simulated and real brokers carry out alike.
+//! A [`World`] drives [`enroute_broker::Broker`]s as the daemon does, over ordered links that delay messages and break.
+//! An oracle knows every subscription and decides which events each client must, may and must not receive. Whenever the
+//! network has converged ("settled"), the brokers' tables and the paths of events are compared with the true network. A
+//! [`Scenario`] describes a network and the steps to run, and a [`Report`] has the results. A [`Script`] expands the
+//! steps to [`Action`]s, which both simulated and real brokers can run.
 //!
-//! The same seed gives the same run, byte for byte: durations are drawn from the seed, and nothing is iterated over that
-//! has no order.
+//! The same seed gives the same run, byte for byte: all durations are drawn from the seed, and no result depends on the
+//! order of a hash table.
 //!
 //! # Links
 //!
-//! Each direction of a connection has two ordered channels, control and events. A message is delayed by its link's delay (and
-//! by the bytes before it, if the bandwidth is bounded) and lost only if the connection breaks while it is under way. Each
-//! end learns of a break at a time of its own, and goes on sending into it until then. Events that had not begun to leave by
-//! the break come back to the broker, but for a number drawn from the seed that the transport had taken already. A
-//! connection that one end closes is read to its end by both.
+//! Each direction of a connection has two ordered channels, for control messages and for events. A message is delayed
+//! by its link's latency and, if the bandwidth is limited, by the bytes ahead of it. It is lost only if the connection
+//! breaks while it is in flight. Each end detects a break after its own delay, and keeps sending until then. Events
+//! that had not started to leave at the break return to the broker, except for a random number that the transport had
+//! already accepted. After a normal close, both ends read the connection to its end.
 //!
 //! # Leaves
 //!
-//! A leaf's machine dials one uplink of its list after the other until one takes the leaf in, and again when that is lost.
-//! Leases that are only kept up do not count as work: a network that does nothing else has settled.
+//! A leaf dials its uplinks in turn until one accepts it, and again after it loses that one. Lease renewals do not
+//! count as activity, so they do not prevent convergence.
 //!
 //! # Checks
 //!
-//! As it runs: the books of every copy of every event (each destination has one copy, and only who holds it sends it on);
-//! no duplicate; the names in a delivery; no use of links that are down; no violation; an answer as soon as nobody is waited for;
-//! a link that stays when both ends dial it.
-//! Settled: what was missed; copies that a broker holds and has not counted as lost; what is kept of brokers that are long gone; tables against the true network; paths there and back; each event of a settled time over the
-//! union of the shortest paths, each link once, and between a leaf and its parent only if somebody on the other side wants it. On demand: all tables against those of a fresh build, all tables empty.
+//! During a run, the simulator checks that:
+//!
+//! - each destination has one copy of an event, and only the broker that holds a copy forwards it;
+//! - deliveries have no duplicates and name the right subscriptions;
+//! - no broker uses a dead link or reports a protocol violation;
+//! - a request is confirmed as soon as no broker is pending;
+//! - a link survives when both ends dial it.
+//!
+//! After convergence, it checks that:
+//!
+//! - no event was missed, and every stranded copy is counted as dropped;
+//! - no state remains of brokers that have long been down;
+//! - routes match the true network and are symmetric;
+//! - each event of a converged period crossed each link in the union of its shortest paths once, and a leaf's link only
+//!   if there is a subscriber on the other side.
+//!
+//! On request, it checks that all tables equal those of a fresh build, or that they are empty.
 
 mod action;
 mod administration;
@@ -142,10 +154,10 @@ pub use world::{Settings, World};
 
 use rand::SeedableRng;
 
-/// The generator that everything random comes from.
+/// The random generator of a simulation.
 pub type Random = rand_chacha::ChaCha8Rng;
 
-/// A generator for one purpose of a run: what one purpose draws does not shift what another one draws.
+/// Creates a generator for one purpose. Draws for one purpose do not affect those for another.
 pub fn seeded(seed: u64, purpose: &str) -> Random {
     let mut key = [0; 32];
     key[..8].copy_from_slice(&seed.to_le_bytes());

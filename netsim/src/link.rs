@@ -1,8 +1,9 @@
 //! Links and the connections over them.
 //!
-//! An [`Edge`] is a link that ought to be; a [`Connection`] is one life of it, as two brokers' drivers would hold it. Over a
-//! connection go four ordered [`Pipe`]s: control and events, in both directions. Nothing is ever lost but by the break of a
-//! connection: then all that has not arrived is gone, but for events that the sender's driver had not begun to send.
+//! An [`Edge`] is a configured link, and a [`Connection`] is one session over it, as the two brokers' drivers would
+//! hold it. A connection has four ordered [`Pipe`]s: control and events, in both directions. Only the break of a
+//! connection loses data. Everything in flight is then lost, except for the events that the sender's driver had not
+//! started to send.
 
 use crate::link_plan::LONGEST_DELAY;
 use crate::rules::Rules;
@@ -14,48 +15,49 @@ use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Who dials a link.
+/// The ends of a link that dial.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Dial {
-    /// The broker that comes first.
+    /// Only the first broker dials.
     #[default]
     One,
-    /// Both, at about the same time, which gives two connections.
+    /// Both dial at about the same time, which opens two connections.
     Both,
 }
 
-/// Properties of all links; pairs are ranges, both ends included, from which the seed draws.
+/// The default properties of links. A pair is an inclusive range from which values are drawn.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LinkSettings {
-    /// Delay of a link in microseconds, drawn once for each link.
+    /// The one-way delay in microseconds, drawn once per link.
     pub delay_us: [u64; 2],
-    /// Up to so many microseconds more for each message; the order stays.
+    /// The maximum extra delay per message, in microseconds. Messages stay in order.
     pub jitter_us: u64,
-    /// How long after a break an end learns of it, in microseconds, drawn for each end.
+    /// The time until an end detects a break, in microseconds, drawn per end.
     pub detection_us: [u64; 2],
-    /// How long after a link was lost or could not be had it is dialled again, in microseconds.
+    /// The delay before a lost or failed link is dialled again, in microseconds.
     pub redial_us: [u64; 2],
-    /// What an end says the link costs, drawn for each end.
+    /// The routing cost, drawn per end.
     pub cost: [u32; 2],
-    /// Whether round trips are measured and decide in place of `cost`: there and back at the link's delay, without the jitter, since
-    /// the shortest of many counts.
+    /// Whether measured round trips replace `cost`. A round trip has no jitter, because brokers use the minimum of many
+    /// samples.
     pub measured: bool,
-    /// Bytes a second for events, and again for control, or a text such as `"10 Gbit/s"`; nothing: no bound.
+    /// Bytes per second, or a string such as `"10 Gbit/s"`. Events and control messages each get this rate. Default: no
+    /// limit.
     #[serde(deserialize_with = "rate")]
     pub bandwidth: Option<u64>,
-    /// Bytes of events that may wait until they leave, later ones are dropped; left out, 64 MiB as with brokers.
+    /// The most event bytes that may wait for the link. Further events are dropped. Default: 64 MiB, as in a real
+    /// broker.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "whole")]
     pub queue: Option<u64>,
-    /// The share of packets that are lost, from 0 to 0.5. The transport sends them again, a round trip later each time, and all
-    /// behind them waits.
+    /// The packet loss rate, from 0 to 0.5. Each retransmission takes a round trip and delays everything after it.
     #[serde(skip_serializing_if = "is_zero")]
     pub loss: f64,
-    /// Links that have something of their own, or that the topology does not have.
+    /// Links with their own properties, or in addition to the topology.
     #[serde(skip_serializing_if = "Vec::is_empty", with = "crate::link_plan")]
     pub each: Vec<LinkPlan>,
-    /// Who dials.
+    /// The ends that dial.
     pub dial: Dial,
     /// Whether each broker also dials itself when it starts.
     pub self_dials: bool,
@@ -81,7 +83,7 @@ impl Default for LinkSettings {
 }
 
 impl LinkSettings {
-    /// Whether the values can be simulated; those of single links are checked with the topology.
+    /// Validates the defaults. Individual links are validated with the topology.
     pub(crate) fn check(&self) -> Result<(), ScenarioError> {
         if self.delay_us.iter().any(|&delay| delay >= LONGEST_DELAY) {
             return Err(ScenarioError::value("links.delay_us must be below 60000000 (one minute)"));
@@ -97,50 +99,50 @@ fn is_zero(number: &f64) -> bool {
     *number == 0.0
 }
 
-/// Bytes of events that may wait for a neighbour of a broker, if nothing else is said.
+/// The default limit in bytes of a link's event queue.
 const QUEUE: u64 = 64 << 20;
 
-/// Draws from a range, both ends included, in whichever order they are given.
+/// Draws from an inclusive range, whose ends may be in either order.
 pub(crate) fn draw(random: &mut Random, [from, to]: [u64; 2]) -> u64 {
     random.random_range(from.min(to)..=from.max(to))
 }
 
-/// A link that ought to be.
+/// A configured link, which may or may not be connected.
 #[derive(Clone, Debug)]
 pub(crate) struct Edge {
-    /// The brokers at its ends; one broker twice for a dial to itself.
+    /// The brokers at its ends. They are equal if a broker dials itself.
     pub(crate) hosts: [usize; 2],
-    /// One way, in microseconds.
+    /// The one-way delay in microseconds.
     pub(crate) delay: u64,
-    /// What each end says it costs.
+    /// The cost that each end announces.
     pub(crate) costs: [u32; 2],
-    /// Bytes a second, for each channel.
+    /// Bytes per second, for each channel.
     pub(crate) bandwidth: Option<u64>,
-    /// Bytes of events that may wait to leave, at each end.
+    /// The limit in bytes of the event queue at each end.
     pub(crate) queue: u64,
-    /// The share of packets that are lost.
+    /// The packet loss rate.
     pub(crate) loss: f64,
-    /// Whether it joins a leaf broker, its first end, and one of the uplinks that may choose from.
+    /// Whether it connects a leaf, which is its first end, to one of that leaf's uplinks.
     pub(crate) uplink: bool,
     /// Whether each end dials.
     pub(crate) dials: [bool; 2],
-    /// Whether it is cut at present.
+    /// Whether it is currently cut.
     pub(crate) cut: bool,
-    /// Whether it can be counted on, as far as the oracle goes.
+    /// Whether the oracle relies on it.
     pub(crate) counted: bool,
-    /// What it does at present besides what all links do.
+    /// Its temporary impairments.
     pub(crate) rules: Rules,
 }
 
 impl Edge {
-    /// A link of the core, whole and without rules; its delay and its costs are drawn unless it has its own.
+    /// Creates an intact core link. Its delay and costs are drawn unless the scenario sets them.
     pub(crate) fn new(
         (link, own): (&LinkSettings, Option<&LinkPlan>),
         random: &mut Random,
         hosts: [usize; 2],
         dials: [bool; 2],
     ) -> Edge {
-        // What is not used is drawn all the same, so that other links stay as they are.
+        // Always draw both values, so that overriding one link does not change the others.
         let (delay, costs) = (draw(random, link.delay_us), [0, 1].map(|_| draw(random, link.cost.map(u64::from))));
         let own = own.cloned().unwrap_or_default();
         let edge = Edge {
@@ -159,12 +161,12 @@ impl Edge {
         crate::probe::measured(link.measured, edge)
     }
 
-    /// What it costs: the larger of what its ends say.
+    /// The link's cost, which is the higher one of its two ends.
     pub(crate) fn cost(&self) -> u64 {
         self.costs[0].max(self.costs[1]).into()
     }
 
-    /// A dial of a broker to itself.
+    /// Whether it connects a broker to itself.
     pub(crate) fn is_loop(&self) -> bool {
         self.hosts[0] == self.hosts[1]
     }
@@ -177,20 +179,20 @@ pub(crate) enum Channel {
     Events,
 }
 
-/// How an end of a connection stands with its broker.
+/// The state of one end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// The broker has not been told of it yet.
+    /// The broker does not know of the connection yet.
     Opening,
     /// The broker uses it.
     Up,
-    /// The broker has closed it; what the other end had sent still comes in.
+    /// The broker has closed it, but the other end's messages in flight still arrive.
     Closed,
-    /// The broker knows that it is no more, or never learnt of it, or is no more itself.
+    /// The broker knows that it has ended, never learnt of it, or has crashed.
     Gone,
 }
 
-/// One life of a link.
+/// One connection over a link.
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) edge: usize,
@@ -198,20 +200,20 @@ pub(crate) struct Connection {
     pub(crate) dialler: usize,
     /// The dialler's count of its dials.
     pub(crate) dial: u64,
-    /// The incarnation that each end told in its hello.
+    /// The incarnation that each end sent in its hello.
     pub(crate) told: [u64; 2],
-    /// When it broke.
+    /// The time at which it broke.
     pub(crate) broken: Option<Time>,
     pub(crate) ends: [End; 2],
 }
 
-/// One end of a connection, with what it has sent.
+/// One end of a connection, with the messages that it has in flight.
 #[derive(Debug)]
 pub(crate) struct End {
     pub(crate) standing: Standing,
-    /// When it comes up; nothing arrives before.
+    /// The time at which it comes up. Nothing arrives earlier.
     pub(crate) up_at: Time,
-    /// Whether its broker has closed it since there is another connection to that neighbour.
+    /// Whether its broker has closed it as a duplicate of another connection.
     pub(crate) doubled: bool,
     pub(crate) control: Pipe<Message>,
     pub(crate) events: Pipe<EventFrame>,
@@ -222,7 +224,7 @@ impl End {
         End { standing: Standing::Opening, up_at, doubled: false, control: Pipe::default(), events: Pipe::default() }
     }
 
-    /// How long what has been sent until now takes to leave.
+    /// The time until both send queues are empty.
     pub(crate) fn backlog(&self, now: Time) -> Duration {
         self.control.backlog(now).max(self.events.backlog(now))
     }
@@ -234,29 +236,29 @@ impl End {
         }
     }
 
-    /// When the last of what was sent arrives.
+    /// The arrival time of the last message that was sent.
     pub(crate) fn last_arrival(&self) -> Time {
         self.control.last_arrival.max(self.events.last_arrival)
     }
 }
 
 impl Connection {
-    /// The number that a side's driver gives the connection.
+    /// The link id under which one side's broker knows a connection.
     pub(crate) fn link(number: u64, side: usize) -> LinkId {
         LinkId(number * 2 + side as u64)
     }
 
-    /// The connection and side of such a number.
+    /// The connection and side of a link id.
     pub(crate) fn of_link(link: LinkId) -> (u64, usize) {
         (link.0 / 2, (link.0 % 2) as usize)
     }
 
-    /// Whether both brokers use it and it is whole.
+    /// Whether it is intact and both brokers use it.
     pub(crate) fn carries(&self) -> bool {
         self.broken.is_none() && self.ends.iter().all(|end| end.standing == Standing::Up)
     }
 
-    /// Whether nobody will hear of it again.
+    /// Whether both ends are closed and nothing is in flight.
     pub(crate) fn is_over(&self) -> bool {
         let silent = |end: &End| end.control.is_empty() && end.events.is_empty();
         let left = |end: &End| matches!(end.standing, Standing::Closed | Standing::Gone);
@@ -264,11 +266,11 @@ impl Connection {
     }
 }
 
-/// One direction of one channel: first in, first out.
+/// A FIFO queue for one direction of one channel.
 #[derive(Debug)]
 pub(crate) struct Pipe<T> {
     in_flight: VecDeque<(Time, T)>,
-    /// When the last byte given so far has left.
+    /// The time at which the last queued byte has left.
     free_at: Time,
     last_arrival: Time,
 }
@@ -279,23 +281,23 @@ impl<T> Default for Pipe<T> {
     }
 }
 
-/// What decides when a message arrives.
+/// The parameters that determine a message's arrival time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Passage {
-    /// When it is given to the link.
+    /// The time at which the message is queued.
     pub(crate) now: Time,
     /// Its size.
     pub(crate) bytes: u64,
-    /// Bytes a second.
+    /// Bytes per second.
     pub(crate) bandwidth: Option<u64>,
-    /// From its last byte's leaving to its arrival, in microseconds.
+    /// The time from the departure of its last byte to its arrival, in microseconds.
     pub(crate) delay: u64,
-    /// When the other end comes up.
+    /// The time at which the other end comes up.
     pub(crate) not_before: Time,
 }
 
 impl<T> Pipe<T> {
-    /// Takes something in and says when it arrives, never before what was sent earlier.
+    /// Queues a message and returns its arrival time, which is never before that of an earlier message.
     pub(crate) fn send(&mut self, what: T, passage: Passage) -> Time {
         let start = passage.now.max(self.free_at);
         let duration = match passage.bandwidth {
@@ -309,12 +311,12 @@ impl<T> Pipe<T> {
         self.last_arrival
     }
 
-    /// How long what has been sent until now takes to leave.
+    /// The time until the send queue is empty.
     pub(crate) fn backlog(&self, now: Time) -> Duration {
         self.free_at.since(now)
     }
 
-    /// What arrives next.
+    /// Takes the next message to arrive.
     pub(crate) fn arrive(&mut self) -> Option<T> {
         self.in_flight.pop_front().map(|(_, what)| what)
     }
@@ -323,12 +325,12 @@ impl<T> Pipe<T> {
         self.in_flight.is_empty()
     }
 
-    /// Forgets what is in flight.
+    /// Discards the messages in flight.
     pub(crate) fn clear(&mut self) {
         self.in_flight.clear();
     }
 
-    /// Takes all that is in flight out, in two parts: what had begun to leave at a moment, and what had not.
+    /// Takes all messages in flight, split into those that had started to leave at a time and those that had not.
     pub(crate) fn break_at(&mut self, moment: Time) -> (Vec<T>, Vec<T>) {
         let whole = std::mem::take(&mut self.in_flight);
         let (begun, untouched): (Vec<_>, Vec<_>) = whole.into_iter().partition(|&(start, _)| start < moment);

@@ -1,4 +1,4 @@
-//! A link as a scenario names it: its ends, and what it has of its own.
+//! An individual link in a scenario.
 
 use crate::ScenarioError;
 use crate::units::{from_zero, rate, whole};
@@ -8,26 +8,26 @@ use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
-/// A link by the names of its ends, with what it has of its own; what is left out is as on all links
-/// ([`crate::LinkSettings`]). Instead of a table a file may have `["a", "b"]`, or `["a", "b", 4100]` with the delay.
+/// A link with the names of its ends and its own properties. Omitted properties come from [`crate::LinkSettings`]. A
+/// file may also write it as `["a", "b"]`, or as `["a", "b", 4100]` with the delay.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LinkPlan {
     /// The names of the brokers at its ends.
     pub ends: [String; 2],
-    /// One way, in microseconds.
+    /// The one-way delay in microseconds.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "whole")]
     pub delay_us: Option<u64>,
-    /// Bytes a second for events, and again for control; or a text such as `"10 Gbit/s"`.
+    /// Bytes per second, or a string such as `"10 Gbit/s"`. Events and control messages each get this rate.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "rate")]
     pub bandwidth: Option<u64>,
-    /// Bytes of events that may wait until they leave; later ones are dropped.
+    /// The most event bytes that may wait for the link. Further events are dropped.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "whole")]
     pub queue: Option<u64>,
-    /// The share of packets that are lost and sent again, from 0 to 0.5.
+    /// The packet loss rate, from 0 to 0.5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<f64>,
-    /// What both ends say it costs, unless round trips are measured.
+    /// The routing cost at both ends, unless round trips are measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<u32>,
 }
@@ -39,15 +39,15 @@ impl From<[String; 2]> for LinkPlan {
 }
 
 impl LinkPlan {
-    /// Whether it has nothing of its own.
+    /// Whether it overrides no property.
     pub fn is_plain(&self) -> bool {
         *self == LinkPlan::from(self.ends.clone())
     }
 
-    /// Whether its values can be simulated.
+    /// Validates its properties.
     ///
     /// # Errors
-    /// [`ScenarioError::Value`] with what would do.
+    /// [`ScenarioError::Value`] with the valid range.
     pub fn check(&self) -> Result<(), ScenarioError> {
         let [from, to] = &self.ends;
         let wrong = |what: &str| Err(ScenarioError::Value { what: format!("link {from} - {to}: {what}") });
@@ -60,10 +60,10 @@ impl LinkPlan {
     }
 }
 
-/// Brokers take a link for dead long before an answer needs so many microseconds.
+/// The limit on a link's delay in microseconds. Brokers would consider such a link dead long before a reply arrived.
 pub(crate) const LONGEST_DELAY: u64 = 60_000_000;
 
-/// A link in any of its forms.
+/// A link in any of its notations.
 struct Written(LinkPlan);
 
 impl<'de> Deserialize<'de> for Written {
@@ -96,13 +96,13 @@ impl<'de> Visitor<'de> for Forms {
     }
 }
 
-/// Reads links in all their forms.
+/// Reads links in any notation.
 pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<LinkPlan>, D::Error> {
     let written = Vec::<Written>::deserialize(deserializer)?;
     Ok(written.into_iter().map(|Written(plan)| plan).collect())
 }
 
-/// Writes links that have nothing of their own as pairs.
+/// Writes links without their own properties as pairs.
 pub(crate) fn serialize<S: Serializer>(links: &[LinkPlan], serializer: S) -> Result<S::Ok, S::Error> {
     let mut list = serializer.serialize_seq(Some(links.len()))?;
     for link in links {
@@ -114,7 +114,7 @@ pub(crate) fn serialize<S: Serializer>(links: &[LinkPlan], serializer: S) -> Res
     list.end()
 }
 
-/// Reads the settings of all links, or a list of links with their own.
+/// Reads either the defaults for all links or a list of individual links.
 pub(crate) fn settings<'de, D: Deserializer<'de>>(deserializer: D) -> Result<crate::LinkSettings, D::Error> {
     struct SettingsOrLinks;
     impl<'de> Visitor<'de> for SettingsOrLinks {

@@ -1,22 +1,22 @@
-//! What each link carries, over time.
+//! The traffic of each link over time.
 
 use enroute_broker::Time;
 
-/// Spans that are kept apart; a run that takes longer has longer ones, and so has one with very many links.
+/// The limits on intervals per link. Long runs and networks with very many links get longer intervals.
 const MOST: usize = 60;
 const FEWEST: usize = 10;
 
-/// Spans of all links together.
+/// The limit on the intervals of all links together.
 const MOST_IN_ALL: usize = 200_000;
 
-/// Bytes over each link, both ways, in each span of time.
+/// The bytes per link, direction and interval.
 #[derive(Debug)]
 pub(crate) struct Load {
-    /// How long a span is, in microseconds.
+    /// The length of an interval, in microseconds.
     pub(crate) span_us: u64,
-    /// How many there may be.
+    /// The most intervals per link.
     most: u64,
-    /// By link; what is left out at the end is nothing.
+    /// The intervals of each link. Trailing empty intervals are omitted.
     pub(crate) links: Vec<Vec<[u64; 2]>>,
 }
 
@@ -26,14 +26,14 @@ impl Load {
         Load { span_us: 100_000, most, links: vec![Vec::new(); links] }
     }
 
-    /// So many bytes leave over a link, from one of its ends.
+    /// Counts bytes that leave one end of a link.
     pub(crate) fn add(&mut self, link: usize, side: usize, at: Time, bytes: u64) {
         while at.0 / self.span_us >= self.most {
             self.double();
         }
         let (spans, place) = (&mut self.links[link], (at.0 / self.span_us) as usize);
         if spans.len() <= place {
-            // At once, and never again: growing thousands of them bit by bit would leave holes in memory.
+            // Reserve the final size once, because growing thousands of vectors gradually would fragment memory.
             spans.reserve_exact(self.most as usize - spans.len());
             spans.resize(place + 1, [0; 2]);
         }

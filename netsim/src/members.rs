@@ -1,4 +1,4 @@
-//! Members of groups: they join, do what falls to them, and leave. A client that connects again joins again.
+//! Members of queue groups, which join, process events and leave. A client rejoins after a reconnect.
 
 use crate::client::{Answer, Ticket};
 use crate::world::{Happening, World};
@@ -8,20 +8,20 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Events that a member has in hand at most.
+/// The most unacknowledged events per member.
 const AT_ONCE: u16 = 2;
 
-/// A client's part in groups.
+/// A client's state as a member of groups.
 #[derive(Debug, Default)]
 pub(crate) struct Memberships {
-    /// What it wants, and by which attribute the group is ordered.
+    /// The filter and the ordering key for each group.
     pub(crate) wishes: BTreeMap<Arc<str>, (Filter, Option<Arc<str>>)>,
-    /// What it has in hand over the present connection, and which publication that is.
+    /// The unacknowledged events of the current connection, with their publication numbers.
     in_hand: VecDeque<(Arc<str>, Position, Option<usize>)>,
 }
 
 impl World {
-    /// A client becomes a member of a group, or one with another filter. None while it is not connected.
+    /// Adds a client to a group, or changes its filter. Returns `None` while the client is disconnected.
     pub fn join(&mut self, client: usize, group: &str, filter: Filter, by: Option<&str>) -> Option<Ticket> {
         self.disturb();
         let (name, by): (Arc<str>, Option<Arc<str>>) = (group.into(), by.map(Into::into));
@@ -32,7 +32,8 @@ impl World {
         self.ask(client, Answer::Member((client, name.clone())), Command::Join { name, filter, sharing })
     }
 
-    /// A client leaves a group, if it is a member. It does what it has first in hand; the rest is for others.
+    /// Removes a client from a group, if it is a member. It acknowledges its oldest event and leaves the rest to other
+    /// members.
     pub fn leave(&mut self, client: usize, group: &str) -> Option<Ticket> {
         self.disturb();
         let (name, _) = self.clients[client].memberships.wishes.remove_entry(group)?;
@@ -50,7 +51,7 @@ impl World {
         self.ask(client, Answer::Done, Command::Unsubscribe { name })
     }
 
-    /// All clients leave all groups.
+    /// Removes all clients from all groups.
     pub fn leave_all(&mut self) {
         for client in 0..self.clients.len() {
             let groups: Vec<Arc<str>> = self.clients[client].memberships.wishes.keys().cloned().collect();
@@ -58,21 +59,21 @@ impl World {
         }
     }
 
-    /// A client has connected: it joins its groups again.
+    /// Rejoins the groups of a client that has connected.
     pub(crate) fn join_again(&mut self, client: usize) {
         for (name, (filter, by)) in self.clients[client].memberships.wishes.clone() {
             self.join(client, &name, filter, by.as_deref());
         }
     }
 
-    /// A client's connection has ended.
+    /// Ends the memberships of a client whose connection has ended.
     pub(crate) fn stop_sharing(&mut self, client: usize) {
         self.clients[client].memberships.in_hand.clear();
         let groups: Vec<Arc<str>> = self.clients[client].memberships.wishes.keys().cloned().collect();
         groups.into_iter().for_each(|group| self.oracle.sharing.leave(&(client, group)));
     }
 
-    /// An event falls to a member, which is done with it some milliseconds later.
+    /// Handles a delivery to a member, which acknowledges it a few milliseconds later.
     pub(crate) fn on_share(&mut self, session: ClientId, group: &Arc<str>, at: Position, delivery: &Delivery) {
         let Some(&client) = self.sessions.get(&session) else {
             return self.complain(format!("a group event was delivered to the closed connection {session:?}"));
@@ -80,7 +81,7 @@ impl World {
         let event = Event::from_bytes(delivery.event.clone(), &Limits::default());
         let number = event.ok().and_then(|event| self.oracle.shared_with(&(client, group.clone()), delivery, &event));
         if !self.clients[client].memberships.wishes.contains_key(group) {
-            // It has asked to leave, and what comes meanwhile is for others.
+            // The client has asked to leave, so the event goes to another member.
             return self.oracle.sharing.not_taken(number, group);
         }
         self.hear_question(session, delivery);
@@ -89,7 +90,7 @@ impl World {
         self.schedule(self.now + work, Happening::Done { client, session });
     }
 
-    /// A member has done what it had first in hand.
+    /// Acknowledges a member's oldest event.
     pub(crate) fn on_done(&mut self, client: usize, session: ClientId) {
         if self.clients[client].session == Some(session)
             && let Some((name, upto, _)) = self.clients[client].memberships.in_hand.pop_front()

@@ -1,4 +1,4 @@
-//! The places of all that has a name.
+//! Resolves the names in a scenario to indices.
 
 use crate::ScenarioError;
 use crate::plan::Person;
@@ -26,7 +26,7 @@ impl Names {
         }
     }
 
-    /// The place of a broker.
+    /// The index of a broker.
     ///
     /// # Errors
     /// [`ScenarioError::UnknownBroker`].
@@ -40,7 +40,7 @@ impl Names {
         place.ok_or_else(|| ScenarioError::UnknownClient { name: name.to_owned() })
     }
 
-    /// The place of the link between two brokers.
+    /// The index of the link between two brokers.
     ///
     /// # Errors
     /// [`ScenarioError::UnknownBroker`] or [`ScenarioError::UnknownLink`].

@@ -1,20 +1,20 @@
-//! The oracle: what must, may and must not reach each client, by the book of all subscriptions ([`Book`]), and what explains
-//! that something does not.
+//! The oracles, which check every delivery. This module judges best-effort events against the subscriptions in the
+//! [`Book`], and dispatches to the oracles of the other guarantees.
 //!
-//! Each thing that happens in the world has a moment. An event lives until the last moment that any copy of it moved, or ended
-//! a wait in a broker: to go on, to go nowhere since nobody wants it, or by a crash.
+//! Every occurrence in the world has a moment on the logical clock. An event's lifetime lasts until the last moment at
+//! which one of its copies moved or left a broker's buffer, by being forwarded, discarded or lost in a crash.
 //!
-//! An event that must come and does not is **lost** if a fault explains it, and **missed** otherwise; a missed event is a
-//! defect of the brokers. These explain it, and nothing else does:
+//! A required event that does not arrive is **lost** if a fault explains it, and **missed** otherwise. A missed event
+//! is a bug in the brokers. Only these faults explain a loss:
 //!
-//! 1. the copy for that client's broker was under way on a link that broke, or in a broker that crashed; for a leaf's client that
-//!    for the core broker that the leaf hung off when the event was published, or one on its way down to the leaf; and for every
-//!    client the one that was on its way up;
-//! 2. there was no path between the two brokers for some time of the event's life, or none from the broker that held the
-//!    copy ([`Paths`]);
-//! 3. the receipt said that the view of the publishing broker was not complete.
+//! 1. The copy for the client's broker was on a link that broke or in a broker that crashed. For a leaf's client, this
+//!    includes the copy for the leaf's core ancestor at publication, and a copy on its way down to the leaf. For every
+//!    client, it includes a copy on its way up from a leaf.
+//! 2. During the event's lifetime, there was temporarily no path from the publisher's broker, or from the broker that
+//!    held the copy ([`Paths`]).
+//! 3. The receipt said that the publisher's broker had not yet synchronised its subscriptions.
 //!
-//! Once the event has been at the client's broker, no fault explains its loss.
+//! No fault explains the loss of an event that has reached the client's broker.
 
 mod hops;
 
@@ -37,10 +37,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How a publication stands.
+/// The state of a publication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
-    /// Not answered; for ever so if the broker crashed.
+    /// It has no reply. This is final if the broker crashed.
     Open,
     Refused,
     Published(Receipt),
@@ -53,7 +53,7 @@ struct Publication {
     client: usize,
     host: usize,
     event: Event,
-    /// Whether the network was settled, and has been since.
+    /// Whether the network has been converged since the publication.
     calm: bool,
     asked: u64,
     asked_at: Time,
@@ -61,36 +61,36 @@ struct Publication {
     last_at: Time,
     outcome: Outcome,
     copies: Copies,
-    /// Each time a copy went from one broker to another.
+    /// The link crossings of all its copies.
     crossings: Vec<[usize; 2]>,
-    /// How often flooding would have sent it.
+    /// The number of crossings under flooding.
     flooding: u64,
-    /// Brokers that it has come to over a link between a leaf and its parent.
+    /// The brokers that it has reached over a link between a leaf and its parent.
     visited: BTreeSet<usize>,
-    /// Whether it was lost on its way up from a leaf, or waited for that in a broker that crashed.
+    /// Whether it was lost on its way up from a leaf, or in the buffer of a crashed leaf.
     lost_up: bool,
-    /// Leaves that hung where a copy was lost on its way down, that one or leaves below it.
+    /// The leaves below a link that lost a copy on its way down.
     lost_down: BTreeSet<usize>,
-    /// For each leaf the core broker that it hung off when the event was published.
+    /// The core ancestor of each leaf at publication.
     tops: BTreeMap<usize, BrokerId>,
 }
 
-/// What losses are judged by.
+/// The true state of the network, against which losses are judged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Truth<'a> {
     pub(crate) paths: &'a Paths,
-    /// For each client its broker.
+    /// The broker of each client.
     pub(crate) homes: &'a [(usize, BrokerId)],
-    /// All brokers, in the order of their numbers.
+    /// The ids of all brokers, by index.
     pub(crate) brokers: &'a [BrokerId],
-    /// Those that are leaves.
+    /// The indices of the leaves.
     pub(crate) leaves: &'a BTreeSet<usize>,
-    /// How long a broker holds an event that it has no way for.
+    /// The time for which a broker holds an event without a route.
     pub(crate) park: Duration,
 }
 
 impl Truth<'_> {
-    /// Whether the publisher's broker could reach the client's all the time, and so could the broker that holds the copy.
+    /// Whether the publisher's broker, and the broker that holds the copy, always had a path to the client's broker.
     fn had_path(&self, publication: &Publication, home: usize, place: Option<Place>) -> bool {
         let holder = match place {
             Some(Place::At(broker)) => self.brokers.iter().position(|&known| known == broker),
@@ -102,17 +102,17 @@ impl Truth<'_> {
     }
 }
 
-/// A publication of a settled network, for the check of the links it used.
+/// A publication in a converged network, whose link crossings are checked.
 #[derive(Clone, Debug)]
 pub(crate) struct Crossed {
     pub(crate) number: usize,
     pub(crate) host: usize,
-    /// Brokers with clients that must get it, the publisher's own left out.
+    /// The other brokers with clients that must receive it.
     pub(crate) interested: BTreeSet<usize>,
     pub(crate) crossings: Vec<[usize; 2]>,
 }
 
-/// See the module's page.
+/// The expected behaviour of the whole network.
 #[derive(Debug, Default)]
 pub(crate) struct Oracle {
     pub(crate) book: Book,
@@ -132,7 +132,7 @@ pub(crate) struct Oracle {
 }
 
 impl Oracle {
-    /// Of a world in which some brokers may publish and get only so much.
+    /// Creates the oracle for a network with these restricted brokers.
     pub(crate) fn new(bounds: Bounds) -> Oracle {
         Oracle { bounds, ..Oracle::default() }
     }
@@ -141,7 +141,7 @@ impl Oracle {
         self.published
     }
 
-    /// A publication is asked for, and a number given; `tops` are the core brokers that leaves hang off.
+    /// Records and numbers a best-effort publication. `tops` has the core ancestor of each leaf.
     pub(crate) fn publish(
         &mut self,
         client: usize,
@@ -180,7 +180,7 @@ impl Oracle {
         (number, numbered(event, number))
     }
 
-    /// As [`Oracle::publish`], for a reliable or durable event.
+    /// Like [`Oracle::publish`], for a reliable or durable event.
     pub(crate) fn publish_with_promise(
         &mut self,
         of: (usize, usize, Mode),
@@ -192,7 +192,7 @@ impl Oracle {
         (number, event)
     }
 
-    /// What flooding would send for a publication.
+    /// Records the number of copies that flooding would send for a publication.
     pub(crate) fn would_flood(&mut self, number: usize, copies: u64) {
         if let Some(publication) = self.publications.get_mut(&number) {
             publication.flooding = copies;
@@ -211,7 +211,7 @@ impl Oracle {
         }
     }
 
-    /// A publication is refused, as the client's advertisements say.
+    /// Records that a broker has refused a publication.
     pub(crate) fn refused(&mut self, number: usize, now: Time) {
         self.refused += 1;
         self.promises.refused(number);
@@ -227,7 +227,7 @@ impl Oracle {
         Some(publication)
     }
 
-    /// The publication an event belongs to, which its payload tells.
+    /// The publication number of an event, which is in its payload.
     pub(crate) fn number(&mut self, id: EventId, bytes: &bytes::Bytes) -> Option<usize> {
         if let Some(&number) = self.numbers.get(&id) {
             return Some(number);
@@ -238,7 +238,7 @@ impl Oracle {
         Some(number)
     }
 
-    /// A broker sends a copy to a neighbour.
+    /// Records that a broker sends a copy to a neighbour.
     pub(crate) fn forwarded(&mut self, from: (usize, BrokerId), to: usize, frame: &EventFrame, now: Time) {
         if is_about_request(frame.id) {
             return;
@@ -257,7 +257,7 @@ impl Oracle {
         }
     }
 
-    /// A copy arrives at a broker.
+    /// Records the arrival of a copy at a broker.
     pub(crate) fn arrived(&mut self, at: BrokerId, frame: &EventFrame, now: Time) {
         if is_about_request(frame.id) {
             return;
@@ -269,7 +269,7 @@ impl Oracle {
         self.touch(frame.id, now);
     }
 
-    /// A copy goes down with a link.
+    /// Records that a copy was lost with a link.
     pub(crate) fn lost(&mut self, frame: &EventFrame, now: Time) {
         if !is_about_request(frame.id) {
             self.custody.lost(frame);
@@ -277,7 +277,7 @@ impl Oracle {
         }
     }
 
-    /// A copy that a dead link had not begun to send goes back to its broker.
+    /// Records that a dead link has returned an unsent copy to its broker.
     pub(crate) fn returned(&mut self, to: BrokerId, frame: &EventFrame, now: Time) {
         if !is_about_request(frame.id) {
             self.custody.returned(to, frame);
@@ -285,7 +285,7 @@ impl Oracle {
         }
     }
 
-    /// A broker crashes with all copies in it, and with events that waited there on their way up.
+    /// Records a broker's crash, which loses its copies and the events that it buffered for its uplink.
     pub(crate) fn crashed(&mut self, (host, broker): (usize, BrokerId), waiting: &BTreeSet<EventId>, now: Time) {
         self.promises.crash(broker);
         self.gathered.crash(host);
@@ -298,7 +298,7 @@ impl Oracle {
         }
     }
 
-    /// How many copies are in each broker that is not their destination.
+    /// The number of copies that each broker holds for other destinations.
     pub(crate) fn held(&self) -> BTreeMap<BrokerId, u64> {
         self.custody.held()
     }
@@ -315,7 +315,7 @@ impl Oracle {
         self.replays.judge(&self.promises, &joins, logs, &mut self.book);
     }
 
-    /// A client gets an event.
+    /// Records and checks a delivery.
     pub(crate) fn delivered(
         &mut self,
         (client, session, on_leaf): (usize, ClientId, bool),
@@ -344,7 +344,7 @@ impl Oracle {
         self.check_names(client, number, &delivery.subscriptions);
     }
 
-    /// A durable subscription brings an event.
+    /// Records and checks a delivery from a durable subscription.
     pub(crate) fn gathered_for(
         &mut self,
         place: &Gathering,
@@ -359,7 +359,7 @@ impl Oracle {
         self.gathered.delivered(place, client.0, what, &mut self.book);
     }
 
-    /// An event falls to a member of a group.
+    /// Records and checks a delivery to a group member.
     pub(crate) fn shared_with(&mut self, member: &Member, delivery: &Delivery, event: &Event) -> Option<usize> {
         let number = self.number(delivery.id, &delivery.event);
         match number {
@@ -369,7 +369,7 @@ impl Oracle {
         number
     }
 
-    /// The names that a delivery gives are those of the client's subscriptions that stand and match.
+    /// Checks that a delivery names exactly the client's current matching subscriptions.
     fn check_names(&mut self, client: usize, number: usize, given: &[Arc<str>]) {
         let Some(publication) = self.publications.get(&number) else { return };
         let mut must = BTreeSet::new();
@@ -389,16 +389,16 @@ impl Oracle {
         }
     }
 
-    /// The network changes: what is published is no more in calm water.
+    /// Records a change of the network, after which the pending publications no longer count as converged.
     pub(crate) fn disturb(&mut self) {
         for publication in self.publications.values_mut() {
             publication.calm = false;
         }
     }
 
-    /// Judges all publications, none of which is under way any more, and forgets them. Gives back those of calm times.
+    /// Judges and forgets all publications, which must no longer be in flight. Returns those of converged periods.
     ///
-    /// Linear in publications x subscriptions that stood since the last judgement.
+    /// The cost is proportional to publications x subscriptions since the last call.
     pub(crate) fn judge(&mut self, truth: Truth<'_>) -> Vec<Crossed> {
         let mut crossed = Vec::new();
         for publication in std::mem::take(&mut self.publications).into_values() {
@@ -414,13 +414,14 @@ impl Oracle {
                 let joined = |client: usize| truth.had_path(&publication, truth.homes[client].0, None);
                 if matches!(publication.outcome, Outcome::Published(_)) {
                     self.sharing.judge(of, joined, &mut self.book);
-                    // What a durable subscription gathers may be answered much later, and whoever is out of reach has not said a word.
+                    // A durable subscription's consumer may reply much later, and an unreachable responder has not
+                    // reported at all.
                     let is_gathered = self.storing_homes(&publication.event).next().is_some();
                     if !is_gathered && (0..truth.homes.len()).all(joined) {
                         self.questions.judge(publication.number, &mut self.book);
                     }
                 }
-                // What a broker may not publish it sends in vain.
+                // A restricted broker sends a forbidden event in vain, so its path is not checked.
                 let bound = self.bounds.get(&publication.host).cloned();
                 if bound.is_none_or(|bound| bound.may_publish(&publication.event)) {
                     crossed.push(self.crossed(publication, &audience.must, truth));
@@ -444,7 +445,7 @@ impl Oracle {
             self.book.complain(format!("publication {number} has an incomplete receipt in a converged network"));
         }
         let gathered = matches!(outcome, Outcome::Published(_)).then(|| self.storing_homes(&event));
-        // For a group it goes up into the core, which shares it out.
+        // An event for a group travels up to the core, which assigns it to a member.
         let goes_up = matches!(outcome, Outcome::Published(_)) && truth.leaves.contains(&host);
         let top = tops.get(&host).filter(|_| goes_up && self.sharing.wants(&event));
         let top = top.and_then(|top| truth.brokers.iter().position(|broker| broker == top));
@@ -466,7 +467,7 @@ impl Oracle {
                 self.unanswered += 1;
                 Audience { must: BTreeSet::new(), ..audience }
             }
-            // A leaf broker does not keep a question until it has a parent again.
+            // An offline leaf does not buffer requests.
             Outcome::Published(receipt)
                 if receipt.id.is_request() && !publication.calm && truth.leaves.contains(&publication.host) =>
             {
@@ -476,7 +477,7 @@ impl Oracle {
         }
     }
 
-    /// An event that must come did not: why?
+    /// Classifies the absence of a required event.
     fn explain(&mut self, publication: &Publication, client: usize, truth: Truth<'_>) {
         let (home, broker) = truth.homes[client];
         let Outcome::Published(receipt) = publication.outcome else { return };
@@ -487,7 +488,8 @@ impl Oracle {
         let was_here = home == publication.host
             || publication.visited.contains(&home)
             || self.custody.place(receipt.id, broker) == Some(Place::Arrived);
-        // What is lost on its way up is lost to all that it had not come to, on its way down to those below.
+        // A loss on the way up affects every broker that the event had not reached. A loss on the way down affects the
+        // leaves below.
         let lost_below = publication.lost_up || publication.lost_down.contains(&home);
         let verdict = self.book.verdict_mut(client);
         if !was_here && (place == Some(Place::Lost) || lost_below) {

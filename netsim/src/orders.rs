@@ -1,17 +1,17 @@
-//! What a scenario has done to a world: at once, or later, beside the steps that follow.
+//! Runs a scenario's actions on a world, immediately or after a delay.
 
 use crate::action::{Action, Order};
 use crate::world::{Happening, World};
 use std::time::Duration;
 
-/// For how long a broker is down that [crashes behind something](World::crash_behind).
+/// The downtime of a broker after [`World::crash_behind`].
 const DOWN: Duration = Duration::from_millis(500);
 
-/// No answer takes longer: far above every wait of a broker.
+/// The timeout for replies, far above every timeout of a broker.
 const ANSWER: Duration = Duration::from_secs(60);
 
 impl World {
-    /// Does what the step of a number comes to.
+    /// Runs one action of a step.
     pub(crate) fn play(&mut self, step: usize, action: Action) {
         match action {
             Action::Come { name, broker } => _ = self.add_client(&name, broker),
@@ -60,7 +60,7 @@ impl World {
         }
     }
 
-    /// Does something after a while, whatever else is done meanwhile. A network does not settle before.
+    /// Schedules an operation while other steps continue. The network does not converge before it has run.
     pub(crate) fn later(&mut self, after: Duration, order: Order) {
         let number = self.orders.keys().next_back().map_or(0, |last| last + 1);
         self.orders.insert(number, order);
@@ -73,12 +73,13 @@ impl World {
         }
     }
 
-    /// The broker that does the thing of this number crashes right behind it, and starts again after a while.
+    /// Counts the outputs of all brokers, and crashes the broker that emits this one right after it. The broker
+    /// restarts soon afterwards.
     pub fn crash_behind(&mut self, number: u64) {
         self.until_crash = Some(number);
     }
 
-    /// Counts what a broker has done. True if it has crashed.
+    /// Counts a broker's output. Returns true if that has crashed it.
     pub(crate) fn crashes_behind_this(&mut self, host: usize) -> bool {
         let Some(left) = &mut self.until_crash else { return false };
         *left = left.saturating_sub(1);

@@ -1,21 +1,20 @@
-//! The true network: who can reach whom, over time, and at what cost.
+//! The true network: reachability over time, and shortest paths.
 
 use enroute_broker::Time;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// Which brokers could reach each other, at every time so far.
+/// The history of which brokers could reach each other.
 ///
-/// A link counts some time after both brokers have it, so that they have had the time to sync and to tell the others, and
-/// until it breaks.
+/// A link counts from some time after both brokers have it, which lets them synchronise and flood it, until it breaks.
 #[derive(Debug, Default)]
 pub(crate) struct Paths {
-    /// From a time on, for each broker the number of the part of the network it is in.
+    /// The connected component of each broker, from each time on.
     history: Vec<(Time, Vec<usize>)>,
 }
 
 impl Paths {
-    /// From now on these links count.
+    /// Records the links that count from now on.
     pub(crate) fn record(&mut self, now: Time, brokers: usize, links: impl Iterator<Item = [usize; 2]>) {
         let parts = parts(brokers, links);
         if self.history.last().is_none_or(|(_, last)| *last != parts) {
@@ -23,8 +22,7 @@ impl Paths {
         }
     }
 
-    /// Whether two brokers could reach each other all the time from one moment to another. Before anything is recorded there
-    /// are no links.
+    /// Whether two brokers were connected throughout a period. There are no links before the first record.
     pub(crate) fn joined(&self, a: usize, b: usize, from: Time, to: Time) -> bool {
         let first = self.history.partition_point(|&(time, _)| time <= from).saturating_sub(1);
         let known = self.history.first().is_some_and(|&(time, _)| time <= from);
@@ -32,7 +30,7 @@ impl Paths {
         known && during.all(|(_, parts)| parts[a] == parts[b])
     }
 
-    /// Forgets all but the present.
+    /// Forgets all but the current state.
     pub(crate) fn forget(&mut self) {
         let last = self.history.pop();
         self.history.clear();
@@ -40,7 +38,7 @@ impl Paths {
     }
 }
 
-/// For each broker the number of its part: those that a path joins have the same.
+/// The connected component of each broker, as its lowest index.
 fn parts(brokers: usize, links: impl Iterator<Item = [usize; 2]>) -> Vec<usize> {
     let mut parts: Vec<usize> = (0..brokers).collect();
     for [a, b] in links {
@@ -57,7 +55,7 @@ fn root(parts: &[usize], mut broker: usize) -> usize {
     broker
 }
 
-/// The links that are up: for each broker its neighbours and what the link costs.
+/// The links that are up, as each broker's neighbours and link costs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Graph {
     pub(crate) neighbours: Vec<BTreeMap<usize, u64>>,
@@ -73,13 +71,13 @@ impl Graph {
         Graph { neighbours }
     }
 
-    /// For each broker the number of its part: those that a path joins have the same.
+    /// The connected component of each broker.
     pub(crate) fn parts(&self) -> Vec<usize> {
         let links = self.neighbours.iter().enumerate().flat_map(|(a, others)| others.keys().map(move |&b| [a, b]));
         parts(self.neighbours.len(), links)
     }
 
-    /// The least cost of a path from one broker to each; none where there is no path.
+    /// The cost of the shortest path to each broker, or `None` if it is unreachable.
     pub(crate) fn distances(&self, from: usize) -> Vec<Option<u64>> {
         let mut distances = vec![None; self.neighbours.len()];
         let mut queue = BinaryHeap::from([Reverse((0, from))]);
@@ -93,8 +91,7 @@ impl Graph {
         distances
     }
 
-    /// One tree for all: the shortest paths from the first broker. For each broker the next one towards it. Where the network
-    /// is in parts, each part has its tree.
+    /// The shortest-path tree of the first broker, as each broker's parent. Each connected component has its own tree.
     pub(crate) fn shared_tree(&self) -> Vec<Option<usize>> {
         let mut tree = vec![None; self.neighbours.len()];
         let mut placed = vec![false; self.neighbours.len()];
@@ -113,8 +110,7 @@ impl Graph {
         tree
     }
 
-    /// How many copies go over links if every broker sends an event that is new to it to all neighbours but the one it
-    /// came from.
+    /// The number of link crossings if each broker forwards its first copy to all neighbours except the sender.
     pub(crate) fn flooding(&self, from: usize) -> u64 {
         let reached: Vec<usize> = self.distances(from).iter().enumerate().filter_map(|(to, d)| d.map(|_| to)).collect();
         let ends: usize = reached.iter().map(|&broker| self.neighbours[broker].len()).sum();
@@ -122,13 +118,13 @@ impl Graph {
     }
 }
 
-/// How many links of a tree lie between a broker and others, all together.
+/// The number of links in the union of the tree paths from one broker to others.
 pub(crate) fn links_in_tree(tree: &[Option<usize>], from: usize, to: impl Iterator<Item = usize>) -> u64 {
     let up = |broker: usize| std::iter::successors(Some(broker), |&at| tree[at]);
     let own: Vec<usize> = up(from).collect();
     let mut links: BTreeSet<usize> = BTreeSet::new();
     for to in to {
-        // Up from both to where they meet; a link is known by its lower end.
+        // Climb from both ends to their common ancestor. A link is identified by its lower end.
         let theirs: Vec<usize> = up(to).collect();
         let common = own.iter().rev().zip(theirs.iter().rev()).take_while(|(a, b)| a == b).count();
         links.extend(&own[..own.len() - common]);

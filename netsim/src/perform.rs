@@ -1,4 +1,4 @@
-//! What brokers ask for, done as a daemon would do it.
+//! Executes the brokers' outputs, as the daemon's driver does.
 
 use crate::Random;
 use crate::disk::Work;
@@ -11,7 +11,7 @@ use enroute_broker::{
 };
 use rand::RngExt;
 
-/// Whether a message only keeps up what is.
+/// Whether a message only renews a lease.
 fn is_lease(message: &Message) -> bool {
     matches!(message, Message::Leaf(LeafMessage::Renew { .. } | LeafMessage::Lease { .. }))
 }
@@ -20,23 +20,23 @@ fn is_sign_of_life(output: &Output) -> bool {
     matches!(output, Output::Send { message, .. } if is_lease(message))
 }
 
-/// Something that is put into a connection.
+/// The description of a message that is sent over a connection.
 struct Parcel {
-    /// The connection, and the side that sends.
+    /// The connection, and the sending side.
     number: u64,
     side: usize,
     channel: Channel,
-    /// Whether it only keeps up what is.
+    /// Whether it only renews a lease.
     idle: bool,
     bytes: u64,
-    /// When its broker has done with it.
+    /// The time at which the broker's CPU has finished with it.
     leaves: Time,
 }
 
-/// Bytes of a packet.
+/// The size of a packet.
 const PACKET: u64 = 1_400;
 
-/// How many times some of so many bytes are sent again, if this share of packets is lost.
+/// Draws the number of retransmission rounds for a message at a packet loss rate.
 pub fn resent(random: &mut Random, loss: f64, bytes: u64) -> u64 {
     let mut packets = if loss > 0.0 { bytes.div_ceil(PACKET) } else { 0 };
     let mut times = 0;
@@ -48,7 +48,7 @@ pub fn resent(random: &mut Random, loss: f64, bytes: u64) -> u64 {
 }
 
 impl World {
-    /// Does what a broker asks for.
+    /// Executes one output of a broker.
     pub(crate) fn perform(&mut self, host: usize, output: Output) {
         if !is_sign_of_life(&output) {
             self.active = self.now;
@@ -154,7 +154,7 @@ impl World {
         self.settings.clones.iter().any(|(&clone, &original)| clone == host || original == host)
     }
 
-    /// The connection and side that a broker means, if it may send there.
+    /// The connection and side of a link id. Using a link that is not up is a violation.
     fn usable(&mut self, host: usize, link: LinkId) -> Option<(u64, usize)> {
         let (number, side) = Connection::of_link(link);
         let usable = self.connections.get(&number).is_some_and(|connection| {
@@ -169,7 +169,7 @@ impl World {
     pub(crate) fn send(&mut self, host: usize, link: LinkId, message: Message) {
         let Some((number, side)) = self.usable(host, link) else { return };
         if self.calm && matches!(message, Message::LinkState(_)) {
-            // A measured cost has changed: from now on paths may be others.
+            // A measured cost has changed, so paths may change too.
             self.disturb();
         }
         let bytes = enroute_wire::message_size(&message) as u64;
@@ -194,7 +194,7 @@ impl World {
             self.oracle.forwarded((host, self.hosts[host].id), to, &frame, self.now);
         }
         if self.is_full(number, side, bytes) {
-            // What is lost so is lost without a fault, and no path of that time is looked through.
+            // A full queue loses events without a fault, so the paths of this period are not checked.
             if self.calm {
                 self.disturb();
             }
@@ -210,7 +210,7 @@ impl World {
         self.pass(parcel, |end, passage| end.events.send(frame, passage));
     }
 
-    /// Whether so much waits at a side of a connection that so many bytes more do not fit. A single event always does.
+    /// Whether the event queue at one side of a connection lacks room for `bytes` more. An empty queue always has room.
     fn is_full(&self, number: u64, side: usize, bytes: u64) -> bool {
         let connection = &self.connections[&number];
         let edge = &self.edges[connection.edge];
@@ -219,7 +219,7 @@ impl World {
         backlog > 0.0 && backlog * bandwidth as f64 + bytes as f64 > edge.queue as f64
     }
 
-    /// Puts something into a connection's pipe and schedules its arrival.
+    /// Queues a message on a connection and schedules its arrival.
     fn pass(&mut self, parcel: Parcel, send: impl FnOnce(&mut End, Passage) -> Time) {
         let Parcel { number, side, channel, idle, bytes, leaves } = parcel;
         let jitter = draw(&mut self.random, [0, self.settings.link.jitter_us]);

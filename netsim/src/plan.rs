@@ -1,4 +1,4 @@
-//! What a scenario's network is made from, and the clients that are there from the beginning, as the seed draws them.
+//! Derives a world's settings and its initial clients from a scenario and a seed.
 
 use crate::bounds::Bounds;
 use crate::scenario::Scenario;
@@ -12,21 +12,21 @@ use rand::RngExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// More clients than this fit into no machine that anybody has.
+/// The limit on clients, which protects the machine's memory.
 pub(crate) const MOST_CLIENTS: usize = 2_000_000;
 
-/// A client of the beginning.
+/// A client that exists from the start.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Person {
     pub(crate) name: String,
     pub(crate) host: usize,
     pub(crate) advertise: Vec<(String, Filter)>,
     pub(crate) subscribe: Vec<(String, Filter)>,
-    /// So many random subscriptions.
+    /// The number of additional random subscriptions.
     pub(crate) random: usize,
 }
 
-/// What a world is made from.
+/// The settings of a scenario's world.
 pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, ScenarioError> {
     scenario.links.check()?;
     scenario.capacity.as_ref().map_or(Ok(()), |capacity| capacity.check())?;
@@ -98,7 +98,7 @@ pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, Scenar
     })
 }
 
-/// The clients, in the order in which they come.
+/// The initial clients, in the order in which they connect.
 pub(crate) fn people(scenario: &Scenario, settings: &Settings) -> Result<Vec<Person>, ScenarioError> {
     let automatic = settings.brokers.len().saturating_mul(scenario.clients_per_broker);
     let random = automatic.saturating_mul(scenario.subscriptions_per_client.max(1));
@@ -153,7 +153,7 @@ fn named(scenario: &Scenario, settings: &Settings) -> Result<Vec<Person>, Scenar
     Ok(people)
 }
 
-/// Clients on brokers that are drawn.
+/// Adds the clients of the audiences, on random brokers.
 fn audiences(
     scenario: &Scenario,
     settings: &Settings,

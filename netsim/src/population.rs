@@ -1,4 +1,4 @@
-//! Populations: many clients at chosen sites, which want topics by Zipf's law, or what a file says.
+//! Populations: many clients at chosen brokers, with Zipf-distributed topics or with filters from a file.
 
 use crate::plan::Person;
 use crate::text::read_text;
@@ -11,40 +11,39 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-/// Many clients, called `NAME-1`, `NAME-2`, ….
+/// A set of similar clients, called `NAME-1`, `NAME-2` and so on.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Population {
-    /// What they are called, and how steps speak of them.
+    /// The prefix of the clients' names, by which steps also refer to the population.
     pub name: String,
-    /// How many; may be left out if `subscriptions` names a file, each line of which is one.
+    /// The number of clients. Default: one for each line of `subscriptions`.
     #[serde(default)]
     pub clients: usize,
-    /// Brokers, and what share of the clients each has; left out, all core brokers have as many.
+    /// The brokers with their weights. Default: all core brokers equally.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub at: BTreeMap<String, f64>,
-    /// What each wants.
+    /// A filter for every client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subscribe: Option<String>,
-    /// A file with a filter in each line, which the clients take in turn. A broker's name and a tab before a filter place its
-    /// client there.
+    /// A file with one filter per line, assigned in turn. A broker name and a tab before a filter place that client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subscriptions: Option<PathBuf>,
-    /// What their events and subscriptions are about, if nothing else is said.
+    /// The topics of the clients' subscriptions and default events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topics: Option<Topics>,
 }
 
-/// Topics, of which the first is the most popular: the share of the nth is that of the first by n to the power of `exponent`.
+/// Topics by popularity. The frequency of topic n is that of the first, divided by n to the power of `exponent`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Topics {
-    /// How many there are, from 1 on.
+    /// The number of topics, which are numbered from 1.
     pub count: usize,
-    /// 0: all are as popular; 1: Zipf's law.
+    /// The skew: 0 is uniform, and 1 is Zipf's law.
     #[serde(default = "one")]
     pub exponent: f64,
-    /// How many different ones each client wants; 0: it only publishes.
+    /// The number of distinct topics that each client subscribes to. With 0, it only publishes.
     #[serde(default)]
     pub wanted: usize,
     /// The attribute that holds the topic's number.
@@ -60,14 +59,14 @@ fn topic() -> String {
     "topic".to_owned()
 }
 
-/// More topics than this nobody tells apart.
+/// The limit on topics.
 const MOST_TOPICS: usize = 10_000_000;
 
-/// Draws topics.
+/// A Zipf distribution over topics.
 #[derive(Clone, Debug)]
 pub(crate) struct Zipf {
     attribute: String,
-    /// For each topic the share of it and of all before it.
+    /// The cumulative weights of the topics.
     sums: Vec<f64>,
 }
 
@@ -157,10 +156,10 @@ pub(crate) fn people(scenario: &Scenario, settings: &Settings) -> Result<Vec<Per
     Ok(people)
 }
 
-/// Different topics, the popular ones sooner.
+/// Draws filters for distinct topics, by popularity.
 fn draw(zipf: &Zipf, topics: &Topics, random: &mut Random) -> Vec<Filter> {
     let mut drawn = BTreeSet::new();
-    // Of few and unequal topics the last ones hardly ever come.
+    // With few topics and a steep distribution, the last ones are almost never drawn, so the attempts are limited.
     for _ in 0..1_000 * topics.wanted {
         if drawn.len() == topics.wanted {
             break;
@@ -177,7 +176,7 @@ fn draw(zipf: &Zipf, topics: &Topics, random: &mut Random) -> Vec<Filter> {
         .collect()
 }
 
-/// The site at which a share of all shares ends.
+/// The broker at which the cumulative weight exceeds `share`.
 fn site(sites: &[(usize, f64)], mut share: f64) -> usize {
     for &(place, weight) in sites {
         if share < weight {
@@ -209,7 +208,7 @@ impl Population {
         self.at.iter().map(site).collect()
     }
 
-    /// The file's filters, some with the broker of their clients.
+    /// Reads the file's filters, each with its optional broker.
     fn read(
         &self,
         scenario: &Scenario,
@@ -252,7 +251,7 @@ mod tests {
         let (zipf, mut random) = (Zipf::new(&topics(1_000, 1.0, 0)), seeded(1, "zipf"));
         let mut counts = vec![0; 1_001];
         (0..100_000).for_each(|_| counts[zipf.topic(&mut random) as usize] += 1);
-        // Its share is one by the sum of 1/n.
+        // Its share is the reciprocal of the harmonic sum.
         assert!((counts[1] as f64 / 100_000.0 - 1.0 / 7.485).abs() < 0.01, "{}", counts[1]);
         assert!((counts[1] as f64 / counts[10] as f64 - 10.0).abs() < 2.0, "{} and {}", counts[1], counts[10]);
         assert_eq!(counts[0], 0);

@@ -1,4 +1,4 @@
-//! A report as tables for people.
+//! Formats a report as text tables.
 
 use crate::book::Verdict;
 use crate::delays::Delays;
@@ -7,7 +7,7 @@ use crate::report::{LinkLine, Report, Settle, TableLine};
 use crate::tally::{Count, LinkTally};
 use std::fmt;
 
-/// At most so many lines of a kind in the table; the JSON has all.
+/// The most rows per table. The JSON report has all.
 const MOST_LINES: usize = 40;
 
 impl fmt::Display for Report {
@@ -84,7 +84,7 @@ impl Report {
         Ok(())
     }
 
-    /// Faults that something was lost or late for.
+    /// Writes the faults that lost events.
     fn write_incidents(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cells = |it: &Incident| {
             let [at, outage, slowest] = [it.at_us, it.outage_us, it.slowest_us].map(milliseconds);
@@ -113,7 +113,7 @@ impl Report {
             let LinkTally { events, useless, event_bytes, control, .. } = line.tally;
             let numbers = [events[0], events[1], useless, event_bytes, control.messages, control.bytes];
             let numbers = numbers.map(|number| number.to_string()).into_iter().enumerate();
-            // Real brokers do not say who wanted what they carried.
+            // Real brokers do not report wasted crossings.
             let numbers = numbers.map(|(place, number)| if self.real && place == 2 { "-".to_owned() } else { number });
             [line.ends.join(" - ")].into_iter().chain(numbers).collect()
         };
@@ -165,7 +165,7 @@ fn shorten(lines: &mut Vec<Vec<String>>, columns: usize) {
     }
 }
 
-/// The first column to the left, the others to the right.
+/// Writes a table with a left-aligned first column and right-aligned other columns.
 pub(crate) fn table(f: &mut fmt::Formatter<'_>, head: &[&str], lines: &[Vec<String>]) -> fmt::Result {
     let head: Vec<String> = head.iter().map(|&cell| cell.to_owned()).collect();
     let width = |column: usize| {

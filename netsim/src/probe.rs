@@ -1,17 +1,17 @@
-//! Round trips, as a driver measures them.
+//! Round-trip measurements, as the driver makes them.
 
 use crate::link::{Channel, Connection, Edge, Standing};
 use crate::world::{Happening, World};
 use enroute_broker::{Input, cost_of};
 use std::time::Duration;
 
-/// Between two measurements of a link; as often as a daemon does it.
+/// The interval between measurements, as in the daemon.
 const EVERY: Duration = Duration::from_secs(15);
 
-/// Bytes of a measurement, each way.
+/// The size of a measurement in each direction.
 const PING: u64 = 64;
 
-/// A link with the costs that its ends will find, if they measure.
+/// Gives a link the costs that its ends will measure, if measuring is enabled.
 pub(crate) fn measured(measured: bool, edge: Edge) -> Edge {
     if measured { Edge { costs: [cost_of(round_trip(&edge)); 2], ..edge } } else { edge }
 }
@@ -22,7 +22,8 @@ fn round_trip(edge: &Edge) -> Duration {
 }
 
 impl World {
-    /// The side of a connection measures, if that is wanted and it is in use, and will do so again.
+    /// Measures the round trip at one side of a live connection and schedules the next measurement, if measuring is
+    /// enabled.
     pub(crate) fn on_probe(&mut self, number: u64, side: usize) {
         let Some(connection) = self.connections.get(&number).filter(|_| self.settings.link.measured) else { return };
         let edge = &self.edges[connection.edge];

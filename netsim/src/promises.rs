@@ -1,15 +1,15 @@
-//! The oracle of reliable and durable events, which is stricter than that of others: no fault of a link or of a broker on the
-//! way explains a loss.
+//! The oracle for reliable and durable events. It is stricter than that for best-effort events, because no fault of a
+//! link or an intermediate broker explains a loss.
 //!
-//! A client must get, once and in their publisher's order, all that were published after its subscription was answered,
-//! be it that this said who had not heard of it. What does not come must lie in a gap that the client was told of. Only
-//! if the publisher's broker has ended, or has forgotten the event, before a word of its stream came to the client's,
-//! nobody can know of the loss; the same if that broker was a leaf. Clients of leaf brokers may get less.
+//! A client must receive every event that was published after its subscription was confirmed, even if only partially.
+//! It must receive each once and in its publisher's order, or be notified of a gap that covers it. A loss is
+//! undetectable only if the source crashed or expired the event before the client's broker learnt of its stream, or if
+//! the source is a leaf that has restarted. Clients of leaves may receive less.
 //!
-//! Of durable events nothing explains the loss, not even that, once there is a receipt; unless the log has lost it: the module
-//! [`loss`](crate::loss) has the rule for that. One without a receipt may come or not.
+//! Even that does not explain the loss of an acknowledged durable event. The module [`loss`](crate::loss) has the rule
+//! for events that a log has lost. A durable event without a receipt is optional.
 //!
-//! While there is no path between the two brokers, nothing is missed yet: it may come any time later.
+//! While there is no path between the two brokers, an event is not yet missed, because it may arrive later.
 
 use crate::book::Book;
 use crate::bounds::{Bounds, may_go};
@@ -20,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// For so long a leaf broker knows an event again. When its parent and the publisher's broker have both begun new lives, a
-/// durable one may come down to it once more.
+/// The time for which a leaf recognises a duplicate. After its parent and the source have both restarted, it may
+/// receive a durable event again.
 const REMEMBERED_BY_LEAVES: Duration = Duration::from_secs(60);
 
 /// A reliable or durable publication.
@@ -35,7 +35,7 @@ pub(crate) struct Promised {
     time: Time,
     /// The moment of the receipt.
     answered: u64,
-    /// None while it is not answered; for ever so if the broker crashed.
+    /// The event id from the receipt. It stays `None` if the broker crashed first.
     id: Option<EventId>,
 }
 
@@ -76,33 +76,33 @@ impl Promised {
         self.id.is_some_and(|id| covers(gap, id.origin, id.into()))
     }
 
-    /// What is published with the same client and promise comes in order.
+    /// The key of its ordering guarantee: the publisher, and whether the event is durable.
     pub(crate) fn order(&self) -> (usize, bool) {
         (self.client, self.is_durable)
     }
 
-    /// What it is called in complaints.
+    /// The name of its guarantee in violations.
     fn kind(&self) -> &'static str {
         if self.is_durable { "durable" } else { "reliable" }
     }
 }
 
-/// See the module's page. Connections of clients are known by their numbers.
+/// The reliable and durable publications and their deliveries. Client connections are identified by number.
 #[derive(Debug, Default)]
 pub(crate) struct Promises {
     publications: BTreeMap<usize, Promised>,
-    /// What has come over each connection, and when first.
+    /// The time of the first delivery of each publication, per connection.
     came: BTreeMap<(u64, usize), Time>,
-    /// The last that came over a connection from each publisher, durable ones apart.
+    /// The last publication per connection and publisher, with durable events tracked separately.
     last: BTreeMap<(u64, usize, bool), usize>,
     gaps: BTreeMap<u64, Vec<Gap>>,
-    /// The brokers, with their incarnations, of whose streams a word has come to another one.
+    /// The streams that brokers have learnt of, as the source, its incarnation and the receiving broker.
     heard: BTreeSet<(BrokerId, u64, BrokerId)>,
-    /// By client and publication, what has been judged for good.
+    /// The pairs of client and publication whose verdict is final.
     judged: BTreeSet<(usize, usize)>,
 }
 
-/// Where a client is when the network has settled.
+/// A connected client at the time of convergence.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Home {
     pub(crate) client: usize,
@@ -111,7 +111,7 @@ pub(crate) struct Home {
     pub(crate) connection: u64,
 }
 
-/// What has become of a publication for somebody who must get it.
+/// The outcome of a publication for a client that must receive it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Came,
@@ -166,7 +166,7 @@ impl Promises {
         durable.map(|publication| publication.host).collect()
     }
 
-    /// A word about a broker's stream comes to another one, which heeds it unless it knows a later life of the broker.
+    /// Records that a broker learns of a stream. It ignores the stream if it knows a later incarnation of the source.
     pub(crate) fn hear(&mut self, at: BrokerId, (source, incarnation): (BrokerId, u64)) {
         let later = self.heard.range((source, incarnation + 1, BrokerId(0))..);
         if !later.take_while(|(origin, ..)| *origin == source).any(|(_, _, by)| *by == at) {
@@ -174,17 +174,17 @@ impl Promises {
         }
     }
 
-    /// A broker crashes, and with it all that it has heard.
+    /// Records a broker's crash, in which it forgets all streams.
     pub(crate) fn crash(&mut self, broker: BrokerId) {
         self.heard.retain(|(_, _, at)| *at != broker);
     }
 
-    /// A client is told of a gap.
+    /// Records a gap notification.
     pub(crate) fn gap(&mut self, connection: u64, gap: Gap) {
         self.gaps.entry(connection).or_default().push(gap);
     }
 
-    /// A client gets an event.
+    /// Records and checks a delivery.
     pub(crate) fn delivered(
         &mut self,
         (client, connection, on_leaf): (usize, u64, bool),
@@ -214,7 +214,7 @@ impl Promises {
         }
     }
 
-    /// The network has settled, as `joins` says between which brokers there is a path. `logs` are those of all brokers.
+    /// Judges the publications of a converged network. `joins` says whether there is a path between two brokers.
     pub(crate) fn judge(
         &mut self,
         (homes, bounds): (&[Home], &Bounds),

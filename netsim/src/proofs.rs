@@ -1,5 +1,5 @@
-//! Signatures and codes of letters as real brokers make and judge them, but for the keys: a hash stands for what only one broker can sign,
-//! or two can know.
+//! Signatures and MACs. They are created and verified as in real brokers, but a hash of the signer's or the pair's
+//! identity replaces the cryptography.
 
 use crate::world::World;
 use bytes::BytesMut;
@@ -11,7 +11,7 @@ use enroute_wire::{
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-/// The public keys for letters: nobody needs them here.
+/// The public key for MACs, which the simulation does not use.
 pub(crate) const LETTER_KEY: [u8; 32] = [0; 32];
 
 fn hash(what: impl Hash) -> [u8; 8] {
@@ -20,14 +20,14 @@ fn hash(what: impl Hash) -> [u8; 8] {
     hasher.finish().to_le_bytes()
 }
 
-/// What only this peer can make of some words.
+/// The signature of a peer over some bytes.
 pub(crate) fn sign(peer_id: &str, words: &[u8]) -> [u8; SIGNATURE] {
     let mut signature = [0; SIGNATURE];
     signature[..8].copy_from_slice(&hash((peer_id, words)));
     signature
 }
 
-/// What only these two can make of a letter, whoever they are.
+/// The MAC of a control message between two brokers, in either order.
 pub(crate) fn code(letter: &Routed, one: BrokerId, other: BrokerId) -> [u8; 16] {
     let words = letter_words(letter, |part| hash_of_part(part));
     let mut code = [0; 16];
@@ -35,7 +35,7 @@ pub(crate) fn code(letter: &Routed, one: BrokerId, other: BrokerId) -> [u8; 16] 
     code
 }
 
-/// What a neighbour reads of a message.
+/// Encodes and decodes a message, as a neighbour would read it.
 fn read(message: &Message) -> Option<Message> {
     let (mut bytes, mut reader) = (BytesMut::new(), FrameReader::new(Traffic::Control));
     encode_message(message, &mut bytes).ok()?;
@@ -47,7 +47,7 @@ fn read(message: &Message) -> Option<Message> {
 }
 
 impl World {
-    /// A message as it leaves a machine: with its signature, if it is its broker's own.
+    /// Adds signatures and MACs to the parts of an outgoing message that this broker wrote.
     pub(crate) fn signed(&self, host: usize, message: Message) -> Message {
         let (me, peer_id) = (self.hosts[host].id, &self.hosts[host].peer_id);
         let sign = |words: &[u8]| sign(peer_id, words);
@@ -67,7 +67,7 @@ impl World {
         }
     }
 
-    /// A broker's own link state with its signature.
+    /// Signs a broker's own link state.
     pub(crate) fn signed_links(&self, host: usize, record: Arc<LinkState>) -> Arc<LinkState> {
         let sign = |words: &[u8]| sign(&self.hosts[host].peer_id, words);
         match self.settings.signed {
@@ -76,7 +76,7 @@ impl World {
         }
     }
 
-    /// What a broker hears of a message that has come, where everything must be signed.
+    /// Removes the unauthenticated parts of an incoming message, if signatures are required.
     pub(crate) fn believed(&self, host: usize, message: Message) -> Option<Message> {
         if !self.settings.signed {
             return Some(message);

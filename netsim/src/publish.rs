@@ -10,7 +10,7 @@ use rand::RngExt;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
-/// More events in a step than this make no run that anybody waits for.
+/// The limit on events per step.
 const MOST_EVENTS: u64 = 1_000_000_000;
 
 impl Script {
@@ -52,7 +52,7 @@ impl Script {
         })))
     }
 
-    /// Publishes at a rate; `number` makes two such steps in one run differ.
+    /// Publishes at a rate. `number` makes the random draws of two such steps differ.
     pub(crate) fn stream(&mut self, number: usize, stream: Stream) -> Result<Actions<'_>, ScenarioError> {
         let event = stream.event.as_deref().map(read_event).transpose()?;
         stream.rate.check(stream.seconds)?;
@@ -78,12 +78,12 @@ impl Script {
         })))
     }
 
-    /// The clients of a population, or one by name, or all.
+    /// The clients of a population, one client by name, or all clients.
     fn publishers(&self, by: Option<&str>) -> Result<Vec<usize>, ScenarioError> {
         match by {
             _ if self.clients == 0 => Err(ScenarioError::NoClients),
             None => Ok((0..self.clients).collect()),
-            // They have come one after the other.
+            // The clients of a population are numbered consecutively.
             Some(name) if self.populations.contains_key(name) => {
                 Ok((1..).map_while(|number| self.names.client(&format!("{name}-{number}")).ok()).collect())
             }

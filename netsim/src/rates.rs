@@ -1,28 +1,28 @@
-//! Rates that change over time, and the moments of events that come at them.
+//! Event rates that vary over time, and the arrival times that they generate.
 
 use crate::{Random, ScenarioError};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
-/// Events a second: one number, or points `[second, events a second]` with straight lines between them. Two points at one
+/// Events per second: a constant, or points `[second, rate]` that are interpolated linearly. Two points at the same
 /// second make a step.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged, expecting = "events per second, or a list of [second, events per second]")]
 pub enum Rate {
-    /// The same all the time.
+    /// A constant rate.
     Constant(f64),
-    /// From point to point; before the first and after the last as there.
+    /// A piecewise linear rate, which is constant before the first and after the last point.
     Points(Vec<[f64; 2]>),
 }
 
-/// More events than this make no run that anybody waits for.
+/// The limit on events per step.
 const MOST_EVENTS: f64 = 1e9;
 
 impl Rate {
-    /// Whether it can be, for so many seconds.
+    /// Validates the rate for a duration.
     ///
     /// # Errors
-    /// [`ScenarioError::Value`] with what would do.
+    /// [`ScenarioError::Value`] with the valid range.
     pub(crate) fn check(&self, seconds: f64) -> Result<(), ScenarioError> {
         let points = self.pieces(seconds);
         let in_order = points.windows(2).all(|pair| pair[0][0] <= pair[1][0]);
@@ -39,7 +39,7 @@ impl Rate {
         }
     }
 
-    /// The points from the beginning to the end.
+    /// The points, extended to cover the whole duration.
     fn pieces(&self, seconds: f64) -> Vec<[f64; 2]> {
         match self {
             Rate::Constant(rate) => vec![[0.0, *rate], [seconds, *rate]],
@@ -52,19 +52,19 @@ impl Rate {
         }
     }
 
-    /// The moments of the events, in microseconds: with chance between them as between calls, or evenly without a generator.
+    /// The event times in microseconds: a Poisson process with a generator, and evenly spaced without one.
     pub(crate) fn moments(&self, seconds: f64, mut random: Option<Random>) -> impl Iterator<Item = u64> + use<> {
         let points = self.pieces(seconds);
         let (mut piece, mut done) = (0, 0.0);
         std::iter::from_fn(move || {
-            // The share of an event that has to pass until the next one.
+            // The integral of the rate until the next event.
             let mut needed = random.as_mut().map_or(1.0, |random| -(1.0 - random.random::<f64>()).ln());
             while let Some(&[[from, low], [to, high]]) = points.get(piece..piece + 2).and_then(|it| it.first_chunk()) {
                 let left = area([from + done, low + (high - low) * done / (to - from).max(1e-9)], [to, high]);
                 if needed < left {
                     let slope = (high - low) / (to - from);
                     let rate = low + slope * done;
-                    // rate x + slope x²/2 = needed, in the form that does not lose digits.
+                    // Solve rate x + slope x²/2 = needed, in the numerically stable form.
                     done += 2.0 * needed / (rate + (rate * rate + 2.0 * slope * needed).max(0.0).sqrt());
                     let at = from + done;
                     return (at < seconds).then_some((at * 1e6) as u64);
@@ -77,7 +77,7 @@ impl Rate {
     }
 }
 
-/// Events between two points.
+/// The expected number of events between two points.
 fn area([from, low]: [f64; 2], [to, high]: [f64; 2]) -> f64 {
     (to - from) * (low + high) / 2.0
 }

@@ -1,4 +1,4 @@
-//! Events of a file, published one after the other: at equal distances, or as they were in their own time.
+//! Publishes the events of a file, at fixed intervals or by their timestamps.
 
 use crate::ScenarioError;
 use enroute_broker::Mode;
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Which events of a file to publish, by whom, and when: see [`crate::Step::Replay`].
+/// The parameters of [`crate::Step::Replay`].
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Replay {
     pub(crate) file: PathBuf,
@@ -25,7 +25,7 @@ impl Replay {
     /// The events to publish in their order, with the time until the next one is due.
     ///
     /// # Errors
-    /// [`ScenarioError::Events`] if one has no time, [`ScenarioError::Value`] for a speed that cannot be.
+    /// [`ScenarioError::Events`] if an event has no time, and [`ScenarioError::Value`] for an invalid speed.
     pub(crate) fn events<'a>(&self, events: &'a [Event]) -> Result<Vec<(&'a Event, Duration)>, ScenarioError> {
         let chosen = events.iter().enumerate().skip(self.skip).take(self.limit.unwrap_or(usize::MAX));
         let gap = Duration::from_micros(self.gap_us);
@@ -63,7 +63,7 @@ impl Replay {
     }
 }
 
-/// Nanoseconds since 1970.
+/// Converts an attribute to nanoseconds since 1970.
 fn moment(value: Option<ValueRef<'_>>) -> Option<i64> {
     match value? {
         ValueRef::Time(time) => Some(time.0),

@@ -1,4 +1,4 @@
-//! What came of a run.
+//! The results of a run, and the measurements and formats behind them.
 
 use crate::book::Verdict;
 use crate::delays::Delays;
@@ -10,95 +10,95 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Everything counted in a run.
+/// All figures of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// Whether real brokers have run, in real time. What only the simulator can count is left at nothing then.
+    /// Whether real brokers ran in real time. Figures that only the simulator can measure are then zero.
     pub real: bool,
-    /// Of the scenario.
+    /// The scenario's name.
     pub name: String,
-    /// Everything random came from this.
+    /// The random seed.
     pub seed: u64,
-    /// How many there are.
+    /// The number of brokers.
     pub brokers: usize,
     /// The time at the end, virtual unless `real`, in microseconds.
     pub virtual_time_us: u64,
-    /// Publications that were asked for.
+    /// The number of requested publications.
     pub publications: usize,
-    /// Of these, refused since they were outside the client's advertisements.
+    /// The publications that were refused, for example because they matched no advertisement of the client.
     pub refused: u64,
-    /// Of these, never answered since the broker crashed.
+    /// The publications that had no reply because the broker crashed.
     pub unanswered: u64,
-    /// Of these, still under way at the end, so that nothing else counts them.
+    /// The publications that were still in flight at the end. No other figure counts them.
     pub unjudged: usize,
-    /// Subscriptions whose wait ran out; they followed.
+    /// The subscriptions that were confirmed at their timeout, before they had reached all brokers.
     pub partial: u64,
-    /// What came and what did not, of all clients.
+    /// The delivery counts of all clients.
     pub total: Verdict,
-    /// How long deliveries took.
+    /// The delivery latency.
     pub delays: Delays,
-    /// How many of them took so many microseconds, to less than a percent.
+    /// The latency histogram in microseconds, with buckets less than 1 % wide.
     pub delay_counts: BTreeMap<u64, u64>,
-    /// Faults and their ends, and what they cost.
+    /// The faults and repairs, with their losses.
     pub incidents: Vec<Incident>,
-    /// When each step began.
+    /// The start time of each step.
     pub steps: Vec<Moment>,
-    /// Where brokers are, in thousandths of a degree north and east, as far as the scenario says.
+    /// The latitude and longitude of brokers in millidegrees, if the scenario has them.
     pub places: BTreeMap<String, [i32; 2]>,
-    /// Client by client.
+    /// The figures of each client.
     pub clients: Vec<ClientLine>,
-    /// Link by link.
+    /// The figures of each link.
     pub links: Vec<LinkLine>,
-    /// How long a span of [`LinkLine::load`] is, in microseconds.
+    /// The length of an interval in [`LinkLine::load`], in microseconds.
     pub load_span_us: u64,
-    /// Events that went over links, with their bytes.
+    /// The events that crossed links, with their bytes.
     pub events: Count,
-    /// Publications made while the network was settled, and kept so until they were over.
+    /// The publications during whose whole lifetime the network was converged.
     pub calm_publications: u64,
-    /// Links that these crossed.
+    /// The link crossings of those publications.
     pub calm_crossings: u64,
-    /// Links in the unions of the shortest paths from their publishers to who wanted them.
+    /// The links in the unions of their shortest paths to their subscribers.
     pub calm_shortest: u64,
-    /// Links that these would have crossed with one spanning tree shared by all, pruned to who wants them.
+    /// The links that they would have crossed in one shared spanning tree, pruned to their subscribers.
     pub calm_shared_tree: u64,
-    /// Of these publications, each to each broker that wanted it: how many went so many percent of the least cost.
+    /// The number of their paths to interested brokers, by cost in percent of the shortest path.
     pub stretch: BTreeMap<u64, u64>,
-    /// Links that flooding would have crossed, for all publications.
+    /// The links that flooding would have crossed, for all publications.
     pub flooding: u64,
-    /// Bytes of control and of events, in each second of virtual time; of a long run only of the beginning.
+    /// The control and event bytes in each second of virtual time. For a long run, only the beginning is kept.
     pub seconds: Vec<[u64; 2]>,
     /// Control messages by kind.
     pub control: BTreeMap<&'static str, Count>,
-    /// Broker by broker.
+    /// The figures of each broker.
     pub tables: Vec<TableLine>,
-    /// How long the network took to come to rest.
+    /// The result of each `settle` step.
     pub settles: Vec<Settle>,
-    /// Reasons for closing connections, and how often.
+    /// The number of closed connections, by reason.
     pub closes: BTreeMap<String, u64>,
-    /// What is wrong, in words.
+    /// The violations.
     pub complaints: Vec<String>,
 }
 
-/// A client's line.
+/// The figures of one client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ClientLine {
     /// Its name.
     pub client: String,
     /// The broker's name.
     pub broker: String,
-    /// Deliveries that its queue dropped while it read nothing; they count as received.
+    /// The deliveries that its queue dropped while it was stalled. They count as received.
     pub dropped: u64,
-    /// What came and what did not.
+    /// Its delivery counts.
     #[serde(flatten)]
     pub verdict: Verdict,
-    /// How long deliveries took.
+    /// Its delivery latency.
     pub delays: Delays,
 }
 
-/// When a step began.
+/// The start of a step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Moment {
-    /// The place of the step, from 0; the end of the run comes after the last one.
+    /// The index of the step, from 0. The end of the run follows the last one.
     pub step: usize,
     /// The time, in microseconds from the beginning.
     pub at_us: u64,
@@ -106,61 +106,60 @@ pub struct Moment {
     pub what: String,
 }
 
-/// A link's line.
+/// The figures of one link.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct LinkLine {
     /// The names of its ends.
     pub ends: [String; 2],
-    /// One way, in microseconds.
+    /// The one-way delay in microseconds.
     pub delay_us: u64,
-    /// Bytes a second, if that has a bound.
+    /// Bytes per second, if limited.
     pub bandwidth: Option<u64>,
-    /// What went over it.
+    /// Its traffic.
     #[serde(flatten)]
     pub tally: LinkTally,
-    /// Bytes that left for it, from the first end and from the second, in each span of time ([`Report::load_span_us`]); what is
-    /// left out at the end is nothing.
+    /// The bytes that each end sent per interval ([`Report::load_span_us`]). Trailing empty intervals are omitted.
     pub load: Vec<[u64; 2]>,
 }
 
-/// A broker's line.
+/// The figures of one broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct TableLine {
     /// Its name.
     pub broker: String,
     /// Subscriptions of its clients.
     pub subscriptions: u64,
-    /// Distinct conjunctions in its forest.
+    /// Distinct conjunctions in its filter index.
     pub forest_nodes: u64,
-    /// Roots of the forest.
+    /// Conjunctions that no other one covers.
     pub forest_roots: u64,
     /// Filters of other brokers that it holds.
     pub interest: u64,
-    /// Filters that it has told other brokers.
+    /// Filters that it has announced to other brokers.
     pub announced: u64,
-    /// How long its processor was busy with events, in microseconds, if the scenario says what they cost.
+    /// Its CPU time for events in microseconds, if the scenario has a `capacity`.
     pub busy_us: u64,
-    /// The longest that an event waited for it.
+    /// The longest time that an event waited for its CPU.
     pub longest_wait_us: u64,
 }
 
-/// What one [`crate::Step::Settle`] found.
+/// The result of one [`crate::Step::Settle`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Settle {
-    /// The place of the step, from 0.
+    /// The index of the step, from 0.
     pub step: usize,
-    /// Until the last thing happened, in microseconds of virtual time.
+    /// The time until the last activity, in microseconds of virtual time.
     pub took_us: u64,
-    /// Control messages since the settling before; nothing of real brokers.
+    /// The control messages since the previous `settle` step.
     pub control: Count,
-    /// Likewise, events that clients had to get.
+    /// The required deliveries since then.
     pub expected: u64,
-    /// Of these, those that a fault explains the loss of.
+    /// The required deliveries whose loss a fault explains.
     pub lost: u64,
 }
 
 impl Settle {
-    /// What has come and gone since the last of those before, by all control so far and all that clients had to get.
+    /// Computes a step's figures from the run's totals so far and the results of the earlier steps.
     pub fn since(before: &[Settle], step: usize, took: Duration, control: Count, total: Verdict) -> Settle {
         let took_us = took.as_micros() as u64;
         let all = Settle { step, took_us, control, expected: total.expected, lost: total.lost() };
@@ -173,16 +172,16 @@ impl Settle {
     }
 }
 
-/// What waits for longer waits for too long, in microseconds.
+/// A longer queueing delay counts as overload, in microseconds.
 const LONG_US: u64 = 1_000_000;
 
 impl Report {
-    /// Whether nothing is wrong: nothing missed, nothing twice, nothing that must not be, no complaint.
+    /// Whether there was no missed, duplicate or unexpected delivery and no other violation.
     pub fn is_good(&self) -> bool {
         self.total.missed + self.total.duplicates + self.total.wrong == 0 && self.complaints.is_empty()
     }
 
-    /// What could not keep up with its load, in words.
+    /// Describes the links and CPUs that could not keep up with their load.
     pub fn overloaded(&self) -> Vec<String> {
         let seconds = |us: u64| us as f64 / 1e6;
         let links = self.links.iter().filter(|line| line.tally.dropped > 0 || line.tally.longest_wait_us > LONG_US);

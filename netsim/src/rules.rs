@@ -1,25 +1,25 @@
-//! Rules that hold on a link for a while: it is slow, lets nothing through, or flaps.
+//! Temporary impairments of a link: extra delay, less bandwidth, stalls and flapping.
 
 use crate::link::Channel;
 use crate::world::{Happening, World};
 use enroute_broker::Time;
 use std::time::Duration;
 
-/// What a link does besides what all links do.
+/// The current impairments of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rules {
-    /// Microseconds more for each control message, and for each event.
+    /// The extra delay for control messages and for events, in microseconds.
     pub(crate) delay: [u64; 2],
-    /// Bytes a second for each channel, if fewer than on all links.
+    /// The bytes per second for each channel, in place of the link's bandwidth.
     pub(crate) bandwidth: Option<u64>,
-    /// Nothing more leaves before this.
+    /// Nothing is sent before this time.
     pub(crate) stalled_until: Time,
-    /// Counts what makes it flap or stops that: of an earlier one nothing happens any more.
+    /// Counts the starts and stops of flapping, so that a superseded `Flap` is ignored.
     flapping: u64,
 }
 
 impl Rules {
-    /// The microseconds more for a channel.
+    /// The extra delay of a channel, in microseconds.
     pub(crate) fn delay_of(&self, channel: Channel) -> u64 {
         match channel {
             Channel::Control => self.delay[0],
@@ -28,7 +28,7 @@ impl Rules {
     }
 }
 
-/// How a link goes on flapping.
+/// The remaining cycles of a flapping link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Flap {
     number: u64,
@@ -38,7 +38,8 @@ pub(crate) struct Flap {
 }
 
 impl World {
-    /// Slows a link down: so many microseconds more for each control message and each event, so many bytes a second.
+    /// Slows a link down. `delay` is added to control messages and to events, in microseconds. `bandwidth` is in bytes
+    /// per second.
     pub fn slow(&mut self, link: usize, delay: [u64; 2], bandwidth: Option<u64>) {
         let rules = &mut self.edges[link].rules;
         (rules.delay, rules.bandwidth) = (delay, bandwidth);
@@ -47,7 +48,7 @@ impl World {
         self.note_incident(link, "slow");
     }
 
-    /// Lets nothing more leave over a link for a while. It stays up.
+    /// Blocks a link for a while without closing it.
     pub fn stall(&mut self, link: usize, span: Duration) {
         let until = self.now + span;
         self.edges[link].rules.stalled_until = self.edges[link].rules.stalled_until.max(until);
@@ -57,7 +58,7 @@ impl World {
         self.schedule(until + self.allowance(), Happening::Counted);
     }
 
-    /// Cuts and heals a link so many times, from now on, and goes on with whatever else there is to do.
+    /// Cuts and heals a link `times` times while the simulation continues.
     pub fn flap(&mut self, link: usize, times: u32, down: Duration, up: Duration) {
         if self.edges[link].cut || times == 0 {
             return;
@@ -82,14 +83,14 @@ impl World {
         }
     }
 
-    /// Something is done to a link.
+    /// Records a fault or repair of a link for the report.
     pub(crate) fn note_incident(&mut self, link: usize, what: &str) {
         let name = |host: usize| &self.hosts[host].name;
         let [from, to] = self.edges[link].hosts;
         self.incidents.add(self.now, || format!("{what} {} - {}", name(from), name(to)));
     }
 
-    /// Nothing slows a link any more, or makes it flap. What is stalled goes on when it would.
+    /// Ends a link's slowness and flapping. A stall continues until its end.
     pub(crate) fn lift_rules(&mut self, link: usize) {
         let Rules { stalled_until, flapping, .. } = self.edges[link].rules;
         self.edges[link].rules = Rules { stalled_until, flapping: flapping + 1, ..Rules::default() };

@@ -7,7 +7,7 @@ use crate::scenario::Scenario;
 use crate::script::{SETTLING, Script};
 use crate::world::World;
 
-/// A scenario under way.
+/// A scenario that is ready to run.
 pub struct Run {
     scenario: Scenario,
     seed: u64,
@@ -16,10 +16,10 @@ pub struct Run {
 }
 
 impl Run {
-    /// Builds the network of a scenario, and checks all that its steps say; nothing runs yet.
+    /// Builds a scenario's network and validates its steps, without running anything.
     ///
     /// # Errors
-    /// What is wrong with the scenario.
+    /// If the scenario is invalid.
     pub fn new(scenario: Scenario, seed: u64) -> Result<Run, ScenarioError> {
         let settings = network(&scenario, seed)?;
         let script = Script::over(&scenario, &settings)?;
@@ -35,16 +35,16 @@ impl Run {
         &mut self.world
     }
 
-    /// Starts the network, places what its clients want from the beginning, and does all steps. At the end it lets the network
-    /// settle, unless it has and nothing has been asked of it since.
+    /// Starts the network, connects the initial clients and runs all steps. It ends with a `settle`, unless the network
+    /// has converged and had no request since.
     ///
     /// # Errors
-    /// None that [`Run::new`] has not found. What the brokers do wrong is no error but stands in the report.
+    /// Only those that [`Run::new`] has already ruled out. Violations are not errors; the report lists them.
     pub fn run(self) -> Result<Report, ScenarioError> {
         self.run_and_keep().map(|(report, _)| report)
     }
 
-    /// As [`Run::run`], with the network at the end.
+    /// Like [`Run::run`], but also returns the final world.
     pub(crate) fn run_and_keep(self) -> Result<(Report, World), ScenarioError> {
         let Run { mut scenario, seed, mut world, mut script } = self;
         match scenario.settled {

@@ -1,10 +1,10 @@
-//! Many runs at once, on all processors, with their results in order.
+//! Runs jobs on all CPU cores and returns their results in order.
 
 use std::num::NonZero;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Does a piece of work for each number below `count`, and says after each how many are done.
+/// Calls `work` for each number below `count`. After each call, it passes the number of finished jobs to `progress`.
 pub(crate) fn in_parallel<T: Send>(
     count: usize,
     work: impl Fn(usize) -> T + Sync,

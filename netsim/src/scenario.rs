@@ -1,4 +1,4 @@
-//! Scenarios: what to build and what to do to it, in TOML.
+//! Scenarios: TOML files that describe a network and the steps to run on it.
 
 use crate::ScenarioError;
 use crate::capacity::Capacity;
@@ -20,15 +20,15 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Scenario {
-    /// What it shows, in a line.
+    /// A one-line description.
     #[serde(default)]
     pub name: String,
-    /// Everything random comes from this; the command line may give another one.
+    /// The random seed. The command line can override it.
     #[serde(default)]
     pub seed: u64,
     /// Brokers and links.
     pub topology: Topology,
-    /// Leaf brokers below these, drawn from the seed.
+    /// Randomly placed leaf brokers.
     #[serde(default)]
     pub leaves: Option<Leaves>,
     /// Leaf brokers by name.
@@ -37,68 +37,69 @@ pub struct Scenario {
     /// Brokers that run from a copy of another's data directory. They are down until a step restarts them by name.
     #[serde(default, rename = "clone", skip_serializing_if = "Vec::is_empty")]
     pub clones: Vec<ClonePlan>,
-    /// Properties of the links: what all have, or a list of links with their own.
+    /// The defaults for all links, or a list of individual links.
     #[serde(default, deserialize_with = "crate::link_plan::settings")]
     pub links: LinkSettings,
-    /// What events cost the brokers' processors; nothing if left out.
+    /// The CPU cost of events. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<Capacity>,
-    /// Times of the brokers that differ from the defaults.
+    /// The brokers' timeouts that differ from the defaults.
     #[serde(default)]
     pub times: Times,
-    /// Whether the core starts at rest, as a start from nothing would have left it, which is quicker for thousands of brokers.
+    /// Whether the core starts in its converged state, which is faster for thousands of brokers.
     #[serde(default)]
     pub settled: bool,
-    /// Whether brokers merge what they announce, without changing what matches.
+    /// Whether brokers merge the filters that they announce, without changing which events match.
     #[serde(default)]
     pub merge: bool,
-    /// So many parts of its log, of ten entries, a broker keeps; all if left out. Who is further behind is told of the gap.
+    /// The number of log segments, of ten entries each, that a broker retains. Default: all. Readers that are further
+    /// behind get a gap notification.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_parts: Option<NonZeroUsize>,
-    /// Whether everything that brokers pass on of each other must be signed, as with `signatures = "require"`.
+    /// Whether brokers require signatures on relayed records, as with `signatures = "require"`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub signed: bool,
-    /// Brokers of the core that are invited to publish and get only so much. Their clients may try whatever they like.
+    /// Core brokers whose invitations restrict publishing and subscribing. Their clients may still try anything.
     #[serde(default, rename = "bound", skip_serializing_if = "Vec::is_empty")]
     pub bounds: Vec<BoundPlan>,
-    /// Clients that are there from the beginning.
+    /// The clients that exist from the start.
     #[serde(default, rename = "client", skip_serializing_if = "Vec::is_empty")]
     pub clients: Vec<ClientPlan>,
-    /// As many clients more on each broker, named after it (`b00-1`, …).
+    /// The number of additional clients on each broker. They are named after it, such as `b00-1`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub clients_per_broker: usize,
-    /// What random subscriptions and events are about: three attributes of four values, if nothing else is said, so that about
-    /// a dozen filters stand for however many subscriptions of a broker.
+    /// The domain of random subscriptions and events. The default is three attributes with four values, so about a
+    /// dozen filters cover any number of a broker's subscriptions.
     #[serde(default)]
     pub domain: Domain,
-    /// As many random subscriptions for each of these.
+    /// The number of random subscriptions of each client from `clients_per_broker`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub subscriptions_per_client: usize,
-    /// Clients on brokers drawn from the seed.
+    /// Clients on random brokers.
     #[serde(default, rename = "audience", skip_serializing_if = "Vec::is_empty")]
     pub audiences: Vec<Audience>,
-    /// Many clients at chosen sites.
+    /// Sets of similar clients.
     #[serde(default, rename = "population", skip_serializing_if = "Vec::is_empty")]
     pub populations: Vec<Population>,
-    /// So many brokers of the core, every second or tenth or whatever it takes, have one client more, named after it
-    /// (`b00-publisher`), which may publish anything.
+    /// The number of evenly spaced core brokers that get an extra client which may publish anything. It is named after
+    /// its broker, such as `b00-publisher`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub publishers: usize,
-    /// Whether some client publishes, in the very moment in which any subscription is answered, what that wants.
+    /// Whether a random client publishes a matching event as soon as any subscription is confirmed.
     #[serde(default)]
     pub publish_on_answers: bool,
-    /// What to do, in order. All brokers are started before the first step.
+    /// The steps, in order. All brokers are started before the first one.
     #[serde(rename = "step", with = "crate::step_ext")]
     pub steps: Vec<Step>,
-    /// Where the file is: other files are found from there.
+    /// The directory of the file, against which other paths are resolved.
     #[serde(skip)]
     pub folder: PathBuf,
-    /// Where in the file its parts stand.
+    /// The line numbers of the file's entries, for errors.
     #[serde(skip)]
     pub lines: Lines,
 }
 
-/// Times of the brokers in milliseconds; see [`Config`].
+/// The brokers' timeouts in milliseconds; see [`Config`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[allow(missing_docs)]
@@ -115,12 +116,12 @@ pub struct Times {
     pub resend_ms: Option<u64>,
     pub resend_max_ms: Option<u64>,
     pub stream_age_ms: Option<u64>,
-    /// Between signs of life of real brokers, which virtual time does without.
+    /// The keepalive interval of real brokers. The simulator has no keepalives.
     pub keep_alive_ms: Option<u64>,
 }
 
 impl Times {
-    /// A broker's configuration with these times.
+    /// A broker's configuration with these timeouts.
     pub fn config(&self) -> Config {
         let mut config = Config::default();
         let set = |time: &mut Duration, milliseconds: Option<u64>| {
@@ -150,41 +151,41 @@ impl Times {
 pub struct LeafPlan {
     /// Its name.
     pub name: String,
-    /// Brokers that it may hang off, in the order in which it tries them.
+    /// Its uplinks, in dialling order.
     pub uplinks: Vec<String>,
 }
 
-/// A broker that runs from a copy of another's data directory: two that say they are the same.
+/// A broker that runs from a copy of another's data directory, and therefore claims the same identity.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClonePlan {
-    /// What this scenario calls it.
+    /// Its name in the scenario.
     pub name: String,
-    /// Whose identity it has.
+    /// The broker whose identity it has.
     pub of: String,
     /// Brokers that it dials.
     pub links: Vec<String>,
 }
 
-/// What a broker may do, by its invitation.
+/// The restrictions in a broker's invitation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BoundPlan {
     /// The broker.
     pub broker: String,
-    /// The others take only events from it that match this filter.
+    /// Other brokers accept only events from it that match this filter.
     pub publish: String,
-    /// They send it only events that match this one.
+    /// Other brokers send it only events that match this filter.
     pub subscribe: String,
 }
 
-/// A client of the beginning.
+/// A client that exists from the start.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClientPlan {
     /// Its name.
     pub name: String,
-    /// The broker it belongs to.
+    /// The name of its broker.
     pub broker: String,
     /// Its subscriptions: names and filters.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -194,11 +195,11 @@ pub struct ClientPlan {
     pub advertise: BTreeMap<String, String>,
 }
 
-/// So many clients, each on a core broker of its own, that want the same.
+/// Clients with the same filter, each on a different random core broker.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Audience {
-    /// How many brokers have one; no more than there are.
+    /// The number of clients, limited to the number of core brokers.
     pub brokers: usize,
     /// The filter.
     pub subscribe: String,
@@ -209,10 +210,10 @@ fn is_zero(number: &usize) -> bool {
 }
 
 impl Scenario {
-    /// The core's brokers and links, with what `links` says of each link.
+    /// The core's topology, including the individual links from `links`.
     ///
     /// # Errors
-    /// If a link names an unknown broker, or has a value that cannot be.
+    /// If a link names an unknown broker or has an invalid value.
     pub fn network(&self) -> Result<Topology, ScenarioError> {
         let own = self.topology.links.len();
         let topology =
@@ -231,7 +232,7 @@ impl Scenario {
     /// Reads a scenario from a file.
     ///
     /// # Errors
-    /// [`ScenarioError::Read`], and as [`Scenario::parse`]; what it names is checked by [`crate::Run::new`].
+    /// [`ScenarioError::Read`], and those of [`Scenario::parse`]. [`crate::Run::new`] checks the names.
     pub fn read(path: &Path) -> Result<Scenario, ScenarioError> {
         let text = read_text(path)?;
         let mut scenario = Scenario::parse(&text)?;
@@ -245,7 +246,7 @@ impl Scenario {
     /// The scenario as text that [`Scenario::parse`] reads.
     ///
     /// # Panics
-    /// Never: all of it can be said in TOML.
+    /// Never, because TOML can represent every scenario.
     pub fn to_toml(&self) -> String {
         toml::to_string(self).expect("fields with names, lists and plain values")
     }

@@ -1,4 +1,4 @@
-//! Reads what a scenario has clients and brokers do, for simulated and for real ones alike.
+//! Expands a scenario's clients and steps to actions, for both simulated and real brokers.
 
 use crate::action::{Action, Order};
 use crate::directory::MAX_CLOCK_OFFSET_S;
@@ -18,29 +18,29 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How long a settling may take, if nothing else is said.
+/// The default time limit of a `settle` step.
 pub(crate) const SETTLING: Duration = Duration::from_secs(60);
 
 /// Longer than any simulation, and short enough to add to a virtual time.
 const MAX_REPLAY_AGE: Duration = Duration::from_secs(100 * 365 * 86_400);
 
-/// The steps that can come later, by their names.
+/// The names of the steps that `later` accepts.
 const LATER: &str = "cut, heal, heal-all, slow, stall, flap, partition, crash, restart, restart-all, fill-disk, fail-disk, \
                      dial-again, lie";
 
-/// What a step comes to, in order. It is drawn as it is taken.
+/// The actions of a step, in order. Random values are drawn lazily.
 pub type Actions<'a> = Box<dyn Iterator<Item = Action> + Send + 'a>;
 
-/// Makes actions of a scenario's clients and steps. One seed gives the same ones, whoever carries them out.
+/// Expands a scenario's clients and steps to actions. One seed gives the same actions for every runner.
 #[derive(Debug)]
 pub struct Script {
-    /// Where all is that has a name.
+    /// The indices of the named brokers, links and clients.
     pub names: Names,
-    /// Who is still to come.
+    /// The initial clients that have not yet been added.
     people: Vec<Person>,
     pub(crate) clients: usize,
     links: usize,
-    /// The brokers that start when all do.
+    /// The brokers that `restart-all` starts.
     starters: Vec<usize>,
     /// The populations, with their topics if they have any.
     pub(crate) populations: BTreeMap<String, Option<Zipf>>,
@@ -49,15 +49,15 @@ pub struct Script {
     pub(crate) files: BTreeMap<PathBuf, Vec<Event>>,
     pub(crate) folder: PathBuf,
     pub(crate) seed: u64,
-    /// Whose turn it is to publish.
+    /// The client that published last when clients take turns.
     pub(crate) turn: usize,
 }
 
 impl Script {
-    /// Looks through a scenario.
+    /// Validates a scenario.
     ///
     /// # Errors
-    /// What is wrong with it, and with any of its steps.
+    /// If the scenario or one of its steps is invalid.
     pub fn new(scenario: &Scenario, seed: u64) -> Result<Script, ScenarioError> {
         Script::over(scenario, &network(scenario, seed)?)
     }
@@ -87,7 +87,7 @@ impl Script {
         Ok(script)
     }
 
-    /// The clients of the beginning come, each with what it wants.
+    /// The actions that add the initial clients with their advertisements and subscriptions.
     pub fn begin(&mut self) -> Actions<'_> {
         let people = std::mem::take(&mut self.people).into_iter().enumerate();
         Box::new(people.flat_map(|(client, person)| {
@@ -101,16 +101,16 @@ impl Script {
         }))
     }
 
-    /// What the step of a number comes to.
+    /// The actions of one step.
     ///
     /// # Errors
-    /// What is wrong with it. [`Script::new`] has looked through those of the scenario.
+    /// If the step is invalid. [`Script::new`] has already validated the scenario's own steps.
     pub fn read(&mut self, number: usize, step: Step) -> Result<Actions<'_>, ScenarioError> {
         if let Some(step) = step.extension() {
             return Ok(Box::new(std::iter::once(self.read_extension(step)?)));
         }
         let names = &self.names;
-        // Most steps are about a client, a link or a broker. To the others these numbers mean nothing.
+        // Most steps name a client, a link or a broker. The others ignore these indices.
         let client = step.client().map_or(Ok(0), |name| names.client(name))?;
         let link = step.link().map_or(Ok(0), |ends| names.link(ends))?;
         let mut brokers = step.brokers().into_iter().map(|name| names.broker(name));
@@ -241,7 +241,7 @@ impl Script {
         })
     }
 
-    /// A filter, or a random one.
+    /// Parses a filter, or draws a random one.
     fn filter(&mut self, text: Option<String>) -> Result<Filter, ScenarioError> {
         text.map_or_else(|| Ok(self.traffic.filter()), |text| read_filter(&text))
     }

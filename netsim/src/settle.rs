@@ -1,4 +1,4 @@
-//! Letting time pass: until a moment, until an answer, until the network has come to rest and can be judged.
+//! Advances virtual time: to a deadline, to a reply, or until the network has converged and can be judged.
 
 use crate::client::Ticket;
 use crate::loss::Log;
@@ -12,30 +12,30 @@ use enroute_broker::{BrokerId, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// What waits for a link for less than this keeps no network busy.
+/// A link's backlog is reported as the cause of a timeout only if it exceeds this.
 const LONG: Duration = Duration::from_secs(1);
 
-/// Nobody has anything to say for so long: longer than the longest pause between two attempts at anything.
+/// A network has converged after this time without activity. It exceeds the longest retry delay.
 const QUIET: Duration = Duration::from_secs(6);
 
-/// A network that has not settled in time gets so much more, so that all it was asked to do can be judged.
+/// The extra time for a network that has missed its limit, so that all its events can still be judged.
 const PATIENCE: Duration = Duration::from_secs(10 * 60 * 60);
 
-/// Why a world does not come to rest.
+/// The reason why a world has not converged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsettled {
-    /// Requests are open and nothing is going to happen any more.
+    /// Requests are pending, but nothing is scheduled.
     #[error("the network is idle, but {open} requests have no reply")]
     Stuck {
-        /// How many.
+        /// The number of pending requests.
         open: usize,
     },
-    /// It takes too long.
+    /// The time limit was exceeded.
     #[error("not converged after {} s of virtual time{}", .waited.as_secs_f64(), why(.congested))]
     Busy {
-        /// How long was waited.
+        /// The time limit.
         waited: Duration,
-        /// Where most waits for a link: the names of its ends, and how long it takes until that has left.
+        /// The ends of the link with the longest backlog, and the time that it needs to drain.
         congested: Option<([String; 2], Duration)>,
     },
 }
@@ -65,7 +65,7 @@ impl World {
         self.hosts[host].log(self.is_leaf(host))
     }
 
-    /// Runs until a moment.
+    /// Runs until a given time.
     pub fn run_until(&mut self, moment: Time) {
         while self.queue.first_key_value().is_some_and(|((at, _), _)| *at <= moment) {
             self.step();
@@ -78,10 +78,10 @@ impl World {
         self.run_until(self.now + span);
     }
 
-    /// Runs until a request is answered, or the broker that was asked has crashed.
+    /// Runs until a request has a reply, or its broker has crashed.
     ///
     /// # Errors
-    /// [`Unsettled`] if no answer comes within `bound`.
+    /// [`Unsettled`] if there is no reply within `bound`.
     pub fn await_answer(
         &mut self,
         ticket: Ticket,
@@ -99,12 +99,12 @@ impl World {
         Ok(self.replies.remove(&ticket))
     }
 
-    /// Runs until the network has come to rest: nothing is under way, no request is open, and for `quiet` of virtual time
-    /// no broker has had anything to say. Then all publications are judged, and what the network did with those of calm
-    /// times is checked. Gives the time it took until the last thing happened.
+    /// Runs until the network has converged: nothing is in flight, no request is pending, and no broker has been active
+    /// for `quiet`. It then judges all publications, and checks the paths of those from converged periods. Returns the
+    /// time until the last activity.
     ///
     /// # Errors
-    /// [`Unsettled`] if that is not so after `bound` of virtual time.
+    /// [`Unsettled`] if the network has not converged within `bound` of virtual time.
     pub fn settle(&mut self, quiet: Duration, bound: Duration) -> Result<Duration, Unsettled> {
         let start = self.now;
         let deadline = start + bound;
@@ -130,7 +130,7 @@ impl World {
         Ok(took)
     }
 
-    /// Settles as a step of a scenario, and notes down what that found. It is wrong if it takes too long.
+    /// Runs a `settle` step and records its result. Exceeding `within` is a violation.
     pub(crate) fn settle_at(&mut self, step: usize, within: Duration) {
         if let Some(timeout) = self.restore_detection_time() {
             self.run_for(timeout);
@@ -147,21 +147,21 @@ impl World {
         self.settles.push(Settle::since(&self.settles, step, took, control, self.total()));
     }
 
-    /// Whether the network has settled, and nothing has been asked of it since.
+    /// Whether the network has converged and has had no request since.
     pub(crate) fn is_judged(&self) -> bool {
         self.settled && self.clock.under_way() == 0
     }
 
-    /// Whether a broker can ask another one and be answered before it gives up waiting, wherever they are. Where it cannot, events
-    /// may be lost without a fault, as their receipts say.
+    /// Whether every round trip between brokers fits into the publish timeout. Otherwise, events may be lost without a
+    /// fault, as their receipts say.
     fn answers_come_in_time(&self) -> bool {
         let links = self.edges.iter().filter(|edge| !edge.is_loop()).map(|edge| (edge.hosts, edge.delay));
         let furthest = Graph::new(self.hosts.len(), links).distances(0).into_iter().flatten().max().unwrap_or(0);
-        // No way is longer than two such, and an answer takes two ways.
+        // No path is longer than twice this distance, and a round trip takes two paths.
         Duration::from_micros(4 * furthest) < self.settings.config.publish_wait
     }
 
-    /// Why the network has not come to rest in time.
+    /// Describes why the network has not converged in time.
     fn busy(&self, waited: Duration) -> Unsettled {
         let ends = self.connections.values().flat_map(|connection| {
             let hosts = self.edges[connection.edge].hosts;
@@ -194,8 +194,8 @@ impl World {
         self.check_crossings(&crossed);
     }
 
-    /// Judges the reliable and durable publications. Of those from elsewhere, leaf brokers promise their clients only what durable
-    /// subscriptions get.
+    /// Judges the reliable and durable publications. For remote events, leaves guarantee delivery only to durable
+    /// subscriptions.
     fn judge_promises(&mut self) {
         let homes = self.clients.iter().enumerate().filter(|(_, client)| !self.is_leaf(client.host));
         let homes: Vec<Home> = homes

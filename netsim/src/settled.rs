@@ -1,12 +1,12 @@
-//! Networks that start at rest, as a start from nothing would have left them.
+//! Warm starts, which build a network directly in the state that a cold start converges to.
 //!
-//! A start from nothing floods every link of every broker to all others, which for thousands of brokers takes longer than
-//! what is to be seen afterwards. Brokers that start at rest share the link states, as all share those that are flooded, and
-//! the numbers under which they hold them, until they hear of another broker; all that a broker concludes is its own. What they hold
-//! of each other's interest stands in one place for all of them ([`crate::shared`]).
+//! A cold start floods every link to every broker, which for thousands of brokers takes longer than the scenario
+//! itself. After a warm start, brokers share the link states, as they do with flooded ones, and also their member
+//! numbering until they learn of another broker. Each broker still computes its own routes. They store each other's
+//! filters in one index ([`crate::shared`]).
 //!
-//! So that clients, too, can have at rest what they want and what they publish, scopes and all that brokers say from end to end
-//! is there at once at first: the brokers' answers are as ever, only the ways are left out.
+//! The initial subscriptions and advertisements must also start converged. Scopes and end-to-end control messages
+//! therefore bypass the links at first. The brokers handle them as usual.
 
 use crate::link::{Connection, End, Standing};
 use crate::world::{Happening, World};
@@ -15,21 +15,21 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-/// Words that may wait to be told; with more, the memory that they take would be seen.
+/// The most messages that may wait in the bypass, which limits its memory.
 pub(crate) const MOST_WORDS: usize = 500_000;
 
-/// Words of brokers to others that are there at once: scopes, and what is said from end to end.
+/// Delivers scopes and end-to-end control messages immediately, without using links.
 #[derive(Debug, Default)]
 pub(crate) struct AtOnce {
-    /// By host: a link over which they come. Without one, nobody can be reached.
+    /// For each host, a link on which the messages appear to arrive. A host without one is unreachable.
     links: Vec<Option<LinkId>>,
     hosts: BTreeMap<BrokerId, usize>,
-    /// By host: what it is to be told. Host by host, since each is far away in memory.
+    /// The pending messages, grouped by host for cache locality.
     words: BTreeMap<usize, Vec<Message>>,
-    /// How many words there are, and whether somebody is about to tell them.
+    /// The number of pending messages, and whether they are being delivered.
     count: usize,
     telling: bool,
-    /// The last scope that was told.
+    /// The last scope that was broadcast.
     last_scope: Option<(BrokerId, Version)>,
 }
 
@@ -41,9 +41,9 @@ impl AtOnce {
 }
 
 impl World {
-    /// Starts all core brokers at once, but for clones, with all links that are not cut in sync. They must never have been up.
-    /// Leaves start as always, and clients come as always. Until [`World::go_on`] scopes, and what brokers say from end to end,
-    /// are there at once and counted nowhere, so that what clients place until then is at rest too.
+    /// Starts all core brokers except clones, with every intact link synchronised. They must never have run before.
+    /// Leaves and clients start normally. Until [`World::go_on`], scopes and end-to-end control messages arrive
+    /// immediately and are not counted, so the subscriptions up to then also start converged.
     pub fn start_settled(&mut self) {
         self.disturb();
         self.share_filters();
@@ -79,13 +79,13 @@ impl World {
         }
     }
 
-    /// From now on brokers that start hold each other's interest in one place for all, which changes nothing but the memory that
-    /// it takes.
+    /// Makes the brokers that start from now on store remote filters in one shared index. This changes only the memory
+    /// use.
     pub fn share_filters(&mut self) {
         self.shared.get_or_insert_default();
     }
 
-    /// From now on everything takes its way and its time.
+    /// Ends a warm start. From now on, all messages travel over links.
     pub fn go_on(&mut self) {
         self.tell_at_once(0);
         if self.at_once.take().is_some() {
@@ -94,14 +94,14 @@ impl World {
         }
     }
 
-    /// While words are there at once: takes those that are, and leaves what goes over a link all the same.
+    /// Queues a message in the bypass during a warm start. Returns the message if it must use the link.
     pub(crate) fn take_word(&mut self, from: usize, message: Message) -> Option<Message> {
         let Some(at_once) = &mut self.at_once else { return Some(message) };
         match &message {
-            // It has been told to all by its origin, and is not flooded further.
+            // Its origin has already sent it to all brokers, so it is not flooded further.
             Message::Scope(record) if record.origin != self.hosts[from].id => {}
             Message::Scope(record) => {
-                // Once, though it is sent over every link.
+                // Broadcast it once, although the broker sends it over every link.
                 let scope = Some((record.origin, record.version));
                 if std::mem::replace(&mut at_once.last_scope, scope) != scope {
                     let others: Vec<usize> = at_once.hosts.values().copied().filter(|&host| host != from).collect();
@@ -122,7 +122,7 @@ impl World {
         None
     }
 
-    /// Gives the words that are there at once to those they are for, and the answers, and so on, if there are more than `most`.
+    /// Delivers the messages in the bypass and their replies, if there are more than `most`.
     pub(crate) fn tell_at_once(&mut self, most: usize) {
         let Some(at_once) = self.at_once.as_mut().filter(|at_once| at_once.count > most && !at_once.telling) else {
             return;
@@ -149,7 +149,7 @@ impl World {
         }
     }
 
-    /// Each broker that is up knows all members, and the ways to them, which it computes by itself: on all processors.
+    /// Gives each running broker all members. The brokers compute their routes on all CPU cores.
     fn know_all(&mut self, members: &Members) {
         let mut brokers: Vec<&mut Broker> = self.hosts.iter_mut().filter_map(|host| host.core.as_mut()).collect();
         let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
@@ -161,7 +161,7 @@ impl World {
         });
     }
 
-    /// Puts a connection that counts on each link of the core whose ends are up, and gives for each broker its links.
+    /// Connects each intact core link between running brokers, and returns each broker's links.
     fn connect_all_hosts(&mut self) -> Vec<Vec<(LinkId, Neighbour)>> {
         self.links_change();
         let mut links = vec![Vec::new(); self.hosts.len()];
@@ -188,7 +188,7 @@ impl World {
         links
     }
 
-    /// The clients of a broker that has just started come in their own time.
+    /// Schedules the connection of a starting broker's clients.
     pub(crate) fn connect_clients_soon(&mut self, host: usize) {
         for client in 0..self.clients.len() {
             if self.clients[client].host == host {

@@ -1,12 +1,13 @@
-//! What the brokers of a large world hold of each other's interest, each distinct filter and each distinct set once.
+//! A shared store for the remote filters of all brokers in a large world, which holds each distinct filter and set
+//! once.
 //!
-//! Of 1,000 brokers that publish, each holds the sets of filters that 10,000 others want: the same 10,000 sets, if all is well.
-//! Here a set stands once for its content, whoever announced it and whoever holds it, and so does a filter; one matcher is over the
-//! distinct filters, and each of these knows the sets that it is in. A broker has no more than the number of a set for each origin.
-//! A set never changes: a step leads from one set to another, and a set that nobody holds any more is forgotten.
+//! If 1,000 brokers publish and 10,000 subscribe, each publisher holds the same 10,000 sets of filters. This store
+//! interns sets and filters by content. One matcher indexes the distinct filters, and each filter lists the sets that
+//! contain it. A broker holds only one set number per origin. Sets are immutable: an update leads to another set, and
+//! unreferenced sets are freed.
 //!
-//! That two brokers share a set follows from what each has been told, step by step, and not from a version that both name: a
-//! broker that has missed a step holds another set than the others, and sends and loses events accordingly.
+//! Two brokers share a set only because they have applied the same updates, not because they name the same version. A
+//! broker that has missed an update holds a different set, and forwards and loses events accordingly.
 
 use enroute_broker::{AnnouncedFilter, BrokerId, Changes, RemoteFilters, Room};
 use enroute_filter::{Event, Filter};
@@ -14,15 +15,15 @@ use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The number of the empty set, which stands nowhere.
+/// The number of the empty set, which is not stored.
 const EMPTY: u32 = 0;
 
-/// See the module's page.
+/// A handle to the shared store.
 #[derive(Clone, Default)]
 pub(crate) struct SharedFilters(Arc<Mutex<Index>>);
 
 impl SharedFilters {
-    /// A place for what one broker holds.
+    /// Creates the view of one broker.
     pub(crate) fn place(&self) -> impl RemoteFilters + use<> {
         HeldSets { shared: self.clone(), sets: Vec::new(), forgotten: Changes::default() }
     }
@@ -32,21 +33,21 @@ impl SharedFilters {
     }
 }
 
-/// All filters, sets and origins, each kind under small numbers. Nothing that has an effect goes by the order of the hash tables.
+/// All filters, sets and origins, each under a small number. No result depends on the order of the hash tables.
 #[derive(Default)]
 struct Index {
     filters: Slots<Known>,
     filter_numbers: HashMap<AnnouncedFilter, u32>,
-    /// Over the distinct filters, whose numbers are the ids.
+    /// The matcher over the distinct filters, with their numbers as ids.
     matcher: Enindex,
     scratch: Scratch,
     matched: Vec<SubscriptionId>,
-    /// The number of a set is one more than its place.
+    /// The number of a set is its slot plus one.
     sets: Slots<Set>,
     set_numbers: HashMap<Arc<[u32]>, u32>,
     origins: Vec<BrokerId>,
     origin_numbers: BTreeMap<BrokerId, u32>,
-    /// By the number of a set: the last turn in which an event matched one of its filters.
+    /// For each set, the last turn in which an event matched one of its filters.
     marks: Vec<u64>,
     turn: u64,
 }
@@ -60,13 +61,13 @@ struct Known {
 
 /// A distinct set.
 struct Set {
-    /// The numbers of its filters, sorted.
+    /// The sorted numbers of its filters.
     filters: Arc<[u32]>,
-    /// How often it is held.
+    /// The reference count.
     held: usize,
 }
 
-/// Values under numbers that go to others when they are given up.
+/// A slab that reuses the numbers of removed values.
 struct Slots<T> {
     slots: Vec<Option<T>>,
     vacant: Vec<u32>,
@@ -113,7 +114,7 @@ impl Index {
         number as usize
     }
 
-    /// The number of a filter, which is in no set yet if it is new.
+    /// Interns a filter. A new one is not yet in any set.
     fn filter(&mut self, filter: &AnnouncedFilter) -> u32 {
         if let Some(&number) = self.filter_numbers.get(filter) {
             return number;
@@ -144,7 +145,7 @@ impl Index {
         filters.into_iter().filter_map(name).collect()
     }
 
-    /// One more holds the set of these filters, sorted; its number.
+    /// Interns a set of sorted filter numbers, increments its reference count and returns its number.
     fn hold(&mut self, filters: &[u32]) -> u32 {
         if filters.is_empty() {
             return EMPTY;
@@ -165,7 +166,7 @@ impl Index {
         number
     }
 
-    /// One fewer holds a set.
+    /// Decrements a set's reference count, and frees it at zero.
     fn release(&mut self, number: u32) {
         let Some(place) = number.checked_sub(1) else { return };
         let set = self.sets.get_mut(place).expect("what is held is known");
@@ -183,7 +184,7 @@ impl Index {
         }
     }
 
-    /// Marks the sets of which an event matches a filter, and says with what.
+    /// Marks the sets with a filter that matches an event, and returns the mark.
     fn mark(&mut self, event: &Event) -> u64 {
         self.turn += 1;
         self.marks.resize(self.sets.slots.len() + 1, 0);
@@ -197,11 +198,11 @@ impl Index {
     }
 }
 
-/// What one broker holds: for each origin, by its number, the number of a set.
+/// The view of one broker: a set number for each origin number.
 struct HeldSets {
     shared: SharedFilters,
     sets: Vec<u32>,
-    /// What was in sets that are forgotten, and is still to be told.
+    /// The filters of forgotten sets, which the broker has not yet collected.
     forgotten: Changes,
 }
 
@@ -211,7 +212,7 @@ impl HeldSets {
         place.copied().unwrap_or(EMPTY)
     }
 
-    /// Holds another set of an origin than before.
+    /// Replaces the set of an origin.
     fn replace(&mut self, index: &mut Index, origin: BrokerId, filters: &[u32]) {
         let number = index.origin(origin);
         if self.sets.len() <= number {
@@ -302,7 +303,7 @@ impl RemoteFilters for HeldSets {
     }
 }
 
-/// Numbers in order, each once.
+/// Sorts and deduplicates numbers.
 fn sorted(numbers: impl Iterator<Item = u32>) -> Vec<u32> {
     let mut numbers: Vec<u32> = numbers.collect();
     numbers.sort_unstable();
@@ -310,12 +311,12 @@ fn sorted(numbers: impl Iterator<Item = u32>) -> Vec<u32> {
     numbers
 }
 
-/// Those of the first that are not among the second, both in order.
+/// The difference of two sorted lists.
 fn without(numbers: &[u32], others: &[u32]) -> Vec<u32> {
     numbers.iter().copied().filter(|number| others.binary_search(number).is_err()).collect()
 }
 
-/// A broker that crashes holds nothing any more.
+/// A crashed broker releases its sets.
 impl Drop for HeldSets {
     fn drop(&mut self) {
         self.clear();

@@ -1,4 +1,5 @@
-//! The oracle of groups: of each event a group gets one copy at most, whatever fails; and in a network at rest, one.
+//! The oracle for queue groups. A group receives each event at most once despite faults, and exactly once in a
+//! converged network.
 
 use crate::book::Book;
 use enroute_filter::{Event, Filter};
@@ -8,21 +9,21 @@ use std::sync::Arc;
 /// A client and its group.
 pub(crate) type Member = (usize, Arc<str>);
 
-/// What a member wants.
+/// A member's filter.
 #[derive(Clone, Debug)]
 struct Membership {
     filter: Filter,
-    /// The moment since when it must be reckoned with.
+    /// The moment of its confirmation.
     answered: Option<u64>,
 }
 
-/// See the module's page.
+/// The members and deliveries of all groups.
 #[derive(Debug, Default)]
 pub(crate) struct Sharing {
     members: BTreeMap<Member, Membership>,
     /// All filters that members have had.
     wanted: BTreeMap<Member, Vec<Filter>>,
-    /// Who has got which publication, by group.
+    /// The client that received each publication, per group.
     came: BTreeMap<(usize, Arc<str>), usize>,
 }
 
@@ -45,7 +46,7 @@ impl Sharing {
         self.members.remove(member);
     }
 
-    /// A member gets a publication.
+    /// Records and checks a delivery to a member.
     pub(crate) fn delivered(&mut self, member: &Member, number: usize, event: &Event, book: &mut Book) {
         let (client, group) = member;
         if let Some(other) = self.came.insert((number, group.clone()), *client) {
@@ -63,17 +64,18 @@ impl Sharing {
         }
     }
 
-    /// A member has left before it took a publication.
+    /// Records that a member has left without processing a publication.
     pub(crate) fn not_taken(&mut self, number: Option<usize>, group: &Arc<str>) {
         number.into_iter().for_each(|number| _ = self.came.remove(&(number, group.clone())));
     }
 
-    /// Whether some member anywhere wants an event.
+    /// Whether any member's filter matches an event.
     pub(crate) fn wants(&self, event: &Event) -> bool {
         self.members.values().any(|membership| membership.filter.matches(event))
     }
 
-    /// A publication of a network at rest is over. Each group must have got it that has a member who wanted it at that `moment`, in reach.
+    /// Checks a finished publication of a converged network. Each group with a reachable member that matched it at
+    /// `moment` must have received it.
     pub(crate) fn judge(
         &self,
         (number, event, moment): (usize, &Event, u64),

@@ -1,4 +1,4 @@
-//! What a scenario does, step by step.
+//! The steps of a scenario.
 
 use crate::chaos::Chaos;
 use crate::rates::Rate;
@@ -7,117 +7,117 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Events that clients publish for a while.
+/// The parameters of a `traffic` step.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Stream {
-    /// For how long.
+    /// The duration.
     pub seconds: f64,
-    /// Events a second, of all clients together.
+    /// Events per second, for all clients together.
     pub rate: Rate,
-    /// The client or the population that publishes. Who does is drawn for each event; left out, from all clients.
+    /// The client or population from which each event's publisher is drawn. Default: all clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
-    /// The event, as a line of JSON; left out, one about a topic of the population, or a random one.
+    /// The event as a line of JSON. Default: an event with one of the population's topics, or a random event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event: Option<String>,
-    /// What is promised of the events.
+    /// The delivery guarantee.
     #[serde(default, skip_serializing_if = "is_best_effort")]
     pub mode: Mode,
-    /// Whether the events are equally far from each other, not as far as chance has it.
+    /// Whether the events are evenly spaced instead of a Poisson process.
     #[serde(default, skip_serializing_if = "is_false")]
     pub even: bool,
 }
 
-/// Something to do. Times are virtual.
+/// A step of a scenario. Times are virtual.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Step {
-    /// Wait until the network has come to rest, then check all that must be so.
+    /// Wait until the network has converged, then run all checks.
     Settle {
-        /// It is wrong if that takes longer; a minute if left out.
+        /// The time limit, whose excess is a violation. Default: one minute.
         within_ms: Option<u64>,
     },
     /// Let time pass.
     Wait {
-        /// How many milliseconds.
+        /// The milliseconds to wait.
         #[serde(default, skip_serializing_if = "is_zero")]
         ms: u64,
-        /// And microseconds.
+        /// Additional microseconds.
         #[serde(default, skip_serializing_if = "is_zero")]
         us: u64,
     },
-    /// Place a subscription.
+    /// Add or replace a subscription.
     Subscribe {
         /// The client's name.
         client: String,
-        /// The name to place it under.
+        /// The subscription's name.
         name: String,
-        /// The filter; a random one if left out.
+        /// The filter. Default: a random filter.
         filter: Option<String>,
-        /// Whether to go on only when it is answered.
+        /// Whether to wait for the confirmation.
         #[serde(default = "yes")]
         wait: bool,
     },
-    /// Withdraw a subscription; nothing happens if there is none of that name.
+    /// Withdraw a subscription, if it exists.
     Unsubscribe {
         /// The client's name.
         client: String,
         /// The subscription's name.
         name: String,
     },
-    /// Withdraw all subscriptions of all clients, end the durable ones, and leave all groups.
+    /// Withdraw all subscriptions of all clients, delete the durable ones, and leave all groups.
     UnsubscribeAll,
-    /// Place a durable subscription, or take the one of that name, which its broker's clients share. A client that connects again
-    /// takes it again.
+    /// Attach to a durable subscription at the client's broker, and create it if needed. The client attaches again
+    /// after a reconnect.
     SubscribeDurably {
         /// The client's name.
         client: String,
         /// The durable subscription's name.
         name: String,
-        /// The filter; a random one if left out.
+        /// The filter. Default: a random filter.
         filter: Option<String>,
-        /// Whether it is for several clients, each of which gets other events and acknowledges them by itself.
+        /// Whether several consumers share it. Each receives different events and acknowledges them automatically.
         #[serde(default, skip_serializing_if = "is_false")]
         shared: bool,
     },
-    /// Acknowledge what a durable subscription has brought since the client took it.
+    /// Acknowledge the events that a durable subscription has delivered since the client attached.
     Acknowledge {
         /// The client's name.
         client: String,
         /// The durable subscription's name.
         name: String,
-        /// So many of the last events are not acknowledged yet.
+        /// The number of most recent events to leave unacknowledged.
         #[serde(default, skip_serializing_if = "is_none")]
         but: usize,
     },
-    /// Ask which other broker has a durable subscription.
+    /// Look up the home of a durable subscription among the other brokers.
     FindDurable {
         /// The client's name.
         client: String,
         /// The durable subscription's name.
         name: String,
     },
-    /// End a durable subscription, whoever takes it.
+    /// Delete a durable subscription, even if it has consumers.
     Forget {
         /// The client's name.
         client: String,
         /// The durable subscription's name.
         name: String,
     },
-    /// Become a member of a group, or one with another filter: of the events that several members want each goes to one.
+    /// Join a queue group, or change the member's filter. Each event goes to one matching member.
     Join {
         /// The client's name.
         client: String,
         /// The group's name.
         group: String,
-        /// The filter; a random one if left out.
+        /// The filter. Default: a random filter.
         filter: Option<String>,
-        /// The attribute whose values each go to one member.
+        /// The ordering key. Events with the same value of this attribute go to the same member.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         by: Option<String>,
     },
-    /// Leave a group; nothing happens if the client is no member.
+    /// Leave a group, if the client is a member.
     Leave {
         /// The client's name.
         client: String,
@@ -128,147 +128,147 @@ pub enum Step {
     Advertise {
         /// The client's name.
         client: String,
-        /// The name to make it under.
+        /// The advertisement's name.
         name: String,
-        /// The filter; a random one if left out.
+        /// The filter. Default: a random filter.
         filter: Option<String>,
     },
-    /// Withdraw an advertisement; nothing happens if there is none of that name.
+    /// Withdraw an advertisement, if it exists.
     Unadvertise {
         /// The client's name.
         client: String,
         /// The advertisement's name.
         name: String,
     },
-    /// A client's connection ends, and with it all that it has placed, until it connects again.
+    /// Disconnect a client, which withdraws its subscriptions and advertisements until it reconnects.
     Disconnect {
         /// The client's name.
         client: String,
     },
-    /// A client connects again, and places again what it wants.
+    /// Reconnect a client, which restores its subscriptions and advertisements.
     Connect {
         /// The client's name.
         client: String,
     },
-    /// All clients that are away connect again.
+    /// Reconnect all disconnected clients.
     ConnectAll,
-    /// A client reads nothing for a while; its queue holds only so many deliveries, and drops the oldest.
+    /// Make a client stop reading for a while. Its queue drops the oldest delivery when it is full.
     StallClient {
         /// The client's name.
         client: String,
-        /// For how many milliseconds.
+        /// The duration in milliseconds.
         ms: u64,
-        /// Deliveries that its queue holds.
+        /// The capacity of its queue.
         #[serde(default = "queue")]
         queue: usize,
     },
     /// Publish events.
     Publish {
-        /// The client that publishes; left out, the clients take turns.
+        /// The publisher. Default: all clients in turn.
         client: Option<String>,
-        /// The event, as a line of JSON; a random one if left out.
+        /// The event as a line of JSON. Default: a random event.
         event: Option<String>,
-        /// What is promised of it.
+        /// The delivery guarantee.
         #[serde(default, skip_serializing_if = "is_best_effort")]
         mode: Mode,
-        /// How many events.
+        /// The number of events.
         #[serde(default = "one", skip_serializing_if = "is_one")]
         count: u64,
-        /// Time between two of them.
+        /// The interval between events.
         #[serde(default, skip_serializing_if = "is_zero")]
         gap_us: u64,
     },
-    /// Publish an event that whoever gets it may answer. All do but one in seven connections, some milliseconds later.
+    /// Send a request. Six of seven connections that receive it reply a few milliseconds later.
     Request {
-        /// The client that asks.
+        /// The requester.
         client: String,
-        /// The event, as a line of JSON; a random one if left out.
+        /// The event as a line of JSON. Default: a random event.
         event: Option<String>,
     },
     /// Publish the events of a file of JSON lines.
     Replay {
-        /// The file, from the scenario's folder; may be compressed with gzip.
+        /// The file, relative to the scenario's directory. It may be compressed with gzip.
         file: PathBuf,
-        /// The attribute that says who publishes.
+        /// The attribute that selects the publisher.
         by: String,
-        /// Its values and the clients' names.
+        /// The client for each value of that attribute.
         clients: BTreeMap<String, String>,
-        /// What is promised of the events.
+        /// The delivery guarantee.
         #[serde(default, skip_serializing_if = "is_best_effort")]
         mode: Mode,
-        /// Time between two events.
+        /// The interval between events.
         #[serde(default)]
         gap_us: u64,
-        /// At most so many events.
+        /// The most events to publish.
         limit: Option<usize>,
-        /// So many events at the beginning are left out.
+        /// The number of events to skip at the start.
         #[serde(default, skip_serializing_if = "is_none")]
         skip: usize,
-        /// The attribute that says when an event was: they come in that order, and as long after each other.
+        /// The attribute with the event's time, which determines the order and the intervals.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         time: Option<String>,
-        /// How many times faster than that.
+        /// The speed-up relative to those times.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         speed: Option<f64>,
     },
     /// Publish for a while, at a rate that may change.
     Traffic(Stream),
-    /// Do something to the network after a while, beside the steps that follow.
+    /// Schedule a fault or repair while the following steps run.
     Later {
-        /// After how many milliseconds.
+        /// The delay in milliseconds.
         after_ms: u64,
-        /// A fault or the end of one, as a step of its own.
+        /// The fault or repair.
         step: Box<Step>,
     },
-    /// Cut a link. As all faults, it does nothing where it does not apply any more.
+    /// Cut a link. Like all faults, this has no effect where it does not apply.
     Cut {
         /// The brokers at its ends.
         link: [String; 2],
     },
-    /// Heal a link: it is whole again, and nothing slows it or makes it flap.
+    /// Repair a link, and end its slowness and flapping.
     Heal {
         /// The brokers at its ends.
         link: [String; 2],
     },
     /// Heal all links.
     HealAll,
-    /// Dial a link that is there already, as a broker does that has not heard of the other's dial.
+    /// Open a second connection over a link, as a broker does that has not noticed the other end's dial.
     DialAgain {
-        /// Who dials, and whom.
+        /// The dialling broker and its neighbour.
         link: [String; 2],
     },
     /// Slow a link down until it is healed. With different delays, control and events overtake each other.
     Slow {
         /// The brokers at its ends.
         link: [String; 2],
-        /// Microseconds more for each control message.
+        /// The extra delay per control message, in microseconds.
         #[serde(default, skip_serializing_if = "is_zero")]
         control_us: u64,
-        /// Microseconds more for each event.
+        /// The extra delay per event, in microseconds.
         #[serde(default, skip_serializing_if = "is_zero")]
         events_us: u64,
-        /// Bytes a second for events, and again for control; left out, what all links have.
+        /// Bytes per second, for events and for control messages each. Default: the link's bandwidth.
         bandwidth: Option<u64>,
     },
-    /// Let nothing more leave over a link for a while. It stays up.
+    /// Block a link for a while without closing it.
     Stall {
         /// The brokers at its ends.
         link: [String; 2],
-        /// For how many milliseconds.
+        /// The duration in milliseconds.
         ms: u64,
     },
-    /// Cut and heal a link again and again, beside the steps that follow, until it is healed by one of them.
+    /// Cut and heal a link repeatedly while the following steps run. Healing the link stops this.
     Flap {
         /// The brokers at its ends.
         link: [String; 2],
-        /// How often it is cut.
+        /// The number of cuts.
         times: u32,
-        /// For how many milliseconds it is cut.
+        /// The duration of each cut, in milliseconds.
         down_ms: u64,
-        /// For how many milliseconds it is whole.
+        /// The time between cuts, in milliseconds.
         up_ms: u64,
     },
-    /// Cut all links between groups; brokers that are named in no group make one together.
+    /// Cut all links between groups. The brokers that are in no group form one more.
     Partition {
         /// Names of brokers.
         groups: Vec<Vec<String>>,
@@ -285,54 +285,53 @@ pub enum Step {
     },
     /// Start all crashed brokers again.
     RestartAll,
-    /// A broker's disk does nothing for a while: it is full, or hangs.
+    /// Block a broker's disk for a while, as if it were full or hanging.
     FillDisk {
         /// The broker's name.
         broker: String,
-        /// For how many milliseconds.
+        /// The duration in milliseconds.
         ms: u64,
     },
-    /// A broker's disk fails, until the broker has crashed and started again.
+    /// Make a broker's disk fail until the broker restarts.
     FailDisk {
         /// The broker's name.
         broker: String,
     },
-    /// A broker speaks in the name of another one: in that name it tells its neighbours, and all others, that there is no link, that
-    /// nothing is published, and that nothing is wanted.
+    /// Make one broker spoof another, and announce that the other has no links, publishers or subscribers.
     Lie {
-        /// Who lies.
+        /// The spoofing broker.
         broker: String,
-        /// In whose name.
+        /// The spoofed broker.
         of: String,
     },
-    /// Do random things.
+    /// Run random actions.
     Chaos(Chaos),
-    /// Check that a client got what the scenario says: exactly so many events, counted from the beginning.
+    /// Check the exact number of events that a client has received since the start.
     Expect {
         /// The client's name.
         client: String,
-        /// How many.
+        /// The number of events.
         received: u64,
     },
-    /// Check how many brokers have gone down because their identity is in use elsewhere, and forgive them.
+    /// Check how many brokers have stopped because their identity is in use, and reset that count.
     ExpectInUse {
-        /// How many.
+        /// The number of brokers.
         brokers: u64,
     },
-    /// Check that all tables equal those of a fresh build; what is kept for a while must have run out.
+    /// Check that all tables equal those of a fresh build. All temporary state must have expired.
     CheckFresh,
-    /// Check that no broker holds anybody's interest.
+    /// Check that no broker holds any filter.
     CheckEmpty,
 }
 
 impl Step {
-    /// Its name, as a file has it.
+    /// The step's name in a scenario file.
     pub fn name(&self) -> String {
         let step = self.extension().map_or_else(|| serde_json::to_value(self), serde_json::to_value).ok();
         step.and_then(|step| Some(step.get("do")?.as_str()?.to_owned())).unwrap_or_default()
     }
 
-    /// The client that it is about.
+    /// The client that the step uses.
     pub(crate) fn client(&self) -> Option<&String> {
         match self {
             Step::Subscribe { client, .. }
@@ -379,7 +378,7 @@ impl Step {
         }
     }
 
-    /// The link that it is about.
+    /// The link that the step acts on.
     pub(crate) fn link(&self) -> Option<&[String; 2]> {
         match self {
             Step::Cut { link }
@@ -393,7 +392,7 @@ impl Step {
         }
     }
 
-    /// The brokers without which it has no meaning.
+    /// The brokers that the step depends on.
     pub(crate) fn brokers(&self) -> Vec<&String> {
         match self {
             Step::Crash { broker }
@@ -427,7 +426,6 @@ fn is_false(is: &bool) -> bool {
     !is
 }
 
-/// Whether nothing is promised.
 fn is_best_effort(mode: &Mode) -> bool {
     *mode == Mode::BestEffort
 }
@@ -436,7 +434,7 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// Deliveries that a client's queue holds, if nothing else is said.
+/// The default capacity of a stalled client's queue.
 fn queue() -> usize {
     64
 }

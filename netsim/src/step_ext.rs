@@ -212,7 +212,7 @@ impl Step {
     }
 }
 
-/// A step as a file has it.
+/// A step in the form that a file uses.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum Written {

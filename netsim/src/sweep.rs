@@ -1,4 +1,4 @@
-//! One scenario with many seeds and other values: means, and how sure they are.
+//! Runs a scenario with many seeds and parameter values, and reports means with confidence intervals.
 
 use crate::ScenarioError;
 use crate::print::table;
@@ -11,50 +11,50 @@ use serde::Serialize;
 use std::fmt;
 use std::path::Path;
 
-/// What to run.
+/// The parameters of a sweep.
 #[derive(Clone, Debug)]
 pub struct Sweep {
-    /// How many seeds; the first is the scenario's, the others follow.
+    /// The number of consecutive seeds, starting with the scenario's.
     pub seeds: u64,
-    /// Fields with their values, such as `topology.brokers=50,100`: each value with each of the others. Entries of lists are
-    /// named by their places, from 0: `step.1.rate=10,20`.
+    /// Fields with their values, such as `topology.brokers=50,100`. Every combination is run. List entries are numbered
+    /// from 0, as in `step.1.rate=10,20`.
     pub set: Vec<String>,
 }
 
-/// What came of it.
+/// The results of a sweep.
 #[derive(Clone, Debug, Serialize)]
 pub struct Swept {
-    /// Of the scenario.
+    /// The scenario's name.
     pub name: String,
-    /// Runs for each line.
+    /// The number of runs per line.
     pub seeds: u64,
     /// A line for each combination of values.
     pub lines: Vec<SweptLine>,
 }
 
-/// All runs with the same values.
+/// The results for one combination of values.
 #[derive(Clone, Debug, Serialize)]
 pub struct SweptLine {
     /// Fields and their values.
     pub set: Vec<(String, String)>,
-    /// What was measured.
+    /// The measurements.
     pub means: Vec<Mean>,
-    /// What was wrong first, for each seed with which something was.
+    /// The first violation of each failing seed.
     pub wrong: Vec<String>,
 }
 
 /// A mean over runs.
 #[derive(Clone, Debug, Serialize)]
 pub struct Mean {
-    /// Of what.
+    /// The name of the measurement.
     pub what: &'static str,
     /// The mean.
     pub mean: f64,
-    /// With 95 % confidence the true one is no further away; nothing of a single run.
+    /// The half-width of the 95 % confidence interval, or `None` for a single run.
     pub within: Option<f64>,
 }
 
-/// What is measured of a run.
+/// The measurements of one run.
 fn measures(report: &Report) -> [(&'static str, f64); 8] {
     let (total, publications) = (&report.total, report.publications.max(1) as f64);
     let control = report.control.values().map(|count| count.bytes).sum::<u64>();
@@ -86,19 +86,19 @@ fn busiest(report: &Report) -> u64 {
     report.links.iter().map(|line| line.tally.event_bytes + line.tally.control.bytes).max().unwrap_or(0)
 }
 
-/// A field and the values that it gets in turn.
+/// A field and its values.
 type Field = (String, Vec<toml::Value>);
 
-/// More runs than this nobody waits for.
+/// The limit on runs per sweep.
 const MOST_RUNS: usize = 1_000_000;
 
 impl Sweep {
-    /// Runs all combinations, each with all seeds, on all processors.
+    /// Runs every combination with every seed, on all CPU cores.
     ///
     /// # Errors
-    /// What is wrong with the scenario, or with one of the combinations: before anything runs.
+    /// If the scenario or a combination is invalid. This is checked before anything runs.
     pub fn run(&self, path: &Path, progress: impl Fn(usize, usize) + Sync) -> Result<Swept, ScenarioError> {
-        // Errors of the file itself name their lines.
+        // Parse the unmodified file first, so that its errors name their lines.
         let plain = Scenario::read(path)?;
         let text = read_text(path)?;
         let table: toml::Table = text.trim_start_matches('\u{feff}').parse()?;
@@ -147,7 +147,7 @@ impl Sweep {
     }
 }
 
-/// `a.b=1,2` as a field and its values.
+/// Parses `a.b=1,2` as a field and its values.
 fn field(text: &str) -> Result<Field, ScenarioError> {
     let (name, values) = text.split_once('=').filter(|(name, _)| !name.trim().is_empty()).ok_or_else(|| {
         ScenarioError::value(format!(
@@ -161,7 +161,7 @@ fn field(text: &str) -> Result<Field, ScenarioError> {
     Ok((name.trim().to_owned(), split(values).into_iter().map(value).collect()))
 }
 
-/// At the commas that are in no brackets and no quotes.
+/// Splits at the commas outside brackets and quotes.
 fn split(text: &str) -> Vec<&str> {
     let (mut depth, mut quoted, mut start) = (0, false, 0);
     let mut parts = Vec::new();
@@ -181,7 +181,7 @@ fn split(text: &str) -> Vec<&str> {
     parts
 }
 
-/// The values of one combination; the last field changes first.
+/// The values of one combination. The last field varies fastest.
 fn chosen(fields: &[Field], mut number: usize) -> Vec<(String, toml::Value)> {
     let mut chosen = Vec::new();
     for (name, values) in fields.iter().rev() {
@@ -192,7 +192,7 @@ fn chosen(fields: &[Field], mut number: usize) -> Vec<(String, toml::Value)> {
     chosen
 }
 
-/// Puts a value where a name such as `step.1.rate` leads.
+/// Sets the value at a path such as `step.1.rate`.
 fn put(table: &mut toml::Table, name: &str, value: &toml::Value) -> Result<(), ScenarioError> {
     let nowhere =
         || ScenarioError::value(format!("the scenario has no field '{name}'; list entries are numbered from 0"));
@@ -215,7 +215,7 @@ fn put(table: &mut toml::Table, name: &str, value: &toml::Value) -> Result<(), S
     put(place.as_table_mut().ok_or_else(nowhere)?, rest, value)
 }
 
-/// How many standard errors hold 95 %, by the degrees of freedom from 1 on (Student's t).
+/// The 95 % quantiles of Student's t distribution, by degrees of freedom from 1.
 const STUDENT: [f64; 30] = [
     12.706, 4.303, 3.182, 2.776, 2.571, 2.447, 2.365, 2.306, 2.262, 2.228, 2.201, 2.179, 2.160, 2.145, 2.131, 2.120,
     2.110, 2.101, 2.093, 2.086, 2.080, 2.074, 2.069, 2.064, 2.060, 2.056, 2.052, 2.048, 2.045, 2.042,
@@ -240,7 +240,7 @@ impl fmt::Display for Mean {
 }
 
 impl Swept {
-    /// Whether nothing was wrong in any run.
+    /// Whether no run had a violation.
     pub fn is_good(&self) -> bool {
         self.lines.iter().all(|line| line.wrong.is_empty())
     }

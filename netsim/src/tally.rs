@@ -1,4 +1,4 @@
-//! Counts of what goes over the links.
+//! Counters of the traffic on links.
 
 use enroute_broker::{LeafMessage, Message, Payload, RoutedBody, Time};
 use serde::Serialize;
@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 /// Messages and their bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Count {
-    /// How many.
+    /// The number of messages.
     pub messages: u64,
-    /// Their bytes, as frames.
+    /// The bytes of their frames.
     pub bytes: u64,
 }
 
 impl Count {
-    /// One message more.
+    /// Counts one message.
     pub(crate) fn add(&mut self, bytes: u64) {
         self.messages += 1;
         self.bytes += bytes;
@@ -24,48 +24,47 @@ impl Count {
         Count { messages: self.messages + other.messages, bytes: self.bytes + other.bytes }
     }
 
-    /// What is more than before.
+    /// The increase since an earlier count.
     pub(crate) fn minus(self, before: Count) -> Count {
         Count { messages: self.messages - before.messages, bytes: self.bytes - before.bytes }
     }
 }
 
-/// What has gone over one link, both ways.
+/// The traffic of one link, in both directions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct LinkTally {
-    /// Events, from the first end to the second and back.
+    /// The events from the first end to the second, and in reverse.
     pub events: [u64; 2],
-    /// Of these, those that led to nobody who was interested, as far as that was checked (settled times).
+    /// The events that led to no subscriber. Only converged periods are checked.
     pub useless: u64,
     /// Bytes of events.
     pub event_bytes: u64,
-    /// Events that were dropped since too many waited already.
+    /// The events that a full queue dropped.
     pub dropped: u64,
-    /// The longest that an event waited until it left, in microseconds.
+    /// The longest queueing delay of an event, in microseconds.
     pub longest_wait_us: u64,
     /// Control messages.
     pub control: Count,
 }
 
-/// What has gone over all links.
+/// The traffic of all links.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tally {
-    /// By kind.
+    /// The control messages by kind.
     pub(crate) control: BTreeMap<&'static str, Count>,
     pub(crate) events: Count,
-    /// By link.
     pub(crate) links: Vec<LinkTally>,
-    /// Bytes of control and of events, by second of virtual time.
+    /// The control and event bytes per second of virtual time.
     pub(crate) seconds: Vec<[u64; 2]>,
-    /// Reasons for closing links and how often they were given.
+    /// The number of closed connections, by reason.
     pub(crate) closes: BTreeMap<String, u64>,
 }
 
-/// Seconds that are kept apart.
+/// The number of seconds for which traffic is recorded individually.
 const MOST_SECONDS: usize = 3_600;
 
 impl Tally {
-    /// Bytes of control and of events went out at a time.
+    /// Adds control and event bytes to the current second.
     pub(crate) fn at(&mut self, now: Time, bytes: [u64; 2]) {
         let second = (now.0 / 1_000_000) as usize;
         if second < MOST_SECONDS {
@@ -78,7 +77,7 @@ impl Tally {
     }
 }
 
-/// What a control message is, in one word; different letters that go together are just that.
+/// The name of a control message's kind. A batch of different kinds is called "letters".
 pub(crate) fn kind(message: &Message) -> &'static str {
     match message {
         Message::Offer { .. } => "offer",

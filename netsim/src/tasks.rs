@@ -1,5 +1,5 @@
-//! Clients that share a durable subscription, and the oracle of what they do: each event is dealt with by one of them, and comes again only
-//! when it was refused, or when its taker or its broker was lost; then it says so.
+//! The oracle for shared durable subscriptions. One consumer acknowledges each event. An event is redelivered only
+//! after a nack or the loss of its consumer or broker, and then has a redelivery count.
 
 use crate::client::Answer;
 use crate::durable::About;
@@ -10,39 +10,40 @@ use enroute_filter::{Event, Limits};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// What a client has in hand of shared durable subscriptions: the event's position, and how often it had been handed over.
+/// A client's unacknowledged events of shared subscriptions, with their positions and redelivery counts.
 pub(crate) type InHand = VecDeque<(Place, Position, u8)>;
 
-/// Of so many events one is refused the first two times.
+/// One event in this many is nacked on its first two deliveries.
 const REFUSED: u64 = 8;
 
-/// How an event of a shared durable subscription stands.
+/// The state of an event of a shared durable subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
-    /// A connection has it.
+    /// It is in flight at this connection.
     Held(u64),
-    /// Nobody has it any more, and nobody has dealt with it.
+    /// It awaits redelivery.
     Free,
-    /// It is dealt with, and the broker has been told.
+    /// Its acknowledgement has been sent.
     Told,
-    /// It is dealt with, and the broker has said at this moment that this is stored.
+    /// The broker confirmed at this moment that its acknowledgement is stored.
     Done(u64),
-    /// Its broker crashed before it said so.
+    /// The broker crashed before it confirmed the acknowledgement.
     Perhaps,
 }
 
-/// The events of a shared durable subscription that have come, by their positions.
+/// The delivered events of a shared durable subscription, by position.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tasks {
     events: BTreeMap<Position, Standing>,
-    /// Whether the broker has crashed since the subscription was placed: then it does not know what had come before.
+    /// Whether the broker has crashed since the subscription's creation. It then does not know which events it had
+    /// delivered.
     has_crashed: bool,
     /// The last delivered event of each value of the ordering key, since the broker started.
     last_of_key: BTreeMap<String, Position>,
 }
 
 impl Tasks {
-    /// A connection gets an event, which is said to have been handed over so often before. The error says what is wrong with that.
+    /// Checks a delivery with its redelivery count. The error describes the violation.
     pub(crate) fn give(&mut self, at: Position, connection: u64, tries: u8) -> Result<(), &'static str> {
         match self.events.insert(at, Standing::Held(connection)) {
             Some(Standing::Held(_)) => Err("was in flight at two consumers"),
@@ -73,13 +74,13 @@ impl Tasks {
         self.events.insert(at, standing);
     }
 
-    /// A connection has ended: what it had is for others.
+    /// Frees the events of a closed connection for other consumers.
     pub(crate) fn end(&mut self, connection: u64) {
         let held = self.events.values_mut().filter(|it| **it == Standing::Held(connection));
         held.for_each(|it| *it = Standing::Free);
     }
 
-    /// The broker has crashed.
+    /// Records the broker's crash.
     pub(crate) fn crash(&mut self) {
         self.has_crashed = true;
         self.last_of_key.clear();
@@ -111,14 +112,14 @@ impl World {
         }
     }
 
-    /// An event falls to one of several clients, which is done with it some milliseconds later.
+    /// Queues an event at a consumer, which finishes it a few milliseconds later.
     pub(crate) fn on_task(&mut self, client: usize, session: ClientId, place: &Place, (at, tries): (Position, u8)) {
         self.clients[client].taking.in_hand.push_back((place.clone(), at, tries));
         let work = Duration::from_millis(1 + at.number % 32);
         self.schedule(self.now + work, Happening::TaskDone { client, session });
     }
 
-    /// A client has dealt with what it had first in hand, or gives it back.
+    /// Acknowledges or nacks a consumer's oldest event.
     pub(crate) fn on_task_done(&mut self, client: usize, session: ClientId) {
         if self.clients[client].session != Some(session) {
             return;
@@ -135,7 +136,7 @@ impl World {
         self.ask(client, Answer::Durable(about), command);
     }
 
-    /// The broker has stored that an event is dealt with.
+    /// Records that an event's acknowledgement is stored.
     pub(crate) fn on_task_stored(&mut self, place: &Place, at: Position) {
         let moment = self.oracle.book.moment();
         let tasks = self.oracle.gathered.tasks(place).filter(|tasks| tasks.is_done(at));

@@ -1,4 +1,4 @@
-//! Scenarios as text: reading a file as people save it, and naming the line of what is wrong.
+//! Parses scenario files in common encodings, and adds line numbers to errors.
 
 use crate::ScenarioError;
 use crate::scenario::Scenario;
@@ -12,10 +12,11 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// A field of an entry of a list in a scenario: the list's name, the entry's place, and the field's name.
+/// A field in a scenario, as the list's name, the entry's index and the field's name.
 pub(crate) type Field<'a> = (&'a str, usize, &'a str);
 
-/// Where the entries of a scenario's lists stand in its file. Two scenarios that say the same are equal wherever it stands.
+/// The line numbers of a scenario's list entries. All values compare equal, so that layout does not affect a scenario's
+/// equality.
 #[derive(Clone, Debug, Default)]
 pub struct Lines(BTreeMap<(String, usize, String), usize>);
 
@@ -52,7 +53,7 @@ impl Lines {
         lines
     }
 
-    /// The same error with its line, if that is known.
+    /// Adds a field's line to an error, if it is known.
     pub(crate) fn name(&self, (list, place, field): Field<'_>, error: ScenarioError) -> ScenarioError {
         let line = |field: &str| self.0.get(&(list.to_owned(), place, field.to_owned()));
         match line(field).or_else(|| line("")) {
@@ -63,7 +64,7 @@ impl Lines {
         }
     }
 
-    /// As [`Lines::name`], for a step: with the line of the field that such an error is about.
+    /// Like [`Lines::name`] for a step, with the field that this kind of error is about.
     pub(crate) fn name_step(&self, number: usize, error: ScenarioError) -> ScenarioError {
         let fields: &[&str] = match error {
             ScenarioError::UnknownClient { .. } | ScenarioError::NoClients => &["client", "file", "by"],
@@ -103,7 +104,7 @@ fn invalid_step(text: &str) -> Option<ScenarioError> {
     error.or_else(|| wrong_step::<StepExt>(text, is_extension))
 }
 
-/// What is wrong with the first step that is none, with its line. `is_one` says which entries ought to be such steps.
+/// The error of the first invalid step, with its line. `is_one` selects by name the steps that must parse as `T`.
 pub fn wrong_step<T: for<'de> Deserialize<'de>>(text: &str, is_one: impl Fn(&str) -> bool) -> Option<ScenarioError> {
     let table = DeTable::parse(text).ok()?;
     let steps = table.get_ref().get("step")?.get_ref().as_array()?;
@@ -123,8 +124,8 @@ fn read<T: for<'de> Deserialize<'de>>(
     T::deserialize(Spanned::new(span, DeValue::Table(fields.clone())).into_deserializer())
 }
 
-/// The field that is wrong: the one without which something else is, or nothing. Serde reads the fields of a step before it
-/// knows which step it is, and does not say which was wrong.
+/// Finds the invalid field of a step: the one whose removal changes the error. Serde buffers a step's fields before it
+/// knows the variant, and does not report which one failed.
 fn culprit<T: for<'de> Deserialize<'de>>(fields: &DeTable<'_>, span: std::ops::Range<usize>) -> String {
     let message = |fields: &DeTable<'_>| read::<T>(fields, span.clone()).err().map(|error| error.message().to_owned());
     let wrong = message(fields);
@@ -147,7 +148,7 @@ pub fn read_text(path: &Path) -> Result<String, ScenarioError> {
     decode(std::fs::read(path).map_err(ScenarioError::Read)?)
 }
 
-/// The text of a file's bytes.
+/// Decodes a file's bytes as text.
 pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, ScenarioError> {
     let units = |read: fn([u8; 2]) -> u16| bytes[2..].chunks_exact(2).map(|pair| read([pair[0], pair[1]])).collect();
     let units: Vec<u16> = match bytes.get(..2) {

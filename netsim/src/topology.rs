@@ -1,11 +1,11 @@
-//! The shapes of networks: which brokers there are and which of them are linked.
+//! Network topologies: the brokers and the links between them.
 
 use crate::{LinkPlan, Random, ScenarioError};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How the links are laid.
+/// The pattern of links.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Shape {
@@ -15,13 +15,13 @@ pub enum Shape {
     Ring,
     /// The first broker is linked to all others.
     Star,
-    /// Each broker has up to [`Topology::branching`] brokers below it.
+    /// Each broker has up to [`Topology::branching`] children.
     Tree,
-    /// Each broker is linked to each.
+    /// Every pair of brokers is linked.
     Clique,
-    /// A random tree, and random links more until brokers have [`Topology::degree`] links on average. Connected.
+    /// A random tree, with further random links until brokers have [`Topology::degree`] links on average.
     Random,
-    /// Only what [`Topology::links`] names.
+    /// Only the links in [`Topology::links`].
     #[default]
     Links,
 }
@@ -30,25 +30,25 @@ pub enum Shape {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Topology {
-    /// How the links are laid.
+    /// The pattern of links.
     #[serde(default)]
     pub shape: Shape,
-    /// How many brokers there are; may be left out if `names` says it.
+    /// The number of brokers. Default: the length of `names`.
     #[serde(default)]
     pub brokers: usize,
-    /// The brokers' names; left out: `b00`, `b01`, …
+    /// The brokers' names. Default: `b00`, `b01` and so on.
     #[serde(default)]
     pub names: Vec<String>,
-    /// Links of a broker on average, for [`Shape::Random`].
+    /// The average number of links per broker, for [`Shape::Random`].
     #[serde(default = "default_degree")]
     pub degree: f64,
-    /// Brokers below each, for [`Shape::Tree`].
+    /// The number of children per broker, for [`Shape::Tree`].
     #[serde(default = "default_branching")]
     pub branching: usize,
-    /// Links by the names of their ends, besides those of the shape or with what these have of their own.
+    /// Links by name, which add to the shape or override the properties of its links.
     #[serde(default, with = "crate::link_plan")]
     pub links: Vec<LinkPlan>,
-    /// Where brokers are, in degrees north and east, for the drawing of the network.
+    /// The latitude and longitude of brokers, for the map.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub places: BTreeMap<String, [f64; 2]>,
 }
@@ -61,14 +61,14 @@ fn default_branching() -> usize {
     2
 }
 
-/// More brokers than this make no run that anybody waits for.
+/// The limit on brokers, which keeps run times reasonable.
 pub(crate) const MOST_BROKERS: usize = 10_000;
 
-/// And more links than this no machine that anybody has.
+/// The limit on links, which protects the machine's memory.
 const MOST_LINKS: usize = 1_000_000;
 
 impl Topology {
-    /// A network of a given shape with names made up.
+    /// A network of a given shape with generated names.
     pub fn new(shape: Shape, brokers: usize) -> Topology {
         Topology {
             shape,
@@ -84,7 +84,7 @@ impl Topology {
     /// The names of the brokers, in order.
     ///
     /// # Errors
-    /// If there is none or there are too many, a name occurs twice, or `brokers` and `names` differ.
+    /// If there are no brokers or too many, a name occurs twice, or `brokers` and `names` disagree.
     pub fn names(&self) -> Result<Vec<String>, ScenarioError> {
         let brokers = if self.brokers == 0 { self.names.len() } else { self.brokers };
         if brokers == 0 || brokers > MOST_BROKERS {
@@ -106,7 +106,7 @@ impl Topology {
         Ok(self.names.clone())
     }
 
-    /// The links as pairs of places in [`Topology::names`], each pair once.
+    /// The distinct links, as pairs of indices into [`Topology::names`].
     ///
     /// # Errors
     /// As [`Topology::names`], and if a link names an unknown broker, or one broker at both ends.
@@ -128,16 +128,16 @@ impl Topology {
         Ok(edges.list)
     }
 
-    /// What links have of their own, by the places of their ends, the lower first.
+    /// The links with their own properties, by the indices of their ends in ascending order.
     ///
     /// # Errors
-    /// As [`Topology::edges`], and if a value cannot be, or a link has two different ones.
+    /// Those of [`Topology::edges`], and if a value is invalid or a link has conflicting definitions.
     pub fn own(&self) -> Result<BTreeMap<[usize; 2], LinkPlan>, ScenarioError> {
         let named = self.named().map_err(|(_, error)| error)?.into_iter().filter(|(_, plan)| !plan.is_plain());
         Ok(named.map(|([from, to], plan)| ([from.min(to), from.max(to)], plan.clone())).collect())
     }
 
-    /// The links that have names, with the places of their ends; or what is wrong, and with which link.
+    /// The named links with the indices of their ends. An error comes with the index of the link that caused it.
     #[allow(clippy::type_complexity)]
     pub(crate) fn named(&self) -> Result<Vec<([usize; 2], &LinkPlan)>, (Option<usize>, ScenarioError)> {
         let names = self.names().map_err(|error| (None, error))?;
@@ -164,7 +164,7 @@ impl Topology {
         links.map(|(number, plan)| Ok((link(plan).map_err(|error| (Some(number), error))?, plan))).collect()
     }
 
-    /// Refuses what would take all memory.
+    /// Refuses a topology that would exhaust memory.
     fn check_links(&self, brokers: usize) -> Result<(), ScenarioError> {
         let links = match self.shape {
             Shape::Clique => brokers * (brokers - 1) / 2,
@@ -192,7 +192,7 @@ impl Topology {
     }
 }
 
-/// Links in the order they were added, none twice and none from a broker to itself.
+/// Links in insertion order, without duplicates and self-loops.
 #[derive(Default)]
 struct Edges {
     list: Vec<[usize; 2]>,

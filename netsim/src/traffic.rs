@@ -1,5 +1,5 @@
-//! Events and filters to simulate with: random ones over a domain so small that filters cover each other and match often,
-//! and recorded ones from a file.
+//! Events and filters for simulations. Random ones use a small domain, so that filters often match and cover each
+//! other. Recorded events come from a file.
 
 use crate::{Random, ScenarioError};
 use enroute_filter::{Event, Filter, JsonReader};
@@ -11,19 +11,20 @@ use std::io::{BufRead, BufReader, Read};
 use std::num::{NonZeroU8, NonZeroU16};
 use std::path::Path;
 
-/// What random events and filters are about.
+/// The domain of random events and filters.
 ///
-/// The attributes are integers, strings and halves by turns: with 3 attributes and 4 values `a` from 0 to 3, `b` from 'p' to 's', and
-/// `c` from 0 to 3 in halves. That gives some 6,000 conjunctions, and the widest are drawn soon: about a dozen roots stand for a hundred of
-/// them and for any number more, and an event matches many. With 20 attributes there are some 50 roots of a hundred,
-/// 120 of a thousand; more values alone change little, since one constraint then covers more as well.
+/// The attributes are integers, strings and multiples of 0.5, in rotation. With 3 attributes and 4 values, `a` ranges
+/// from 0 to 3, `b` from 'p' to 's', and `c` from 0 to 3. That gives about 6,000 conjunctions. The widest are drawn
+/// early, so about a dozen roots cover a hundred or any larger number of them, and an event matches many. With 20
+/// attributes, there are about 50 roots per hundred and 120 per thousand. More values alone change little, because each
+/// constraint then also covers more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Domain {
-    /// How many attributes there are, of which an event has three in four and a filter mostly one to three. Advertisements are about
-    /// the first three.
+    /// The number of attributes. An event has three quarters of them, and a filter usually one to three. Advertisements
+    /// use the first three.
     pub attributes: NonZeroU8,
-    /// How many integers, from 0 on, or strings an attribute can be.
+    /// The number of integers, from 0, or of strings that an attribute can have.
     pub values: NonZeroU16,
 }
 
@@ -33,12 +34,12 @@ impl Default for Domain {
     }
 }
 
-/// Draws events and filters.
+/// A generator of random events and filters.
 #[derive(Debug)]
 pub struct Traffic {
     random: Random,
     attributes: Vec<Attribute>,
-    /// How many each attribute can have.
+    /// The number of values per attribute.
     values: u16,
 }
 
@@ -55,16 +56,16 @@ enum Kind {
     Halves,
 }
 
-/// The digits of strings, which have as many as it takes to tell all apart.
+/// The digits of string values. All strings have as many digits as the largest one needs.
 const LETTERS: [char; 4] = ['p', 'q', 'r', 's'];
 
 impl Traffic {
-    /// All drawn from this generator, over the default domain.
+    /// Creates a generator over the default domain.
     pub fn new(random: Random) -> Traffic {
         Traffic::over(Domain::default(), random)
     }
 
-    /// All drawn from this generator, over a domain.
+    /// Creates a generator over a given domain.
     pub fn over(domain: Domain, random: Random) -> Traffic {
         let attribute = |(place, kind): (u8, Kind)| {
             let letter = char::from(b'a' + place % 26);
@@ -76,7 +77,7 @@ impl Traffic {
         Traffic { random, attributes, values: domain.values.get() }
     }
 
-    /// An event; each attribute is there three times out of four.
+    /// Draws an event. Each attribute is present with a probability of 3/4.
     pub fn event(&mut self) -> Event {
         let mut event = Event::builder();
         for place in 0..self.attributes.len() {
@@ -95,7 +96,7 @@ impl Traffic {
         event.build().expect("so few short attributes are within all limits")
     }
 
-    /// A filter: one to three constraints, and sometimes two such conjunctions.
+    /// Draws a filter with one to three constraints, or sometimes two such conjunctions.
     pub fn filter(&mut self) -> Filter {
         let mut text = self.conjunction();
         if self.chance(1, 5) {
@@ -104,7 +105,7 @@ impl Traffic {
         Filter::parse(&text).expect("made from the grammar")
     }
 
-    /// A filter that matches much: what a publisher advertises.
+    /// Draws a wide filter, as a publisher would advertise.
     pub fn broad_filter(&mut self) -> Filter {
         let text = match self.random.random_range(0..4) {
             0 => format!("a <= {}", self.random.random_range(1..i32::from(self.values).max(2))),
@@ -125,7 +126,7 @@ impl Traffic {
             }
         }
         if parts.is_empty() {
-            // The seeds of the default domain have always given the first.
+            // The default domain uses the first attribute without a draw, so that existing seeds keep their filters.
             let place = if attributes <= 3 { 0 } else { self.random.random_range(0..attributes) };
             parts.push(self.constraint(place));
         }
@@ -153,7 +154,7 @@ impl Traffic {
     }
 }
 
-/// One of so many strings, in the order of numbers.
+/// Draws one of `values` strings, which sort like their numbers.
 fn string(random: &mut Random, values: u16) -> String {
     let number = random.random_range(0..usize::from(values));
     let digits = usize::from(values - 1).checked_ilog(LETTERS.len()).unwrap_or(0);
@@ -163,7 +164,7 @@ fn string(random: &mut Random, values: u16) -> String {
 /// Reads an event from a line of JSON.
 ///
 /// # Errors
-/// If it is no event.
+/// If the line is not a valid event.
 pub fn read_event(line: &str) -> Result<Event, ScenarioError> {
     JsonReader::default().read(line).map(|(event, _)| event).map_err(|error| ScenarioError::Event(error.to_string()))
 }
@@ -171,15 +172,15 @@ pub fn read_event(line: &str) -> Result<Event, ScenarioError> {
 /// Reads a filter.
 ///
 /// # Errors
-/// If it is none; the text shows where.
+/// If the text is not a valid filter. The message shows the position.
 pub fn read_filter(text: &str) -> Result<Filter, ScenarioError> {
     Filter::parse(text).map_err(|error| ScenarioError::Filter(error.render(text)))
 }
 
-/// Reads events from a file of JSON lines, which may be compressed with gzip (by its name, `.gz`).
+/// Reads events from a file of JSON lines, which is decompressed if its name ends in `.gz`.
 ///
 /// # Errors
-/// If the file cannot be read or a line is no event.
+/// If the file cannot be read or a line is not a valid event.
 pub fn read_events(path: &Path) -> Result<Vec<Event>, ScenarioError> {
     let failed = |line: usize, reason: String| ScenarioError::Events { path: path.to_owned(), line, reason };
     let file = File::open(path).map_err(|error| failed(0, error.to_string()))?;
@@ -208,7 +209,7 @@ mod tests {
         Domain { attributes: attributes.try_into().expect("few"), values }
     }
 
-    /// How many roots stand for 300 random conjunctions.
+    /// The number of roots that cover 300 random conjunctions.
     fn roots(domain: Domain) -> usize {
         let mut traffic = Traffic::over(domain, seeded(1, "roots"));
         let mut forest = Forest::new();

@@ -1,10 +1,10 @@
-//! Numbers as people write them: whole ones with a point or an exponent, rates with a unit.
+//! Parses numbers in scenarios: integers with a decimal point or an exponent, and rates with a unit.
 
 use serde::de::{Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer};
 use std::fmt;
 
-/// A number or a text, as it stands in a file.
+/// A number or a string in a file.
 enum Written {
     Number(f64),
     Text(String),
@@ -40,16 +40,16 @@ impl<'de> Deserialize<'de> for Written {
     }
 }
 
-/// A whole number, if it is none below 0.
+/// Rounds a non-negative number to an integer.
 pub(crate) fn from_zero<E: Error>(number: f64) -> Result<Option<u64>, E> {
-    // As many as a float can tell apart.
+    // A float represents integers exactly up to about this limit.
     match number.round() {
         rounded @ 0.0..=9e15 => Ok(Some(rounded as u64)),
         _ => Err(E::invalid_value(Unexpected::Float(number), &"a non-negative number")),
     }
 }
 
-/// A whole number, which may be written as `4.1e3`.
+/// Reads an integer, which may be written as `4.1e3`.
 pub(crate) fn whole<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     match Written::deserialize(deserializer)? {
         Written::Number(number) => from_zero(number),
@@ -57,7 +57,7 @@ pub(crate) fn whole<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option
     }
 }
 
-/// Bytes a second, or a text with a unit.
+/// Reads bytes per second, or a string with a unit.
 pub(crate) fn rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     match Written::deserialize(deserializer)? {
         Written::Number(number) => from_zero(number),
@@ -71,7 +71,7 @@ pub(crate) fn rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
     }
 }
 
-/// Bytes a second of a text such as `10 Gbit/s`, `155Mbps`, `2.5 Gb/s` or `40 MB/s`; `None` if it is no rate.
+/// Parses a rate such as `10 Gbit/s`, `155Mbps`, `2.5 Gb/s` or `40 MB/s` as bytes per second.
 pub(crate) fn bytes_a_second(text: &str) -> Option<u64> {
     let text = text.trim().trim_start_matches(['<', '>', '~', '=']).trim_start();
     let end = text.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(text.len());

@@ -1,5 +1,4 @@
-//! What was asked of a network, over which links, and what it did with each event: noted down while a scenario runs, for
-//! [`crate::compare`].
+//! Records a run's requests, link changes and event paths for [`crate::compare`].
 
 use crate::client::Client;
 use crate::link::Standing;
@@ -10,7 +9,7 @@ use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Something that was asked.
+/// One entry of a recorded workload.
 #[derive(Clone, Debug)]
 pub(crate) enum Asked {
     Subscribe {
@@ -26,56 +25,56 @@ pub(crate) enum Asked {
         client: usize,
         event: Event,
     },
-    /// Nobody asks: these are the links from now on.
+    /// The links from now on.
     Links(Links),
-    /// Nobody asks: the network has settled, in this step.
+    /// The network has converged in this step.
     Settled {
         step: usize,
     },
 }
 
-/// The links that a scheme can use which knows of a dead one as soon as one of its ends does.
+/// The links as seen by a scheme that learns of a failure as soon as one end of the link does.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Links {
-    /// Those that are taken for alive.
+    /// The links that are believed to be alive.
     pub(crate) graph: Graph,
-    /// Of these, those that are dead, the lower end first.
+    /// The links in `graph` that are actually dead, with the lower end first.
     dead: BTreeSet<[usize; 2]>,
 }
 
 impl Links {
-    /// All alive.
+    /// A view in which all links are alive.
     pub(crate) fn whole(graph: Graph) -> Links {
         Links { graph, dead: BTreeSet::new() }
     }
 
-    /// Whether what goes over a link between neighbours arrives.
+    /// Whether a message over a link between neighbours arrives.
     pub(crate) fn carry(&self, a: usize, b: usize) -> bool {
         !self.dead.contains(&[a.min(b), a.max(b)])
     }
 }
 
-/// The way of one event.
+/// The path of one event.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Trip {
-    /// The broker it was published at.
+    /// The broker at which it was published.
     pub(crate) origin: usize,
-    /// Each time a copy came from one broker to another, in order, with its bytes.
+    /// Its link crossings in order, with their bytes.
     pub(crate) crossings: Vec<([usize; 2], u64)>,
-    /// The brokers that handed it to a client.
+    /// The brokers that delivered it to a client.
     pub(crate) homes: BTreeSet<usize>,
-    /// To how many clients.
+    /// The number of deliveries.
     pub(crate) deliveries: u64,
 }
 
-/// See the module's page.
+/// The recording of a run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Workload {
     pub(crate) asked: Vec<Asked>,
     pub(crate) trips: BTreeMap<EventId, Trip>,
-    /// As they were last noted down: from when the network has first settled.
+    /// The last recorded links. Recording starts at the first convergence.
     links: Option<Links>,
-    /// Whether nothing has happened since that may have changed them.
+    /// Whether `links` is known to be current.
     links_stand: bool,
 }
 
@@ -85,7 +84,7 @@ impl Workload {
         self.trips.entry(frame.id).or_default().crossings.push((hop, bytes));
     }
 
-    /// Says where an event was published, as its receipt has it.
+    /// Records an event's source from its receipt.
     pub(crate) fn answered(&mut self, id: EventId, origin: usize) {
         self.trips.entry(id).or_default().origin = origin;
     }
@@ -96,7 +95,7 @@ impl Workload {
         trip.deliveries += 1;
     }
 
-    /// A client's connection has ended, and with it its subscriptions.
+    /// Records the end of a client's subscriptions with its connection.
     pub(crate) fn disconnected(&mut self, client: usize, gone: &Client) {
         let names = gone.subscriptions.keys().cloned();
         self.asked.extend(names.map(|name| Asked::Unsubscribe { client, name }));
@@ -104,7 +103,7 @@ impl Workload {
 }
 
 impl World {
-    /// The network has settled.
+    /// Records a convergence.
     pub(crate) fn note_settled(&mut self, step: usize) {
         if let Some(workload) = &mut self.workload {
             workload.links.get_or_insert_default();
@@ -113,7 +112,7 @@ impl World {
         }
     }
 
-    /// Notes down which links there are, if that has changed.
+    /// Records the links if they have changed.
     pub(crate) fn note_links(&mut self) {
         let Some(Workload { links: Some(noted), links_stand, .. }) = &self.workload else { return };
         if *links_stand {
@@ -130,15 +129,14 @@ impl World {
         }
     }
 
-    /// A link comes up or breaks, or that is found: they are to be looked at before the next event.
+    /// Notes that the links may have changed, so that they are compared before the next event.
     pub(crate) fn links_change(&mut self) {
         if let Some(workload) = &mut self.workload {
             workload.links_stand = false;
         }
     }
 
-    /// The links at this moment. A dead one is found by the first of the brokers at its ends that knows; one that is down
-    /// knows nothing.
+    /// The links as currently known. A dead link is known once a running broker at one of its ends has detected it.
     pub(crate) fn known_links(&self) -> Links {
         let mut links = Links::whole(self.whole_graph());
         for connection in self.connections.values().filter(|connection| connection.broken.is_some()) {

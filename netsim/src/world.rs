@@ -1,7 +1,7 @@
-//! The world: brokers, links, clients and a clock that jumps from one happening to the next.
+//! The simulated world: brokers, links, clients and a clock that jumps from one scheduled event to the next.
 //!
-//! A world does what a daemon's driver does, with a queue of happenings instead of sockets and a clock. It draws every
-//! duration from its seed and iterates over nothing that is not ordered, so that one seed gives one run.
+//! A world does the work of the daemon's driver, with an event queue in place of sockets and a real clock. It draws
+//! every duration from its seed and iterates only over ordered collections, so one seed gives one run.
 
 use crate::action::Order;
 use crate::bounds::Bounds;
@@ -35,45 +35,45 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a world is made from.
+/// The configuration of a world.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// Names of the brokers.
+    /// The names of the brokers.
     pub brokers: Vec<String>,
-    /// Links, as pairs of places in `brokers`.
+    /// The links, as pairs of indices into `brokers`.
     pub links: Vec<[usize; 2]>,
-    /// The leaf brokers by their places in `brokers`, each with those of its uplinks in the order in which it tries them.
+    /// The leaves by index, each with its uplinks in dialling order.
     pub uplinks: BTreeMap<usize, Vec<usize>>,
-    /// Brokers that have the identity of another one, by their places; they start only when they are told to.
+    /// The clones by index, each with the broker whose identity it has. They must be started explicitly.
     pub clones: BTreeMap<usize, usize>,
-    /// Properties of the links.
+    /// The default properties of the links.
     pub link: LinkSettings,
-    /// What links have of their own, by the places of their ends, the lower first.
+    /// The links with their own properties, by the indices of their ends in ascending order.
     pub own: BTreeMap<[usize; 2], LinkPlan>,
-    /// What events cost the brokers' processors; nothing if left out.
+    /// The CPU cost of events, if any.
     pub capacity: Option<Capacity>,
-    /// Times and bounds of the brokers.
+    /// The brokers' timeouts and limits.
     pub config: Config,
-    /// So many parts of its log a broker keeps; all if there is no bound.
+    /// The number of log segments that a broker retains, or `None` for all.
     pub log_parts: Option<NonZeroUsize>,
-    /// Whether everything that brokers pass on must be signed.
+    /// Whether brokers require signatures on relayed records.
     pub signed: bool,
-    /// What some brokers may publish and get, to which the others hold them.
+    /// The restrictions of some brokers, which the others enforce.
     pub bounds: Bounds,
-    /// What random events and filters are about.
+    /// The domain of random events and filters.
     pub domain: Domain,
-    /// Everything random comes from this.
+    /// The random seed.
     pub seed: u64,
 }
 
-/// A broker's machine: what outlives a crash, and the broker while it is up.
+/// A broker's machine: the state that survives a crash, and the broker while it is up.
 pub(crate) struct Host {
     pub(crate) name: Arc<str>,
-    /// The text that it is known by to others: its name, unless it is a clone.
+    /// The peer id, which is the broker's name or, for a clone, that of the original.
     pub(crate) peer_id: Arc<str>,
     pub(crate) id: BrokerId,
     pub(crate) core: Option<Broker>,
-    /// Counts the starts.
+    /// The number of starts. Events that were scheduled before the last start are ignored.
     pub(crate) life: u64,
     /// The largest incarnation that was ever stored.
     pub(crate) incarnation: u64,
@@ -82,9 +82,9 @@ pub(crate) struct Host {
     /// Whether it has ever started below an earlier incarnation, so that it meets its own records.
     pub(crate) has_regressed: bool,
     pub(crate) start_nonce: u64,
-    /// Counts the dials of this life.
+    /// The number of dials since the start.
     pub(crate) dials: u64,
-    /// Links that it dialled at its start and whose outcome it does not know yet.
+    /// The links whose initial dial has no outcome yet.
     pub(crate) untried: BTreeSet<usize>,
     pub(crate) disk: Disk,
     /// The copies of its data directory, by name.
@@ -98,66 +98,66 @@ pub(crate) struct Host {
     pub(crate) is_retention_scheduled: bool,
     /// Its clients that have a producer id.
     pub(crate) producers: BTreeSet<usize>,
-    /// Of a leaf's machine.
+    /// The dialling state, if the broker is a leaf.
     pub(crate) uplinks: Uplinks,
-    /// Events that wait in the broker on their way up.
+    /// The events that the broker buffers for its uplink.
     pub(crate) waiting: BTreeSet<EventId>,
-    /// Copies that it had counted as lost in this life when the network last settled.
+    /// The copies that it had counted as dropped at the last convergence.
     pub(crate) written_off: u64,
     pub(crate) processor: Processor,
-    /// When its timer rings.
+    /// The time at which its timer fires.
     wake: Option<Time>,
 }
 
-/// Something that is going to happen.
+/// A scheduled event of the simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Happening {
-    /// A broker's timer rings.
+    /// A broker's timer fires.
     Wake { host: usize, life: u64 },
-    /// The first message in flight to a side of a connection arrives.
+    /// The oldest message in flight to one side of a connection arrives.
     Arrival {
         connection: u64,
         side: usize,
         channel: Channel,
-        /// Whether it is no more than a sign of life.
+        /// Whether the message only renews a lease.
         idle: bool,
     },
-    /// The side of a connection has exchanged hellos.
+    /// One side of a connection completes its handshake.
     Up { connection: u64, side: usize },
-    /// The side of a broken connection learns of it.
+    /// One side of a broken connection detects the failure.
     Down { connection: u64, side: usize },
-    /// The other side has closed the connection and all it had sent has arrived.
+    /// The other side has closed the connection, and all its messages have arrived.
     Ended { connection: u64, side: usize },
-    /// The broker at a side of a link dials.
+    /// The broker at one side of a link dials.
     Dial { edge: usize, side: usize, life: u64 },
-    /// A leaf's machine dials its next uplink.
+    /// A leaf dials its next uplink.
     DialUplink { host: usize, life: u64, number: u64, slow: bool },
-    /// The side of a connection measures how long it takes to the other side and back.
+    /// One side of a connection measures the round trip.
     Probe { connection: u64, side: usize },
-    /// A client connects (again).
+    /// A client connects or reconnects.
     Connect { client: usize, life: u64 },
-    /// A link has been up for long enough to be counted on.
+    /// A link has been up long enough for the oracle to rely on it.
     Counted,
     /// A flapping link is cut or healed.
     Flap { edge: usize, flap: Flap },
-    /// A client that has read nothing for a while reads on.
+    /// A stalled client resumes reading.
     ReadOn { client: usize, stall: u64 },
-    /// A member of a group has done what it had first in hand.
+    /// A group member finishes its oldest event.
     Done { client: usize, session: ClientId },
-    /// A client has dealt with what it had first in hand of a shared durable subscription.
+    /// A consumer of a shared durable subscription finishes its oldest event.
     TaskDone { client: usize, session: ClientId },
-    /// A client answers a question, by the number of its publication.
+    /// A client replies to the request with this publication number.
     Answers { session: ClientId, to: EventId, number: usize },
-    /// A broker's disk has done what it had begun.
+    /// A broker's disk completes its batch.
     Disk { host: usize, life: u64 },
     /// The driver checks a broker's retention limits.
     Retention { host: usize, life: u64 },
-    /// Something is done that was put off.
+    /// A deferred operation runs.
     Order { number: u64 },
 }
 
 impl Happening {
-    /// Whether the network is at work while this is to come.
+    /// Whether this event prevents convergence while it is scheduled.
     fn is_work(self) -> bool {
         match self {
             Happening::Wake { .. } | Happening::Probe { .. } | Happening::Counted | Happening::Retention { .. } => {
@@ -181,20 +181,20 @@ impl Happening {
     }
 }
 
-/// See the module's page.
+/// A simulated network of brokers and clients, with its oracle and measurements.
 pub struct World {
     pub(crate) settings: Settings,
     pub(crate) random: Random,
     pub(crate) now: Time,
     pub(crate) queue: BTreeMap<(Time, u64), Happening>,
-    /// Numbers happenings, so that those of one time have an order.
+    /// Numbers the events, which orders those with the same time.
     scheduled: u64,
-    /// No more than so many happen; it is wrong if there would be more, and then nothing happens any more.
+    /// The limit on scheduled events. Exceeding it is a violation and stops the simulation.
     most_happenings: u64,
     overrun: bool,
-    /// How many happenings to come are work.
+    /// The number of queued events that prevent convergence.
     pub(crate) work: usize,
-    /// When something last happened that was more than an idle timer.
+    /// The time of the last activity other than idle timers.
     pub(crate) active: Time,
     pub(crate) hosts: Vec<Host>,
     pub(crate) edges: Vec<Edge>,
@@ -211,47 +211,47 @@ pub struct World {
     pub(crate) load: Load,
     pub(crate) clock: Clock,
     pub(crate) incidents: Incidents,
-    /// Where brokers of a network that started at rest hold each other's interest; others each have a place of their own.
+    /// The shared store of remote filters, after a warm start. Without it, each broker has its own.
     pub(crate) shared: Option<SharedFilters>,
-    /// What is there at once instead of going over links, while that is so.
+    /// The bypass for control messages during a warm start.
     pub(crate) at_once: Option<AtOnce>,
-    /// Whether the network has settled and nothing has changed since, so that nothing may be lost.
+    /// Whether the network has converged and nothing has changed since, so that no event may be lost.
     pub(crate) calm: bool,
-    /// Whether it has settled and nothing has changed since.
+    /// Like `calm`, but also true if round trips exceed the publish timeout.
     pub(crate) settled: bool,
-    /// Where brokers are in `hosts`, as of the last time the network was settled.
+    /// The index of each broker id, as of the last convergence.
     pub(crate) places: BTreeMap<BrokerId, usize>,
     pub(crate) calm_publications: u64,
     pub(crate) calm_crossings: u64,
-    /// Links in the unions of the shortest paths, for the same publications.
+    /// The links in the unions of the shortest paths of the same publications.
     pub(crate) calm_union: u64,
-    /// Paths of the same publications, by their cost in percent of the least.
+    /// The paths of the same publications, by their cost in percent of the shortest.
     pub(crate) stretch: BTreeMap<u64, u64>,
-    /// Links that one tree for all would have used for them.
+    /// The links that one shared tree would have used for them.
     pub(crate) calm_tree: u64,
-    /// Subscriptions whose wait ran out.
+    /// The subscriptions that were confirmed at their timeout.
     pub(crate) partial: u64,
-    /// Where something that is wanted is published, in the moment in which a subscription is answered.
+    /// The probes for confirmed subscriptions, if they are enabled.
     pub(crate) echoes: Option<Echoes>,
-    /// Brokers that went down because another one has their identity.
+    /// The number of brokers that have stopped because their identity is in use.
     pub(crate) in_use: u64,
-    /// Whether somebody has said under a broker's name what it never said: then brokers may give notice of that.
+    /// Whether a message was forged, after which brokers may report impersonation.
     pub(crate) forged: bool,
-    /// The most that any message has been delayed beyond what all links do, in microseconds.
+    /// The largest delay of any link beyond the default range, in microseconds.
     pub(crate) slowest: u64,
-    /// Brokers that are down after a crash, and since when.
+    /// The crashed brokers, with the time of the crash.
     pub(crate) down: BTreeMap<BrokerId, Time>,
-    /// When a cut link was last made whole.
+    /// The time of the last repair of a cut link.
     pub(crate) healed_at: Time,
-    /// When the last link that is stalled goes on.
+    /// The end of the last stall.
     pub(crate) stalled_until: Time,
-    /// What each settling found that a scenario asked for.
+    /// The results of the `settle` steps.
     pub(crate) settles: Vec<Settle>,
-    /// What is to be done later.
+    /// The deferred operations.
     pub(crate) orders: BTreeMap<u64, Order>,
-    /// Things that brokers do until one of them crashes behind that.
+    /// The number of broker outputs until the next injected crash.
     pub(crate) until_crash: Option<u64>,
-    /// What is asked and what becomes of it, if that is noted down.
+    /// The recording for comparisons, if it is enabled.
     pub(crate) workload: Option<Workload>,
     trace: Option<Box<dyn Write>>,
     progress: Option<Box<dyn FnMut(Time, usize)>>,
@@ -259,7 +259,7 @@ pub struct World {
 }
 
 impl Settings {
-    /// The ends of the links of the core, then those of leaves to their uplinks: in this order all are numbered.
+    /// The ends of all links in the order of their indices: the core's links, followed by the leaves' uplinks.
     pub(crate) fn pairs(&self) -> impl Iterator<Item = [usize; 2]> {
         let uplinks = self.uplinks.iter().flat_map(|(&leaf, above)| above.iter().map(move |&uplink| [leaf, uplink]));
         self.links.iter().copied().chain(uplinks)
@@ -267,7 +267,7 @@ impl Settings {
 }
 
 impl Host {
-    /// The machine of the broker with a place in the settings, not started yet.
+    /// Creates the machine of a broker that has not started yet.
     fn new(settings: &Settings, place: usize) -> Host {
         let known_as = &settings.brokers[*settings.clones.get(&place).unwrap_or(&place)];
         Host {
@@ -298,7 +298,7 @@ impl Host {
     }
 }
 
-/// The links of the core, then those of leaves to their uplinks, then dials of brokers to themselves.
+/// Creates the core's links, the leaves' uplinks and the self-dials, in that order.
 fn edges(settings: &Settings, random: &mut Random) -> Vec<Edge> {
     let Settings { brokers, links, uplinks, link, own, .. } = settings;
     let mut edge = |hosts: [usize; 2], dials| {
@@ -317,7 +317,7 @@ fn edges(settings: &Settings, random: &mut Random) -> Vec<Edge> {
 }
 
 impl World {
-    /// Builds the brokers, all down; see [`World::start_all`].
+    /// Builds a world with all brokers down; see [`World::start_all`].
     pub fn new(settings: Settings) -> World {
         let mut random = seeded(settings.seed, "world");
         let mut hosts: Vec<Host> = (0..settings.brokers.len()).map(|place| Host::new(&settings, place)).collect();
@@ -380,32 +380,32 @@ impl World {
         }
     }
 
-    /// Writes every output of every broker, every fault and every link that comes or goes, a line each, from now on.
+    /// From now on, writes one line for each broker output, fault and link change.
     pub fn set_trace(&mut self, trace: Box<dyn Write>) {
         self.trace = Some(trace);
     }
 
-    /// Calls this every few thousand happenings with the virtual time and the number of publications so far.
+    /// Sets a callback that gets the virtual time and the number of publications every few thousand simulation events.
     pub fn set_progress(&mut self, progress: Box<dyn FnMut(Time, usize)>) {
         self.progress = Some(progress);
     }
 
-    /// Notes down from now on what is asked and what becomes of each event.
+    /// Starts recording the workload.
     pub(crate) fn record_workload(&mut self) {
         self.workload = Some(Workload::default());
     }
 
-    /// What has been noted down.
+    /// A copy of the recorded workload.
     pub(crate) fn take_workload(&self) -> Workload {
         self.workload.clone().unwrap_or_default()
     }
 
-    /// For each client its broker.
+    /// The broker of each client.
     pub(crate) fn homes(&self) -> Vec<usize> {
         self.clients.iter().map(|client| client.host).collect()
     }
 
-    /// Lets no more than so many things happen. A network that needs more does not come to rest, which is wrong.
+    /// Limits the number of simulation events. Exceeding the limit is a violation, because it suggests a message loop.
     pub fn set_most_happenings(&mut self, most: u64) {
         self.most_happenings = most;
     }
@@ -415,12 +415,12 @@ impl World {
         self.now
     }
 
-    /// How many brokers there are, up or down.
+    /// The number of brokers, including those that are down.
     pub fn broker_count(&self) -> usize {
         self.hosts.len()
     }
 
-    /// How many links there are, cut or not; dials of brokers to themselves not counted.
+    /// The number of links, including cut ones and excluding self-dials.
     pub fn link_count(&self) -> usize {
         self.edges.iter().filter(|edge| !edge.is_loop()).count()
     }
@@ -435,22 +435,22 @@ impl World {
         (0..self.hosts.len()).filter(|&host| self.hosts[host].core.is_some() == up).collect()
     }
 
-    /// The place of a broker in [`Settings::brokers`].
+    /// The index of a broker in [`Settings::brokers`].
     pub fn broker(&self, name: &str) -> Option<usize> {
         self.hosts.iter().position(|host| *host.name == *name)
     }
 
-    /// The place of the link between two brokers in [`Settings::links`].
+    /// The index of the link between two brokers in [`Settings::links`].
     pub fn link_between(&self, a: usize, b: usize) -> Option<usize> {
         self.edges.iter().position(|edge| edge.hosts == [a, b] || edge.hosts == [b, a])
     }
 
-    /// What a broker says of itself; none while it is down.
+    /// A broker's status, or `None` while it is down.
     pub fn status(&mut self, broker: usize) -> Option<Status> {
         self.hosts[broker].core.as_mut().map(|core| core.status())
     }
 
-    /// What is wrong so far, in words: broken promises that are seen as they happen.
+    /// The violations so far.
     pub fn complaints(&self) -> &[String] {
         self.oracle.book.complaints()
     }
@@ -478,7 +478,7 @@ impl World {
         self.now + Duration::from_micros(draw(&mut self.random, range))
     }
 
-    /// The next thing happens, if anything is to come.
+    /// Runs the next scheduled event. Returns false if there is none.
     pub(crate) fn step(&mut self) -> bool {
         if self.scheduled > self.most_happenings {
             self.complain(format!(
@@ -538,7 +538,7 @@ impl World {
         }
         let link = Connection::link(number, side);
         let host = self.edges[connection.edge].hosts[side];
-        // A leaf listens to its present uplink only.
+        // A leaf listens only to its current uplink.
         let (uplink, ignored) = (self.edges[connection.edge].uplink, connection.ends[side].standing != Standing::Up);
         let from = self.edges[connection.edge].hosts[1 - side];
         let other = &mut connection.ends[1 - side];
@@ -570,7 +570,7 @@ impl World {
         }
     }
 
-    /// Gives a broker an input and does what it asks for.
+    /// Gives a broker an input and executes its outputs.
     pub(crate) fn give(&mut self, host: usize, input: Input) {
         let timer = matches!(input, Input::Timer);
         match &input {
@@ -594,7 +594,7 @@ impl World {
     fn drive(&mut self, host: usize, timer: bool, handle: impl FnOnce(&mut Broker, Time, &mut Vec<Output>)) {
         let mut outputs = std::mem::take(&mut self.outputs);
         if let Some(core) = &mut self.hosts[host].core {
-            // Another thread makes the matcher's insertions in time, or never.
+            // Simulate an insertion thread that finishes the matcher's insertions in time, or never.
             match self.scheduled % 7 {
                 0 | 1 => core.put_off_insertions(),
                 2 => core.take_insertions().into_iter().for_each(enroute_broker::Insertions::make),
@@ -623,12 +623,12 @@ impl World {
         self.tell_at_once(MOST_WORDS);
         self.note_waiting(host);
         self.publish_echoes();
-        // A timer that asks for the very moment it was given is let go on, but not for ever at one moment.
+        // A timer that asks for the current time again is delayed slightly, so that time always advances.
         let soonest = if timer { self.now + Duration::from_micros(1) } else { self.now };
         self.set_timer(host, soonest);
     }
 
-    /// Lets a broker's timer ring when it wants.
+    /// Schedules a broker's timer.
     fn set_timer(&mut self, number: usize, soonest: Time) {
         let host = &mut self.hosts[number];
         let Some(at) = host.core.as_ref().and_then(Broker::wake_at) else { return };
@@ -640,13 +640,13 @@ impl World {
         }
     }
 
-    /// A broker has just started.
+    /// Schedules the timer of a broker that has just started.
     pub(crate) fn restart_timer(&mut self, host: usize) {
         self.hosts[host].wake = None;
         self.set_timer(host, self.now);
     }
 
-    /// A line in the trace about a broker.
+    /// Writes a trace line about a broker.
     pub(crate) fn trace(&mut self, host: usize, what: &dyn Debug) {
         let Some(trace) = &mut self.trace else { return };
         let written = writeln!(trace, "{} {} {what:?}", self.now.0, self.hosts[host].name);
@@ -656,25 +656,25 @@ impl World {
         }
     }
 
-    /// A line in the trace about a link.
+    /// Writes a trace line about a link.
     pub(crate) fn trace_link(&mut self, link: usize, what: &dyn Debug) {
         let [from, to] = self.edges[link].hosts;
         self.trace(from, &(what, self.hosts[to].name.clone()));
     }
 
-    /// Something is about to change what the network must do.
+    /// Notes a change that ends the converged period.
     pub(crate) fn disturb(&mut self) {
         (self.calm, self.settled) = (false, false);
         self.oracle.book.tick();
         self.oracle.disturb();
     }
 
-    /// The links of the core that are up, with what they cost.
+    /// The core links that are up, with their costs.
     pub(crate) fn graph(&self) -> Graph {
         self.graph_of(|edge| !edge.uplink)
     }
 
-    /// All links that are up, those of leaves to their uplinks among them.
+    /// All links that are up, including uplinks.
     pub(crate) fn whole_graph(&self) -> Graph {
         self.graph_of(|_| true)
     }

@@ -1,4 +1,4 @@
-//! Clients: sessions with real brokers, and what comes over them.
+//! Clients and their sessions with real brokers.
 
 use crate::oracle::Oracle;
 use enroute_client::{Builder, Client, ClientError, Keypair, Multiaddr};
@@ -8,50 +8,50 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::task::JoinHandle;
 
-/// The oracle, which all that happens is told.
+/// The oracle, shared between the tasks of a run.
 #[derive(Clone, Default)]
 pub(crate) struct Books(Arc<Mutex<Oracle>>);
 
 impl Books {
-    /// The oracle, at a new moment.
+    /// Advances the oracle's logical clock and gives access to the oracle.
     pub(crate) fn with<T>(&self, note: impl FnOnce(&mut Oracle) -> T) -> T {
         let mut oracle = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         oracle.book.tick();
         note(&mut oracle)
     }
 
-    /// Something is wrong.
+    /// Records a violation.
     pub(crate) fn complain(&self, complaint: String) {
         self.with(|oracle| oracle.book.complain(complaint));
     }
 }
 
-/// A client, through all its connections.
+/// A scenario's client, across all its connections.
 pub(crate) struct Person {
     pub(crate) name: String,
-    /// The broker it belongs to.
+    /// The index of its broker.
     pub(crate) home: usize,
     pub(crate) session: Option<Session>,
-    /// How many sessions it has had.
+    /// The number of sessions that it has opened.
     pub(crate) sessions: u64,
-    /// What it wants to stand, by name.
+    /// The subscriptions to restore after a reconnect, by name.
     pub(crate) subscriptions: BTreeMap<String, Filter>,
     pub(crate) advertisements: BTreeMap<String, Filter>,
 }
 
-/// A connection.
+/// One connection of a client.
 pub(crate) struct Session {
     pub(crate) client: Client,
-    /// The peer id that the broker knows it by.
+    /// The peer id under which the broker lists this connection.
     pub(crate) peer_id: String,
-    /// Whether its connection has gone dead without a word.
+    /// Whether the proxy silently drops this connection's traffic.
     pub(crate) silenced: bool,
     received: Arc<AtomicU64>,
     reading: JoinHandle<()>,
 }
 
 impl Session {
-    /// Connects a client, by its number, and reads what comes.
+    /// Connects a client and spawns a task that reports its deliveries to the oracle.
     pub(crate) async fn open(address: Multiaddr, books: Books, number: (usize, u64)) -> Result<Session, ClientError> {
         let keypair = Keypair::generate_ed25519();
         let peer_id = keypair.public().to_peer_id().to_string();
@@ -69,20 +69,20 @@ impl Session {
         Ok(Session { client, peer_id, silenced: false, received, reading })
     }
 
-    /// Whether the connection is over, and all that came over it has been noted down.
+    /// Whether the connection has ended and all its deliveries are recorded.
     pub(crate) fn is_over(&self) -> bool {
         self.reading.is_finished()
     }
 
-    /// Deliveries so far.
+    /// The number of deliveries so far.
     pub(crate) fn received(&self) -> u64 {
         self.received.load(Ordering::Acquire)
     }
 
-    /// Closes it, if the broker has not, and waits until all that came is noted down.
+    /// Closes the connection and waits until all its deliveries are recorded.
     pub(crate) async fn end(self) {
         self.client.close().await;
-        // It ends with the session.
+        // The task ends with the session.
         let _ = self.reading.await;
     }
 }

@@ -1,6 +1,6 @@
-//! A wall clock for one process, which can be set.
+//! An adjustable wall clock for one process.
 //!
-//! `clock.c` stands between the process and the C library. It is compiled when a run needs it.
+//! `clock.c` intercepts the process's calls to the C library. It is compiled when a run needs it.
 
 use std::ffi::OsString;
 use std::io;
@@ -10,16 +10,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 const SOURCE: &str = include_str!("clock.c");
 
-/// See the module's page.
+/// The wall clock of one broker.
 #[derive(Clone, Debug)]
 pub(crate) struct Clock {
     library: PathBuf,
-    /// Holds by how many seconds it is off.
+    /// The file that holds the clock's offset in seconds.
     shift: PathBuf,
 }
 
 impl Clock {
-    /// Compiles what all clocks of a run share.
+    /// Compiles the shared library that all clocks of a run use.
     pub(crate) fn library(folder: &Path) -> io::Result<PathBuf> {
         std::fs::create_dir_all(folder)?;
         let (source, library) = (folder.join("clock.c"), folder.join("clock.so"));
@@ -35,7 +35,7 @@ impl Clock {
         }
     }
 
-    /// A clock that is right.
+    /// Creates a clock without an offset.
     pub(crate) fn new(library: &Path, folder: &Path) -> io::Result<Clock> {
         std::fs::create_dir_all(folder)?;
         let clock = Clock { library: library.to_owned(), shift: folder.join("clock") };
@@ -43,15 +43,15 @@ impl Clock {
         Ok(clock)
     }
 
-    /// Sets it so many seconds ahead of the right time, or back if there are fewer than none; at most to January 1970.
+    /// Sets the offset in seconds. A negative offset sets the clock back, at most to January 1970.
     pub(crate) fn set(&self, ahead_s: i64) -> io::Result<()> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs() as i64);
-        // In place: the process has the file mapped.
+        // Write in place, because the process has mapped the file.
         let file = std::fs::File::options().create(true).truncate(false).write(true).open(&self.shift)?;
         std::os::unix::fs::FileExt::write_all_at(&file, &ahead_s.max(-now).to_ne_bytes(), 0)
     }
 
-    /// What makes a process go by it.
+    /// The environment variables that make a process use this clock.
     pub(crate) fn environment(&self) -> [(&'static str, OsString); 2] {
         [("LD_PRELOAD", self.library.clone().into()), ("ENROUTE_CLOCK", self.shift.clone().into())]
     }

@@ -1,4 +1,4 @@
-//! Faults of real life, and clients that come back after them.
+//! Process, connection, disk and clock faults, and the clients' recovery from them.
 
 use crate::RealError;
 use crate::process::MONITOR;
@@ -8,7 +8,7 @@ use crate::trial::{Act, Fault};
 use enroute_netsim::Names;
 use std::collections::BTreeSet;
 
-/// Whether brokers must have clocks of their own for it.
+/// Whether a step needs brokers with adjustable clocks.
 pub(crate) fn needs_clocks(act: &Act) -> bool {
     match act {
         Act::Fault(Fault::Clock { .. }) => true,
@@ -18,7 +18,7 @@ pub(crate) fn needs_clocks(act: &Act) -> bool {
 }
 
 impl Run {
-    /// All that is to be done, with what has to be drawn.
+    /// Takes the scenario's steps and expands the random faults among them.
     pub(crate) fn drawn(&mut self) -> Vec<Act> {
         let name = |broker| self.network.name(broker).to_owned();
         let targets = Targets {
@@ -34,7 +34,7 @@ impl Run {
         drawn.collect()
     }
 
-    /// Does one. Those that leave processes and connections alone must cost no event, and excuse none.
+    /// Injects a fault. Faults that leave processes and connections intact excuse no lost event.
     pub(crate) async fn fault(&mut self, fault: Fault, names: &Names) -> Result<(), RealError> {
         match fault {
             Fault::Freeze { broker } => {
@@ -72,7 +72,7 @@ impl Run {
         Ok(())
     }
 
-    /// Ends a session whose connection is over; what came over it is still noted down.
+    /// Drops a session whose connection has ended. Its remaining deliveries are still recorded.
     pub(crate) fn lose(&mut self, client: usize) {
         if let Some(session) = self.people[client].session.take() {
             self.books.with(|oracle| oracle.book.session_ends(client));
@@ -80,8 +80,7 @@ impl Run {
         }
     }
 
-    /// Starts brokers that have ended by themselves, which none may, and lets clients come back that have found their connections
-    /// dead, if their brokers are there.
+    /// Restarts brokers that have exited, which is a violation, and reconnects clients that have lost their connection.
     pub(crate) async fn revive(&mut self) -> Result<(), RealError> {
         for (broker, status) in self.network.ended()? {
             self.books.complain(format!("{} exited unexpectedly: {status}", self.network.name(broker)));
@@ -102,7 +101,7 @@ impl Run {
         Ok(())
     }
 
-    /// What is not so once everybody has noticed whose connection is over, by the brokers' last words.
+    /// Describes the first broker whose last status disagrees with its clients about which connections are alive.
     pub(crate) fn mistaken(&self) -> Option<String> {
         self.statuses.iter().find_map(|(&home, status)| {
             let people = status.clients.iter().filter(|client| client.software != MONITOR);

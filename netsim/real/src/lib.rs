@@ -1,21 +1,21 @@
-//! The simulator's scenarios with real brokers: a process for each, on loopback or in a network namespace of its own,
-//! with a proxy for each link.
+//! Runs the simulator's scenarios with real brokers. Each broker is a process, on loopback or in its own network
+//! namespace, and each link is a proxy.
 //!
-//! [`run`] takes the file that the simulator takes and gives the report that it gives. A crash is SIGKILL, and a restart has
-//! the same data directory; a cut closes the link's connections and refuses new ones; clients are sessions in this process.
-//! Brokers link to whom the topology says, by way of the proxies, and to nobody else (`mesh = false`).
+//! [`run`] takes the same file as the simulator and returns the same report. A crash is SIGKILL, and a restart reuses
+//! the data directory. A cut closes the link's connections and refuses new ones. Clients are sessions in this process.
+//! Brokers connect only to their neighbours in the topology, through the proxies (`mesh = false`).
 //!
-//! # What differs from virtual time
+//! # Differences from the simulator
 //!
-//! - Brokers have their own times for finding out about dead links and dialling again: `links.detection_us`, `redial_us` and
-//!   `jitter_us` say nothing here, `times.keep_alive_ms` says nothing there.
-//! - A network has settled when each broker says of itself what it must ([`Network::unsettled`]), twice in a row.
-//! - The oracle sees what clients ask and get, not what goes over links: where there was a fault between two settled times it
-//!   cannot tell a loss that the fault explains from one that it does not.
-//! - What has gone over a link is what its ends said when they were last asked: before each fault and while settling.
-//! - Steps that look into brokers, or into the order of messages, cannot be done and are refused by name, as are leaf brokers.
+//! - Brokers use their own timeouts to detect dead links and to redial, so `links.detection_us`, `redial_us` and
+//!   `jitter_us` have no effect. `times.keep_alive_ms` has an effect only here.
+//! - A network has converged when the status of every broker passes [`Network::unsettled`] twice in a row.
+//! - The oracle sees the clients' requests and deliveries, but not the links. After a fault, it cannot tell explained
+//!   from unexplained losses until the network has converged again.
+//! - Link traffic is taken from the brokers' status, which is polled before each fault and during convergence.
+//! - Leaf brokers, and steps that inspect brokers or reorder messages, are refused by name.
 //!
-//! [`Network`] and [`Proxy`] are of use without a scenario too.
+//! [`Network`] and [`Proxy`] can also be used without a scenario.
 
 mod client;
 mod clock;
@@ -45,35 +45,35 @@ pub use trial::{Fault, Trial};
 use enroute_netsim::ScenarioError;
 use std::time::Duration;
 
-/// Why a scenario cannot be run with real brokers.
+/// The reason why a scenario cannot be run with real brokers.
 #[derive(Debug, thiserror::Error)]
 pub enum RealError {
-    /// The scenario is wrong.
+    /// The scenario is invalid.
     #[error(transparent)]
     Scenario(#[from] ScenarioError),
-    /// It asks for what only the simulator can do; `netsim run` runs it.
+    /// The scenario needs a feature of the simulator. Use `netsim run` instead.
     #[error("real brokers do not support {what}; use `netsim run`")]
     OnlyVirtual {
         /// The setting or step.
         what: String,
     },
-    /// A broker does not start; the program may be the wrong one.
+    /// A broker failed to start, perhaps because the executable is the wrong one.
     #[error("broker {broker} failed to start: {reason}")]
     Start {
-        /// Its name.
+        /// The broker's name.
         broker: String,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// The network does not come to rest.
+    /// The network did not converge.
     #[error("not converged within {within:?}: {why}")]
     Unsettled {
-        /// How long that might have taken.
+        /// The time limit.
         within: Duration,
-        /// What is not as it should be.
+        /// The condition that was not met.
         why: String,
     },
-    /// A port or a process cannot be had.
+    /// A port could not be opened, or a process could not be controlled.
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }

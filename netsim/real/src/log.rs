@@ -1,4 +1,4 @@
-//! What a broker logs: a pipe, whose reader may stop or go.
+//! A broker's log output: a pipe whose reader can stall or close it.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -8,23 +8,23 @@ use tokio::process::ChildStderr;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// What the pipe holds, where that can be chosen: so little that a broker whose log nobody reads notices soon.
+/// The pipe's capacity. It is small, so that a stalled reader soon blocks the broker's writes.
 #[cfg(target_os = "linux")]
 const ROOM: usize = 4096;
 
-/// Who reads a log.
+/// The behaviour of a log's reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reader {
-    /// Somebody, who writes it to a file.
+    /// The reader copies the log to a file.
     Reads,
-    /// Somebody who has stopped reading and holds the pipe.
+    /// The reader stops reading but keeps the pipe open.
     Stalls,
-    /// Nobody: the pipe is broken, and stays so until the broker's next life.
+    /// The reader closes the pipe, which stays broken until the broker restarts.
     Goes,
 }
 
-/// The log of one life of a broker.
+/// The log of one broker process.
 #[derive(Debug)]
 pub(crate) struct Log {
     path: PathBuf,
@@ -33,7 +33,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Reads the log into a file, behind what is there, on the current tokio runtime.
+    /// Appends the log to a file, in a task on the current tokio runtime.
     pub(crate) fn keep(pipe: ChildStderr, path: &Path) -> io::Result<Log> {
         let file = File::options().create(true).append(true).open(path)?;
         #[cfg(target_os = "linux")]
@@ -46,9 +46,9 @@ impl Log {
         self.reader.send_replace(reader);
     }
 
-    /// All that was logged, once the broker is gone.
+    /// Returns the whole log after the broker has exited.
     pub(crate) async fn end(self) -> String {
-        // It ends with the pipe.
+        // The task ends when the pipe closes.
         let _ = self.reading.await;
         std::fs::read(&self.path).map(|text| String::from_utf8_lossy(&text).into_owned()).unwrap_or_default()
     }
@@ -69,7 +69,7 @@ async fn copy(mut pipe: ChildStderr, mut file: File, mut orders: watch::Receiver
                 },
             },
         };
-        // Whoever gives orders has gone: what is left in the pipe is still read.
+        // The `Log` was dropped. Drain the rest of the pipe.
         if told.is_err() {
             while let Ok(length @ 1..) = pipe.read(&mut buffer).await {
                 let _ = file.write_all(&buffer[..length]);

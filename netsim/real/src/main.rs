@@ -1,4 +1,4 @@
-//! The program `netsim-real`, which `netsim real` hands over to.
+//! The program `netsim-real`, which `netsim real` runs.
 
 use clap::Parser;
 use enroute_netsim::Report;
@@ -50,7 +50,7 @@ async fn main() -> ExitCode {
     } else {
         report.to_string()
     };
-    // Who closes the pipe early has seen enough.
+    // A reader that closes the pipe early is not an error.
     let _ = std::io::stdout().write_all(text.as_bytes());
     if report.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -65,17 +65,17 @@ async fn real(arguments: Arguments) -> Result<Report, RealError> {
     let folder = arguments.keep.clone().unwrap_or_else(|| passing.clone());
     let seed = arguments.seed.unwrap_or(trial.seed());
     let settings = Settings { program, folder, seed, namespaces: arguments.namespaces };
-    // From here on, and before anything runs, neither ends the process by itself.
+    // Install the handlers before anything runs, so that neither signal skips the cleanup.
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let interrupted = || Err(std::io::Error::from(std::io::ErrorKind::Interrupted).into());
-    // Dropped half done, it kills the brokers and takes down their namespaces.
+    // Dropping the unfinished run kills the brokers and deletes their namespaces.
     let report = tokio::select! {
         report = run(trial, settings) => report,
         _ = interrupt.recv() => interrupted(),
         _ = terminate.recv() => interrupted(),
     };
     if arguments.keep.is_none() {
-        // There may be nothing yet.
+        // The directory may not exist yet.
         let _ = std::fs::remove_dir_all(passing);
     }
     report

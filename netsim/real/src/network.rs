@@ -1,4 +1,4 @@
-//! Brokers as processes, and their links.
+//! Broker processes and the links between them.
 
 use crate::RealError;
 use crate::clock::Clock;
@@ -17,69 +17,69 @@ use std::process::ExitStatus;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-/// Between two looks at a network that is not settled yet.
+/// The interval between status polls while the network converges.
 const LOOK: Duration = Duration::from_millis(50);
-/// How long a broker may take to say how it is. One that is killed or stopped meanwhile never does.
+/// The timeout of a status request. A broker that is killed or stopped meanwhile never replies.
 const STATUS: Duration = Duration::from_secs(10);
 
-/// What to build.
+/// The configuration of a [`Network`].
 #[derive(Clone, Debug)]
 pub struct Plans {
     /// The names of the brokers.
     pub brokers: Vec<String>,
-    /// Links by the places of their ends, and what they do to bytes.
+    /// The links, each with the indices of its two brokers and its properties.
     pub links: Vec<([usize; 2], Wire)>,
-    /// Which end dials: the first, or both.
+    /// Whether the first end of a link dials, or both.
     pub dial: Dial,
-    /// The program `enroute`.
+    /// The `enroute` executable.
     pub program: PathBuf,
-    /// Where the brokers keep what they keep.
+    /// The directory for the brokers' data.
     pub folder: PathBuf,
-    /// Between signs of life; the brokers' default if left out.
+    /// The keepalive interval. Default: that of the brokers.
     pub keep_alive_ms: Option<u64>,
-    /// Whether they merge what they announce.
+    /// Whether brokers merge the filters that they announce.
     pub merge: bool,
-    /// Whether each is in a network namespace of its own, which takes root and the program `ip`.
+    /// Whether each broker runs in its own network namespace. This needs root and the program `ip`.
     pub namespaces: bool,
 }
 
-/// A broker, running or not.
+/// A broker, which may be down.
 struct Broker {
     plan: Plan,
     process: Option<Process>,
-    /// Dropped after the process.
+    /// Declared after the process, so that it is dropped later.
     _space: Space,
-    /// Its id, once it has run.
+    /// The broker's id. It is empty until the first start.
     id: String,
-    /// How often it has been started.
+    /// The number of starts.
     lives: u64,
-    /// Whether its process stands still.
+    /// Whether the process is stopped with SIGSTOP.
     frozen: bool,
-    /// By which its clients may come, so that their connections can go dead.
+    /// The proxy for clients, which allows their connections to be silenced.
     front: Proxy,
 }
 
-/// A link, whole or cut.
+/// A link, which may be cut.
 #[derive(Debug)]
 struct Link {
     ends: [usize; 2],
     cut: bool,
-    /// One for each end that dials, in the order of the ends.
+    /// One proxy for each end that dials, in the order of `ends`.
     proxies: Vec<Proxy>,
 }
 
-/// A network of processes on this machine; they are killed when it is dropped.
+/// A network of broker processes on this machine. Dropping it kills them.
 pub struct Network {
     program: PathBuf,
     brokers: Vec<Broker>,
     links: Vec<Link>,
-    /// Links that have gone dead without a word: the broker and its life, and its number for the link.
+    /// The silenced links, as the broker's index and start count, and its id for the link.
     dead: BTreeSet<((usize, u64), u64)>,
     traffic: Traffic,
 }
 
 impl Network {
-    /// Prepares a network; nothing runs yet but the proxies. Must be called within a tokio runtime.
+    /// Prepares a network and starts only its proxies. It must be called within a tokio runtime.
     ///
     /// # Errors
     /// [`RealError::Io`].
@@ -134,7 +134,7 @@ impl Network {
         Ok(Network { program: plans.program, brokers, links, dead, traffic })
     }
 
-    /// Starts a broker, with the identity of its earlier lives. Nothing happens if it runs.
+    /// Starts a broker with its previous identity, unless it is running.
     ///
     /// # Errors
     /// [`RealError::Start`].
@@ -157,7 +157,7 @@ impl Network {
         Ok(())
     }
 
-    /// Starts all brokers that do not run.
+    /// Starts all brokers that are down.
     ///
     /// # Errors
     /// [`RealError::Start`].
@@ -168,7 +168,7 @@ impl Network {
         Ok(())
     }
 
-    /// Kills a broker without a word (SIGKILL). Nothing happens if it does not run.
+    /// Kills a broker with SIGKILL, if it is running.
     ///
     /// # Errors
     /// [`RealError::Io`].
@@ -180,7 +180,7 @@ impl Network {
         Ok(())
     }
 
-    /// Cuts a link: its connections are closed, and new ones refused.
+    /// Cuts a link, which closes its connections and refuses new ones.
     pub fn cut(&mut self, link: usize) {
         self.links[link].cut = true;
         self.links[link].proxies.iter().for_each(Proxy::cut);
@@ -192,18 +192,18 @@ impl Network {
         self.links[link].proxies.iter().for_each(Proxy::heal);
     }
 
-    /// Resets the connections of a link, of which there may be new ones at once.
+    /// Resets a link's connections. New ones are accepted immediately.
     pub fn reset(&self, link: usize) {
         self.links[link].proxies.iter().for_each(Proxy::reset);
     }
 
-    /// Lets nothing through a link for a while. It stays up, and nothing is lost.
+    /// Blocks a link for a while. It stays connected and loses nothing.
     pub fn stall(&self, link: usize, time: Duration) {
         self.links[link].proxies.iter().for_each(|proxy| proxy.stall(time));
     }
 
-    /// The connections of a link go dead, and neither end is told; new ones work.
-    /// The network has not settled until both have noticed.
+    /// Silently drops the traffic of a link's current connections. New connections work. The network has not converged
+    /// until both ends have noticed.
     pub async fn silence(&mut self, link: usize) {
         let ends = self.links[link].ends;
         for (place, status) in self.look().await {
@@ -215,15 +215,15 @@ impl Network {
         self.links[link].proxies.iter().for_each(Proxy::silence);
     }
 
-    /// The same for the connections of a broker's clients, as far as they came by [`Network::front`].
+    /// Silently drops the traffic of the clients that are connected through [`Network::front`].
     pub fn silence_clients(&self, broker: usize) {
         self.brokers[broker].front.silence();
     }
 
-    /// Lets a broker's process stand still (SIGSTOP), or go on. Nothing happens if it does not run.
+    /// Stops a broker's process with SIGSTOP or resumes it, if it is running.
     ///
     /// # Errors
-    /// [`RealError::Io`] if it has ended by itself.
+    /// [`RealError::Io`] if the broker has exited.
     pub fn freeze(&mut self, broker: usize, frozen: bool) -> Result<(), RealError> {
         let it = &mut self.brokers[broker];
         if let Some(process) = &it.process {
@@ -233,10 +233,10 @@ impl Network {
         Ok(())
     }
 
-    /// Takes all room from a broker's disk, or gives it back. The next life finds it so, too.
+    /// Makes a broker's disk full, or frees it. The state persists across restarts.
     ///
     /// # Errors
-    /// [`RealError::Io`] if the broker has ended by itself, or if this machine knows no such limits.
+    /// [`RealError::Io`] if the broker has exited, or if this system does not support the file size limit.
     pub fn fill_disk(&mut self, broker: usize, full: bool) -> Result<(), RealError> {
         let it = &mut self.brokers[broker];
         if let Some(process) = &it.process {
@@ -246,12 +246,12 @@ impl Network {
         Ok(())
     }
 
-    /// Says who reads a broker's log, in this life. Nothing happens if it does not run.
+    /// Sets the behaviour of a running broker's log reader until the next restart.
     pub fn log_reader(&self, broker: usize, reader: Reader) {
         self.brokers[broker].process.iter().for_each(|process| process.log_reader(reader));
     }
 
-    /// Gives each broker that is started from now on a wall clock of its own, for [`Network::set_clock`].
+    /// Gives each broker that starts from now on its own wall clock, for [`Network::set_clock`].
     ///
     /// # Errors
     /// [`RealError::Io`] if there is no C compiler, `cc`.
@@ -264,16 +264,16 @@ impl Network {
         Ok(())
     }
 
-    /// Sets a broker's clock so many seconds ahead of the right time, or back; at most to January 1970.
+    /// Sets a broker's clock offset in seconds. A negative offset sets it back, at most to January 1970.
     ///
     /// # Errors
-    /// [`RealError::Io`] if it has none of its own.
+    /// [`RealError::Io`] unless [`Network::own_clocks`] was called.
     pub fn set_clock(&self, broker: usize, ahead_s: i64) -> Result<(), RealError> {
         let clock = self.brokers[broker].plan.clock.as_ref();
         Ok(clock.ok_or_else(|| io::Error::other("the brokers were started without adjustable clocks"))?.set(ahead_s)?)
     }
 
-    /// Brokers that have ended by themselves, and how.
+    /// The brokers that have exited by themselves, with their exit status.
     ///
     /// # Errors
     /// [`RealError::Io`].
@@ -287,12 +287,12 @@ impl Network {
         Ok(ended)
     }
 
-    /// How many connections have been reset, of all links.
+    /// The number of connections that have been reset, on all links.
     pub fn struck(&self) -> usize {
         self.links.iter().flat_map(|link| &link.proxies).map(Proxy::struck).sum()
     }
 
-    /// The links, by the places of their ends.
+    /// The links, as pairs of broker indices.
     pub fn links(&self) -> impl Iterator<Item = [usize; 2]> {
         self.links.iter().map(|link| link.ends)
     }
@@ -302,37 +302,38 @@ impl Network {
         &self.brokers[broker].plan.name
     }
 
-    /// Whether a broker has been started and not been killed.
+    /// Whether a broker has been started and not killed.
     pub fn runs(&self, broker: usize) -> bool {
         self.brokers[broker].process.is_some()
     }
 
-    /// Where clients of a broker connect, in its present life; `None` if it does not run.
+    /// The current client address of a broker, or `None` if it is down.
     pub fn address(&self, broker: usize) -> Option<Multiaddr> {
         self.brokers[broker].process.as_ref().map(|process| multiaddress(process.address))
     }
 
-    /// The same by way of a proxy, so that the connection can go dead without a word. `None` also while the broker stands still.
+    /// The address of a broker's client proxy, whose connections can be silenced. It is `None` if the broker is down or
+    /// frozen.
     pub fn front(&self, broker: usize) -> Option<Multiaddr> {
         self.serves(broker).then(|| multiaddress(self.brokers[broker].front.address()))
     }
 
-    /// Whether a broker runs and does not stand still.
+    /// Whether a broker is running and not frozen.
     pub fn serves(&self, broker: usize) -> bool {
         self.runs(broker) && !self.brokers[broker].frozen
     }
 
-    /// How many brokers there are.
+    /// The number of brokers.
     pub fn brokers(&self) -> usize {
         self.brokers.len()
     }
 
-    /// What has gone over the links, as far as anybody looked before they were lost.
+    /// The traffic of each link, up to the last poll before its connection ended.
     pub(crate) fn traffic(&self) -> &Traffic {
         &self.traffic
     }
 
-    /// What the brokers that run say of themselves, by their places. Those that do not answer are left out.
+    /// Polls the status of the running brokers, by index. Brokers that do not reply are omitted.
     pub async fn look(&mut self) -> BTreeMap<usize, NodeStatus> {
         let awake = self.brokers.iter().enumerate().filter(|(_, it)| !it.frozen);
         let running = awake.filter_map(|(place, it)| Some((place, it.process.as_ref()?)));
@@ -349,7 +350,7 @@ impl Network {
         statuses
     }
 
-    /// One look at the whole: what is not as it would be if the network had settled, or `None`.
+    /// Describes why these statuses are not those of a converged network, or returns `None` if they are.
     pub fn unsettled(&self, statuses: &BTreeMap<usize, NodeStatus>) -> Option<String> {
         let running = self.brokers.iter().enumerate().filter(|&(place, _)| self.serves(place));
         let names: BTreeMap<usize, (&str, &str)> =
@@ -358,31 +359,31 @@ impl Network {
         view.unsettled().or_else(|| statuses.iter().find_map(|(&place, status)| self.holds_dead(place, status)))
     }
 
-    /// A broker has not noticed that a link has gone dead.
+    /// Describes a silenced link that a broker has not yet noticed.
     fn holds_dead(&self, place: usize, status: &NodeStatus) -> Option<String> {
         let it = &self.brokers[place];
         let dead = status.broker.links.iter().find(|link| self.dead.contains(&((place, it.lives), link.link)));
         dead.map(|link| format!("{} holds a dead link to {}", it.plan.name, link.neighbour))
     }
 
-    /// Links that are whole and whose ends run and do not stand still, both ways round.
+    /// The intact links between responsive brokers, in both directions.
     fn whole(&self) -> BTreeSet<[usize; 2]> {
         let whole = |&link: &&Link| !link.cut && link.ends.iter().all(|&end| self.serves(end));
         self.links.iter().filter(whole).flat_map(|link| [link.ends, [link.ends[1], link.ends[0]]]).collect()
     }
 
-    /// For each broker the part of the network that it is in: those that a path joins have the same.
+    /// The connected component of each broker.
     pub(crate) fn parts(&self) -> Vec<usize> {
         let links = self.whole();
         let part = |broker| within_reach(&links, broker).first().copied().unwrap_or(broker);
         (0..self.brokers.len()).map(part).collect()
     }
 
-    /// Waits until two looks in a row show a settled network, and the same one. Gives the time until the first of them, and
-    /// the last look.
+    /// Waits until two consecutive polls show the same converged network. Returns the time until the first of them, and
+    /// the last statuses.
     ///
     /// # Errors
-    /// [`RealError::Unsettled`] with what is not as it should be.
+    /// [`RealError::Unsettled`] with the condition that was not met.
     pub async fn settle(&mut self, within: Duration) -> Result<(Duration, BTreeMap<usize, NodeStatus>), RealError> {
         let start = Instant::now();
         let mut ticks = interval(LOOK);
@@ -406,7 +407,7 @@ impl Network {
     }
 }
 
-/// An error that says which broker it is about.
+/// Adds a broker's name to an error.
 fn named(broker: &str, error: &io::Error) -> RealError {
     io::Error::new(error.kind(), format!("broker {broker}: {error}")).into()
 }

@@ -1,13 +1,14 @@
-//! What must, may and must not reach each client, in real time.
+//! The oracle for real brokers, which decides which events must, may and must not reach each client.
 //!
-//! The simulator's oracle sees every copy on every link; this one sees what clients ask and get. Both keep the same book
-//! ([`Book`]); here an event lives until the network has settled next.
+//! The simulator's oracle sees every copy on every link. This one sees only the clients' requests and deliveries. Both
+//! record them in a [`Book`]. Here, an event counts as in flight until the network next converges.
 //!
-//! An event that must come and does not is **lost** if a fault explains it, and **missed** otherwise. A fault explains it if
-//! no path joined the two brokers when the event was published, if the network had not settled by then since the last fault, or
-//! if there was one before it settled again. A network that has settled and is left alone loses nothing.
+//! A required event that does not arrive is **lost** if a fault explains it, and **missed** otherwise. A fault explains
+//! it if there was no path between the two brokers at publication, if the network had not yet converged after the last
+//! fault, or if another fault occurred before it next converged. A converged network without faults loses nothing.
 //!
-//! Of a reliable event only the end of its publisher's broker explains a loss, or that no path joins the two brokers still.
+//! The loss of a reliable event is explained only if its publisher's broker was killed, or if there is still no path
+//! between the two brokers.
 
 use enroute_client::Mode;
 use enroute_filter::Event;
@@ -15,10 +16,10 @@ use enroute_netsim::book::{Audience, Book, Copies, number_of, numbered};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How a publication stands.
+/// The state of a publication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
-    /// Not answered; for ever so if the broker was killed.
+    /// It has no reply. This is final if the broker was killed.
     Open,
     Refused,
     Published {
@@ -29,10 +30,10 @@ enum Outcome {
 #[derive(Debug)]
 struct Publication {
     event: Event,
-    /// Whether the network was settled, and nothing has been done to it since.
+    /// Whether the network had converged and has had no fault since.
     calm: bool,
     host: usize,
-    /// As [`Oracle::parts`] was.
+    /// The value of [`Oracle::parts`] at publication.
     parts: Arc<[usize]>,
     mode: Mode,
     /// Whether its broker has been killed since.
@@ -42,14 +43,14 @@ struct Publication {
     copies: Copies,
 }
 
-/// See the module's page.
+/// The deliveries that are expected of real brokers.
 #[derive(Debug, Default)]
 pub(crate) struct Oracle {
     pub(crate) book: Book,
     calm: bool,
-    /// For each broker the part of the network that it is in: those that a path joins have the same.
+    /// The connected component of each broker.
     parts: Arc<[usize]>,
-    /// For each client its broker.
+    /// The broker of each client.
     homes: Vec<usize>,
     publications: BTreeMap<usize, Publication>,
     published: usize,
@@ -68,7 +69,7 @@ impl Oracle {
         self.book.add_client();
     }
 
-    /// A publication is asked for, and a number given, which becomes the event's payload.
+    /// Records a publication. Returns its number, and the event with that number as its payload.
     pub(crate) fn publish(&mut self, client: usize, mode: Mode, event: &Event) -> (usize, Event) {
         let number = self.published;
         self.published += 1;
@@ -94,7 +95,7 @@ impl Oracle {
         }
     }
 
-    /// A publication is refused, as the client's advertisements say.
+    /// Records that a publication was refused because it matches none of the client's advertisements.
     pub(crate) fn refused(&mut self, number: usize) {
         self.refused += 1;
         if let Some(publication) = self.publications.get_mut(&number) {
@@ -102,7 +103,7 @@ impl Oracle {
         }
     }
 
-    /// A client gets an event.
+    /// Records and checks a delivery.
     pub(crate) fn delivered(&mut self, client: usize, session: u64, event: &Event, given: &[Arc<str>]) {
         let Some(number) = number_of(event) else {
             return self
@@ -129,8 +130,8 @@ impl Oracle {
         }
     }
 
-    /// Something is done to the network, which may cost events that are under way or come before it has settled. For each
-    /// broker the part of the network that it is in now.
+    /// Records a fault or a repair, which may lose events until the network converges. `parts` has the new connected
+    /// component of each broker.
     pub(crate) fn disturb(&mut self, parts: Vec<usize>) {
         self.calm = false;
         self.parts = parts.into();
@@ -139,20 +140,20 @@ impl Oracle {
         }
     }
 
-    /// A broker is killed.
+    /// Records that a broker was killed.
     pub(crate) fn kill(&mut self, host: usize) {
         let here = self.publications.values_mut().filter(|publication| publication.host == host);
         here.for_each(|publication| publication.killed = true);
     }
 
-    /// Whether the network has settled, and nothing has been done to it since.
+    /// Whether the network has converged and has had no fault since.
     pub(crate) fn is_calm(&self) -> bool {
         self.calm
     }
 
-    /// The network has settled: judges all publications and forgets them.
+    /// Judges and forgets all publications, after the network has converged.
     ///
-    /// Linear in publications x (subscriptions + clients).
+    /// The cost is proportional to publications x (subscriptions + clients).
     pub(crate) fn judge(&mut self) {
         for (number, publication) in std::mem::take(&mut self.publications) {
             let audience = self.audience(&publication);
@@ -178,7 +179,7 @@ impl Oracle {
         }
     }
 
-    /// An event that must come did not: why?
+    /// Classifies the absence of a required event.
     fn explain(&mut self, number: usize, publication: &Publication, client: usize) {
         let verdict = self.book.verdict_mut(client);
         let joined = self.parts[publication.host] == self.parts[self.homes[client]];
@@ -204,13 +205,14 @@ mod tests {
     use super::*;
     use enroute_filter::Filter;
 
-    /// Something happens to the oracle, at a moment of its own.
+    /// Advances the logical clock for the next call.
     fn then(oracle: &mut Oracle) -> &mut Oracle {
         oracle.book.tick();
         oracle
     }
 
-    /// Client 0 publishes at broker 0; client 1 has subscribed at broker 1, and been answered; the network has settled.
+    /// A converged network in which client 0 publishes at broker 0, and client 1 has an active subscription at broker
+    /// 1.
     fn settled() -> Oracle {
         let mut oracle = Oracle::default();
         then(&mut oracle).disturb(vec![0, 0]);
@@ -222,7 +224,7 @@ mod tests {
         oracle
     }
 
-    /// An event that matches is published, answered, and comes so many times.
+    /// Publishes a matching event, acknowledges it and delivers `copies` copies.
     fn publish(oracle: &mut Oracle, complete: bool, copies: usize) -> usize {
         let event = Event::builder().attribute("a", 1).build().expect("an event");
         let (number, event) = then(oracle).publish(0, Mode::BestEffort, &event);

@@ -1,4 +1,4 @@
-//! One broker as a process: `enroute run` with a configuration of its own.
+//! A broker process: `enroute run` with a generated configuration.
 
 use crate::RealError;
 use crate::clock::Clock;
@@ -14,48 +14,48 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-/// Longer than any start takes.
+/// The time limit for a broker's start.
 const START: Duration = Duration::from_secs(30);
 
-/// Lets a file's greatest size act as a full disk does: writing fails, and the process lives on.
+/// Makes the file size limit act like a full disk: writes fail, and the process survives.
 const AS_A_DISK: &str = "trap '' XFSZ";
 
-/// By which a broker's status tells the monitor from other clients.
+/// The software name that distinguishes the monitor from other clients in a broker's status.
 pub(crate) const MONITOR: &str = "monitor";
 
-/// What a broker is started with, each time the same.
+/// The settings with which a broker is started and restarted.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) name: String,
-    /// Its data directory, its configuration and what it logs are here.
+    /// The directory with its data, configuration and log.
     pub(crate) folder: PathBuf,
-    /// Where it listens, at a port that the system chooses at each start.
+    /// The listening address. The system chooses a port at each start.
     pub(crate) host: IpAddr,
-    /// What it dials.
+    /// The addresses that it dials.
     pub(crate) peers: Vec<SocketAddr>,
     pub(crate) keep_alive_ms: Option<u64>,
     pub(crate) merge: bool,
-    /// Bytes of events that may wait for a neighbour, if that is not the broker's own bound.
+    /// The limit in bytes of each link's event queue, if it differs from the default.
     pub(crate) queue: Option<u64>,
-    /// Before the program on the command line: what puts it into its namespace.
+    /// The command prefix that runs the program in its network namespace.
     pub(crate) within: Vec<String>,
-    /// Its own wall clock, if it has one.
+    /// Its adjustable wall clock, if it has one.
     pub(crate) clock: Option<Clock>,
-    /// Whether there is no room on its disk.
+    /// Whether its disk is full.
     pub(crate) disk_full: bool,
 }
 
-/// A broker that runs; killed when dropped.
+/// A running broker. Dropping it kills the process.
 pub(crate) struct Process {
     child: Child,
     log: Log,
-    /// Kept so that the broker's output is not a broken pipe.
+    /// Kept open so that the broker does not write to a broken pipe.
     _stdout: BufReader<ChildStdout>,
-    /// In hexadecimal; the same in each life.
+    /// The broker's id in hexadecimal. A restart does not change it.
     pub(crate) id: String,
-    /// Where it listens in this life.
+    /// The listening address of this process.
     pub(crate) address: SocketAddr,
-    /// A session that asks for its status and nothing else.
+    /// A session that only requests the broker's status.
     pub(crate) monitor: Client,
 }
 
@@ -82,27 +82,27 @@ impl Process {
         let mut stdout = BufReader::new(stdout);
         let greeting = timeout(START, greeting(&mut stdout)).await.ok().flatten();
         let Some((id, address)) = greeting else {
-            // All it said is there once it is gone.
+            // The log is complete only after the process has exited.
             let _ = child.kill().await;
             return Err(failed(format!("it printed no listening address. Its log:\n{}", log.end().await)));
         };
-        // A monitor outlives its connection: the broker may stand still for longer than that.
+        // The monitor reconnects, because the broker may be frozen for longer than the idle timeout.
         let monitor = Builder::new(multiaddress(address)).software(MONITOR).reconnect(true).connect().await;
         let monitor = monitor.map_err(|error| failed(error.to_string()))?;
         Ok(Process { child, log, _stdout: stdout, id, address, monitor })
     }
 
-    /// Lets it stand still, or go on.
+    /// Stops or resumes the process.
     pub(crate) fn freeze(&self, frozen: bool) -> io::Result<()> {
         Ok(kill_process(self.pid()?, if frozen { Signal::STOP } else { Signal::CONT })?)
     }
 
-    /// Takes all room from its disk, or gives it back. Pipes and sockets are none of it.
+    /// Makes the disk full, or frees it. Pipes and sockets are unaffected.
     pub(crate) fn fill_disk(&self, full: bool) -> io::Result<()> {
         #[cfg(target_os = "linux")]
         {
             use rustix::process::{Resource, Rlimit, getrlimit, prlimit};
-            // As it has inherited it.
+            // The broker has inherited this process's hard limit.
             let maximum = getrlimit(Resource::Fsize).maximum;
             let current = if full { Some(0) } else { maximum };
             prlimit(Some(self.pid()?), Resource::Fsize, Rlimit { current, maximum })?;
@@ -112,7 +112,7 @@ impl Process {
         Err(io::Error::other(format!("the `disk` step (full = {full}) needs Linux")))
     }
 
-    /// What reads its log from now on.
+    /// Sets the behaviour of the log's reader.
     pub(crate) fn log_reader(&self, reader: Reader) {
         self.log.reader(reader);
     }
@@ -122,12 +122,12 @@ impl Process {
         id.ok_or_else(|| io::Error::other("the broker exited unexpectedly"))
     }
 
-    /// How it has ended, if it has done so by itself.
+    /// The exit status, if the process has exited.
     pub(crate) fn ended(&mut self) -> io::Result<Option<ExitStatus>> {
         self.child.try_wait()
     }
 
-    /// Kills it without a word, and waits until it is gone.
+    /// Kills the process and waits until it has exited.
     pub(crate) async fn kill(mut self) -> io::Result<()> {
         match self.ended()? {
             Some(_) => Ok(()),
@@ -137,7 +137,7 @@ impl Process {
 }
 
 impl Plan {
-    /// The configuration file.
+    /// The text of the configuration file.
     fn config(&self) -> String {
         let peers = self.peers.iter().map(|&peer| toml::Value::from(multiaddress(peer).to_string()));
         let listen = multiaddress(SocketAddr::new(self.host, 0)).to_string();
@@ -158,7 +158,7 @@ impl Plan {
     }
 }
 
-/// The broker's id and its address, which are the first things that it prints.
+/// Reads the broker's id and address from the first lines of its output.
 async fn greeting(stdout: &mut BufReader<ChildStdout>) -> Option<(String, SocketAddr)> {
     let mut lines = stdout.lines();
     let mut id = None;
@@ -172,7 +172,7 @@ async fn greeting(stdout: &mut BufReader<ChildStdout>) -> Option<(String, Socket
     None
 }
 
-/// `/ip4/HOST/tcp/PORT`.
+/// Converts an address to the form `/ip4/HOST/tcp/PORT`.
 pub(crate) fn multiaddress(address: SocketAddr) -> enroute_client::Multiaddr {
     let text = match address.ip() {
         IpAddr::V4(host) => format!("/ip4/{host}/tcp/{}", address.port()),
@@ -181,7 +181,7 @@ pub(crate) fn multiaddress(address: SocketAddr) -> enroute_client::Multiaddr {
     text.parse().expect("numbers make an address")
 }
 
-/// The same backwards; whatever follows the port does not count.
+/// Parses the form `/ip4/HOST/tcp/PORT`, and ignores anything after the port.
 fn socket_address(text: &str) -> Option<SocketAddr> {
     let mut parts = text.split('/').skip(1);
     let (_, host, _, port) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);

@@ -1,6 +1,6 @@
-//! A wire: a TCP proxy that delays, throttles, cuts, resets, stalls and silences.
+//! A TCP proxy that delays, throttles, cuts, resets, stalls and silences connections.
 //!
-//! One end dials the proxy, which dials the other end. What it copies it does not understand: bytes come out in order, later.
+//! One end dials the proxy, which dials the other end. The proxy does not interpret the bytes, and keeps their order.
 
 use enroute_netsim::{resent, seeded};
 use std::io;
@@ -15,43 +15,43 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until};
 
-/// Bytes taken at a time.
+/// The size of one read.
 const CHUNK: usize = 16 << 10;
 
-/// Chunks under way in one direction; a megabyte in all.
+/// The most chunks in flight in one direction, which is 1 MiB in total.
 const CHUNKS: usize = 64;
 
-/// What a wire does to the bytes of either direction.
+/// The properties of a proxied link, in each direction.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Wire {
-    /// How much later they come out. The runtime's timers make whole milliseconds of it.
+    /// The one-way delay. The runtime's timers round it to whole milliseconds.
     pub delay: Duration,
-    /// Bytes a second; nothing: as many as there are.
+    /// Bytes per second, or `None` for no limit.
     pub bandwidth: Option<u64>,
-    /// The share of packets that are lost and come a round trip later, drawn from the seed; all behind them waits.
+    /// The packet loss rate. A lost packet arrives one round trip later and delays everything after it.
     pub loss: f64,
-    /// Loss is drawn from this.
+    /// The seed for packet loss.
     pub seed: u64,
-    /// Bytes of events that may wait for the link in the brokers at its ends; their own bound if left out.
+    /// The limit in bytes of the link's event queue at both brokers. Default: that of the brokers.
     pub queue: Option<u64>,
 }
 
-/// What connections are told.
+/// The state that controls a proxy's connections.
 #[derive(Clone, Copy, Debug)]
 struct Orders {
-    /// Where the far end listens, once that is known.
+    /// The address of the far end, once it is known.
     target: Option<SocketAddr>,
     cut: bool,
-    /// How many resets there have been.
+    /// The number of resets so far.
     resets: u64,
-    /// How often all connections have been silenced.
+    /// The number of times that the connections were silenced.
     silences: u64,
-    /// Nothing comes out before.
+    /// Nothing is forwarded before this time.
     stalled_until: Option<Instant>,
     wire: Wire,
 }
 
-/// A proxy; it stops, and its connections with it, when dropped.
+/// A TCP proxy. Dropping it closes its connections.
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
@@ -61,10 +61,10 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Listens at a free port. Must be called within a tokio runtime.
+    /// Listens on a free port. It must be called within a tokio runtime.
     ///
     /// # Errors
-    /// If the port cannot be had.
+    /// If the port cannot be opened.
     pub async fn start(host: IpAddr, wire: Wire) -> io::Result<Proxy> {
         let listener = TcpListener::bind((host, 0)).await?;
         let address = listener.local_addr()?;
@@ -75,43 +75,43 @@ impl Proxy {
         Ok(Proxy { address, orders, struck, accepting })
     }
 
-    /// Where it listens.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Connections from now on lead there.
+    /// Sets the destination of new connections.
     pub fn lead_to(&self, target: SocketAddr) {
         self.orders.send_modify(|orders| orders.target = Some(target));
     }
 
-    /// Closes what there is and refuses what comes, until [`Proxy::heal`].
+    /// Closes all connections and refuses new ones until [`Proxy::heal`].
     pub fn cut(&self) {
         self.orders.send_modify(|orders| orders.cut = true);
     }
 
-    /// Lets connections through again.
+    /// Accepts connections again.
     pub fn heal(&self) {
         self.orders.send_modify(|orders| orders.cut = false);
     }
 
-    /// Resets all connections, both sides: neither end reads what was under way.
+    /// Resets both sides of all connections, which discards the data in flight.
     pub fn reset(&self) {
         self.orders.send_modify(|orders| orders.resets += 1);
     }
 
-    /// Lets nothing out for a while, in connections that there are and that come. It is not lost, and nobody is told.
+    /// Blocks current and new connections for a while. No data is lost, and neither end is notified.
     pub fn stall(&self, time: Duration) {
         self.orders.send_modify(|orders| orders.stalled_until = Some(Instant::now() + time));
     }
 
-    /// From now on nothing passes in the connections that there are, and neither end is told, not even when the other closes:
-    /// as behind a router that has forgotten them. New ones work.
+    /// Drops all traffic of the current connections, as a router does that has lost their state. Neither end is
+    /// notified, even when the other one closes. New connections work.
     pub fn silence(&self) {
         self.orders.send_modify(|orders| orders.silences += 1);
     }
 
-    /// How many connections have been reset.
+    /// The number of connections that have been reset.
     pub fn struck(&self) -> usize {
         self.struck.load(Ordering::Relaxed)
     }
@@ -125,7 +125,7 @@ impl Drop for Proxy {
 
 async fn accept(listener: TcpListener, orders: watch::Receiver<Orders>, struck: Arc<AtomicUsize>) {
     loop {
-        // Too many open files, say: the dialler tries again, and so does this.
+        // The process may have too many open files. The dialler retries, and so does this loop.
         let Ok((near, _)) = listener.accept().await else {
             tokio::task::yield_now().await;
             continue;
@@ -137,11 +137,11 @@ async fn accept(listener: TcpListener, orders: watch::Receiver<Orders>, struck: 
     }
 }
 
-/// Carries one connection until either end or an order closes it.
+/// Forwards one connection until one of its ends or a fault closes it.
 async fn join(mut near: TcpStream, target: SocketAddr, mut orders: watch::Receiver<Orders>, struck: Arc<AtomicUsize>) {
     let before = *orders.borrow_and_update();
     let Ok(mut far) = TcpStream::connect(target).await else { return };
-    // Without it the proxy would add waits of its own; a connection that cannot be told so is over anyway.
+    // Nagle's algorithm would add delays. If the option cannot be set, the connection has already failed.
     let _ = near.set_nodelay(true).and_then(|()| far.set_nodelay(true));
     let over = {
         let (there, back) = (orders.clone(), orders.clone());
@@ -160,27 +160,27 @@ async fn join(mut near: TcpStream, target: SocketAddr, mut orders: watch::Receiv
         }
         Some(now) if now.silences != before.silences => tokio::select! {
             _ = async { tokio::join!(swallow(&mut near), swallow(&mut far)) } => {}
-            // The proxy is gone.
+            // The proxy was dropped.
             _ = orders.wait_for(|_| false) => {}
         },
         Some(_) | None => {}
     }
 }
 
-/// Takes all that comes, until the end that sends it has closed the connection.
+/// Discards all data until the sender closes the connection.
 async fn swallow(stream: &mut TcpStream) {
     let mut buffer = vec![0; CHUNK];
     while let Ok(1..) = stream.read(&mut buffer).await {}
 }
 
-/// Copies one direction to its end, and passes the end on too.
+/// Copies one direction of a connection, including its shutdown.
 async fn pump(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, orders: watch::Receiver<Orders>) -> io::Result<()> {
     let wire = orders.borrow().wire;
     let (sender, mut chunks) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS);
     let reading = async move {
         let mut buffer = vec![0; CHUNK];
         let mut random = seeded(wire.seed, "loss");
-        // An end that fails closes the other one as an end that closes does.
+        // A read error is forwarded as a normal shutdown.
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
             let times = 1 + 2 * resent(&mut random, wire.loss, length as u64) as u32;
             if sender.send((Instant::now() + wire.delay * times, buffer[..length].to_vec())).await.is_err() {
@@ -207,7 +207,7 @@ async fn pump(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, orders: watch::Rece
     tokio::join!(reading, writing).1
 }
 
-/// Until when nothing may come out, if that is still to come.
+/// The end of the current stall, if there is one.
 fn stalled(orders: &watch::Receiver<Orders>) -> Option<Instant> {
     orders.borrow().stalled_until.filter(|&until| until > Instant::now())
 }
@@ -221,7 +221,7 @@ mod tests {
     const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
     const DEADLINE: Duration = Duration::from_secs(30);
 
-    /// A proxy and a connection through it, both of its ends.
+    /// A proxy, the target's listener, and both ends of a connection through the proxy.
     async fn through(wire: Wire) -> (Proxy, TcpListener, TcpStream, TcpStream) {
         let proxy = Proxy::start(HERE, wire).await.expect("a free port");
         let listener = TcpListener::bind((HERE, 0)).await.expect("a free port");
@@ -231,7 +231,7 @@ mod tests {
         (proxy, listener, near, far)
     }
 
-    /// What reading one byte comes to.
+    /// Reads one byte.
     async fn read(stream: &mut TcpStream) -> io::Result<usize> {
         timeout(DEADLINE, stream.read(&mut [0])).await.expect("in time")
     }
@@ -248,7 +248,7 @@ mod tests {
         let mut received = Vec::new();
         timeout(DEADLINE, far.read_to_end(&mut received)).await.expect("in time").expect("to its end");
         assert_eq!(received, sent);
-        // Less would be a wrong proxy; more is a busy machine. The last chunk is not paid for.
+        // Only a lower bound holds on a busy machine. The last chunk is sent before its transmission time has passed.
         let least = delay + Duration::from_secs_f64((sent.len() - CHUNK) as f64 / f64::from(1 << 20));
         assert!(start.elapsed() >= least, "{:?} < {least:?}", start.elapsed());
     }

@@ -1,7 +1,7 @@
-//! Random faults, all from a seed.
+//! Random faults that are derived from a seed.
 //!
-//! They come in rounds. In each, some faults begin and end at random times, several at once, while clients publish and change their
-//! minds. Then all is whole again, the network settles, and every event that is published from there on must come.
+//! Faults come in rounds. In each round, several overlapping faults begin and end at random times while clients publish
+//! and change their subscriptions. Then everything is repaired, the network converges, and every new event must arrive.
 
 use crate::log::Reader;
 use crate::trial::{Act, Fault};
@@ -11,20 +11,20 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 use serde::{Deserialize, Serialize};
 
-/// How much of them.
+/// The number, duration and kinds of random faults.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct RandomFaults {
-    /// How many times the network breaks and must be exact again.
+    /// The number of rounds.
     pub rounds: u32,
-    /// How many faults there are in each. All kinds have their turn before one comes again.
+    /// The number of faults per round. Every kind is used once before any is repeated.
     pub faults: u32,
-    /// How long each round's faults take, at most.
+    /// The maximum duration of a round's faults.
     pub seconds: u32,
-    /// The kinds to draw from; all, if none is named.
+    /// The kinds to draw from. An empty list means all.
     pub kinds: Vec<Kind>,
-    /// How long the network may take to settle after each round.
+    /// The time limit for convergence after each round.
     pub within_ms: u64,
 }
 
@@ -39,25 +39,25 @@ impl Default for RandomFaults {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Kind {
-    /// A link is cut, and healed.
+    /// A link is cut and later healed.
     Cut,
-    /// A broker is killed, and started again.
+    /// A broker is killed and later restarted.
     Crash,
-    /// A broker stands still, and goes on.
+    /// A broker's process is stopped and later resumed.
     Freeze,
-    /// A link stands still, and goes on.
+    /// A link is blocked for a while.
     Stall,
-    /// A link's connections go dead without a word.
+    /// The traffic of a link's connections is dropped silently.
     Silence,
-    /// Those of a broker's clients do.
+    /// The traffic of a broker's client connections is dropped silently.
     SilenceClients,
-    /// Nobody reads a broker's log for a while.
+    /// The reader of a broker's log stalls for a while.
     LogStalls,
-    /// The reader of a broker's log has gone.
+    /// The reader of a broker's log closes the pipe.
     LogGoes,
-    /// A broker's disk is full for a while, in which it may be killed and started again.
+    /// A broker's disk is full for a while. The broker may be killed and restarted meanwhile.
     Disk,
-    /// A broker's clock jumps, before it may be killed and started again.
+    /// A broker's clock jumps. The broker may be killed and restarted afterwards.
     Clock,
 }
 
@@ -74,23 +74,24 @@ const KINDS: [Kind; 10] = [
     Kind::Clock,
 ];
 
-/// How far clocks go wrong: a wrong time zone, not a wrong day. Two brokers may be twice as far apart.
+/// The largest clock error, about that of a wrong time zone. Two brokers may differ by twice as much, which is still
+/// less than a day.
 const WRONG_CLOCK_S: i64 = 11 * 3600;
-/// Between two publications.
+/// The interval between publications.
 const GAP_MS: u64 = 20;
-/// Events that must come, after each round.
+/// The number of events that must arrive after each round.
 const PROBES: u64 = 200;
-/// Names under which clients subscribe.
+/// The subscription names that clients use.
 const NAMES: [&str; 3] = ["x", "y", "z"];
 
-/// What there is to be broken.
+/// The names of everything that a fault can affect.
 pub(crate) struct Targets {
     pub(crate) brokers: Vec<String>,
     pub(crate) links: Vec<[String; 2]>,
     pub(crate) clients: Vec<String>,
 }
 
-/// Things to do, each at its time in milliseconds.
+/// Steps with their times in milliseconds.
 type Timeline = Vec<(u64, Act)>;
 
 impl RandomFaults {
@@ -98,7 +99,7 @@ impl RandomFaults {
         self.kinds.is_empty() || self.kinds.contains(&Kind::Clock)
     }
 
-    /// All that is to be done.
+    /// Generates the steps of all rounds.
     pub(crate) fn draw(&self, seed: u64, targets: &Targets) -> Vec<Act> {
         let mut random = seeded(seed, "random-faults");
         let kinds = if self.kinds.is_empty() { KINDS.to_vec() } else { self.kinds.clone() };
@@ -117,7 +118,7 @@ impl RandomFaults {
             for _ in 0..self.seconds {
                 timeline.push((random.random_range(0..self.length()), change(&mut random, targets)));
             }
-            // What happens at the same time stays in its order.
+            // The sort is stable, so simultaneous steps keep their order.
             timeline.sort_by_key(|&(time, _)| time);
             play(timeline, &mut acts);
             let settle = || Act::Step(Step::Settle { within_ms: Some(self.within_ms) });
@@ -128,12 +129,12 @@ impl RandomFaults {
         acts
     }
 
-    /// A round's, in milliseconds.
+    /// The duration of a round in milliseconds.
     fn length(&self) -> u64 {
         u64::from(self.seconds.max(1)) * 1_000
     }
 
-    /// One fault, from its beginning to its end.
+    /// Adds a fault and its repair to the timeline.
     fn fault(&self, kind: Kind, random: &mut Random, targets: &Targets, timeline: &mut Timeline) {
         let begin = random.random_range(0..self.length() / 2);
         let end = random.random_range(begin + 1..=self.length());
@@ -187,7 +188,7 @@ impl RandomFaults {
     }
 }
 
-/// A client wants something else.
+/// A random change of a client's subscriptions.
 fn change(random: &mut Random, targets: &Targets) -> Act {
     let client = one(random, &targets.clients).unwrap_or_default();
     let name = NAMES[random.random_range(0..NAMES.len())].to_owned();
@@ -197,7 +198,7 @@ fn change(random: &mut Random, targets: &Targets) -> Act {
     }
 }
 
-/// One thing after the other, and publications in between.
+/// Converts a timeline to steps, and fills the pauses with publications.
 fn play(timeline: Timeline, acts: &mut Vec<Act>) {
     let mut now = 0;
     for (time, act) in timeline {

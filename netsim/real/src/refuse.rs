@@ -1,11 +1,11 @@
-//! What only virtual time can do.
+//! Detection of the scenario features that need the simulator.
 
 use crate::trial::{Act, Trial};
 use crate::wires::script;
 use enroute_netsim::{Action, Scenario, Times};
 use std::collections::BTreeMap;
 
-/// The first thing in a scenario that real brokers cannot do, in words; `None` if there is none.
+/// Names the first feature of a scenario that real brokers do not support, if there is one.
 pub(crate) fn only_virtual(trial: &Trial) -> Option<String> {
     let Trial { scenario, acts } = trial;
     let leaves = scenario.leaves.is_some() || !scenario.leaf_plans.is_empty();
@@ -28,7 +28,7 @@ pub(crate) fn only_virtual(trial: &Trial) -> Option<String> {
     ];
     let setting = settings.into_iter().find_map(|(is, name)| is.then(|| name.to_owned()));
     setting.or_else(|| {
-        // Whoever runs the scenario tells what is wrong with it.
+        // The caller reports an invalid scenario.
         let mut script = script(trial, 0).ok()?;
         acts.iter().enumerate().find_map(|(number, act)| {
             let Act::Step(step) = act else { return None };
@@ -38,7 +38,7 @@ pub(crate) fn only_virtual(trial: &Trial) -> Option<String> {
     })
 }
 
-/// A broker has one bound for all its links.
+/// Whether the links of one broker have different queue limits. A real broker has one limit for all its links.
 fn queues_differ(scenario: &Scenario) -> bool {
     let mut queues = BTreeMap::new();
     let links = scenario.topology.links.iter().chain(&scenario.links.each);

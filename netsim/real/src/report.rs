@@ -1,10 +1,10 @@
-//! What came of a run, in the simulator's form.
+//! The result of a run, in the simulator's report format.
 
 use crate::run::Run;
 use enroute_netsim::{ClientLine, LinkLine, Report, TableLine, Verdict};
 
 impl Run {
-    /// Everything counted. What only the simulator can count is left at nothing.
+    /// Builds the report. Figures that only the simulator can measure are zero.
     pub(crate) fn report(&self) -> Report {
         let names: Vec<&str> = (0..self.network.brokers()).map(|broker| self.network.name(broker)).collect();
         let traffic = self.network.traffic();

@@ -1,4 +1,4 @@
-//! What clients ask of their brokers, and how the answers are taken down.
+//! The clients' requests to their brokers, and the recording of the replies.
 
 use crate::client::Books;
 use crate::run::Run;
@@ -6,7 +6,8 @@ use enroute_client::{Client, ClientError, Mode, Subscribed};
 use enroute_filter::{Event, Filter};
 
 impl Run {
-    /// Makes a request in its turn, without waiting for the answer: polled once, it has its place in the session's queue.
+    /// Sends a request without waiting for the reply. The first poll queues it in the session, which keeps requests in
+    /// order.
     async fn ask(&mut self, request: impl Future<Output = ()> + Send + 'static) {
         let mut request = Box::pin(request);
         if futures::poll!(&mut request).is_pending() {
@@ -14,7 +15,7 @@ impl Run {
         }
     }
 
-    /// The session of a client, while it has one.
+    /// The session of a client, if it is connected.
     fn session(&self, client: usize) -> Option<Client> {
         self.people[client].session.as_ref().map(|session| session.client.clone())
     }
@@ -70,14 +71,14 @@ impl Run {
         .await;
     }
 
-    /// Publishes an event; nothing happens while the client is away.
+    /// Publishes an event, if the client is connected.
     pub(crate) async fn publish(&mut self, client: usize, mode: Mode, event: &Event) {
         let person = &self.people[client];
         let Some(session) = &person.session else { return };
         let (number, event) = self.books.with(|oracle| oracle.publish(client, mode, event));
         let advertised = &person.advertisements;
         let allowed = advertised.is_empty() || advertised.values().any(|filter| filter.matches(&event));
-        // Waits only while too many receipts are outstanding.
+        // This waits only while too many receipts are outstanding.
         let Ok(publication) = session.client.publish_as_nowait(mode, event).await else { return };
         let books = self.books.clone();
         self.asked.spawn(async move {
@@ -89,13 +90,13 @@ impl Run {
                 other => oracle.book.complain(format!("an unexpected reply to publication {number}: {other:?}")),
             });
         });
-        // Those that are answered make room.
+        // Reap the requests that have completed.
         while self.asked.try_join_next().is_some() {}
     }
 }
 
 impl Books {
-    /// What a request came to; nothing if the connection or the broker has gone before the answer. Complains of refusals.
+    /// Unwraps a reply. Returns `None` after a disconnect, and also records a violation after a refusal.
     fn answer<T>(&self, what: &str, name: &str, answer: Result<T, ClientError>) -> Option<T> {
         match answer {
             Ok(answer) => Some(answer),

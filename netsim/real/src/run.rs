@@ -18,39 +18,39 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep_until, timeout_at};
 
-/// No answer takes longer: far above every wait of a broker.
+/// The timeout for replies, far above every timeout of a broker.
 const ANSWER: Duration = Duration::from_secs(60);
 
-/// What a run needs beside the scenario.
+/// The settings of a run that are not part of the scenario.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The program `enroute`.
+    /// The `enroute` executable.
     pub program: PathBuf,
-    /// Where the brokers keep what they keep, and what they log.
+    /// The directory for the brokers' data and logs.
     pub folder: PathBuf,
-    /// Everything random comes from this.
+    /// The random seed.
     pub seed: u64,
-    /// Whether each broker is in a network namespace of its own.
+    /// Whether each broker runs in its own network namespace.
     pub namespaces: bool,
 }
 
-/// A scenario under way.
+/// A running scenario.
 pub(crate) struct Run {
     pub(crate) scenario: Scenario,
     pub(crate) seed: u64,
     pub(crate) network: Network,
     pub(crate) people: Vec<Person>,
     pub(crate) books: Books,
-    /// Requests whose answers somebody waits for.
+    /// The requests that await a reply.
     pub(crate) asked: JoinSet<()>,
     pub(crate) settles: Vec<Settle>,
     pub(crate) started: Instant,
-    /// When the next thing is due, however long the one before has taken.
+    /// The time of the next action. It does not depend on how long the previous one took.
     due: Instant,
-    /// What the brokers said last.
+    /// The last status of each broker.
     pub(crate) statuses: BTreeMap<usize, NodeStatus>,
     pub(crate) acts: Vec<Act>,
-    /// What was done when, for whoever looks at the brokers' logs.
+    /// A file with the time of each step, for comparison with the brokers' logs.
     diary: File,
 }
 
@@ -92,7 +92,7 @@ impl Run {
         Ok(run)
     }
 
-    /// Lets the clients come, and does all steps.
+    /// Connects the clients and runs all steps.
     pub(crate) async fn steps(&mut self, mut script: Script) -> Result<(), RealError> {
         for action in script.begin() {
             self.play(0, action).await?;
@@ -116,7 +116,7 @@ impl Run {
         Ok(())
     }
 
-    /// A client comes.
+    /// Adds and connects a client.
     async fn add_client(&mut self, name: String, home: usize) {
         let (subscriptions, advertisements) = (BTreeMap::new(), BTreeMap::new());
         self.people.push(Person { name, home, session: None, sessions: 0, subscriptions, advertisements });
@@ -124,7 +124,7 @@ impl Run {
         self.connect(self.people.len() - 1).await;
     }
 
-    /// Connects a client that is away, if its broker is up, and places again all that it wants.
+    /// Connects a disconnected client if its broker is up, and restores its advertisements and subscriptions.
     pub(crate) async fn connect(&mut self, client: usize) {
         let person = &mut self.people[client];
         let Some(address) = self.network.front(person.home).filter(|_| person.session.is_none()) else { return };
@@ -152,7 +152,7 @@ impl Run {
         }
     }
 
-    /// Something is done to brokers or links.
+    /// Reports a change of brokers or links to the oracle.
     pub(crate) fn disturb(&self) {
         let parts = self.network.parts();
         self.books.with(|oracle| oracle.disturb(parts));
@@ -209,7 +209,7 @@ impl Run {
                     self.books.complain(format!("{} {wrong}", self.people[client].name));
                 }
             }
-            // Refused before anything starts.
+            // Such scenarios are refused before anything starts.
             Action::OnlyVirtual(_) => return Err(RealError::OnlyVirtual { what: format!("step {step}") }),
         }
         Ok(())
@@ -228,7 +228,7 @@ impl Run {
             self.statuses = statuses;
             match self.mistaken() {
                 Some(why) if Instant::now() > deadline => break self.books.complain(format!("step {step}: {why}")),
-                // Whoever finds its connection dead comes back, and that unsettles the network.
+                // A client that finds its connection dead reconnects, so the network must converge again.
                 Some(_) => continue,
                 None => {}
             }
@@ -242,7 +242,7 @@ impl Run {
         Ok(())
     }
 
-    /// Waits for all answers; complains if they do not come in time.
+    /// Waits for all replies. A timeout is a violation.
     async fn answers(&mut self, deadline: Instant) -> bool {
         while let Ok(answer) = timeout_at(deadline, self.asked.join_next()).await {
             match answer {
@@ -256,7 +256,7 @@ impl Run {
         false
     }
 
-    /// Waits until all that the brokers have handed to clients' connections has come.
+    /// Waits until the clients have received everything that the brokers have sent them.
     async fn deliveries(&mut self, deadline: Instant) -> bool {
         let mut ticks = interval(Duration::from_millis(5));
         loop {
@@ -276,7 +276,7 @@ impl Run {
         }
     }
 
-    /// Cuts all links between groups; brokers that are in none make one together.
+    /// Cuts all links between groups. The brokers that are in no group form one more.
     async fn partition(&mut self, groups: &[Vec<usize>]) {
         self.network.look().await;
         let group = |broker: usize| groups.iter().position(|group| group.contains(&broker));
@@ -315,11 +315,10 @@ impl Run {
     }
 }
 
-/// Runs a scenario with processes of a program, and reports. Must be called within a tokio runtime.
+/// Runs a scenario with real broker processes. It must be called within a tokio runtime.
 ///
 /// # Errors
-/// If the scenario asks for what real brokers cannot do, or a broker does not start. What the brokers do wrong is no error but
-/// stands in the report.
+/// If the scenario needs the simulator, or a broker fails to start. Violations are not errors; the report lists them.
 pub async fn run(trial: impl Into<Trial>, settings: Settings) -> Result<enroute_netsim::Report, RealError> {
     let trial = trial.into();
     if let Some(what) = only_virtual(&trial) {
@@ -335,7 +334,7 @@ pub async fn run(trial: impl Into<Trial>, settings: Settings) -> Result<enroute_
     Ok(report)
 }
 
-/// The program beside another one, as cargo puts them.
+/// The path of an executable in the same directory as `program`.
 pub fn beside(program: &Path, name: &str) -> PathBuf {
     program.with_file_name(format!("{name}{}", std::env::consts::EXE_SUFFIX))
 }

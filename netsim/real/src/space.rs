@@ -1,33 +1,33 @@
-//! Where a broker is on the network: on loopback, or in a network namespace of its own.
+//! A broker's network location: loopback, or its own network namespace.
 //!
-//! A namespace has one interface, whose other end is outside of it, where the proxies are. So its broker can reach nobody
-//! but them, and nobody can reach it but they and the clients.
+//! A namespace has one veth interface, whose other end is outside with the proxies. Its broker can therefore reach only
+//! the proxies, and only the proxies and the clients can reach it.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::process::Command;
 
-/// Namespaces that a run can have: an octet numbers them.
+/// The most namespaces per run. One octet of the address numbers them.
 const MOST: usize = 250;
 
-/// A broker's place; a namespace is gone when this is dropped.
+/// The addresses of a broker. Dropping this deletes its namespace.
 #[derive(Debug)]
 pub(crate) struct Space {
-    /// Where the broker listens.
+    /// The address on which the broker listens.
     pub(crate) inside: IpAddr,
-    /// Where the proxies listen that it dials.
+    /// The address of the proxies that the broker dials.
     pub(crate) outside: IpAddr,
     namespace: Option<String>,
 }
 
 impl Space {
-    /// Loopback, with everybody else.
+    /// The shared loopback interface.
     pub(crate) fn loopback() -> Space {
         let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
         Space { inside: here, outside: here, namespace: None }
     }
 
-    /// A namespace for the broker of this number, of private addresses that differ from run to run.
+    /// Creates the namespace of a broker, with private addresses that differ between runs.
     pub(crate) fn namespace(number: usize) -> io::Result<Space> {
         let process = std::process::id();
         if number >= MOST {
@@ -37,7 +37,7 @@ impl Space {
         let address = |last| Ipv4Addr::new(10, 128 + run, number as u8, last);
         let (outside, inside) = (address(1), address(2));
         let name = format!("enroute-{process}-{number}");
-        // Fifteen letters at most.
+        // An interface name has at most 15 characters.
         let (near, far) = (format!("e{process:x}n{number}"), format!("e{process:x}f{number}"));
         ip(&["netns", "add", &name])?;
         let space = Space { inside: inside.into(), outside: outside.into(), namespace: Some(name.clone()) };
@@ -50,7 +50,7 @@ impl Space {
         Ok(space)
     }
 
-    /// What stands before a program on the command line to run it there. It becomes that program, under the same process id.
+    /// The command prefix that runs a program in this namespace. The program keeps the prefix's process id.
     pub(crate) fn within(&self) -> Vec<String> {
         let namespace = self.namespace.iter();
         namespace.flat_map(|name| ["ip", "netns", "exec", name].map(str::to_owned)).collect()
@@ -60,7 +60,7 @@ impl Space {
 impl Drop for Space {
     fn drop(&mut self) {
         if let Some(name) = &self.namespace {
-            // It takes its interface with it, once its last process is gone. Nothing can be done if it stays.
+            // The interface disappears with the namespace's last process. A failure cannot be handled here.
             let _ = ip(&["netns", "del", name]);
         }
     }

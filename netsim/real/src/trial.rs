@@ -1,6 +1,6 @@
-//! A scenario with the faults that only real brokers know.
+//! A scenario with faults that only real brokers support.
 //!
-//! They stand among the scenario's steps, and the simulator knows nothing of them.
+//! These faults are written among the scenario's steps. The simulator does not accept them.
 
 use crate::log::Reader;
 use crate::random::RandomFaults;
@@ -8,57 +8,57 @@ use enroute_netsim::{Scenario, ScenarioError, Step, read_text, wrong_step};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// What happens to processes and connections in real life. As with all faults, nothing happens where one does not apply.
+/// A fault of a real process or connection. Like all faults, it has no effect where it does not apply.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
 #[non_exhaustive]
 pub enum Fault {
-    /// A broker's process stands still.
+    /// Stops a broker's process.
     Freeze {
-        /// Its name.
+        /// The broker's name.
         broker: String,
     },
-    /// It goes on.
+    /// Resumes a broker's process.
     Thaw {
-        /// Its name.
+        /// The broker's name.
         broker: String,
     },
-    /// The connections of a link go dead, and neither end is told; new ones work.
+    /// Silently drops the traffic of a link's current connections. New connections work.
     Silence {
         /// The brokers at its ends.
         link: [String; 2],
     },
-    /// The same for the connections of a broker's clients.
+    /// Silently drops the traffic of a broker's client connections.
     SilenceClients {
-        /// Its name.
+        /// The broker's name.
         broker: String,
     },
-    /// Who reads a broker's log changes. Its next life has a reader again.
+    /// Changes the reader of a broker's log until the broker restarts.
     Log {
-        /// Its name.
+        /// The broker's name.
         broker: String,
-        /// What the reader does.
+        /// The reader's behaviour.
         reader: Reader,
     },
-    /// A broker's disk has no room, or has some again.
+    /// Makes a broker's disk full, or frees it.
     Disk {
-        /// Its name.
+        /// The broker's name.
         broker: String,
-        /// Whether it is full.
+        /// Whether the disk is full.
         full: bool,
     },
-    /// A broker's wall clock jumps.
+    /// Sets a broker's wall clock.
     Clock {
-        /// Its name.
+        /// The broker's name.
         broker: String,
-        /// So many seconds before the right time; at least January 1970.
+        /// The offset from the true time in seconds. The clock goes back at most to January 1970.
         ahead_s: i64,
     },
-    /// Random ones of these and others, for a while.
+    /// Injects random faults for a while.
     RandomFaults(RandomFaults),
 }
 
-/// One thing to do.
+/// A step or a fault.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
 pub(crate) enum Act {
@@ -66,10 +66,10 @@ pub(crate) enum Act {
     Fault(Fault),
 }
 
-/// What [`run`](crate::run) runs: a [`Scenario`], or one that holds [`Fault`]s too.
+/// The input of [`run`](crate::run): a [`Scenario`] that may also contain [`Fault`]s.
 #[derive(Clone, Debug)]
 pub struct Trial {
-    /// Its steps are in `acts`.
+    /// The scenario without its steps, which are in `acts`.
     pub(crate) scenario: Scenario,
     pub(crate) acts: Vec<Act>,
 }
@@ -81,14 +81,14 @@ impl From<Scenario> for Trial {
     }
 }
 
-/// The names of faults, as a file has them.
+/// The names of the faults in a scenario file.
 const FAULTS: [&str; 8] = ["freeze", "thaw", "silence", "silence-clients", "log", "disk", "clock", "random-faults"];
 
 impl Trial {
-    /// Reads one from a file.
+    /// Reads a scenario from a file.
     ///
     /// # Errors
-    /// [`ScenarioError::Read`] and [`ScenarioError::Syntax`]; what it names is checked as it runs.
+    /// [`ScenarioError::Read`] and [`ScenarioError::Syntax`]. Names are checked when the scenario runs.
     pub fn read(path: &Path) -> Result<Trial, ScenarioError> {
         let mut trial = Trial::parse(&read_text(path)?)?;
         trial.scenario.folder = path.parent().map(Path::to_owned).unwrap_or_default();
@@ -98,7 +98,7 @@ impl Trial {
         Ok(trial)
     }
 
-    /// Reads one from text.
+    /// Reads a scenario from text.
     ///
     /// # Errors
     /// [`ScenarioError::Syntax`], or [`ScenarioError::At`] with the line of a wrong step.
@@ -109,7 +109,7 @@ impl Trial {
         let Some(toml::Value::Array(steps)) =
             table.get_mut("step").filter(|steps| steps.as_array().is_some_and(|steps| steps.iter().any(is_fault)))
         else {
-            // Its errors name lines.
+            // The simulator's parser reports errors with their lines.
             return Ok(Scenario::parse(text)?.into());
         };
         let wrong =
@@ -122,7 +122,7 @@ impl Trial {
         Ok(Trial { scenario: table.try_into()?, acts })
     }
 
-    /// The seed that the scenario names.
+    /// The scenario's random seed.
     pub fn seed(&self) -> u64 {
         self.scenario.seed
     }

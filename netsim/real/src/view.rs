@@ -1,21 +1,21 @@
-//! What the brokers' own words say about the network as a whole.
+//! Convergence checks and traffic counts that are derived from the brokers' status.
 
 use enroute_client::{LinkQueueStatus, NodeStatus};
 use enroute_netsim::{Count, LinkTally};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What must be so, and what the brokers that run say.
+/// The true topology, and the status of the running brokers.
 pub(crate) struct View<'a> {
-    /// Names and ids of the brokers that run, by their places.
+    /// The names and ids of the running brokers, by index.
     pub(crate) names: BTreeMap<usize, (&'a str, &'a str)>,
-    /// Links that are whole and whose ends run, both ways round.
+    /// The intact links between running brokers, in both directions.
     pub(crate) links: BTreeSet<[usize; 2]>,
     pub(crate) statuses: &'a BTreeMap<usize, NodeStatus>,
 }
 
 impl View<'_> {
-    /// What is not as it is in a settled network: every broker has its links and knows whom it can reach; each holds what
-    /// the others have announced to it; nothing waits and nothing is under way.
+    /// Describes the first unmet condition of convergence. Every broker must have its links, know the reachable brokers
+    /// and hold the filters that they have announced to it. Nothing may be queued or in flight.
     pub(crate) fn unsettled(&self) -> Option<String> {
         self.names.keys().find_map(|&place| {
             let name = self.names[&place].0;
@@ -43,7 +43,7 @@ impl View<'_> {
         if reached != within_reach.iter().map(|it| self.names[it].1).collect() {
             return Some(format!("reaches {} brokers instead of {}", reached.len(), within_reach.len()));
         }
-        // Nobody tells what it wants to a broker at which nobody publishes.
+        // A broker without publishers receives no announcements.
         if !broker.complete && broker.scope != enroute_client::NO_PUBLISHERS {
             return Some("its subscriptions are not synchronised".into());
         }
@@ -61,7 +61,7 @@ impl View<'_> {
         within_reach.iter().find_map(|&other| self.differs(place, other))
     }
 
-    /// What one broker has sent to or told another, and that has not got or does not hold.
+    /// Describes the announcements or messages that one broker has sent and the other lacks.
     fn differs(&self, here: usize, there: usize) -> Option<String> {
         let (there_name, there_id) = self.names[&there];
         let here_id = self.names[&here].1;
@@ -71,7 +71,7 @@ impl View<'_> {
         if told != held {
             return Some(format!("has announced {told} filters to {there_name}, which holds {held}"));
         }
-        // As they went over the connection: the core counts long messages in the parts in which it takes them.
+        // Use the connection's counts, because the core counts each chunk of a long message.
         let sent: u64 = ours
             .link_queues
             .iter()
@@ -88,7 +88,7 @@ impl View<'_> {
     }
 }
 
-/// The places that links, which stand both ways round, lead to from one, itself included.
+/// The brokers that are reachable from one, including itself. `links` must contain both directions.
 pub(crate) fn within_reach(links: &BTreeSet<[usize; 2]>, place: usize) -> BTreeSet<usize> {
     let mut reached = BTreeSet::from([place]);
     let mut next = vec![place];
@@ -98,7 +98,7 @@ pub(crate) fn within_reach(links: &BTreeSet<[usize; 2]>, place: usize) -> BTreeS
     reached
 }
 
-/// Counts that stand still while nothing happens.
+/// The counters that stay constant in an idle network.
 pub(crate) fn counts(statuses: &BTreeMap<usize, NodeStatus>) -> Vec<u64> {
     let links = statuses.values().flat_map(|status| &status.broker.links);
     let links = links.flat_map(|link| [link.link, link.control_sent, link.events_sent]);
@@ -106,10 +106,10 @@ pub(crate) fn counts(statuses: &BTreeMap<usize, NodeStatus>) -> Vec<u64> {
     links.chain(delivered).collect()
 }
 
-/// The latest counts of each link in each life of each broker.
+/// The latest counters of each link of each broker process.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
-    /// By the broker and its life, and the driver's number of the link; with the place of the neighbour.
+    /// The key is the broker's index, its start count and its link id. The value includes the neighbour's index.
     latest: BTreeMap<((usize, u64), u64), (usize, LinkQueueStatus)>,
 }
 
@@ -122,7 +122,7 @@ impl Traffic {
         }
     }
 
-    /// What has gone over a link.
+    /// The traffic of a link.
     pub(crate) fn tally(&self, ends: [usize; 2]) -> LinkTally {
         let mut tally = LinkTally::default();
         for (((place, _), _), (neighbour, queue)) in &self.latest {
@@ -139,7 +139,7 @@ impl Traffic {
         tally
     }
 
-    /// Events and control over all links.
+    /// The event traffic and the control traffic of all links.
     pub(crate) fn sums(&self) -> [Count; 2] {
         let mut sums = [Count::default(); 2];
         for (_, queue) in self.latest.values() {
@@ -156,7 +156,7 @@ impl Traffic {
 mod tests {
     use super::*;
 
-    /// Two brokers with one link, as they say of themselves when all is well: `b` has told `a` two filters.
+    /// The status of two converged brokers with one link, over which `b` has announced two filters to `a`.
     fn statuses() -> BTreeMap<usize, NodeStatus> {
         let status = |interest: u64, announced: u64, other: &str| {
             let mut status = NodeStatus::default();
@@ -205,7 +205,7 @@ mod tests {
         assert!(
             changed(|it| it.entry(0).or_default().link_queues[0].events_sent = 1).contains("1 messages sent to second")
         );
-        // A link that is cut must be gone.
+        // A broker must not report a link that is cut.
         assert!(unsettled(&statuses(), &[]).is_some());
     }
 }

@@ -1,4 +1,4 @@
-//! What a scenario says, looked through before anything starts: its steps, and what each link does.
+//! Validation of a scenario's steps and links before any broker starts.
 
 use crate::proxy::Wire;
 use crate::trial::{Act, Trial};
@@ -6,7 +6,7 @@ use enroute_netsim::{Scenario, ScenarioError, Script, seeded};
 use rand::RngExt;
 use std::time::Duration;
 
-/// Reads all that the simulator can read, before a broker starts.
+/// Validates the steps that the simulator also knows.
 pub(crate) fn script(Trial { scenario, acts }: &Trial, seed: u64) -> Result<Script, ScenarioError> {
     let steps = acts.iter().filter_map(|act| match act {
         Act::Step(step) => Some(step.clone()),
@@ -15,7 +15,7 @@ pub(crate) fn script(Trial { scenario, acts }: &Trial, seed: u64) -> Result<Scri
     Script::new(&Scenario { steps: steps.collect(), ..scenario.clone() }, seed)
 }
 
-/// The links with what they do: their own, or what all have, the delay drawn from the seed.
+/// The links with their own or the default properties. Delays are drawn from the seed.
 pub(crate) fn wires(scenario: &Scenario, seed: u64) -> Result<Vec<([usize; 2], Wire)>, ScenarioError> {
     let (network, links) = (scenario.network()?, &scenario.links);
     let own = network.own()?;

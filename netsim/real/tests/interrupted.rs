@@ -1,4 +1,4 @@
-//! A run that is told to end leaves nothing behind.
+//! An interrupted run leaves no files behind.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -11,7 +11,7 @@ fn a_run_that_is_told_to_end_takes_its_folder_with_it() {
     for signal in ["INT", "TERM"] {
         let folder = std::env::temp_dir().join(format!("netsim-real-test-{}-{signal}", std::process::id()));
         let (broker, scenario) = (folder.join("broker"), folder.join("scenario.toml"));
-        // A broker that has it told to end, and never says anything.
+        // This fake broker signals the run and never prints its address.
         let script = format!("#!/bin/sh\necho >\"$TMPDIR/started\"\nkill -{signal} $PPID\nexec tail -f /dev/null\n");
         fs::create_dir(&folder).expect("a new folder");
         fs::write(&broker, script).and_then(|()| fs::write(&scenario, SCENARIO)).expect("files");

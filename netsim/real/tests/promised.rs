@@ -1,4 +1,4 @@
-//! What works with version 0.1.0 works with every later one.
+//! Command lines of version 0.1.0 keep working.
 
 use std::process::Command;
 

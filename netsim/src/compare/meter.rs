@@ -1,24 +1,24 @@
-//! Measures what becomes of events on a network, whatever the scheme.
+//! Measures the paths of events under any routing scheme.
 
 use super::{Loss, Scheme};
 use crate::paths::Graph;
 use crate::workload::Trip;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Sums up the ways of events.
+/// The running totals of one scheme.
 pub(super) struct Meter<'a> {
     graph: &'a Graph,
-    /// The least costs from a broker to all, for those asked so far.
+    /// A cache of the shortest distances from each source.
     distances: BTreeMap<usize, Vec<Option<u64>>>,
     deliveries: u64,
     crossings: u64,
     bytes: u64,
     useless_bytes: u64,
-    /// Sum of the quotients, and how many they are.
+    /// The sum and the number of the stretch factors.
     stretch: (f64, u64),
     links: BTreeMap<[usize; 2], u64>,
     losses: Vec<Loss>,
-    /// Since the network last settled.
+    /// The counts since the last convergence.
     expected: u64,
     lost: u64,
 }
@@ -40,7 +40,7 @@ impl<'a> Meter<'a> {
         }
     }
 
-    /// Takes in the way of one event: where it came first is the way by which it was had there, all else was for nothing.
+    /// Counts one event's crossings. Only the first arrival at a broker can be useful, and all others are waste.
     pub(super) fn take(&mut self, trip: &Trip) {
         let mut from = BTreeMap::from([(trip.origin, trip.origin)]);
         let mut first = BTreeSet::new();
@@ -68,13 +68,13 @@ impl<'a> Meter<'a> {
         self.deliveries += trip.deliveries;
     }
 
-    /// So many clients want an event that has been taken in, and so many have it.
+    /// Counts the clients that subscribed to an event, and those that received it.
     pub(super) fn expect(&mut self, wanted: u64, had: u64) {
         self.expected += wanted;
         self.lost += wanted - had;
     }
 
-    /// The network has settled.
+    /// Records the losses since the last convergence.
     pub(super) fn settled(&mut self, step: usize) {
         let [expected, lost] = [&mut self.expected, &mut self.lost].map(std::mem::take);
         self.losses.push(Loss { step, expected, lost });
@@ -104,7 +104,7 @@ impl<'a> Meter<'a> {
     }
 }
 
-/// The links by which an event came from its origin to a broker.
+/// The links over which an event reached a broker from its origin.
 fn way(from: &BTreeMap<usize, usize>, origin: usize, home: usize) -> Vec<[usize; 2]> {
     let mut way = Vec::new();
     let mut at = home;

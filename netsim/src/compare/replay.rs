@@ -1,7 +1,7 @@
-//! What flooding and the shared tree make of what was asked, over the links that there were.
+//! Replays a recorded workload under flooding and under the shared tree.
 //!
-//! An event takes no time on its way. It does not arrive over a link that is dead; when the first broker at an end of that has
-//! found out, in the time that this took among the brokers of the run, everybody knows and goes by the links that are left.
+//! Events take no time, and are lost at a dead link. As soon as the first end of that link detected the failure in the
+//! recorded run, all brokers use the remaining links.
 
 use super::meter::Meter;
 use super::siena::Siena;
@@ -12,21 +12,21 @@ use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// See the module's page.
+/// The state of both baseline schemes during a replay.
 pub(super) struct Replay<'a> {
-    /// For each client its broker.
+    /// The broker of each client.
     homes: &'a [usize],
     links: Links,
     subscriptions: Subscriptions,
     siena: Siena,
     pub(super) flooding: Meter<'a>,
     pub(super) tree: Meter<'a>,
-    /// How many events were published.
+    /// The number of published events.
     pub(super) events: usize,
 }
 
 impl<'a> Replay<'a> {
-    /// Of clients at these brokers, over links that are all whole at first.
+    /// Starts a replay with all links intact.
     pub(super) fn new(homes: &'a [usize], graph: &'a Graph) -> Replay<'a> {
         Replay {
             homes,
@@ -39,7 +39,7 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Bytes of all that the brokers of the tree have told each other.
+    /// The bytes of all control messages in the tree.
     pub(super) fn control_bytes(&self) -> u64 {
         self.siena.control_bytes()
     }
@@ -78,22 +78,21 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// All subscriptions that stand, by client and name, each with its broker.
+/// All current subscriptions with their brokers, by client and name.
 #[derive(Default)]
 pub(super) struct Subscriptions(BTreeMap<(usize, Arc<str>), (usize, Filter)>);
 
 impl Subscriptions {
-    /// A client at a broker subscribes.
     pub(super) fn add(&mut self, client: usize, name: Arc<str>, home: usize, filter: Filter) {
         self.0.insert((client, name), (home, filter));
     }
 
-    /// Each with its broker.
+    /// The filters with their brokers.
     fn iter(&self) -> impl Iterator<Item = (usize, &Filter)> {
         self.0.values().map(|(home, filter)| (*home, filter))
     }
 
-    /// The brokers with clients that want an event, and how many of these each has.
+    /// The number of matching clients at each broker that has any.
     pub(super) fn wanted(&self, event: &Event) -> BTreeMap<usize, u64> {
         let mut wanted = BTreeMap::new();
         let mut last = None;
@@ -107,7 +106,7 @@ impl Subscriptions {
     }
 }
 
-/// The bytes of an event in a frame that names one destination: what a scheme without destinations would send at least.
+/// The size of an event's frame with one destination, which is a lower bound for a scheme without destination lists.
 pub(super) fn plain_frame(event: &Event) -> u64 {
     let id = EventId { origin: BrokerId(u64::MAX), incarnation: 1 << 40, sequence: 1 << 20 };
     let frame = EventFrame {
@@ -119,8 +118,7 @@ pub(super) fn plain_frame(event: &Event) -> u64 {
     enroute_wire::event_frame_size(&frame) as u64
 }
 
-/// Every broker sends an event that is new to it to all its neighbours but the one that it came from, over links that carry it
-/// or not.
+/// Floods an event. Each broker forwards its first copy to all neighbours except the sender, even over dead links.
 fn flood(links: &Links, origin: usize, wanted: &BTreeMap<usize, u64>, bytes: u64) -> Trip {
     let mut trip = Trip { origin, ..Trip::default() };
     let neighbours = &links.graph.neighbours;

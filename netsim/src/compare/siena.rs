@@ -1,7 +1,8 @@
-//! SIENA's scheme, plain: one spanning tree for all, subscriptions forwarded along it as far as nothing covers them, events
-//! matched again at every broker (Carzaniga, Rosenblum, Wolf: Design and evaluation of a wide-area event notification service,
-//! 2001; subscription forwarding). The tree is that of the shortest paths from one broker. SIENA mends nothing when a link or
-//! broker fails; here it does, in no time and for no byte, as soon as the link is found dead: the best that could be.
+//! SIENA's basic scheme. All brokers share one spanning tree, forward subscriptions along it until they are covered,
+//! and match events at every hop (Carzaniga, Rosenblum, Wolf: Design and evaluation of a wide-area event notification
+//! service, 2001; subscription forwarding). The tree is the shortest-path tree of one broker. SIENA does not repair it
+//! after a failure. This model repairs it immediately and at no cost once the failure is detected, which is SIENA's
+//! best case.
 
 use crate::paths::Graph;
 use crate::workload::{Links, Trip};
@@ -11,23 +12,23 @@ use enroute_filter::{Conjunction, Event, Filter};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Stands for a broker's own clients, where else a neighbour's number stands.
+/// The source number for a broker's local clients. Other numbers are neighbours.
 const CLIENTS: u64 = u64::MAX;
 
-/// What a broker of the tree holds.
+/// The tables of one broker in the tree.
 #[derive(Default)]
 struct Node {
-    /// By neighbour in the tree: what it wants, as it has told.
+    /// The filters that each tree neighbour has announced.
     wanted: BTreeMap<usize, BTreeMap<AnnouncedFilter, Conjunction>>,
-    /// By neighbour in the tree: what it has been told, which is the roots over all that others here want.
+    /// For each tree neighbour, the forest of all other sources' filters. Its roots are announced to that neighbour.
     told: BTreeMap<usize, Forest>,
-    /// How many subscriptions of the own clients want a conjunction.
+    /// The number of local subscriptions with each conjunction.
     own: BTreeMap<AnnouncedFilter, u64>,
-    /// In a hierarchy the broker above, which gets all events.
+    /// The parent in a hierarchy, which receives all events.
     server: Option<usize>,
 }
 
-/// See the module's page.
+/// A network of SIENA brokers.
 pub(super) struct Siena {
     nodes: Vec<Node>,
     control_bytes: u64,
@@ -47,8 +48,8 @@ impl Siena {
         Siena { nodes, control_bytes: 0 }
     }
 
-    /// Brokers as clients of each other (hierarchical client/server): subscriptions go up the tree as far as nothing covers them,
-    /// all events go up to its root, and down again where they are wanted.
+    /// The hierarchical client/server scheme. Subscriptions travel up the tree until they are covered. All events
+    /// travel up to the root, and down to their subscribers.
     pub(super) fn hierarchical(graph: &Graph) -> Siena {
         let mut nodes: Vec<Node> = graph.neighbours.iter().map(|_| Node::default()).collect();
         for (broker, server) in graph.shared_tree().into_iter().enumerate() {
@@ -61,19 +62,19 @@ impl Siena {
         Siena { nodes, control_bytes: 0 }
     }
 
-    /// The same over other links, with what still stands: brokers and what their clients want.
+    /// Rebuilds the tree over other links with the current subscriptions, at no cost.
     pub(super) fn mended<'a>(&self, graph: &Graph, wanted: impl Iterator<Item = (usize, &'a Filter)>) -> Siena {
         let mut mended = Siena::new(graph);
         wanted.for_each(|(broker, filter)| mended.replace(broker, Some(filter), None));
         Siena { control_bytes: self.control_bytes, ..mended }
     }
 
-    /// Bytes of all that brokers have told each other.
+    /// The bytes of all control messages.
     pub(super) fn control_bytes(&self) -> u64 {
         self.control_bytes
     }
 
-    /// A client at a broker subscribes, or does not any more, or wants one thing in place of another.
+    /// Adds, removes or replaces a local subscription.
     pub(super) fn replace(&mut self, broker: usize, new: Option<&Filter>, old: Option<&Filter>) {
         let mut change = RootChange::default();
         for conjunction in new.into_iter().flat_map(Filter::conjunctions) {
@@ -95,7 +96,7 @@ impl Siena {
         self.spread(broker, CLIENTS, change);
     }
 
-    /// What a source at a broker wants has changed: whoever is told of it learns what changes, in one message.
+    /// Propagates a change of one source's filters, with one message for each affected link.
     fn spread(&mut self, broker: usize, source: u64, change: RootChange) {
         let mut queue = VecDeque::from([(broker, source, change)]);
         while let Some((broker, source, change)) = queue.pop_front() {
@@ -125,8 +126,7 @@ impl Siena {
         }
     }
 
-    /// An event goes from broker to broker, to each neighbour that wants it but the one that it came from, over links that
-    /// carry it or not.
+    /// Forwards an event to each interested neighbour except the sender, even over dead links.
     pub(super) fn publish(
         &self,
         origin: usize,
@@ -157,7 +157,7 @@ impl Siena {
     }
 }
 
-/// What a change takes as a message between two brokers.
+/// The size of the control message for a change.
 pub(super) fn message_bytes(change: &RootChange) -> u64 {
     let encode = |list: &[Arc<Conjunction>]| list.iter().map(|it| AnnouncedFilter::of(it)).collect();
     let part = InterestPart {

@@ -1,14 +1,14 @@
-//! An experiment after SIENA's evaluation, with our scheme beside its own: objects of interest publish, more and more interested parties subscribe, and
-//! what goes over the links is counted (Carzaniga, Rosenblum, Wolf: Design and evaluation of a wide-area event notification
-//! service, 2001).
+//! The experiment from SIENA's evaluation, with Enroute as a fourth scheme. Objects of interest publish, a growing
+//! number of interested parties subscribe, and the link traffic is counted (Carzaniga, Rosenblum, Wolf: Design and
+//! evaluation of a wide-area event notification service, 2001).
 //!
-//! All schemes have the same sites and links. Theirs use one tree, that of the shortest paths from the first site:
+//! All schemes have the same sites and links. SIENA's schemes use the shortest-path tree of the first site:
 //!
-//! - **centralised**: one server at the root gets all, and sends each party a copy of its own;
-//! - **hierarchical**: all events go up to the root, and down where they are wanted;
-//! - **peer-to-peer**: events take the tree to where they are wanted, and no other way.
+//! - **centralised**: one server at the root receives all events and sends each party its own copy;
+//! - **hierarchical**: all events travel up to the root, and down to their subscribers;
+//! - **peer-to-peer**: events follow the tree only towards their subscribers.
 //!
-//! Ours is the brokers' own code, with all that it says.
+//! Enroute runs the real broker code, and all its control messages count.
 
 use super::Scheme;
 use super::meter::Meter;
@@ -32,49 +32,49 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// What to run.
+/// The parameters of the experiment.
 #[derive(Clone, Debug)]
 pub struct WideArea {
-    /// Sites, each with a broker; each has three links on average.
+    /// The number of sites. Each has one broker and three links on average.
     pub sites: usize,
-    /// Objects of interest, each at a site of its own choice.
+    /// The number of publishers, each at a random site.
     pub objects: usize,
-    /// Events of each object.
+    /// The number of events per publisher.
     pub events: u64,
-    /// How many parties there are, each interested in one object: a run for each number.
+    /// The numbers of subscribers, with one run for each. A subscriber is interested in one publisher.
     pub parties: Vec<usize>,
-    /// Everything random comes from this.
+    /// The random seed.
     pub seed: u64,
 }
 
-/// What came of it.
+/// The results of the experiment.
 #[derive(Clone, Debug, Serialize)]
 pub struct WideAreaReport {
-    /// Sites, objects, and events of each object.
+    /// The numbers of sites, publishers and events per publisher.
     pub network: [u64; 3],
-    /// Run by run.
+    /// The result of each run.
     pub points: Vec<Point>,
 }
 
-/// One number of interested parties.
+/// The result for one number of subscribers.
 #[derive(Clone, Debug, Serialize)]
 pub struct Point {
-    /// How many.
+    /// The number of subscribers.
     pub parties: usize,
-    /// Centralised, hierarchical, peer-to-peer, and the brokers' own.
+    /// The centralised, hierarchical and peer-to-peer schemes and Enroute, in that order.
     pub schemes: [Scheme; 4],
-    /// What is wrong with the run of the brokers' own, in words.
+    /// The violations in the Enroute run.
     pub complaints: Vec<String>,
 }
 
-/// More clients than this fit into no machine that anybody has.
+/// The limit for publishers, subscribers and events, which protects the machine's memory.
 const MOST: usize = 1_000_000;
 
 impl WideArea {
-    /// Runs all numbers of parties, on all processors.
+    /// Runs the experiment on all CPU cores.
     ///
     /// # Errors
-    /// If there are too many of anything, or none.
+    /// If a count is zero or too large.
     pub fn run(&self, progress: impl Fn(usize, usize) + Sync) -> Result<WideAreaReport, ScenarioError> {
         let most = self.parties.iter().copied().max().unwrap_or(0);
         let events = self.events.saturating_mul(self.objects as u64);
@@ -139,17 +139,17 @@ impl WideArea {
     }
 }
 
-/// SIENA's schemes, which do what was asked of ours.
+/// The state of SIENA's three schemes while they replay the workload.
 struct Theirs<'a> {
     homes: &'a [usize],
     links: Links,
-    /// For each site the next one towards the root.
+    /// The parent of each site in the tree.
     tree: Vec<Option<usize>>,
     subscriptions: Subscriptions,
     hierarchy: Siena,
     peers: Siena,
     meters: [Meter<'a>; 3],
-    /// Bytes of subscriptions on their way to the central server.
+    /// The bytes of the subscriptions that were sent to the central server.
     central_bytes: u64,
 }
 
@@ -221,7 +221,7 @@ impl<'a> Theirs<'a> {
 }
 
 impl WideAreaReport {
-    /// Whether the brokers did nothing wrong.
+    /// Whether no run had a violation.
     pub fn is_good(&self) -> bool {
         self.points.iter().all(|point| point.complaints.is_empty())
     }

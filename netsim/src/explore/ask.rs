@@ -1,11 +1,11 @@
-//! Questions in schedules: events that whoever gets them may answer.
+//! Requests in schedules.
 
 use super::schedule::Draft;
 use crate::step::Step;
 use rand::RngExt;
 
 impl Draft {
-    /// In some schedules a client asks something now and then.
+    /// Occasionally adds a request, in schedules that use them.
     pub(super) fn ask(&mut self) {
         if self.has_questions && !self.publishers.is_empty() && self.questions.random_ratio(1, 6) {
             let client = self.publishers[self.questions.random_range(0..self.publishers.len())].clone();
@@ -13,7 +13,7 @@ impl Draft {
         }
     }
 
-    /// All who publish ask something.
+    /// Adds a request from every publisher.
     pub(super) fn all_ask(&mut self) {
         if self.has_questions {
             self.publishers.clone().into_iter().for_each(|client| self.ask_as(client));

@@ -1,17 +1,16 @@
-//! Durable subscriptions in schedules: placed, taken by one client and the next, acknowledged now and then, and ended.
+//! Durable subscriptions and disk faults in schedules.
 
 use super::schedule::Draft;
 use crate::step::Step;
 use rand::RngExt;
 
-/// Names that the clients of a broker share.
+/// The names of exclusive subscriptions, which the clients of a broker take over from each other.
 const NAMES: [&str; 2] = ["g", "h"];
-/// Of this one each client takes a part.
+/// The name of the shared subscription.
 const SHARED: &str = "j";
 
 impl Draft {
-    /// Where durable events are published, a client takes its part of a shared durable subscription now and then, and perhaps is lost soon
-    /// after, or its broker is.
+    /// Occasionally attaches a client to the shared subscription. The client or its broker may fail soon afterwards.
     pub(super) fn take_part(&mut self) {
         if self.durable == 0 || self.clients.is_empty() || !self.tasks.random_ratio(1, 8) {
             return;
@@ -39,7 +38,8 @@ impl Draft {
         }
     }
 
-    /// A disk fills for a while, or fails. Then its broker goes on without it until it is started again.
+    /// Occasionally blocks a disk for a while, or fails it. A broker runs without its failed disk until it is
+    /// restarted.
     pub(super) fn trouble_disks(&mut self) {
         if self.durable == 0 || !self.has_bad_disks || !self.disks.random_ratio(1, 16) {
             return;
@@ -60,7 +60,7 @@ impl Draft {
         self.steps.extend([Step::Crash { broker: broker.clone() }, Step::Restart { broker }]);
     }
 
-    /// Clients look for durable subscriptions at other brokers.
+    /// Makes every client look up durable subscriptions at other brokers.
     pub(super) fn look_around(&mut self) {
         let clients = if self.gathering.is_empty() { Vec::new() } else { self.clients.clone() };
         for client in clients {
@@ -69,7 +69,7 @@ impl Draft {
         }
     }
 
-    /// Where durable events are published, something happens to a durable subscription now and then.
+    /// Occasionally creates, attaches to, acknowledges or deletes a durable subscription.
     pub(super) fn gather(&mut self) {
         if self.durable == 0 || !self.durables.random_ratio(1, 8) {
             return;
@@ -96,7 +96,7 @@ impl Draft {
         };
         self.steps.push(step);
         if self.storminess > 0 && self.durables.random_ratio(1, 8) {
-            // While that is being stored, or just after.
+            // Crash while the change is being stored, or just afterwards.
             let ms = self.durables.random_range(0..8);
             self.wait(ms);
             self.steps.extend([Step::Crash { broker: broker.clone() }, Step::Restart { broker }]);

@@ -1,11 +1,11 @@
-//! Rhythms: things that say little by themselves and much when they happen close together.
+//! Races: tightly timed sequences of actions that are harmless when they happen far apart.
 
 use super::schedule::{Draft, NAMES};
 use crate::step::Step;
 use rand::RngExt;
 
 impl Draft {
-    /// One of the rhythms; where there are to be no faults, one without.
+    /// Adds a random race. A schedule without faults uses only the first three.
     pub(super) fn rhythm(&mut self) {
         let kinds = if self.storminess > 0 { 9 } else { 3 };
         match self.random.random_range(0..kinds) {
@@ -26,7 +26,7 @@ impl Draft {
         self.clients.iter().filter(own).cloned().collect()
     }
 
-    /// A broker that has clients, of the core if only those will do.
+    /// A random broker with clients, optionally only from the core.
     fn populated(&mut self, core_only: bool) -> Option<String> {
         let brokers = if core_only { &self.brokers[..self.core] } else { &self.brokers[..] };
         let populated = brokers.iter().filter(|broker| !self.clients_of(broker).is_empty());
@@ -45,7 +45,7 @@ impl Draft {
         self.links.iter().filter(|link| link.iter().all(|end| core.contains(end))).cloned().collect()
     }
 
-    /// Clients change what they want so many times, at most so many milliseconds apart.
+    /// Changes subscriptions `times` times, at most `most_ms` apart.
     fn churn(&mut self, clients: &[String], times: usize, most_ms: u64) {
         for _ in 0..times {
             let Some(client) = self.one(clients) else { return };
@@ -70,7 +70,7 @@ impl Draft {
         }
     }
 
-    /// More changes at one broker than may be under way to another, so that some gather.
+    /// Makes more changes at one broker than may be in flight to another, so that some are batched.
     fn burst(&mut self) {
         let Some(broker) = self.populated(false) else { return };
         let clients = self.clients_of(&broker);
@@ -78,7 +78,7 @@ impl Draft {
         self.churn(&clients, times, 1);
     }
 
-    /// Both ends of a link dial once more at the same time, while events go over it.
+    /// Makes both ends of a busy link dial again at the same time.
     fn dials_from_both_ends(&mut self) {
         let Some(link) = self.one(&self.core_links()) else { return };
         self.publish_some(2, 1);
@@ -88,8 +88,8 @@ impl Draft {
         self.publish_some(6, 10);
     }
 
-    /// The clients of a broker come back when its scope has been given up; they advertise and publish one right after the other, so
-    /// that what others have been told of the scope is behind.
+    /// Reconnects a broker's clients after its scope has expired. They advertise and publish in quick succession, so
+    /// other brokers know only an earlier scope.
     fn scope_in_haste(&mut self) {
         let Some(broker) = self.populated(false) else { return };
         let own = self.clients_of(&broker);
@@ -109,8 +109,8 @@ impl Draft {
         }
     }
 
-    /// All clients of a broker go; when its scope is given up for that, they come back, and others change what they want
-    /// before and after.
+    /// Disconnects a broker's clients and reconnects them just as its scope expires, while other clients change their
+    /// subscriptions.
     fn scope_that_blinks(&mut self) {
         let Some(broker) = self.populated(false) else { return };
         let own = self.clients_of(&broker);
@@ -127,7 +127,7 @@ impl Draft {
         }
     }
 
-    /// Parts are cut off from each other, and meet again when some are forgetting the others.
+    /// Heals a partition just as the grace period ends.
     fn edge_of_grace(&mut self) {
         self.partition();
         let clients = self.clients.clone();
@@ -144,7 +144,7 @@ impl Draft {
         self.publish_some(5, 100);
     }
 
-    /// A broker changes much and crashes, and is back before what it said has arrived everywhere.
+    /// Crashes and restarts a broker while its many changes are still propagating.
     fn words_of_a_former_life(&mut self) {
         let Some(broker) = self.populated(true) else { return };
         let links = self.core_links();
@@ -168,7 +168,7 @@ impl Draft {
         self.steps.extend(slow.into_iter().map(|link| Step::Heal { link }));
     }
 
-    /// A leaf changes its uplink while events for it are slow to come to the next one.
+    /// Fails a leaf over while its events are delayed on the way to the new parent.
     fn failover(&mut self) {
         let leaves = self.brokers[self.core..].to_vec();
         let Some(leaf) = self.one(&leaves) else { return self.words_of_a_former_life() };
@@ -198,8 +198,7 @@ impl Draft {
         self.steps.extend(uplinks.into_iter().chain(towards).map(|link| Step::Heal { link }));
     }
 
-    /// A broker starts and its clients publish while a link is cut, or lets nothing through, on which others tell it what they
-    /// want.
+    /// Restarts a broker and publishes there, while a link that may carry announcements to it is cut or stalled.
     fn start_with_a_cut(&mut self) {
         let Some(broker) = self.populated(true) else { return };
         let clients = self.clients_of(&broker);
@@ -221,7 +220,8 @@ impl Draft {
         self.steps.push(Step::Heal { link });
     }
 
-    /// A broker is down for so long that all forget it, some sooner than others, while brokers start and links come and go.
+    /// Keeps a broker down until all others have forgotten it, at different times, while brokers restart and links
+    /// flap.
     fn gone(&mut self) {
         let (Some(gone), Some(other)) = (self.core_broker(), self.core_broker()) else { return };
         self.steps.push(Step::Crash { broker: gone.clone() });
@@ -237,7 +237,7 @@ impl Draft {
             }
         }
         self.publish_some(3, 100);
-        // What leaves hold back while they have no uplink would outlast the settling.
+        // Events that an offline leaf buffers would outlast the convergence, so settle only without leaves.
         if self.core == self.brokers.len() {
             self.wait(self.grace_ms + self.detection_ms + 10_000);
             self.settle();

@@ -1,7 +1,7 @@
-//! A random schedule: a network, its clients, and an explicit list of all that happens to them.
+//! A random schedule: a network, its clients, and an explicit list of steps.
 //!
-//! All is drawn beforehand, from the seed, so that a schedule can be cut down step by step. Steps need not apply: what heals a
-//! link that is whole does nothing.
+//! Everything is drawn from the seed in advance, so a schedule can be shrunk step by step. Steps need not apply:
+//! healing an intact link does nothing.
 
 use super::operate::Operations;
 use crate::leaf::Leaves;
@@ -16,25 +16,25 @@ use rand::RngExt;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
-/// Names that a client uses: few, so that it replaces and withdraws what stands.
+/// The names that clients use. There are few, so that clients often replace and withdraw existing entries.
 pub(super) const NAMES: [&str; 4] = ["w", "x", "y", "z"];
 
-/// Things done between the beginning and the end of a schedule.
+/// The number of actions in a schedule.
 const ACTIONS: usize = 250;
 
-/// Of so many things that happen about one is a [rhythm](super::rhythm).
+/// About one action in this many is a [race](super::rhythm).
 const RHYTHMS: u32 = 25;
 
-/// How long reliable events are kept.
+/// The retention time of reliable events.
 const STREAM_AGE_MS: u64 = 15_000;
 
-/// What is kept for a while has run out after this.
+/// All temporary state has expired after this time.
 const LATER_MS: u64 = 45_000;
 
-/// Draws the schedule of a seed, on a network of so many brokers, leaves among them.
+/// Generates the schedule of a seed. `brokers` includes the leaves.
 ///
 /// # Errors
-/// If that is none or too many.
+/// If `brokers` is zero or too large.
 pub fn schedule(seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
     let mut random = seeded(seed, "explore");
     let links = link_settings(&mut random);
@@ -77,7 +77,7 @@ fn link_settings(random: &mut Random) -> LinkSettings {
     }
 }
 
-/// The links by name, so that a part of the network stays what it is when another part is left out.
+/// Generates a network with explicit links, so that shrinking one part leaves the rest unchanged.
 fn network(brokers: usize, leaves: usize, random: &mut Random) -> Result<(Topology, Vec<LeafPlan>), ScenarioError> {
     let core = brokers - leaves;
     let shape = match random.random_range(0..10) {
@@ -101,26 +101,26 @@ fn network(brokers: usize, leaves: usize, random: &mut Random) -> Result<(Topolo
     Ok((topology, leaf_plans.map(|(name, uplinks)| LeafPlan { name, uplinks }).collect()))
 }
 
-/// A schedule in the making.
+/// The generator of a schedule. Each feature has its own random generator, so adding one does not change the others.
 pub(super) struct Draft {
     pub(super) random: Random,
     pub(super) traffic: Traffic,
-    /// The core first, then the leaves.
+    /// The core brokers, followed by the leaves.
     pub(super) brokers: Vec<String>,
     pub(super) core: usize,
     pub(super) links: Vec<[String; 2]>,
-    /// Each is called after its broker.
+    /// The clients, which are named after their brokers.
     pub(super) clients: Vec<String>,
-    /// Clients that publish.
+    /// The clients that publish.
     pub(super) publishers: Vec<String>,
-    /// Weights of the faults, in percent of what they are.
+    /// The frequency of faults, in percent of the normal one.
     pub(super) storminess: u32,
     pub(super) grace_ms: u64,
     pub(super) narrowing_ms: u64,
-    /// It takes at most so long to find a link dead.
+    /// The longest time to detect a dead link.
     pub(super) detection_ms: u64,
     pub(super) steps: Vec<Step>,
-    /// So many of a hundred publications are reliable, and so many of the others and these durable.
+    /// The percentage of publications that are reliable. `durable` is drawn independently and takes precedence.
     reliable: u32,
     modes: Random,
     pub(super) durable: u32,
@@ -130,19 +130,19 @@ pub(super) struct Draft {
     pub(super) has_bad_disks: bool,
     pub(super) disks: Random,
     pub(super) wanted_in_parts: Traffic,
-    /// Whether there are groups.
+    /// Whether there are queue groups.
     pub(super) has_groups: bool,
     pub(super) groups: Random,
     pub(super) wanted_by_groups: Vec<String>,
-    /// Whether clients ask each other.
+    /// Whether clients send requests.
     pub(super) has_questions: bool,
     pub(super) questions: Random,
     pub(super) asked_about: Traffic,
-    /// Whether everything must be signed, and some brokers lie.
+    /// Whether signatures are required and some brokers spoof others.
     has_liars: bool,
     lies: Random,
     pub(super) operations: Operations,
-    /// The filters of the durable subscriptions that have been placed, by broker and name.
+    /// The filters of the durable subscriptions so far, by broker and name.
     pub(super) gathering: BTreeMap<(String, &'static str), String>,
 }
 
@@ -156,7 +156,7 @@ impl Draft {
         brokers.extend(leaves.iter().map(|leaf| leaf.name.clone()));
         let storminess = [0, 50, 100, 100, 300][random.random_range(0..5)];
         let grace_ms = [6_000, 10_000][random.random_range(0..2)];
-        // Not as long as a network must be quiet to count as settled: it would be judged in the middle of the change.
+        // Avoid the length of the quiet period, or the network would be judged in the middle of a scope change.
         let narrowing_ms = [5_900, 20_000][random.random_range(0..2)];
         let mut modes = seeded(seed, "explored modes");
         let mut durables = seeded(seed, "explored durables");
@@ -260,8 +260,8 @@ impl Draft {
         self.steps.push(Step::Settle { within_ms: Some(150_000) });
     }
 
-    /// In between the network settles as it is, in parts or not. What leaves hold back while they have no uplink would
-    /// outlast that, though: then all is made whole before.
+    /// Lets the network converge as it is, even if partitioned. With leaves, it is repaired first, because the events
+    /// that an offline leaf buffers would outlast the convergence.
     fn settle_between(&mut self) {
         if self.core < self.brokers.len() {
             self.steps.extend([Step::HealAll, Step::RestartAll]);
@@ -286,7 +286,7 @@ impl Draft {
         self.steps.push(Step::Publish { client: Some(client), event, mode, count: 1, gap_us: 0 });
     }
 
-    /// One thing of those that happen in a network.
+    /// Adds one random action.
     fn act(&mut self) {
         self.gather();
         self.take_part();
@@ -331,7 +331,7 @@ impl Draft {
         }
     }
 
-    /// Where everything is signed, a broker speaks in another's name now and then.
+    /// Occasionally makes one broker spoof another, if signatures are required.
     fn lie(&mut self) {
         if self.has_liars && self.lies.random_ratio(1, 12) {
             let [broker, of] = [0; 2].map(|_| self.brokers[self.lies.random_range(0..self.core)].clone());
@@ -384,7 +384,7 @@ impl Draft {
         }
     }
 
-    /// Mostly a link that was cut or slowed.
+    /// Heals a link, preferably one that was recently cut or slowed.
     fn heal_something(&mut self, other: [String; 2]) {
         let touched = self.steps.iter().filter_map(|step| match step {
             Step::Cut { link } | Step::Slow { link, .. } => Some(link.clone()),
@@ -396,7 +396,7 @@ impl Draft {
         self.steps.push(Step::Heal { link });
     }
 
-    /// Mostly a broker that has crashed.
+    /// Restarts a broker, preferably one that has recently crashed.
     fn restart_something(&mut self, other: String) {
         let crashed = self.steps.iter().filter_map(|step| match step {
             Step::Crash { broker } => Some(broker.clone()),
@@ -408,7 +408,7 @@ impl Draft {
         self.steps.push(Step::Restart { broker });
     }
 
-    /// Two parts of the core; leaves fall to either.
+    /// Separates a random subset of the core from all other brokers.
     pub(super) fn partition(&mut self) {
         let part: Vec<String> = self.brokers[..self.core].to_vec();
         let part: Vec<String> = part.into_iter().filter(|_| self.random.random_bool(0.5)).collect();

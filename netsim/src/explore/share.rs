@@ -1,14 +1,14 @@
-//! Groups in schedules: clients join them, at any brokers, and leave.
+//! Queue groups in schedules.
 
 use super::schedule::Draft;
 use crate::step::Step;
 use rand::RngExt;
 
-/// Names that all clients share.
+/// The group names, which all clients share.
 const GROUPS: [&str; 2] = ["s", "t"];
 
 impl Draft {
-    /// In some schedules a client joins or leaves a group now and then. Those of one group mostly want the same.
+    /// Occasionally makes a client join or leave a group. The members of a group usually have the same filter.
     pub(super) fn share(&mut self) {
         if !self.has_groups || self.clients.is_empty() || !self.groups.random_ratio(1, 8) {
             return;
@@ -25,7 +25,7 @@ impl Draft {
             self.wanted_by_groups[place] = filter;
         }
         let filter = Some(self.wanted_by_groups[place].clone());
-        // The second group is ordered.
+        // The second group has an ordering key.
         let by = (place == 1).then(|| "a".to_owned());
         self.steps.push(Step::Join { client, group, filter, by });
     }

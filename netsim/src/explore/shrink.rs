@@ -1,15 +1,15 @@
-//! Makes a failing schedule as short as it gets, with the same complaint.
+//! Shrinks a failing schedule while it keeps the same violation.
 
 use crate::scenario::Scenario;
 use crate::step::Step;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Shrinks a scenario for as long as `fails` says that what is left still fails, by at most so many tries.
+/// Shrinks a scenario as long as `fails` holds for the remainder, in at most `tries` runs.
 ///
-/// Things are left out by halves, quarters and so on down to single ones: clients, brokers with all that hangs on them, steps,
-/// links; and then once more, as one makes room for others. What makes the network whole at the end and waits for it to
-/// settle stays, or what is checked then would be checked too early.
+/// It removes halves, then quarters, and finally single items: steps, brokers with their dependants, clients and links.
+/// It then repeats, because one removal can enable others. The final steps that repair the network and wait for
+/// convergence are kept, or the last checks would run too early.
 pub(crate) fn shrink(scenario: Scenario, tries: usize, fails: impl Fn(&Scenario) -> bool) -> Scenario {
     let mut shrinking = Shrinking { scenario, tries, fails };
     let mut before = usize::MAX;
@@ -37,15 +37,15 @@ impl<F: Fn(&Scenario) -> bool> Shrinking<F> {
         scenario.steps.len() + scenario.clients.len() + network + wishes(scenario).len()
     }
 
-    /// Leaves out things of one kind: first half of them at a time, in the end one at a time.
+    /// Removes items of one kind, in chunks that shrink from half of them to one.
     fn leave_out<T: Clone>(&mut self, list: fn(&Scenario) -> Vec<T>, without: fn(&Scenario, &[T]) -> Scenario) {
         let mut chunk = list(&self.scenario).len().div_ceil(2);
         while chunk > 0 {
-            // From the end: what comes later depends on what came before.
+            // Start at the end, because later items depend on earlier ones.
             let mut end = usize::MAX;
             while end > 0 && self.tries > 0 {
                 let things = list(&self.scenario);
-                // What was left out last may have taken others with it.
+                // The previous removal may have taken other items with it.
                 end = end.min(things.len());
                 let start = end.saturating_sub(chunk);
                 let smaller = without(&self.scenario, &things[start..end]);
@@ -60,12 +60,12 @@ impl<F: Fn(&Scenario) -> bool> Shrinking<F> {
     }
 }
 
-/// From where on a schedule only makes whole, waits and checks.
+/// The index from which a schedule only repairs, waits and checks.
 fn tail(scenario: &Scenario) -> usize {
     scenario.steps.iter().rposition(|step| *step == Step::HealAll).unwrap_or(scenario.steps.len())
 }
 
-/// Whether a step in between makes whole what must be so for the next, which settles.
+/// Whether a step is a repair that the following `settle` depends on.
 fn is_for_settling(steps: &[Step], place: usize) -> bool {
     match steps[place] {
         Step::HealAll | Step::RestartAll => {
@@ -77,7 +77,7 @@ fn is_for_settling(steps: &[Step], place: usize) -> bool {
     }
 }
 
-/// Places of the steps that may be left out: the last check too, and publications at the end.
+/// The indices of the removable steps, including the final publications and the last check.
 fn steps(scenario: &Scenario) -> Vec<usize> {
     let tail = tail(scenario);
     let may = |&place: &usize| match place < tail {
@@ -103,7 +103,7 @@ fn without_steps(scenario: &Scenario, places: &[usize]) -> Scenario {
     smaller
 }
 
-/// Two waits in a row are one.
+/// Merges consecutive waits.
 fn merge_waits(steps: &mut Vec<Step>) {
     let mut merged: Vec<Step> = Vec::with_capacity(steps.len());
     for step in steps.drain(..) {
@@ -137,7 +137,7 @@ fn brokers(scenario: &Scenario) -> Vec<String> {
     scenario.topology.names.iter().chain(scenario.leaf_plans.iter().map(|leaf| &leaf.name)).cloned().collect()
 }
 
-/// Without some brokers, their links and clients, and all steps about these. Leaves with nothing to hang off go too.
+/// Removes brokers with their links, clients and steps, and the leaves that have no uplink left.
 fn without_brokers(scenario: &Scenario, names: &[String]) -> Scenario {
     let mut gone: BTreeSet<String> = names.iter().cloned().collect();
     let mut smaller = scenario.clone();
@@ -189,7 +189,7 @@ fn without_links(scenario: &Scenario, gone: &[[String; 2]]) -> Scenario {
     smaller
 }
 
-/// What clients want from the beginning: their numbers, whether it is an advertisement, and its name.
+/// The initial filters, as the client's index, whether it is an advertisement, and its name.
 fn wishes(scenario: &Scenario) -> Vec<(usize, bool, String)> {
     let of_client = |(number, client): (usize, &crate::ClientPlan)| {
         let subscriptions = client.subscribe.keys().map(move |name| (number, false, name.clone()));
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn only_what_is_needed_is_left() {
-        // It fails as long as this broker crashes while it has a client, whatever else there is.
+        // The scenario fails as long as this broker has a client and crashes.
         let drawn = schedule(3, 12).expect("a good size");
         let broker = drawn.clients[0].broker.clone();
         let crash = Step::Crash { broker: broker.clone() };

@@ -1,4 +1,4 @@
-//! The network, drawn.
+//! The map of the network.
 
 use super::escape;
 use crate::layout::{Point, layout};
@@ -9,14 +9,14 @@ use std::fmt::Write;
 /// The size of the drawing, in pixels.
 const SIZE: [f64; 2] = [1040.0, 680.0];
 
-/// Room for names at its edges.
+/// The margin for names.
 const EDGE: f64 = 40.0;
 
-/// Names that a drawing has; in a crowd only those of the brokers with most links.
+/// The most names on a map. A crowded map names only the brokers with the most links.
 const MOST_NAMES: usize = 150;
 const FEW_NAMES: usize = 30;
 
-/// Draws brokers and links; `weigh` says how much a link stands out, and what is told of it.
+/// Draws brokers and links. `weigh` returns a link's emphasis and its tooltip.
 pub(super) fn drawing(page: &mut String, report: &Report, weigh: &dyn Fn(&LinkLine) -> (f64, String)) {
     let mut places: BTreeMap<&str, usize> = BTreeMap::new();
     for name in report.tables.iter().map(|line| &line.broker).chain(report.links.iter().flat_map(|line| &line.ends)) {
@@ -43,7 +43,7 @@ pub(super) fn drawing(page: &mut String, report: &Report, weigh: &dyn Fn(&LinkLi
             "<circle class=\"broker\" cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"{radius:.1}\"><title>{title}: {links} links</title></circle>"
         );
     }
-    // Who has most links is named first.
+    // The brokers with the most links are named first.
     names.sort_by_key(|&(name, place)| (std::cmp::Reverse(degrees[place]), name));
     draw_names(page, &names, &points, radius);
     page.push_str("</svg>\n");
@@ -58,7 +58,7 @@ fn draw_links(
     let weights: Vec<(f64, String)> = report.links.iter().map(weigh).collect();
     let most = weights.iter().map(|(weight, _)| *weight).fold(1e-9, f64::max);
     let thin = (5.0 - (links.len() as f64).ln() * 0.55).clamp(0.4, 2.0);
-    // What stands out lies above the others.
+    // Draw the emphasised links on top.
     let mut order: Vec<usize> = (0..links.len()).collect();
     order.sort_by(|&a, &b| weights[a].0.total_cmp(&weights[b].0));
     for link in order {
@@ -79,7 +79,7 @@ fn draw_links(
     }
 }
 
-/// From grey over yellow to red.
+/// A colour on the scale from grey through yellow to red.
 fn colour(share: f64) -> String {
     let stops = [[196.0, 205.0, 214.0], [224.0, 168.0, 60.0], [190.0, 35.0, 35.0]];
     let place = share * 2.0;
@@ -88,7 +88,7 @@ fn colour(share: f64) -> String {
     format!("rgb({:.0},{:.0},{:.0})", mix(0), mix(1), mix(2))
 }
 
-/// Into the drawing, with its width and height used as far as that does not distort much.
+/// Scales points to the drawing's size, with limited distortion.
 fn spread(points: Vec<Point>) -> Vec<Point> {
     let most = |axis: usize| points.iter().map(|point| point[axis]).fold(1e-9, f64::max);
     let room = [SIZE[0] - 2.0 * EDGE, SIZE[1] - 2.0 * EDGE];
@@ -105,7 +105,7 @@ fn draw_names(page: &mut String, names: &[(&str, usize)], points: &[Point], radi
     for &(name, place) in names.iter().take(most) {
         let short: String = name.chars().take(24).collect();
         let ([x, y], width, gap) = (points[place], 7.0 * short.chars().count() as f64, radius + 3.0);
-        // Beside it, above or below: where there is room.
+        // Put the name on the first side that has room.
         let corners = [
             (x + gap, y + 4.0),
             (x - gap - width, y + 4.0),

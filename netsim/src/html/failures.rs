@@ -1,4 +1,4 @@
-//! The page of a network whose links, or brokers, have failed one by one.
+//! The page for `fail-each`.
 
 use super::drawing::drawing;
 use super::{begin, escape, heading, list, tiles};
@@ -7,10 +7,10 @@ use crate::print::milliseconds;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-/// Lines of the table; the JSON has all.
+/// The most rows in the table. The JSON report has all.
 const MOST_LINES: usize = 200;
 
-/// The page.
+/// Renders the results of `fail-each` as an HTML page.
 pub fn page(failures: &Failures) -> String {
     let (runs, whole) = (failures.failures.len(), &failures.whole);
     let parting = failures.failures.iter().filter(|failure| !failure.cut_off.is_empty()).count();

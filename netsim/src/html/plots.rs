@@ -1,4 +1,4 @@
-//! Bars and lines.
+//! Bar and line charts.
 
 use super::axes::{self, Tick, linear_ticks, round_numbers};
 use super::escape;
@@ -6,13 +6,13 @@ use crate::print::milliseconds;
 use crate::report::Report;
 use std::fmt::Write;
 
-/// Width of a plot and of the labels beside its bars, in pixels.
+/// The widths of a plot and of its bar labels, in pixels.
 const WIDTH: f64 = 1040.0;
 const LABELS: f64 = 260.0;
 /// The width of the longest bar, which leaves room for its figures.
 const BAR_WIDTH: f64 = WIDTH - LABELS - 190.0;
 
-/// A bar with its label; its values are drawn one behind the other.
+/// A labelled bar with stacked values.
 pub(super) struct Row {
     label: String,
     values: Vec<u64>,
@@ -24,13 +24,13 @@ impl Row {
         Row { label, values, note: String::new() }
     }
 
-    /// With some words after the numbers.
+    /// Adds text after the numbers.
     pub(super) fn note(self, note: String) -> Row {
         Row { note, ..self }
     }
 }
 
-/// Letters that fit beside a bar.
+/// The most characters in a bar's label.
 const LETTERS: usize = 38;
 
 /// Draws at most `most` horizontal bars over an axis with a title.
@@ -87,7 +87,7 @@ fn short(label: &str) -> String {
     }
 }
 
-/// `1234567` as `1,234,567`.
+/// Formats `1234567` as `1,234,567`.
 pub(super) fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let comma = |(place, digit): (usize, char)| {
@@ -97,17 +97,17 @@ pub(super) fn grouped(number: u64) -> String {
     digits.chars().enumerate().flat_map(comma).collect()
 }
 
-/// Bytes a second with a unit that keeps them short.
+/// Formats bytes per second with a suitable unit.
 fn rate(bytes: f64) -> String {
     let (unit, size) =
         [("GB/s", 1e9), ("MB/s", 1e6), ("kB/s", 1e3)].into_iter().find(|it| bytes >= it.1).unwrap_or(("B/s", 1.0));
     format!("{:.1} {unit}", bytes / size)
 }
 
-/// Steps that have room for their names.
+/// The most steps that get a label.
 const MOST_NAMES: usize = 24;
 
-/// Traffic in each second, with steps and faults.
+/// Draws the traffic per second, with steps and faults.
 pub(super) fn over_time(page: &mut String, report: &Report) {
     let (left, top, bottom) = (90.0, 28.0, 216.0);
     let height = bottom + axes::HEIGHT + 14.0 + 16.0 * report.steps.len().clamp(1, 5) as f64;
@@ -134,7 +134,7 @@ pub(super) fn over_time(page: &mut String, report: &Report) {
     page.push_str("</svg>\n");
 }
 
-/// For how long each fault cost events.
+/// Shades the outage after each fault.
 fn outages(page: &mut String, report: &Report, at: &dyn Fn(f64) -> f64, [top, bottom]: [f64; 2]) {
     for incident in &report.incidents {
         let from = at(incident.at_us as f64 / 1e6);
@@ -150,7 +150,7 @@ fn outages(page: &mut String, report: &Report, at: &dyn Fn(f64) -> f64, [top, bo
     }
 }
 
-/// Marks below the axis, with names as far as there is room.
+/// Marks the steps below the axis, with labels where there is room.
 fn steps(page: &mut String, report: &Report, at: &dyn Fn(f64) -> f64, bottom: f64) {
     let mut free = [0.0; 5];
     for (number, step) in report.steps.iter().enumerate() {
@@ -161,7 +161,7 @@ fn steps(page: &mut String, report: &Report, at: &dyn Fn(f64) -> f64, bottom: f6
             "<g><title>{title}</title><line class=\"mark\" x1=\"{x:.1}\" y1=\"{bottom}\" x2=\"{x:.1}\" y2=\"{}\"/>",
             bottom + 8.0
         );
-        // In the first row that has room.
+        // Use the first row that has room.
         let row = free.iter().position(|&end| end < x).filter(|_| number < MOST_NAMES);
         if let Some(row) = row {
             free[row] = x + 9.0 + 7.0 * step.what.len() as f64;
@@ -176,7 +176,7 @@ fn steps(page: &mut String, report: &Report, at: &dyn Fn(f64) -> f64, bottom: f6
     }
 }
 
-/// How many deliveries took how long: columns, each a quarter longer than the one before.
+/// Draws the latency histogram. Each bucket is 25 % wider than the previous one.
 pub(super) fn delays(page: &mut String, report: &Report) {
     let column = |delay: u64| (((delay.max(1)) as f64).ln() / 1.25_f64.ln()).floor() as i64;
     let mut columns = std::collections::BTreeMap::<i64, u64>::new();

@@ -1,10 +1,10 @@
-//! Lists of links, a line each: CSV with or without a header, and what else separates columns.
+//! Edge lists with one link per line: CSV with or without a header, and other separators.
 
 use super::found::{Found, number, plain};
 use super::rocketfuel;
 use std::collections::BTreeMap;
 
-/// What the columns of the two ends are called.
+/// The accepted column names for the two ends.
 const FROM: [&str; 12] =
     ["source", "from", "src", "a", "node1", "nodea", "u", "start", "origin", "sourcenode", "end1", "site1"];
 const TO: [&str; 12] =
@@ -28,7 +28,7 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
     let column = |names: &[&str]| head.iter().position(|name| names.contains(&name.as_str()));
     let columns = column(&FROM).zip(column(&TO)).filter(|(from, to)| from != to);
     let (from, to) = columns.unwrap_or((0, 1));
-    // Words above numbers are a header, too.
+    // A row of words above numbers is also a header.
     let third = |row: &Vec<String>| row.get(2).is_some_and(|cell| number(cell).is_some());
     let headless = columns.is_none() && (third(&rows[0]) || !rows.iter().any(third));
     if headless && rows.iter().any(third) {
@@ -36,7 +36,7 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
     }
     for (line, row) in rows.iter().enumerate().skip(usize::from(!headless)) {
         let end = |column: usize| row.get(column).map(|name| name.trim()).filter(|name| !name.is_empty());
-        // Text has spaces, too, but no numbers after two names.
+        // Prose also contains spaces, but no numbers after the first two words.
         let is_text = separator.is_none() && row.iter().skip(2).any(|word| number(word).is_none());
         let (Some(from), Some(to)) = (end(from), end(to).filter(|_| !is_text)) else {
             let row: String = row.join(" ").chars().take(60).collect();
@@ -75,7 +75,7 @@ fn separated(text: &str, separator: u8) -> Result<Vec<Vec<String>>, String> {
     rows.map(|row| row.map(|row| row.iter().map(str::to_owned).collect()).map_err(|error| error.to_string())).collect()
 }
 
-/// Columns with spaces between them; what Python has put into braces at the end is left out.
+/// Splits a line at spaces, and ignores a trailing Python dictionary.
 fn words(line: &str) -> Vec<String> {
     line.split('{').next().unwrap_or_default().split_whitespace().map(str::to_owned).collect()
 }

@@ -1,18 +1,18 @@
-//! What a file says of a network, in the words of its format.
+//! The raw content of a topology file.
 
 use std::collections::BTreeMap;
 
-/// Brokers and links as they were found.
+/// The nodes and links of a file.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Found {
-    /// What the network is called.
+    /// The network's name.
     pub(super) name: String,
-    /// By their ids.
+    /// The nodes by id.
     pub(super) nodes: BTreeMap<String, Node>,
     /// The ids of nodes, in the order of the file.
     pub(super) order: Vec<String>,
     pub(super) links: Vec<Link>,
-    /// What whoever imports should know.
+    /// Notes for the user.
     pub(super) notes: Vec<String>,
 }
 
@@ -20,7 +20,7 @@ pub(super) struct Found {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Node {
     pub(super) label: Option<String>,
-    /// By their names, in small letters and without signs.
+    /// The attributes, by normalised name.
     pub(super) attributes: BTreeMap<String, String>,
 }
 
@@ -29,16 +29,16 @@ pub(super) struct Node {
 pub(super) struct Link {
     /// The ids of its ends.
     pub(super) ends: [String; 2],
-    /// As those of nodes.
+    /// The attributes, by normalised name.
     pub(super) attributes: BTreeMap<String, String>,
 }
 
-/// The name of an attribute as it is looked for: `Link Speed`, `link_speed` and `LinkSpeed` are one.
+/// Normalises an attribute name, so that `Link Speed`, `link_speed` and `LinkSpeed` are equal.
 pub(super) fn plain(name: &str) -> String {
     name.chars().filter(|letter| letter.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
-/// The first of some attributes that says something.
+/// The first of the named attributes that has a value.
 pub(super) fn first<'a>(attributes: &'a BTreeMap<String, String>, names: &[&str]) -> Option<&'a str> {
     let said = |name: &&str| Some(attributes.get(*name)?.trim());
     names
@@ -47,7 +47,7 @@ pub(super) fn first<'a>(attributes: &'a BTreeMap<String, String>, names: &[&str]
         .find(|text| !text.is_empty() && !["none", "null", "nan"].contains(&plain(text).as_str()))
 }
 
-/// A number as people write it, with a point or a comma.
+/// Parses a number with a decimal point or comma.
 pub(super) fn number(text: &str) -> Option<f64> {
     let text = text.trim();
     let read = text.parse::<f64>().or_else(|_| text.replacen(',', ".", 1).parse());
@@ -55,7 +55,7 @@ pub(super) fn number(text: &str) -> Option<f64> {
 }
 
 impl Found {
-    /// A node, which may have been named before.
+    /// Returns a node, and adds it if it is new.
     pub(super) fn node(&mut self, id: &str) -> &mut Node {
         if !self.nodes.contains_key(id) {
             self.order.push(id.to_owned());
@@ -63,7 +63,7 @@ impl Found {
         self.nodes.entry(id.to_owned()).or_default()
     }
 
-    /// A link between nodes, which may not have been named.
+    /// Adds a link, and its nodes if they are new.
     pub(super) fn link(&mut self, ends: [&str; 2], attributes: BTreeMap<String, String>) {
         for end in ends {
             self.node(end);

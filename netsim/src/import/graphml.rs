@@ -1,15 +1,15 @@
-//! XML: GraphML, as of the Topology Zoo, NetworkX and yEd, and the networks of SNDlib.
+//! XML formats: GraphML (Topology Zoo, NetworkX, yEd) and SNDlib.
 
 use super::found::{Found, plain};
 use roxmltree::{Document, Node, ParsingOptions};
 use std::collections::BTreeMap;
 
-/// More elements than this are no network that can be simulated.
+/// The most XML nodes. A larger network could not be simulated.
 const MOST_NODES: u32 = 10_000_000;
 
-/// Reads either.
+/// Reads GraphML or SNDlib XML.
 pub(super) fn read(text: &str) -> Result<Found, String> {
-    // Files name their type; what that declares is bounded by the reader.
+    // Real files declare a document type. The parser limits its entity expansion.
     let options = ParsingOptions { allow_dtd: true, nodes_limit: MOST_NODES, ..ParsingOptions::default() };
     let document = Document::parse_with_options(text, options).map_err(|error| format!("invalid XML: {error}"))?;
     let root = document.root_element();
@@ -50,7 +50,7 @@ fn graphml(root: Node<'_, '_>) -> Found {
             "node" => {
                 let Some(id) = element.attribute("id") else { continue };
                 let mut attributes = data(element);
-                // yEd puts the text into its drawing.
+                // yEd stores the label in the node's graphics.
                 let drawn =
                     attributes.remove("nodegraphics").map(|text| text.split_whitespace().collect::<Vec<_>>().join(" "));
                 let label = attributes.get("label").or(attributes.get("name")).cloned().or(drawn);

@@ -1,10 +1,10 @@
-//! JSON of NetworkX: node-link and adjacency data, which others write too.
+//! NetworkX JSON in the node-link and adjacency formats, which other tools also write.
 
 use super::found::{Found, plain};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Reads either.
+/// Reads either format.
 pub(super) fn read(text: &str) -> Result<Found, String> {
     let value: Value = serde_json::from_str(&without_nan(text)).map_err(|error| format!("invalid JSON: {error}"))?;
     let list = |name: &str| value.get(name).and_then(Value::as_array);
@@ -20,7 +20,7 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
     }
     let end_id = |end: &Value| {
         let name = name(end);
-        // Old versions name ends by their places in the list.
+        // Old versions identify the ends by their index in the node list.
         let by_place =
             end.as_u64().filter(|_| !known.contains(&name)).and_then(|place| ids.get(place as usize)).cloned();
         by_place.unwrap_or(name)
@@ -63,7 +63,7 @@ fn attributes(fields: &Map<String, Value>) -> BTreeMap<String, String> {
     fields.iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (plain(key), name(value))).collect()
 }
 
-/// Python writes numbers that are none as NaN and Infinity, which JSON does not know.
+/// Replaces NaN and Infinity, which Python writes but JSON does not allow, with null.
 fn without_nan(text: &str) -> String {
     let mut json = String::with_capacity(text.len());
     let (mut rest, mut quoted) = (text, false);

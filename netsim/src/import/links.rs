@@ -1,16 +1,16 @@
-//! What attributes of links say of delays and capacities.
+//! Derives delays and capacities from link attributes.
 
 use super::Import;
 use super::found::{Found, Link, first, number};
 use crate::units::bytes_a_second;
 
-/// Light goes one kilometre through glass in so many microseconds.
+/// The delay of one kilometre of fibre, in microseconds.
 const GLASS: f64 = 4.9;
 
-/// No distance on earth is longer, in kilometres.
+/// The longest distance on Earth, in kilometres.
 const LONGEST: f64 = 20_040.0;
 
-/// A number with its unit, be it in the text or in the attribute's name, by the first unit that fits.
+/// Parses a number and applies the first unit that matches its text or the attribute's name.
 fn with_unit(name: &str, text: &str, units: &[(&str, f64)], otherwise: f64) -> Option<f64> {
     let text = text.trim();
     let end = text.find(|letter: char| letter.is_alphabetic() || letter == 'µ').unwrap_or(text.len());
@@ -21,7 +21,7 @@ fn with_unit(name: &str, text: &str, units: &[(&str, f64)], otherwise: f64) -> O
     (value >= 0.0 && (unit.is_empty() || in_text.is_some())).then_some(value * factor)
 }
 
-/// The delay that a link names, in microseconds; a number without a unit is in milliseconds.
+/// A link's stated delay in microseconds. A number without a unit is in milliseconds.
 pub(super) fn delay(link: &Link) -> Option<f64> {
     let units =
         [("us", 1.0), ("µs", 1.0), ("usec", 1.0), ("ns", 1e-3), ("ms", 1e3), ("msec", 1e3), ("s", 1e6), ("sec", 1e6)];
@@ -32,7 +32,7 @@ pub(super) fn delay(link: &Link) -> Option<f64> {
     })
 }
 
-/// Kilometres that links name, in their order. If one were longer than the way around the earth, all are metres.
+/// The stated length of each link in kilometres. If one exceeds the longest distance on Earth, all are read as metres.
 pub(super) fn lengths(found: &mut Found) -> Vec<Option<f64>> {
     let units = [("km", 1.0), ("miles", 1.609), ("mi", 1.609), ("m", 1e-3)];
     let length = |link: &Link| {
@@ -49,12 +49,12 @@ pub(super) fn lengths(found: &mut Found) -> Vec<Option<f64>> {
     lengths.into_iter().map(|length| length.map(|length| length / 1e3)).collect()
 }
 
-/// The delay of so many kilometres.
+/// The delay of a length of fibre, in microseconds.
 pub(super) fn delay_of(kilometres: f64) -> f64 {
     kilometres * GLASS
 }
 
-/// Bytes a second that links name, in their order.
+/// The stated capacity of each link, in bytes per second.
 pub(super) fn capacities(found: &mut Found, import: &Import) -> Vec<Option<u64>> {
     let mut unread = 0;
     let mut capacity = |link: &Link| {
@@ -77,7 +77,7 @@ pub(super) fn capacities(found: &mut Found, import: &Import) -> Vec<Option<u64>>
                 return Some(rate);
             }
             match number(text) {
-                // Nothing is so slow that such a number could be anything but bits.
+                // Such a large number without a unit can only be bits per second.
                 Some(bits @ 1e6..) => return Some((bits / 8.0) as u64),
                 Some(rate) if rate > 0.0 => unread += 1,
                 Some(_) | None => {}

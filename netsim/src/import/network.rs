@@ -1,4 +1,4 @@
-//! A scenario of what was found: each broker has a name of its own, each pair of brokers one link with its delay.
+//! Converts parsed nodes and links to a scenario with unique broker names and one link per pair of brokers.
 
 use super::found::Found;
 use super::links::{capacities, delay, delay_of, lengths};
@@ -9,23 +9,23 @@ use crate::{ScenarioError, topology};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-/// The delay of a link if nothing says one, in microseconds: some thousand kilometres.
+/// The default delay in microseconds, which corresponds to about 1,000 km.
 const SOME_DELAY: f64 = 5_000.0;
 
-/// Within a city, too, there is equipment on the way.
+/// The minimum delay in microseconds. Even links within a city pass through equipment.
 const LEAST_DELAY: f64 = 50.0;
 
-/// What all links between two brokers come to.
+/// The merged links between two brokers.
 #[derive(Default)]
 struct Joined {
     delay: Option<f64>,
-    /// Bytes a second of those that say it.
+    /// The highest stated capacity, in bytes per second.
     bandwidth: Option<u64>,
-    /// How many there are from the first to the second, and back: some files name each link from both ends.
+    /// The number of links in each direction. Some files list each link from both ends.
     links: [usize; 2],
 }
 
-/// Writes the scenario; `file` is its name if it has none.
+/// Writes the scenario. `file` is its name if the network has none.
 pub(super) fn scenario(mut found: Found, file: &str, import: &Import) -> Result<Imported, ScenarioError> {
     let places = places(&mut found, import.places.as_deref())?;
     let mut links = joined(&mut found, &places, import);
@@ -78,7 +78,7 @@ fn joined(found: &mut Found, places: &BTreeMap<String, Place>, import: &Import) 
     links
 }
 
-/// Links of which nothing says how long they take are as the others.
+/// Gives the links without a delay the median of the others.
 fn fill_in(found: &mut Found, links: &mut BTreeMap<[String; 2], Joined>, import: &Import) {
     let mut known: Vec<f64> = links.values().filter_map(|link| link.delay).collect();
     known.sort_by(f64::total_cmp);
@@ -94,7 +94,7 @@ fn fill_in(found: &mut Found, links: &mut BTreeMap<[String; 2], Joined>, import:
     unknown.into_iter().for_each(|link| link.delay = Some(some));
 }
 
-/// Names that people know; where two brokers have the same, with their ids.
+/// Names the brokers by their labels, and adds the id to duplicate labels.
 fn names(found: &Found, order: &[String]) -> BTreeMap<String, String> {
     let label = |id: &String| {
         let label = found.nodes[id].label.as_deref().map(broker).filter(|label| !label.is_empty());
@@ -115,14 +115,14 @@ fn names(found: &Found, order: &[String]) -> BTreeMap<String, String> {
     names
 }
 
-/// A text without line breaks and other signs that no name has.
+/// Replaces line breaks and control characters with single spaces.
 fn one_line(text: &str) -> String {
     let plain = |letter: char| if letter.is_control() { ' ' } else { letter };
     let text: String = text.chars().map(plain).collect();
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// A name that is short enough to be read. Real brokers get folders of their names.
+/// A short broker name without slashes, because real brokers get directories with their names.
 fn broker(text: &str) -> String {
     one_line(text).replace(['/', '\\'], "-").chars().take(80).collect()
 }
@@ -134,7 +134,7 @@ fn say_alone(found: &mut Found, order: &[String]) {
     }
 }
 
-/// Between parts that nothing joins no event comes.
+/// Warns if the network is not connected.
 fn say_parts(found: &mut Found, order: &[String], links: &BTreeMap<[String; 2], Joined>) {
     let mut neighbours: BTreeMap<&String, Vec<&String>> = BTreeMap::new();
     for [from, to] in links.keys() {
@@ -190,7 +190,7 @@ fn text(
     toml + STEPS
 }
 
-/// Who is there, until whoever imports says more.
+/// The default clients, which the user can edit.
 const CLIENTS: &str = "# One client on each broker, with one random subscription.
 clients_per_broker = 1
 subscriptions_per_client = 1

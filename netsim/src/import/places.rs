@@ -1,4 +1,4 @@
-//! Where brokers are: from their attributes, from a list, or from the country that they are named after.
+//! Broker coordinates, from attributes, from a list or from country codes.
 
 use super::found::{Found, Node, first, number};
 use crate::ScenarioError;
@@ -6,16 +6,16 @@ use crate::text::read_text;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Degrees north and east.
+/// Latitude and longitude in degrees.
 pub(super) type Place = [f64; 2];
 
-/// Capitals by the codes of their countries.
+/// The coordinates of capitals, by country code.
 const CAPITALS: &str = include_str!("capitals.csv");
 
-/// Kilometres around the middle of the earth to its surface.
+/// The Earth's radius in kilometres.
 const RADIUS: f64 = 6_371.0;
 
-/// Kilometres along the surface.
+/// The great-circle distance in kilometres.
 pub(super) fn distance([north, east]: Place, [other_north, other_east]: Place) -> f64 {
     let [a, b] = [north.to_radians(), other_north.to_radians()];
     let turn = (other_east - east).to_radians();
@@ -23,7 +23,7 @@ pub(super) fn distance([north, east]: Place, [other_north, other_east]: Place) -
     2.0 * RADIUS * haversine.sqrt().min(1.0).asin()
 }
 
-/// A place if the numbers are one. Who has none is often at 0, 0.
+/// Validates coordinates. Files often use 0, 0 for an unknown location.
 fn place(north: Option<f64>, east: Option<f64>) -> Option<Place> {
     let place = [north?, east?];
     (place[0].abs() <= 90.0 && place[1].abs() <= 180.0 && place != [0.0, 0.0]).then_some(place)
@@ -34,7 +34,7 @@ fn own(node: &Node) -> Option<Place> {
     place(said(&["latitude", "lat", "northing"]), said(&["longitude", "lon", "lng", "long", "easting"]))
 }
 
-/// The places of nodes by their ids.
+/// The coordinates of the nodes, by id.
 pub(super) fn places(found: &mut Found, list: Option<&Path>) -> Result<BTreeMap<String, Place>, ScenarioError> {
     let listed = list.map(read).transpose()?.unwrap_or_default();
     let label = |id: &String| found.nodes[id].label.clone().unwrap_or_else(|| id.clone());
@@ -45,7 +45,7 @@ pub(super) fn places(found: &mut Found, list: Option<&Path>) -> Result<BTreeMap<
         let capitals = table(CAPITALS).unwrap_or_default();
         let country = |id: &String| Some((id.clone(), *capitals.get(&label(id))?));
         let countries: BTreeMap<String, Place> = found.nodes.keys().filter_map(country).collect();
-        // Two letters may mean anything else, but hardly in most of the names.
+        // Two letters may mean something else, but rarely in most of the names.
         if countries.len() * 3 >= found.nodes.len() * 2 {
             places = countries;
             found
@@ -68,7 +68,7 @@ fn read(path: &Path) -> Result<BTreeMap<String, Place>, ScenarioError> {
         .map_err(|line| failed(line, "expected a name, a latitude and a longitude, such as Oslo,59.9,10.8".into()))
 }
 
-/// Places by name; or the line that is none. A first line with other words is a header.
+/// Parses coordinates by name, or returns the first invalid line. An invalid first line is a header.
 fn table(text: &str) -> Result<BTreeMap<String, Place>, usize> {
     let separator = if text.lines().next().is_some_and(|line| line.contains(';')) { b';' } else { b',' };
     let mut reader = csv::ReaderBuilder::new();

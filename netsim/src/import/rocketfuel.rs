@@ -1,4 +1,4 @@
-//! Rocketfuel's maps: a link a line with its latency or weight, and `.cch` files with a router a line.
+//! Rocketfuel maps: one link per line with its latency or weight, or `.cch` files with one router per line.
 
 use super::found::Found;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ pub(super) fn is_routers(text: &str) -> bool {
     })
 }
 
-/// Reads a `.cch` file; routers of others, which have negative numbers, are left out.
+/// Reads a `.cch` file. External routers, which have negative numbers, are omitted.
 pub(super) fn routers(text: &str) -> Found {
     let mut found = Found::default();
     for line in text.lines() {
@@ -30,7 +30,7 @@ pub(super) fn routers(text: &str) -> Found {
     found
 }
 
-/// `Townsville,+Australia4282` as people write it: `Townsville, Australia 4282`.
+/// Converts `Townsville,+Australia4282` to `Townsville, Australia 4282`.
 pub(super) fn readable(name: &str) -> String {
     let words = name.replace('+', " ");
     let place = words.trim_end_matches(|letter: char| letter.is_ascii_digit());
@@ -38,7 +38,7 @@ pub(super) fn readable(name: &str) -> String {
     if place.trim().is_empty() || number.is_empty() { words } else { format!("{} {number}", place.trim_end()) }
 }
 
-/// A line of an intra-domain map: two places and a number, nothing else with a space.
+/// Parses a line of an intra-domain map, which has exactly two locations and a number.
 pub(super) fn link(line: &str) -> Option<([String; 2], String)> {
     let mut words = line.split_whitespace();
     let (from, to, number) = (words.next()?, words.next()?, words.next()?);

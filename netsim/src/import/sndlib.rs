@@ -1,9 +1,9 @@
-//! SNDlib's native format: sections in parentheses, an entry a line.
+//! SNDlib's native format, which has sections in parentheses and one entry per line.
 
 use super::found::Found;
 use std::collections::BTreeMap;
 
-/// Whether a text is such a file.
+/// Whether a text is in this format.
 pub(super) fn is_one(text: &str) -> bool {
     text.starts_with("?SNDlib") || (section(text, "NODES").is_some() && section(text, "LINKS").is_some())
 }

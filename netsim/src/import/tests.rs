@@ -1,7 +1,7 @@
 use super::*;
 use crate::{Run, Scenario};
 
-/// The scenario of a file's content, which must run and be good, with its notes.
+/// Imports a text, checks that the scenario passes, and returns it with its notes.
 fn import(text: &str) -> (Scenario, String) {
     import_with(text.as_bytes(), &Import::default()).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
@@ -24,7 +24,7 @@ fn hash(bytes: &[u8]) -> u64 {
     bytes.iter().fold(7, |hash: u64, &byte| hash.wrapping_mul(31).wrapping_add(byte.into()))
 }
 
-/// The links with their delays, `A-B 5000`.
+/// The links with their delays, such as `A-B 5000`.
 fn links(scenario: &Scenario) -> Vec<String> {
     let line = |link: &crate::LinkPlan| format!("{} {}", link.ends.join("-"), link.delay_us.unwrap_or(0));
     let mut lines: Vec<String> = scenario.topology.links.iter().map(line).collect();
@@ -48,7 +48,7 @@ const GRAPHML: &str = r#"<?xml version="1.0" encoding="utf-8"?>
 fn the_topology_zoo_gives_names_distances_and_capacities() {
     let (scenario, notes) = import(GRAPHML);
     assert_eq!(scenario.topology.names, ["New York (0)", "London & Co", "New York (2)"]);
-    // 5,570 km.
+    // The distance is 5,570 km.
     assert_eq!(links(&scenario), ["London & Co-New York (2) 27297", "New York (0)-London & Co 27297"]);
     assert_eq!(scenario.topology.links[0].bandwidth, Some(1_250_000_000));
     for note in ["omitted 1 brokers", "1 pairs of brokers have parallel", "have no delay", "have no coordinates"] {

@@ -1,11 +1,11 @@
-//! Events between leaves and their parents.
+//! The oracle's tracking of events between leaves and their parents.
 
 use super::{Oracle, Publication};
 use crate::promises::Promised;
 use enroute_broker::{EventFrame, EventId, Time, is_about_request, is_parcel};
 
 impl Oracle {
-    /// An event goes from a leaf to its parent, or the other way.
+    /// Records that an event is sent from a leaf to its parent, or the other way.
     pub(crate) fn hop_sent(&mut self, hop: [usize; 2], up: bool, frame: &EventFrame, now: Time) {
         if is_parcel(&frame.event) || is_about_request(frame.id) {
             return;
@@ -25,7 +25,7 @@ impl Oracle {
         }
     }
 
-    /// An event has come over a link between a leaf and its parent.
+    /// Records an arrival over a link between a leaf and its parent.
     pub(crate) fn hop_arrived(&mut self, at: usize, frame: &EventFrame, now: Time) {
         self.custody.hop_arrived(frame);
         if let Some(publication) = self.known(frame.id, now) {
@@ -33,20 +33,20 @@ impl Oracle {
         }
     }
 
-    /// An event does not wait any more in a broker on its way up.
+    /// Records that an event has left a leaf's buffer.
     pub(crate) fn wait_ended(&mut self, id: EventId, now: Time) {
         self.touch(id, now);
     }
 
-    /// The broker has crashed in which an event waited to go up: it lived until now, for those below as for those above.
+    /// Records that a buffered event was lost in a crash. Its lifetime extends until now for all subscribers.
     pub(super) fn lost_waiting(&mut self, id: EventId, now: Time) {
         if let Some(publication) = self.known(id, now) {
             publication.lost_up = true;
         }
     }
 
-    /// An event goes down with a link between a leaf and its parent. On the way up, all above go without; on the way down, the
-    /// leaf and those `below` it.
+    /// Records a loss on a link between a leaf and its parent. On the way up, it affects all brokers above. On the way
+    /// down, it affects the leaves in `below`.
     pub(crate) fn hop_lost(&mut self, up: bool, below: Vec<usize>, frame: &EventFrame, now: Time) {
         if let Some(publication) = self.known(frame.id, now) {
             if up {
@@ -57,7 +57,7 @@ impl Oracle {
         }
     }
 
-    /// An event that an uplink had not begun to send goes back to the leaf, and will go up by the next one.
+    /// Records that a broken uplink has returned an unsent event to the leaf, which will send it over the next one.
     pub(crate) fn hop_returned(&mut self, from: usize, frame: &EventFrame, now: Time) {
         if let Some(publication) = self.known(frame.id, now)
             && let Some(place) = publication.crossings.iter().rposition(|hop| hop[0] == from)

@@ -1,4 +1,4 @@
-//! Random histories of several brokers that share, each compared with plain sets of its own.
+//! Random histories of several brokers with a shared store, compared with plain sets.
 
 use super::*;
 use crate::{Random, seeded};
@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 
 const ORIGINS: u64 = 5;
 
-/// What one broker must hold.
+/// The expected sets of one broker.
 type Plain = BTreeMap<BrokerId, BTreeSet<AnnouncedFilter>>;
 
-/// One of 24 filters, the last of which cannot be read.
+/// One of 24 filters. The last one cannot be decoded.
 fn filter(random: &mut Random) -> AnnouncedFilter {
     let number = random.random_range(0..24);
     if number == 23 {
@@ -25,7 +25,7 @@ fn filters(random: &mut Random) -> Vec<AnnouncedFilter> {
     (0..random.random_range(0..5)).map(|_| filter(random)).collect()
 }
 
-/// Changes a plain set, and says what that changed, without ids, in order.
+/// Updates a plain set, and returns the added and the removed filters.
 fn change(
     set: &mut BTreeSet<AnnouncedFilter>,
     whole: bool,
@@ -92,7 +92,7 @@ fn each_of_those_that_share_holds_what_it_would_hold_alone() {
                     place.clear();
                     plain.clear();
                 }
-                // A crash, and the start of another life.
+                // A crash and a restart.
                 2 => (*place, *plain) = (shared.place(), Plain::new()),
                 kind => {
                     let (whole, added, removed) = (kind < 8, filters(&mut random), filters(&mut random));
@@ -122,7 +122,7 @@ fn what_many_hold_stands_once() {
         }
     }
     assert_eq!(shared.index().set_numbers.len(), 1);
-    // Who has missed a step holds another set than the others.
+    // A broker that has missed an update holds a different set.
     places[7].change(BrokerId(3), false, Vec::new(), told);
     assert_eq!((places[7].count(BrokerId(3)), places[8].count(BrokerId(3))), (0, 1));
 }

@@ -1,11 +1,11 @@
-//! A crash behind each single thing that a broker does, but for what it does while it reads its log: whatever it was about to say, store or
-//! hand over is not done.
+//! Crashes a broker after each single output, except during log recovery. Its remaining messages, writes and deliveries
+//! are lost.
 
 use enroute_netsim::{Run, Scenario};
 
 const SEEDS: u64 = 10;
 
-/// Durable and reliable events, a durable subscription that goes on, and one at a leaf broker.
+/// Durable and reliable events, with a durable subscription in the core and one at a leaf.
 const STREAMS: &str = r#"
     topology = { shape = "line", brokers = 2 }
     settled = true
@@ -50,7 +50,7 @@ const SHARED: &str = r#"
     ]
 "#;
 
-/// A group whose members come and go, and requests to it.
+/// A group whose members join and leave, and requests to it.
 const GROUP: &str = r#"
     topology = { shape = "line", brokers = 3 }
     settled = true
@@ -71,8 +71,8 @@ const GROUP: &str = r#"
     ]
 "#;
 
-/// Runs a scenario with a crash behind the first thing that a broker does, then behind the second, until there is none left. Each seed has
-/// other delays, and other remains of what was being written.
+/// Runs a scenario with a crash after the first broker output, then after the second, and so on. Each seed has
+/// different delays and leaves a different part of the pending write.
 fn crash_at_each(text: &str) {
     let scenario = Scenario::parse(text).expect("a scenario");
     for seed in 1..=SEEDS {

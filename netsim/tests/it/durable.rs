@@ -1,4 +1,4 @@
-//! Logs that do not keep everything.
+//! Logs with limited retention.
 
 use enroute_netsim::{Run, Scenario};
 
@@ -93,7 +93,7 @@ const NETWORK: &str = r#"
     do = "settle"
 "#;
 
-/// Events that nobody wants, so that nothing comes after the gap.
+/// Events without a subscriber, so that no delivery follows the gap.
 const UNWANTED: &str = r#"
     do = "publish"
     client = "meter"

@@ -1,4 +1,4 @@
-//! Single faults: partitions that rejoin, restarts, links that flap. Invariants 4, 6 and 8.
+//! Single faults: healing partitions, restarts and flapping links. These cover invariants 4, 6 and 8.
 
 use crate::{ANSWER, assert_good, double_dialled, filter, network, settle};
 use enroute_broker::Reply;
@@ -10,7 +10,7 @@ fn event() -> Event {
     Event::builder().attribute("a", 1i64).build().expect("a small event")
 }
 
-/// Every client but the first subscribes to all there is; each publishes once.
+/// Subscribes every client but the first to all events, and publishes once from each.
 fn subscribe_and_publish(world: &mut World, seed: u64) {
     for client in 1..world.client_count() {
         world.subscribe(client, "all", filter("a IS NOT NULL"));
@@ -19,7 +19,7 @@ fn subscribe_and_publish(world: &mut World, seed: u64) {
     publish_everywhere(world, seed);
 }
 
-/// One event from each client; all of them come, to everybody. And whoever subscribes anew is in force everywhere.
+/// Checks that an event from each client reaches all subscribers, and that a new subscription reaches all brokers.
 fn publish_everywhere(world: &mut World, seed: u64) {
     let before = world.total();
     let clients = world.client_count() as u64;
@@ -46,8 +46,8 @@ fn check_fresh(world: &mut World, seed: u64) {
     assert_good(world, seed);
 }
 
-/// Two halves of a line, apart for a while that is now shorter, now longer than the grace time, and now about as long, so
-/// that one broker has forgotten another that has not forgotten it.
+/// Partitions a line for less than, more than and about the grace period. In the last case, one broker has forgotten
+/// another that still remembers it.
 #[test]
 fn partitions_rejoin_after_any_time() {
     for (seed, apart) in
@@ -66,7 +66,7 @@ fn partitions_rejoin_after_any_time() {
     }
 }
 
-/// Both halves change while they are apart, and the links between them come back in either order.
+/// Both halves change during the partition, and the links between them heal in either order.
 #[test]
 fn partitions_rejoin_equal_whatever_the_order() {
     for seed in 0..6 {
@@ -108,7 +108,7 @@ fn restarting_any_position_of_a_chain_heals_both_directions() {
     }
 }
 
-/// A broker that crashes again and again, faster than its neighbours notice.
+/// A broker crashes repeatedly, faster than its neighbours notice.
 #[test]
 fn no_earlier_life_outlives_a_later_one() {
     for seed in 0..4 {
@@ -125,7 +125,7 @@ fn no_earlier_life_outlives_a_later_one() {
     }
 }
 
-/// A link that breaks and heals all the time while events cross it: what is lost was under way on it.
+/// A link flaps under traffic, and loses only the events that were in flight on it.
 #[test]
 fn a_flapping_link_duplicates_nothing() {
     for seed in 0..4 {
@@ -156,7 +156,7 @@ fn a_flapping_link_duplicates_nothing() {
     }
 }
 
-/// A second connection between two brokers replaces the first without a link going down: nobody tells anybody.
+/// A second connection replaces the first without a link going down, so no link state is flooded.
 #[test]
 fn a_second_dial_changes_nothing() {
     for seed in 0..4 {

@@ -1,10 +1,10 @@
-//! What somebody says under a broker's name changes nothing for long, whoever hears it first.
+//! Spoofed messages have no lasting effect, whichever broker receives them first.
 
 use crate::{filter, finish, network, publish_in_turn, settle};
 use enroute_netsim::{LinkSettings, Run, Scenario, Shape};
 use std::time::Duration;
 
-/// Milliseconds of a day, by which clocks may differ.
+/// One day in milliseconds, by which clocks may differ.
 const DAY: u64 = 24 * 60 * 60 * 1_000;
 
 #[test]
@@ -17,7 +17,8 @@ fn a_forged_life_is_outdone_or_not_believed() {
         }
         settle(&mut world, seed);
         for link in [0, 2, 4, 1] {
-            // Of those that hear it one is named itself, or nobody is. Who is named often outdoes it after a pause.
+            // The spoofed broker is at one end of some of these links. After repeated forgeries, it waits before it
+            // supersedes one.
             world.forge_life(link, 0, later_ms);
             world.run_for(Duration::from_secs(11));
             settle(&mut world, seed);
@@ -49,7 +50,7 @@ fn who_does_not_keep_to_its_bound_gets_and_gives_its_part_only() {
         format!("[[client]]\nname = 'c{broker}'\nbroker = 'b0{broker}'\nsubscribe = {{ all = 'TRUE' }}\n")
     });
     let publish = |mode| format!("[[step]]\ndo = 'publish'\ncount = 100\nmode = '{mode}'\n[[step]]\ndo = 'settle'\n");
-    // Whoever starts again has to be told again.
+    // A restarted broker must be given the restrictions again.
     let restart =
         "[[step]]\ndo = 'crash'\nbroker = 'b01'\n[[step]]\ndo = 'restart'\nbroker = 'b01'\n[[step]]\ndo = 'settle'\n";
     let text = format!(

@@ -1,4 +1,4 @@
-//! Leaves below a core: what holds for brokers holds for them, settled and through failovers.
+//! Leaves give the same guarantees as core brokers, when converged and during failovers.
 
 use crate::{ANSWER, calm, filter, network_with_leaves, settle, stormy};
 use enroute_broker::Reply;
@@ -33,7 +33,7 @@ fn with_faults_nothing_comes_twice_and_losses_are_explained() {
     (100..112).for_each(|seed| stormy(world(seed), seed, &chaos));
 }
 
-/// Places a subscription, and publishes elsewhere in the moment in which it is answered.
+/// Subscribes, and publishes at another broker as soon as the subscription is confirmed.
 fn subscribe_then_publish(world: &mut World, seed: u64, (reader, writer): (usize, usize), number: i64) {
     let before = world.verdict(reader);
     let ticket = world.subscribe(reader, &format!("s{number}"), filter(&format!("n = {number}"))).expect("it is up");
@@ -45,8 +45,9 @@ fn subscribe_then_publish(world: &mut World, seed: u64, (reader, writer): (usize
     assert_eq!(after.received, before.received + 1, "seed {seed}, from {writer} to {reader}: {after:?}");
 }
 
-/// Three levels of leaves, the lowest with two uplinks, one of which is cut each time: whoever is answered afterwards gets the first event,
-/// whether the reader or the writer sits on the leaf that has just reconnected, and whether or not it had a lease before.
+/// The lowest of three levels of leaves has two uplinks, which are cut in turn. A subscription that is confirmed
+/// afterwards gets the first event, whether the subscriber or the publisher is on that leaf, and whether or not it had
+/// a lease.
 #[test]
 fn a_leaf_that_has_just_reconnected_misses_nothing_from_the_answer_on() {
     for seed in 0..6 {
@@ -68,7 +69,7 @@ fn a_leaf_that_has_just_reconnected_misses_nothing_from_the_answer_on() {
     }
 }
 
-/// What is published while the uplink is away goes up afterwards, in order and once; the leaf's own clients need not wait.
+/// An offline leaf forwards its buffered events later, once and in order. Its local clients need not wait.
 #[test]
 fn a_leaf_goes_on_without_an_uplink() {
     for seed in 0..4 {
@@ -91,8 +92,8 @@ fn a_leaf_goes_on_without_an_uplink() {
     }
 }
 
-/// An event that waits in a leaf lives until it goes on: it is no loss if its subscriber goes meanwhile, or crashes together with
-/// the leaf in which it waits.
+/// An event's lifetime includes its wait in a leaf. It is not lost if its subscriber leaves meanwhile or crashes with
+/// that leaf.
 #[test]
 fn an_event_lives_while_it_waits() {
     for crash in [true, false] {
@@ -104,7 +105,7 @@ fn an_event_lives_while_it_waits() {
         settle(&mut world, 1);
         world.publish(low, &numbered(1));
         settle(&mut world, 1);
-        // With a wider scope the leaf has no lease until it has asked for one again, which takes longer than the event.
+        // After widening its scope, the leaf needs a new lease, which takes longer than the event.
         world.advertise(middle, "m", filter("m = 1"));
         world.publish(low, &numbered(2));
         world.run_for(Duration::from_millis(15));

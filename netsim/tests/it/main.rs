@@ -1,4 +1,4 @@
-//! The invariants of the network, each against the oracle, over fixed seeds.
+//! Checks the network's invariants against the oracle, with fixed seeds.
 
 mod crashes;
 mod durable;
@@ -22,25 +22,24 @@ use enroute_filter::Filter;
 use enroute_netsim::{Chaos, Dial, LinkSettings, Settings, Shape, Topology, Traffic, World, seeded};
 use std::time::Duration;
 
-/// Longer than the longest pause between two attempts at anything.
+/// This exceeds the longest retry delay.
 const QUIET: Duration = Duration::from_secs(6);
-/// Nothing takes longer to come to rest.
+/// The time limit for convergence.
 const BOUND: Duration = Duration::from_secs(120);
-/// No answer takes longer.
+/// The time limit for a reply.
 const ANSWER: Duration = Duration::from_secs(20);
 
-/// Short enough that a simulation sees what comes after, long enough that a restart is within it.
+/// Timeouts that are short enough to expire in a test, and long enough to cover a restart.
 fn config() -> Config {
     Config { grace: Duration::from_secs(10), narrowing: Duration::from_secs(20), ..Config::default() }
 }
 
-/// A network with one client on each broker, started and settled.
+/// A converged network with one client on each broker.
 fn network(shape: Shape, brokers: usize, seed: u64, link: LinkSettings) -> World {
     network_with_leaves(shape, brokers, Vec::new(), seed, link)
 }
 
-/// A network with leaves behind the core brokers, each with the places of its uplinks, and one client on each broker, started
-/// and settled.
+/// Like `network`, with leaves. `uplinks` has the indices of each leaf's uplinks.
 fn network_with_leaves(shape: Shape, core: usize, uplinks: Vec<Vec<usize>>, seed: u64, link: LinkSettings) -> World {
     let topology = Topology::new(shape, core);
     let mut brokers = topology.names().expect("good names");
@@ -68,14 +67,14 @@ fn double_dialled() -> LinkSettings {
     LinkSettings { dial: Dial::Both, self_dials: true, ..LinkSettings::default() }
 }
 
-/// Settles the world, and panics with the seed if it does not or if anything is wrong so far.
+/// Lets the world converge, and panics with the seed on a timeout or a violation.
 fn settle(world: &mut World, seed: u64) -> Duration {
     let took = world.settle(QUIET, BOUND).unwrap_or_else(|unsettled| panic!("seed {seed}: {unsettled}"));
     assert_good(world, seed);
     took
 }
 
-/// Panics with the seed if anything is wrong so far.
+/// Panics with the seed if there has been a violation.
 fn assert_good(world: &World, seed: u64) {
     let (total, complaints) = (world.total(), world.complaints());
     let broken = total.missed + total.duplicates + total.wrong;
@@ -91,7 +90,8 @@ fn publish_in_turn(world: &mut World, seed: u64, events: usize) {
     }
 }
 
-/// After all that is kept for a while has run out: tables as a fresh build has them; then nobody subscribes: none.
+/// Checks that the tables equal a fresh build after temporary state has expired, and are empty after all clients
+/// unsubscribe.
 fn finish(world: &mut World, seed: u64) {
     world.run_for(Duration::from_secs(40));
     settle(world, seed);
@@ -103,7 +103,7 @@ fn finish(world: &mut World, seed: u64) {
     assert_good(world, seed);
 }
 
-/// Without faults everything that must come comes, over the shortest paths and no other links.
+/// Checks that without faults every required event arrives, over the shortest paths only.
 fn calm(mut world: World, seed: u64) {
     Chaos { actions: 300, gap_us: 20_000, ..Chaos::without_faults() }.run(&mut world, seed, 0);
     settle(&mut world, seed);
@@ -115,7 +115,7 @@ fn calm(mut world: World, seed: u64) {
     finish(&mut world, seed);
 }
 
-/// With faults nothing comes twice, what is lost is explained, and once the faults are over nothing is lost any more.
+/// Checks that faults cause no duplicates and only explained losses, and that nothing is lost after their repair.
 fn stormy(mut world: World, seed: u64, chaos: &Chaos) {
     chaos.run(&mut world, seed, 0);
     world.heal_all();

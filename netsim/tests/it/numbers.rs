@@ -1,4 +1,4 @@
-//! Reports count all that there is, also where a scenario ends early, takes long, or asks for more than links can carry.
+//! Reports count every event, even if a scenario ends early, runs long or overloads its links.
 
 use enroute_netsim::{Report, Run, Scenario};
 
@@ -7,7 +7,7 @@ fn run(text: &str) -> Report {
     Run::new(scenario, 1).and_then(Run::run).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
-/// `s` at `b` wants all that `p` at `a` publishes; the link between them is the shorter way, if there is another one.
+/// Runs steps in a network where `s` at broker `b` subscribes to the events of `p` at broker `a`.
 fn two(network: &str, steps: &str) -> Report {
     run(&format!(
         "{network}
@@ -58,12 +58,12 @@ fn links_have_their_own_delays_and_losses() {
             format!("links = {{ delay_us = [1_000, 1_000] }}\ntopology = {{ names = ['a', 'b'], links = [{link}] }}");
         two(&network, &format!("{{ do = 'settle' }}, {}", publish(200, 100_000))).delays
     };
-    // The first event waits until its broker has heard who wants it.
+    // The first event waits until its broker has learnt the subscriptions.
     assert_eq!(one_way("['a', 'b']").p50_us, 1_000);
     assert_eq!(one_way("['a', 'b', 40_000]").p50_us / 1_000, 39);
     let lossy = one_way("{ ends = ['b', 'a'], delay_us = 10_000, loss = 0.2 }");
     assert!(lossy.p50_us < 10_100 && lossy.p90_us > 29_000 && lossy.max_us >= 50_000, "{lossy:?}");
-    // Those of the seed are for the others.
+    // A listed link overrides the random delay.
     let listed = "links = [{ ends = ['a', 'b'], delay_us = 7_000 }]\ntopology = { names = ['a', 'b'] }";
     assert_eq!(two(listed, &format!("{{ do = 'settle' }}, {}", publish(100, 10_000))).delays.p50_us / 100, 69);
 }
@@ -83,7 +83,7 @@ fn measured_costs_follow_what_slows_a_link() {
     let steps = [slow.to_owned(), "{ do = 'settle' }".into(), publish(10, 1_000)].join(", ");
     let report = two(triangle, &steps);
     assert!(report.is_good() && report.delays.max_us < 10_000, "{report}");
-    // A link that has been quick is believed to be for a while; then all change their ways, and lose nothing by it.
+    // Brokers keep a link's earlier, lower cost for a while. Then they reroute without losing events.
     let later =
         ["{ do = 'settle' }", slow, &publish(5, 1_000), "{ do = 'wait', ms = 700_000 }", &publish(5, 1_000)].join(", ");
     let report = two(triangle, &later);

@@ -1,4 +1,4 @@
-//! What a subscription's answer promises: an event published from then on is not missed.
+//! An event that is published after a subscription's confirmation is never missed.
 
 use crate::{ANSWER, assert_good, filter, network, settle};
 use enroute_broker::Reply;
@@ -27,8 +27,8 @@ fn subscribe_then_publish_at_once_at_the_other_end() {
     assert_eq!((verdict.expected, verdict.received), (1_000, 1_000));
 }
 
-/// The second client's subscription is covered by one of the first's that is still under way: it changes nothing of what
-/// is announced, and must wait all the same.
+/// The second client's subscription is covered by one that is still propagating. It changes no announcement, but its
+/// confirmation must still wait.
 #[test]
 fn subscribe_under_a_cover_that_is_just_being_placed() {
     let mut world = network(Shape::Line, 6, 2, LinkSettings::default());
@@ -49,7 +49,7 @@ fn subscribe_under_a_cover_that_is_just_being_placed() {
     assert_eq!((verdict.expected, verdict.received), (1_000, 1_000));
 }
 
-/// So many subscriptions at once that their changes are told together: each answer still holds for its own.
+/// The subscriptions come so fast that their announcements are batched. Each confirmation must still hold.
 #[test]
 fn subscribe_faster_than_changes_are_acknowledged() {
     let mut world = network(Shape::Line, 6, 4, LinkSettings::default());
@@ -71,7 +71,7 @@ fn subscribe_faster_than_changes_are_acknowledged() {
     assert_eq!((verdict.expected, verdict.received), (1_000, 1_000));
 }
 
-/// A broker where nobody has published yet hears of what others want before its first event goes out.
+/// A broker without earlier publishers learns the subscriptions before it sends its first event.
 #[test]
 fn the_first_event_of_a_new_publisher_is_not_missed() {
     for seed in 0..20 {
@@ -84,7 +84,7 @@ fn the_first_event_of_a_new_publisher_is_not_missed() {
     }
 }
 
-/// A hundred thousand subscriptions come and go, fifty standing at a time; nothing of them stays anywhere.
+/// A hundred thousand subscriptions come and go, fifty at a time, and leave no state behind.
 #[test]
 fn subscriptions_that_come_and_go_leave_nothing_behind() {
     let mut world = network(Shape::Line, 3, 3, LinkSettings { delay_us: [100, 200], ..LinkSettings::default() });

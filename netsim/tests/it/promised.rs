@@ -1,4 +1,4 @@
-//! What works with version 0.1.0 works with every later one. `testdata/promised*` changes by additions only.
+//! Scenarios and command lines of version 0.1.0 keep working. `testdata/promised*` may only grow.
 
 use enroute_netsim::{Run, Scenario};
 use std::path::Path;
@@ -22,7 +22,7 @@ fn command_lines_are_understood() {
         "compare --seed 1 --json scenario.toml",
         "explore --seeds 1 --first-seed 1 --brokers 9 --failures 1 --shrink-runs 1 --out . --json",
     ] {
-        // Options are judged in their order, and the last one does nothing.
+        // Options are parsed in order, so a final `--help` validates them without running anything.
         let output = Command::new(env!("CARGO_BIN_EXE_netsim")).args(line.split(' ')).arg("--help").output();
         let output = output.expect("it starts");
         assert!(output.status.success(), "netsim {line}: {}", String::from_utf8_lossy(&output.stderr));

@@ -5,7 +5,7 @@ use enroute_netsim::{Chaos, LinkSettings, Shape, World};
 
 const SHAPES: [Shape; 6] = [Shape::Line, Shape::Ring, Shape::Star, Shape::Tree, Shape::Clique, Shape::Random];
 
-/// What a seed stands for: a shape, a size, properties of the links.
+/// A network whose shape, size and link properties depend on the seed.
 fn world(seed: u64) -> World {
     let shape = SHAPES[seed as usize % SHAPES.len()];
     let brokers = 4 + (seed as usize * 5) % 9;

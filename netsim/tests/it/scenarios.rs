@@ -1,4 +1,4 @@
-//! The ready scenarios, and that one seed gives one run.
+//! The included scenarios, and determinism.
 
 use enroute_netsim::{Report, Run, Scenario};
 use std::cell::RefCell;
@@ -28,7 +28,7 @@ fn all_ready_scenarios_are_good() {
         .collect();
     names.sort();
     assert!(names.len() >= 7, "{names:?}");
-    // January has a test of its own; the large ones are in a folder of their own.
+    // January has its own test, and the large scenarios are in a subdirectory.
     for name in names.iter().filter(|name| name.ends_with(".toml") && *name != "january.toml") {
         let report = report(name);
         assert!(report.total.received > 0 && !report.settles.is_empty(), "{report}");
@@ -46,7 +46,7 @@ fn january_gives_every_subscriber_its_own() {
     assert_eq!(report.links.iter().map(|line| line.tally.useless).sum::<u64>(), 0);
 }
 
-/// A trace that stays readable after the world has it.
+/// A trace buffer that can be read after the world has taken ownership of it.
 #[derive(Clone, Default)]
 struct Kept(Rc<RefCell<Vec<u8>>>);
 

@@ -1,11 +1,11 @@
-//! Networks that start at rest are those that a start from nothing leaves, and go on as those do.
+//! A warm start gives the same network as a cold start, and behaves the same afterwards.
 
 use crate::{assert_good, config, publish_in_turn, settle};
 use enroute_filter::Filter;
 use enroute_netsim::{LinkSettings, Settings, Shape, Topology, Traffic, World, seeded};
 use std::time::Duration;
 
-/// Longer than anything is kept.
+/// All temporary state has expired after this time.
 const KEPT: Duration = Duration::from_secs(30);
 
 fn settled(shape: Shape, brokers: usize, seed: u64, link: LinkSettings) -> World {
@@ -31,7 +31,7 @@ fn settled(shape: Shape, brokers: usize, seed: u64, link: LinkSettings) -> World
             world.advertise(client, "a", filter);
         }
     }
-    // What is placed later is told those who publish, and who publishes later is told, as ever.
+    // Later subscriptions and advertisements propagate normally.
     world.go_on();
     world.subscribe(0, "later", traffic.filter());
     world.advertise(2, "later", traffic.broad_filter());
@@ -60,7 +60,7 @@ fn what_happens_after_a_settled_start_heals_as_ever() {
         let mut world = settled(Shape::Random, 14, seed, LinkSettings::default());
         publish_in_turn(&mut world, seed, 20);
         settle(&mut world, seed);
-        // One is gone for good, another comes back in a new life, and a link is another one afterwards.
+        // One broker stays down, another restarts, and a link is cut.
         world.crash(3);
         world.crash(4);
         world.cut(5);

@@ -1,10 +1,9 @@
-//! Brokers that hold each other's interest in one place for all do what they would do by themselves.
+//! Brokers behave the same with a shared store of remote filters as with their own.
 
 use enroute_netsim::{Run, schedule};
 use std::io::Write;
 use std::sync::{Arc, Mutex};
 
-/// Keeps what is written.
 #[derive(Clone, Default)]
 struct Kept(Arc<Mutex<Vec<u8>>>);
 
@@ -18,7 +17,7 @@ impl Write for Kept {
     }
 }
 
-/// Every output of every broker through random subscriptions, link cuts, crashes, restarts and partitions.
+/// The trace of a random schedule with subscriptions, cuts, crashes, restarts and partitions.
 fn trace(seed: u64, share: bool) -> Vec<u8> {
     let scenario = schedule(seed, 12).expect("a good size");
     let kept = Kept::default();

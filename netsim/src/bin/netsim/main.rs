@@ -1,4 +1,4 @@
-//! The program `netsim`: runs scenarios in virtual time and reports.
+//! The program `netsim`, which runs scenarios in virtual time and prints reports.
 
 mod arguments;
 
@@ -20,7 +20,7 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Why there is no report.
+/// The reason why a command produced no report.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error("{}: {error}", path.display())]
@@ -90,7 +90,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs the program that knows sockets, which this one does not, and takes over its exit code.
+/// Runs `netsim-real`, which has the networking code, and returns its exit code.
 fn real(arguments: &[OsString]) -> Result<ExitCode, Failure> {
     let name = format!("netsim-real{}", std::env::consts::EXE_SUFFIX);
     let path = std::env::current_exe().map(|own| own.with_file_name(&name)).unwrap_or_else(|_| name.into());
@@ -106,7 +106,7 @@ fn print(report: &(impl Display + Serialize), json: bool) {
     } else {
         report.to_string()
     };
-    // Who closes the pipe early has seen enough.
+    // A reader that closes the pipe early is not an error.
     let _ = std::io::stdout().write_all(text.as_bytes());
 }
 
@@ -117,7 +117,7 @@ fn compare(file: &Path, seed: Option<u64>) -> Result<Comparison, Failure> {
     enroute_netsim::compare(scenario, seed).map_err(wrong)
 }
 
-/// Shows on a terminal how far something is, and takes that away at the end.
+/// Shows progress on a terminal, and erases it at the end.
 fn progress<T>(work: impl FnOnce(&(dyn Fn(usize, usize) + Sync)) -> T) -> T {
     let is_terminal = std::io::stderr().is_terminal();
     let done = work(&|done, all| {
@@ -133,7 +133,7 @@ fn progress<T>(work: impl FnOnce(&(dyn Fn(usize, usize) + Sync)) -> T) -> T {
 
 fn import(file: &Path, import: &Import) -> Result<(), Failure> {
     let imported = import.read(file).map_err(|error| Failure::Scenario { path: file.to_owned(), error })?;
-    // Whoever writes the scenario into a file sees them here.
+    // The notes stay visible when the scenario is redirected to a file.
     imported.notes.iter().for_each(|note| eprintln!("netsim: {note}"));
     let _ = std::io::stdout().write_all(imported.toml.as_bytes());
     Ok(())
@@ -169,7 +169,7 @@ fn write(path: PathBuf, write: impl FnOnce(&Path) -> std::io::Result<()>) -> Res
 }
 
 fn explore(explore: &Explore, out: &Path) -> Result<Explored, Failure> {
-    // Before all the work, not after it.
+    // Fail before the exploration rather than after it.
     std::fs::create_dir_all(out).map_err(|error| Failure::Write { path: out.to_owned(), error })?;
     let is_terminal = std::io::stderr().is_terminal();
     let explored = explore.run(|done, failed| {
