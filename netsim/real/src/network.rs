@@ -3,10 +3,10 @@
 use crate::RealError;
 use crate::clock::Clock;
 use crate::log::Reader;
+use crate::namespace::Space;
 use crate::process::{Plan, Process, multiaddress};
 use crate::proxy::{Proxy, Wire};
-use crate::space::Space;
-use crate::view::{Traffic, View, counts, within_reach};
+use crate::status::{Traffic, View, counts, within_reach};
 use enroute_client::{Multiaddr, NodeStatus};
 use enroute_netsim::Dial;
 use futures::future::join_all;

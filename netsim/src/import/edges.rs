@@ -1,6 +1,6 @@
 //! Edge lists with one link per line: CSV with or without a header, and other separators.
 
-use super::found::{Found, number, plain};
+use super::parsed::{Found, number, plain};
 use super::rocketfuel;
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! XML formats: GraphML (Topology Zoo, NetworkX, yEd) and SNDlib.
 
-use super::found::{Found, plain};
+use super::parsed::{Found, plain};
 use roxmltree::{Document, Node, ParsingOptions};
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! NetworkX JSON in the node-link and adjacency formats, which other tools also write.
 
-use super::found::{Found, plain};
+use super::parsed::{Found, plain};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 

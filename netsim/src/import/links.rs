@@ -1,8 +1,8 @@
 //! Derives delays and capacities from link attributes.
 
 use super::Import;
-use super::found::{Found, Link, first, number};
-use crate::units::bytes_a_second;
+use super::parsed::{Found, Link, first, number};
+use crate::scenario::units::bytes_a_second;
 
 /// The delay of one kilometre of fibre, in microseconds.
 const GLASS: f64 = 4.9;

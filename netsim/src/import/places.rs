@@ -1,8 +1,7 @@
 //! Broker coordinates, from attributes, from a list or from country codes.
 
-use super::found::{Found, Node, first, number};
-use crate::ScenarioError;
-use crate::text::read_text;
+use super::parsed::{Found, Node, first, number};
+use crate::{ScenarioError, read_text};
 use std::collections::BTreeMap;
 use std::path::Path;
 

@@ -1,6 +1,6 @@
 //! Rocketfuel maps: one link per line with its latency or weight, or `.cch` files with one router per line.
 
-use super::found::Found;
+use super::parsed::Found;
 use std::collections::BTreeMap;
 
 /// Whether a text is a `.cch` file: lines such as `1 @Sydney,+Australia + bb (2) &1 -> <2> <3> {-9} =r1 r0`.

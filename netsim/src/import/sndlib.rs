@@ -1,6 +1,6 @@
 //! SNDlib's native format, which has sections in parentheses and one entry per line.
 
-use super::found::Found;
+use super::parsed::Found;
 use std::collections::BTreeMap;
 
 /// Whether a text is in this format.

@@ -1,21 +1,21 @@
 //! Checks the network's invariants against the oracle, with fixed seeds.
 
+mod compatibility;
+mod confirmations;
 mod crashes;
 mod durable;
 mod explore;
 mod faults;
-mod forged;
 mod groups;
 mod leaves;
-mod numbers;
 mod operations;
-mod order;
-mod promised;
 mod random;
 mod replays;
+mod reports;
 mod scenarios;
-mod settled;
-mod shared;
+mod shared_filters;
+mod spoofing;
+mod warm_start;
 
 use enroute_broker::Config;
 use enroute_filter::Filter;

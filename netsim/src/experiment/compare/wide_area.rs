@@ -1,0 +1,269 @@
+//! The experiment from SIENA's evaluation, with Enroute as a fourth scheme. Objects of interest publish, a growing
+//! number of interested parties subscribe, and the link traffic is counted (Carzaniga, Rosenblum, Wolf: Design and
+//! evaluation of a wide-area event notification service, 2001).
+//!
+//! All schemes have the same sites and links. SIENA's schemes use the shortest-path tree of the first site:
+//!
+//! - **centralised**: one server at the root receives all events and sends each party its own copy;
+//! - **hierarchical**: all events travel up to the root, and down to their subscribers;
+//! - **peer-to-peer**: events follow the tree only towards their subscribers.
+//!
+//! Enroute runs the real broker code, and all its control messages count.
+
+use super::Scheme;
+use super::meter::Meter;
+use super::replay::{Subscriptions, plain_frame};
+use super::siena::{Siena, message_bytes};
+use crate::experiment::compare::workload::{Asked, Links, Trip, Workload};
+use crate::experiment::in_parallel;
+use crate::oracle::paths::Graph;
+use crate::report::print::table;
+use crate::{ClientPlan, Run, Scenario, ScenarioError, Shape, Step, Topology, seeded};
+use enroute_broker::Mode;
+use enroute_covering::RootChange;
+use enroute_filter::{Event, Filter};
+use rand::RngExt;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+/// The parameters of the experiment.
+#[derive(Clone, Debug)]
+pub struct WideArea {
+    /// The number of sites. Each has one broker and three links on average.
+    pub sites: usize,
+    /// The number of publishers, each at a random site.
+    pub objects: usize,
+    /// The number of events per publisher.
+    pub events: u64,
+    /// The numbers of subscribers, with one run for each. A subscriber is interested in one publisher.
+    pub parties: Vec<usize>,
+    /// The random seed.
+    pub seed: u64,
+}
+
+/// The results of the experiment.
+#[derive(Clone, Debug, Serialize)]
+pub struct WideAreaReport {
+    /// The numbers of sites, publishers and events per publisher.
+    pub network: [u64; 3],
+    /// The result of each run.
+    pub points: Vec<Point>,
+}
+
+/// The result for one number of subscribers.
+#[derive(Clone, Debug, Serialize)]
+pub struct Point {
+    /// The number of subscribers.
+    pub parties: usize,
+    /// The centralised, hierarchical and peer-to-peer schemes and Enroute, in that order.
+    pub schemes: [Scheme; 4],
+    /// The violations in the Enroute run.
+    pub complaints: Vec<String>,
+}
+
+/// The limit for publishers, subscribers and events, which protects the machine's memory.
+const MOST: usize = 1_000_000;
+
+impl WideArea {
+    /// Runs the experiment on all CPU cores.
+    ///
+    /// # Errors
+    /// If a count is zero or too large.
+    pub fn run(&self, progress: impl Fn(usize, usize) + Sync) -> Result<WideAreaReport, ScenarioError> {
+        let most = self.parties.iter().copied().max().unwrap_or(0);
+        let events = self.events.saturating_mul(self.objects as u64);
+        if !(1..=MOST).contains(&self.objects) || most > MOST || events > MOST as u64 {
+            return Err(ScenarioError::value(format!(
+                "the numbers of objects, parties and events must be between 1 and {MOST}"
+            )));
+        }
+        Topology::new(Shape::Random, self.sites).names()?;
+        let all = self.parties.len();
+        let points = in_parallel(all, |number| self.point(self.parties[number]), |done| progress(done, all));
+        let points = points.into_iter().collect::<Result<Vec<Point>, ScenarioError>>()?;
+        Ok(WideAreaReport { network: [self.sites as u64, self.objects as u64, self.events], points })
+    }
+
+    fn scenario(&self, parties: usize) -> Result<Scenario, ScenarioError> {
+        let topology = Topology::new(Shape::Random, self.sites);
+        let names = topology.names()?;
+        let mut random = seeded(self.seed, "wide area");
+        let mut client = |name: String| {
+            let broker = names[random.random_range(0..names.len())].clone();
+            ClientPlan { name, broker, subscribe: BTreeMap::new(), advertise: BTreeMap::new() }
+        };
+        let objects = (0..self.objects).map(|object| client(format!("object-{object}"))).collect::<Vec<_>>();
+        let people = (0..parties).map(|party| client(format!("party-{party}"))).collect::<Vec<_>>();
+        let settle = Step::Settle { within_ms: None };
+        let mut steps = vec![settle.clone()];
+        steps.extend(people.iter().enumerate().map(|(number, party)| Step::Subscribe {
+            client: party.name.clone(),
+            name: "interest".into(),
+            filter: Some(format!("object = {}", number % self.objects)),
+            wait: false,
+        }));
+        steps.push(settle.clone());
+        steps.extend(objects.iter().enumerate().map(|(number, object)| Step::Publish {
+            client: Some(object.name.clone()),
+            event: Some(format!("{{\"object\":{number}}}")),
+            mode: Mode::BestEffort,
+            count: self.events,
+            gap_us: 1_000,
+        }));
+        steps.push(settle);
+        let clients = [objects, people].concat();
+        Ok(Scenario { seed: self.seed, topology, settled: true, clients, steps, ..Scenario::default() })
+    }
+
+    fn point(&self, parties: usize) -> Result<Point, ScenarioError> {
+        let mut run = Run::new(self.scenario(parties)?, self.seed)?;
+        run.world_mut().record_workload();
+        let (report, world) = run.run_and_keep()?;
+        let Workload { asked, trips, .. } = world.take_workload();
+        let (graph, homes) = (world.whole_graph(), world.homes());
+        let mut own = Meter::new(&graph);
+        trips.values().for_each(|trip| own.take(trip));
+        let control = report.control.values().map(|count| count.bytes).sum();
+        let [centralised, hierarchical, peers] = Theirs::new(&graph, &homes).take(asked);
+        Ok(Point {
+            parties,
+            schemes: [centralised, hierarchical, peers, own.scheme("enroute", control)],
+            complaints: report.complaints,
+        })
+    }
+}
+
+/// The state of SIENA's three schemes while they replay the workload.
+struct Theirs<'a> {
+    homes: &'a [usize],
+    links: Links,
+    /// The parent of each site in the tree.
+    tree: Vec<Option<usize>>,
+    subscriptions: Subscriptions,
+    hierarchy: Siena,
+    peers: Siena,
+    meters: [Meter<'a>; 3],
+    /// The bytes of the subscriptions that were sent to the central server.
+    central_bytes: u64,
+}
+
+impl<'a> Theirs<'a> {
+    fn new(graph: &'a Graph, homes: &'a [usize]) -> Theirs<'a> {
+        Theirs {
+            homes,
+            links: Links::whole(graph.clone()),
+            tree: graph.shared_tree(),
+            subscriptions: Subscriptions::default(),
+            hierarchy: Siena::hierarchical(graph),
+            peers: Siena::new(graph),
+            meters: [0, 1, 2].map(|_| Meter::new(graph)),
+            central_bytes: 0,
+        }
+    }
+
+    fn take(mut self, asked: Vec<Asked>) -> [Scheme; 3] {
+        for asked in asked {
+            match asked {
+                Asked::Subscribe { client, name, filter } => self.subscribe(client, name, filter),
+                Asked::Publish { client, event } => self.publish(self.homes[client], &event),
+                Asked::Unsubscribe { .. } | Asked::Links(_) | Asked::Settled { .. } => {}
+            }
+        }
+        let control = [self.central_bytes, self.hierarchy.control_bytes(), self.peers.control_bytes()];
+        let names = ["centralised", "hierarchical", "peer-to-peer"];
+        let mut schemes = self.meters.into_iter().zip(names).zip(control);
+        std::array::from_fn(|_| {
+            let ((meter, name), control) = schemes.next().expect("three schemes have three meters");
+            meter.scheme(name, control)
+        })
+    }
+
+    fn subscribe(&mut self, client: usize, name: Arc<str>, filter: Filter) {
+        let home = self.homes[client];
+        let added = filter.conjunctions().iter().cloned().map(Arc::new).collect();
+        let change = RootChange { added, ..RootChange::default() };
+        self.central_bytes += message_bytes(&change) * self.up(home).len() as u64;
+        self.hierarchy.replace(home, Some(&filter), None);
+        self.peers.replace(home, Some(&filter), None);
+        self.subscriptions.add(client, name, home, filter);
+    }
+
+    fn publish(&mut self, origin: usize, event: &Event) {
+        let (wanted, bytes) = (self.subscriptions.wanted(event), plain_frame(event));
+        let mut central = Trip { origin, ..Trip::default() };
+        central.crossings.extend(self.up(origin).into_iter().map(|hop| (hop, bytes)));
+        for (&home, &clients) in &wanted {
+            let mut down = self.up(home);
+            down.reverse();
+            let down = down.into_iter().map(|[from, to]| ([to, from], bytes));
+            (0..clients).for_each(|_| central.crossings.extend(down.clone()));
+            central.arrive(home, &wanted);
+        }
+        let trips = [
+            central,
+            self.hierarchy.publish(origin, event, &wanted, bytes, &self.links),
+            self.peers.publish(origin, event, &wanted, bytes, &self.links),
+        ];
+        self.meters.iter_mut().zip(&trips).for_each(|(meter, trip)| meter.take(trip));
+    }
+
+    /// The links from a site to the root.
+    fn up(&self, site: usize) -> Vec<[usize; 2]> {
+        let way = std::iter::successors(Some(site), |&at| self.tree[at]).collect::<Vec<usize>>();
+        way.windows(2).map(|pair| [pair[0], pair[1]]).collect()
+    }
+}
+
+impl WideAreaReport {
+    /// Whether no run had a violation.
+    pub fn is_good(&self) -> bool {
+        self.points.iter().all(|point| point.complaints.is_empty())
+    }
+}
+
+impl fmt::Display for WideAreaReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [sites, objects, events] = self.network;
+        writeln!(f, "{sites} sites, {objects} objects of interest with {events} events each\n")?;
+        let head =
+            ["parties", "scheme", "links per event", "event bytes", "control bytes", "total bytes", "busiest link"];
+        let published = (objects * events).max(1) as f64;
+        let cells = |(point, scheme): (&Point, &Scheme)| {
+            vec![
+                point.parties.to_string(),
+                scheme.name.to_owned(),
+                format!("{:.2}", scheme.crossings as f64 / published),
+                scheme.event_bytes.to_string(),
+                scheme.control_bytes.to_string(),
+                (scheme.event_bytes + scheme.control_bytes).to_string(),
+                scheme.busiest.to_string(),
+            ]
+        };
+        let lines = self.points.iter().flat_map(|point| point.schemes.iter().map(move |scheme| (point, scheme)));
+        table(f, &head, &lines.map(cells).collect::<Vec<_>>())?;
+        let complaints = self.points.iter().flat_map(|point| &point.complaints);
+        complaints.take(40).try_for_each(|complaint| writeln!(f, "  violation: {complaint}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_schemes_deliver_the_same_and_a_centre_carries_most() {
+        let wide = WideArea { sites: 20, objects: 3, events: 5, parties: vec![2, 60], seed: 1 };
+        let report = wide.run(|_, _| {}).expect("a good size");
+        assert!(report.is_good(), "{report}");
+        for point in &report.points {
+            let deliveries = point.schemes.each_ref().map(|scheme| scheme.deliveries);
+            assert_eq!(deliveries, [5 * point.parties as u64; 4], "{report}");
+        }
+        let [centralised, hierarchical, peers, own] =
+            report.points[1].schemes.each_ref().map(|scheme| scheme.crossings);
+        assert!(centralised > hierarchical && hierarchical >= peers && own < centralised, "{report}");
+        assert!(WideArea { sites: 0, ..wide }.run(|_, _| {}).is_err());
+    }
+}

@@ -1,0 +1,105 @@
+//! Durable subscriptions and disk faults in schedules.
+
+use super::schedule::Draft;
+use crate::Step;
+use rand::RngExt;
+
+/// The names of exclusive subscriptions, which the clients of a broker take over from each other.
+const NAMES: [&str; 2] = ["g", "h"];
+/// The name of the shared subscription.
+const SHARED: &str = "j";
+
+impl Draft {
+    /// Occasionally attaches a client to the shared subscription. The client or its broker may fail soon afterwards.
+    pub(super) fn take_part(&mut self) {
+        if self.durable == 0 || self.clients.is_empty() || !self.tasks.random_ratio(1, 8) {
+            return;
+        }
+        let client = self.clients[self.tasks.random_range(0..self.clients.len())].clone();
+        let broker = client.rsplit_once('-').map(|(home, _)| home.to_owned()).unwrap_or_default();
+        let place = (broker.clone(), SHARED);
+        if !self.gathering.contains_key(&place) || self.tasks.random_ratio(1, 16) {
+            let filter = self.wanted_in_parts.filter().to_string();
+            self.gathering.insert(place.clone(), filter);
+        }
+        let (name, filter) = (SHARED.to_owned(), self.gathering.get(&place).cloned());
+        self.steps.push(Step::SubscribeDurably { client: client.clone(), name, filter, shared: true });
+        let ms = self.tasks.random_range(0..64);
+        match self.tasks.random_range(0..8) {
+            0 if self.storminess > 0 => {
+                self.wait(ms);
+                self.steps.extend([Step::Crash { broker: broker.clone() }, Step::Restart { broker }]);
+            }
+            1 | 2 => {
+                self.wait(ms);
+                self.steps.extend([Step::Disconnect { client: client.clone() }, Step::Connect { client }]);
+            }
+            _ => {}
+        }
+    }
+
+    /// Occasionally blocks a disk for a while, or fails it. A broker runs without its failed disk until it is
+    /// restarted.
+    pub(super) fn trouble_disks(&mut self) {
+        if self.durable == 0 || !self.has_bad_disks || !self.disks.random_ratio(1, 16) {
+            return;
+        }
+        let broker = self.brokers[self.disks.random_range(0..self.brokers.len())].clone();
+        if self.disks.random_bool(0.6) {
+            let ms = self.disks.random_range(10..4_000);
+            return self.steps.push(Step::FillDisk { broker, ms });
+        }
+        self.steps.push(Step::FailDisk { broker: broker.clone() });
+        for _ in 0..self.disks.random_range(0..4) {
+            let ms = self.disks.random_range(0..64);
+            self.wait(ms);
+            if let Some(client) = self.one(&self.publishers.clone()) {
+                self.publish(client);
+            }
+        }
+        self.steps.extend([Step::Crash { broker: broker.clone() }, Step::Restart { broker }]);
+    }
+
+    /// Makes every client look up durable subscriptions at other brokers.
+    pub(super) fn look_around(&mut self) {
+        let clients = if self.gathering.is_empty() { Vec::new() } else { self.clients.clone() };
+        for client in clients {
+            let look = |name: &str| Step::FindDurable { client: client.clone(), name: name.into() };
+            self.steps.extend([NAMES[0], SHARED].map(look));
+        }
+    }
+
+    /// Occasionally creates, attaches to, acknowledges or deletes a durable subscription.
+    pub(super) fn gather(&mut self) {
+        if self.durable == 0 || !self.durables.random_ratio(1, 8) {
+            return;
+        }
+        let home = |client: &str| client.rsplit_once('-').map(|(home, _)| home.to_owned());
+        if self.clients.is_empty() {
+            return;
+        }
+        let client = self.clients[self.durables.random_range(0..self.clients.len())].clone();
+        let name = NAMES[self.durables.random_range(0..NAMES.len())];
+        let place = (home(&client).unwrap_or_default(), name);
+        let broker = place.0.clone();
+        let step = match (self.durables.random_range(0..20), self.gathering.get(&place)) {
+            (0, Some(_)) => Step::Forget { client, name: name.into() },
+            (1..12, Some(_)) => Step::Acknowledge { client, name: name.into(), but: self.durables.random_range(0..3) },
+            (12..18, Some(filter)) => {
+                Step::SubscribeDurably { client, name: name.into(), filter: Some(filter.clone()), shared: false }
+            }
+            _ => {
+                let filter = self.traffic.filter().to_string();
+                self.gathering.insert(place, filter.clone());
+                Step::SubscribeDurably { client, name: name.into(), filter: Some(filter), shared: false }
+            }
+        };
+        self.steps.push(step);
+        if self.storminess > 0 && self.durables.random_ratio(1, 8) {
+            // Crash while the change is being stored, or just afterwards.
+            let ms = self.durables.random_range(0..8);
+            self.wait(ms);
+            self.steps.extend([Step::Crash { broker: broker.clone() }, Step::Restart { broker }]);
+        }
+    }
+}

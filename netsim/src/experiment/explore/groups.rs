@@ -1,0 +1,32 @@
+//! Queue groups in schedules.
+
+use super::schedule::Draft;
+use crate::Step;
+use rand::RngExt;
+
+/// The group names, which all clients share.
+const GROUPS: [&str; 2] = ["s", "t"];
+
+impl Draft {
+    /// Occasionally makes a client join or leave a group. The members of a group usually have the same filter.
+    pub(super) fn share(&mut self) {
+        if !self.has_groups || self.clients.is_empty() || !self.groups.random_ratio(1, 8) {
+            return;
+        }
+        let client = self.clients[self.groups.random_range(0..self.clients.len())].clone();
+        let place = self.groups.random_range(0..GROUPS.len());
+        let group = GROUPS[place].to_owned();
+        if self.groups.random_ratio(1, 4) {
+            return self.steps.push(Step::Leave { client, group });
+        }
+        if self.wanted_by_groups.len() <= place || self.groups.random_ratio(1, 6) {
+            let filter = self.traffic.filter().to_string();
+            self.wanted_by_groups.resize(GROUPS.len(), filter.clone());
+            self.wanted_by_groups[place] = filter;
+        }
+        let filter = Some(self.wanted_by_groups[place].clone());
+        // The second group has an ordering key.
+        let by = (place == 1).then(|| "a".to_owned());
+        self.steps.push(Step::Join { client, group, filter, by });
+    }
+}

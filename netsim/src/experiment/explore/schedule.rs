@@ -1,0 +1,431 @@
+//! A random schedule: a network, its clients, and an explicit list of steps.
+//!
+//! Everything is drawn from the seed in advance, so a schedule can be shrunk step by step. Steps need not apply:
+//! healing an intact link does nothing.
+
+use super::operations::Operations;
+use crate::{
+    ClientPlan, Dial, LeafPlan, Leaves, LinkSettings, Random, Scenario, ScenarioError, Shape, Step, Times, Topology,
+    Traffic, seeded,
+};
+use enroute_broker::Mode;
+use rand::RngExt;
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+
+/// The names that clients use. There are few, so that clients often replace and withdraw existing entries.
+pub(super) const NAMES: [&str; 4] = ["w", "x", "y", "z"];
+
+/// The number of actions in a schedule.
+const ACTIONS: usize = 250;
+
+/// About one action in this many is a [race](super::races).
+const RHYTHMS: u32 = 25;
+
+/// The retention time of reliable events.
+const STREAM_AGE_MS: u64 = 15_000;
+
+/// All temporary state has expired after this time.
+const LATER_MS: u64 = 45_000;
+
+/// Generates the schedule of a seed. `brokers` includes the leaves.
+///
+/// # Errors
+/// If `brokers` is zero or too large.
+pub fn schedule(seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
+    let mut random = seeded(seed, "explore");
+    let links = link_settings(&mut random);
+    let leaves = if random.random_bool(0.5) { random.random_range(0..=brokers / 3) } else { 0 };
+    let (topology, leaf_plans) = network(brokers, leaves, &mut random)?;
+    let mut draft = Draft::new(seed, random, &topology, &leaf_plans, links.detection_us[1].div_ceil(1_000));
+    let clients = draft.clients();
+    let steps = draft.steps();
+    let publish_on_answers = draft.random.random_bool(0.5);
+    let gather_ms = [None, None, Some(0), Some(50)][draft.random.random_range(0..4)];
+    let log_parts = [None, None, NonZeroUsize::new(2)][draft.durables.random_range(0..3)];
+    let (grace_ms, narrowing_ms) = (Some(draft.grace_ms), Some(draft.narrowing_ms));
+    Ok(Scenario {
+        name: format!("explored with seed {seed}"),
+        seed,
+        topology,
+        leaf_plans,
+        links,
+        times: Times { grace_ms, narrowing_ms, gather_ms, stream_age_ms: Some(STREAM_AGE_MS), ..Times::default() },
+        log_parts,
+        signed: draft.has_liars,
+        clients,
+        publish_on_answers,
+        steps,
+        ..Scenario::default()
+    })
+}
+
+fn link_settings(random: &mut Random) -> LinkSettings {
+    LinkSettings {
+        delay_us: [[1_000, 10_000], [100, 2_000], [1_000, 60_000]][random.random_range(0..3)],
+        jitter_us: [0, 3_000, 20_000][random.random_range(0..3)],
+        detection_us: [[1_000, 500_000], [0, 50_000], [0, 2_500_000]][random.random_range(0..3)],
+        redial_us: [[10_000, 1_000_000], [1_000, 50_000]][random.random_range(0..2)],
+        cost: [[1, 1], [1, 4]][random.random_range(0..2)],
+        bandwidth: [None, Some(200_000), Some(60_000)][random.random_range(0..3)],
+        dial: [Dial::One, Dial::Both][random.random_range(0..2)],
+        self_dials: random.random_bool(0.2),
+        ..LinkSettings::default()
+    }
+}
+
+/// Generates a network with explicit links, so that shrinking one part leaves the rest unchanged.
+fn network(brokers: usize, leaves: usize, random: &mut Random) -> Result<(Topology, Vec<LeafPlan>), ScenarioError> {
+    let core = brokers - leaves;
+    let shape = match random.random_range(0..10) {
+        0 => Shape::Line,
+        1 => Shape::Ring,
+        2 => Shape::Tree,
+        3 if core <= 12 => Shape::Clique,
+        _ => Shape::Random,
+    };
+    let drawn = Topology { degree: random.random_range(2.2..4.5), ..Topology::new(shape, core) };
+    let mut names = drawn.names()?;
+    let links = drawn.edges(random)?.into_iter().map(|ends| ends.map(|end| names[end].clone()).into()).collect();
+    let anywhere = random.random_bool(0.5);
+    let plan =
+        Leaves { count: leaves, depth: random.random_range(1..=3), uplinks: random.random_range(1..=3), anywhere };
+    let topology = Topology { names: names.clone(), links, ..Topology::new(Shape::Links, core) };
+    names.extend(plan.names());
+    let uplinks = plan.uplinks(core, random).into_iter();
+    let named = uplinks.map(|places| places.into_iter().map(|place| names[place].clone()).collect::<Vec<_>>());
+    let leaf_plans = plan.names().into_iter().zip(named).filter(|(_, uplinks)| !uplinks.is_empty());
+    Ok((topology, leaf_plans.map(|(name, uplinks)| LeafPlan { name, uplinks }).collect()))
+}
+
+/// The generator of a schedule. Each feature has its own random generator, so adding one does not change the others.
+pub(super) struct Draft {
+    pub(super) random: Random,
+    pub(super) traffic: Traffic,
+    /// The core brokers, followed by the leaves.
+    pub(super) brokers: Vec<String>,
+    pub(super) core: usize,
+    pub(super) links: Vec<[String; 2]>,
+    /// The clients, which are named after their brokers.
+    pub(super) clients: Vec<String>,
+    /// The clients that publish.
+    pub(super) publishers: Vec<String>,
+    /// The frequency of faults, in percent of the normal one.
+    pub(super) storminess: u32,
+    pub(super) grace_ms: u64,
+    pub(super) narrowing_ms: u64,
+    /// The longest time to detect a dead link.
+    pub(super) detection_ms: u64,
+    pub(super) steps: Vec<Step>,
+    /// The percentage of publications that are reliable. `durable` is drawn independently and takes precedence.
+    reliable: u32,
+    modes: Random,
+    pub(super) durable: u32,
+    pub(super) durables: Random,
+    pub(super) tasks: Random,
+    /// Whether disks fill and fail.
+    pub(super) has_bad_disks: bool,
+    pub(super) disks: Random,
+    pub(super) wanted_in_parts: Traffic,
+    /// Whether there are queue groups.
+    pub(super) has_groups: bool,
+    pub(super) groups: Random,
+    pub(super) wanted_by_groups: Vec<String>,
+    /// Whether clients send requests.
+    pub(super) has_questions: bool,
+    pub(super) questions: Random,
+    pub(super) asked_about: Traffic,
+    /// Whether signatures are required and some brokers spoof others.
+    has_liars: bool,
+    lies: Random,
+    pub(super) operations: Operations,
+    /// The filters of the durable subscriptions so far, by broker and name.
+    pub(super) gathering: BTreeMap<(String, &'static str), String>,
+}
+
+impl Draft {
+    fn new(seed: u64, mut random: Random, topology: &Topology, leaves: &[LeafPlan], detection_ms: u64) -> Draft {
+        let mut links: Vec<[String; 2]> = topology.links.iter().map(|link| link.ends.clone()).collect();
+        for leaf in leaves {
+            links.extend(leaf.uplinks.iter().map(|uplink| [leaf.name.clone(), uplink.clone()]));
+        }
+        let mut brokers = topology.names.clone();
+        brokers.extend(leaves.iter().map(|leaf| leaf.name.clone()));
+        let storminess = [0, 50, 100, 100, 300][random.random_range(0..5)];
+        let grace_ms = [6_000, 10_000][random.random_range(0..2)];
+        // Avoid the length of the quiet period, or the network would be judged in the middle of a scope change.
+        let narrowing_ms = [5_900, 20_000][random.random_range(0..2)];
+        let mut modes = seeded(seed, "explored modes");
+        let mut durables = seeded(seed, "explored durables");
+        let mut groups = seeded(seed, "explored groups");
+        let mut lies = seeded(seed, "explored lies");
+        let mut questions = seeded(seed, "explored questions");
+        let mut disks = seeded(seed, "explored disks");
+        Draft {
+            durable: [0, 0, 30, 100][durables.random_range(0..4)],
+            durables,
+            tasks: seeded(seed, "explored tasks"),
+            has_bad_disks: storminess > 0 && disks.random_bool(0.3),
+            disks,
+            wanted_in_parts: Traffic::new(seeded(seed, "explored parts")),
+            has_groups: groups.random_bool(0.5),
+            groups,
+            wanted_by_groups: Vec::new(),
+            has_questions: questions.random_bool(0.4),
+            questions,
+            asked_about: Traffic::new(seeded(seed, "explored subjects")),
+            has_liars: lies.random_bool(0.3),
+            lies,
+            operations: Operations::new(seed),
+            gathering: BTreeMap::new(),
+            reliable: [0, 20, 100][modes.random_range(0..3)],
+            modes,
+            grace_ms,
+            narrowing_ms,
+            detection_ms,
+            traffic: Traffic::new(seeded(seed, "explored traffic")),
+            core: topology.names.len(),
+            brokers,
+            links,
+            clients: Vec::new(),
+            publishers: Vec::new(),
+            storminess,
+            steps: Vec::new(),
+            random,
+        }
+    }
+
+    pub(super) fn one<T: Clone>(&mut self, of: &[T]) -> Option<T> {
+        (!of.is_empty()).then(|| of[self.random.random_range(0..of.len())].clone())
+    }
+
+    fn clients(&mut self) -> Vec<ClientPlan> {
+        let mut plans = Vec::new();
+        for broker in self.brokers.clone() {
+            for number in 0..self.random.random_range(0..=2) {
+                let name = format!("{broker}-{number}");
+                let mut plan = ClientPlan {
+                    name: name.clone(),
+                    broker: broker.clone(),
+                    subscribe: BTreeMap::new(),
+                    advertise: BTreeMap::new(),
+                };
+                for name in &NAMES[..self.random.random_range(0..=3)] {
+                    plan.subscribe.insert((*name).to_owned(), self.traffic.filter().to_string());
+                }
+                if self.random.random_bool(0.5) {
+                    self.publishers.push(name.clone());
+                    if self.random.random_bool(0.5) {
+                        plan.advertise.insert(NAMES[0].to_owned(), self.traffic.broad_filter().to_string());
+                    }
+                }
+                self.clients.push(name);
+                plans.push(plan);
+            }
+        }
+        plans
+    }
+
+    fn steps(&mut self) -> Vec<Step> {
+        self.settle();
+        let gap_ms = [3, 20, 60, 200][self.random.random_range(0..4)];
+        for _ in 0..ACTIONS {
+            let ms = self.random.random_range(0..=gap_ms);
+            self.wait(ms);
+            self.act();
+        }
+        self.steps.extend([Step::HealAll, Step::RestartAll, Step::ConnectAll]);
+        self.settle();
+        for _ in 0..2 {
+            for client in self.publishers.clone() {
+                self.publish(client);
+                self.wait(1);
+            }
+        }
+        self.all_ask();
+        self.look_around();
+        self.settle();
+        self.wait(LATER_MS);
+        self.settle();
+        self.steps.extend([Step::CheckFresh, Step::UnsubscribeAll]);
+        self.settle();
+        self.steps.push(Step::CheckEmpty);
+        std::mem::take(&mut self.steps)
+    }
+
+    pub(super) fn settle(&mut self) {
+        self.steps.push(Step::Settle { within_ms: Some(150_000) });
+    }
+
+    /// Lets the network converge as it is, even if partitioned. With leaves, it is repaired first, because the events
+    /// that an offline leaf buffers would outlast the convergence.
+    fn settle_between(&mut self) {
+        if self.core < self.brokers.len() {
+            self.steps.extend([Step::HealAll, Step::RestartAll]);
+        }
+        self.settle();
+    }
+
+    pub(super) fn wait(&mut self, ms: u64) {
+        if ms > 0 {
+            self.steps.push(Step::Wait { ms, us: 0 });
+        }
+    }
+
+    pub(super) fn publish(&mut self, client: String) {
+        let event = Some(self.traffic.event().to_json());
+        let reliable = self.reliable > 0 && self.modes.random_range(0..100) < self.reliable;
+        let mode = match self.durable > 0 && self.durables.random_range(0..100) < self.durable {
+            true => Mode::Durable,
+            false if reliable => Mode::Reliable,
+            false => Mode::BestEffort,
+        };
+        self.steps.push(Step::Publish { client: Some(client), event, mode, count: 1, gap_us: 0 });
+    }
+
+    /// Adds one random action.
+    fn act(&mut self) {
+        self.gather();
+        self.take_part();
+        self.trouble_disks();
+        self.share();
+        self.ask();
+        self.lie();
+        self.operate();
+        if self.random.random_ratio(1, RHYTHMS) {
+            return self.rhythm();
+        }
+        let faults = 40 * self.storminess / 100;
+        if self.random.random_range(0..100 + faults) >= 100 {
+            return self.fault();
+        }
+        let Some(client) = self.one(&self.clients.clone()) else { return };
+        let name = NAMES[self.random.random_range(0..NAMES.len())].to_owned();
+        match self.random.random_range(0..100) {
+            0..60 => {
+                if let Some(client) = self.one(&self.publishers.clone()) {
+                    self.publish(client);
+                }
+            }
+            60..74 => {
+                let filter = Some(self.traffic.filter().to_string());
+                self.steps.push(Step::Subscribe { client, name, filter, wait: false });
+            }
+            74..84 => self.steps.push(Step::Unsubscribe { client, name }),
+            84..87 => {
+                let filter = Some(self.traffic.broad_filter().to_string());
+                self.steps.push(Step::Advertise { client, name, filter });
+            }
+            87..90 => self.steps.push(Step::Unadvertise { client, name }),
+            90..93 => self.steps.push(Step::Disconnect { client }),
+            93..97 => self.steps.push(Step::Connect { client }),
+            97 => {
+                let (ms, queue) = (self.random.random_range(10..2_000), 4);
+                self.steps.push(Step::StallClient { client, ms, queue });
+            }
+            98 => self.settle_between(),
+            _ => self.dial_again(),
+        }
+    }
+
+    /// Occasionally makes one broker spoof another, if signatures are required.
+    fn lie(&mut self) {
+        if self.has_liars && self.lies.random_ratio(1, 12) {
+            let [broker, of] = [0; 2].map(|_| self.brokers[self.lies.random_range(0..self.core)].clone());
+            if broker != of {
+                self.steps.push(Step::Lie { broker, of });
+            }
+        }
+    }
+
+    fn dial_again(&mut self) {
+        if let Some(mut link) = self.one(&self.links.clone()) {
+            if self.random.random_bool(0.5) {
+                link.reverse();
+            }
+            self.steps.push(Step::DialAgain { link });
+        }
+    }
+
+    fn fault(&mut self) {
+        let (Some(link), Some(broker)) = (self.one(&self.links.clone()), self.one(&self.brokers.clone())) else {
+            return;
+        };
+        match self.random.random_range(0..100) {
+            0..22 => self.steps.push(Step::Cut { link }),
+            22..44 => self.heal_something(link),
+            44..50 => self.steps.push(Step::Crash { broker }),
+            50..58 => self.restart_something(broker),
+            58..66 => {
+                let ms = [0, 5, 100, 1_000][self.random.random_range(0..4)];
+                self.steps.push(Step::Crash { broker: broker.clone() });
+                self.wait(ms);
+                self.steps.push(Step::Restart { broker });
+            }
+            66..76 => {
+                let delay = [0, 5_000, 50_000, 150_000];
+                let [control_us, events_us] = [0, 1].map(|_| delay[self.random.random_range(0..delay.len())]);
+                let bandwidth = [None, None, Some(20_000)][self.random.random_range(0..3)];
+                self.steps.push(Step::Slow { link, control_us, events_us, bandwidth });
+            }
+            76..83 => self.steps.push(Step::Stall { link, ms: self.random.random_range(10..2_000) }),
+            83..92 => {
+                let [down_ms, up_ms] = [0, 1].map(|_| [5, 60, 600][self.random.random_range(0..3)]);
+                self.steps.push(Step::Flap { link, times: self.random.random_range(2..8), down_ms, up_ms });
+            }
+            92..95 => self.partition(),
+            95..97 => self.steps.push(Step::HealAll),
+            97 => self.steps.push(Step::RestartAll),
+            98 => self.wait(4_000),
+            _ => self.wait(12_000),
+        }
+    }
+
+    /// Heals a link, preferably one that was recently cut or slowed.
+    fn heal_something(&mut self, other: [String; 2]) {
+        let touched = self.steps.iter().filter_map(|step| match step {
+            Step::Cut { link } | Step::Slow { link, .. } => Some(link.clone()),
+            _ => None,
+        });
+        let touched: Vec<[String; 2]> = touched.collect();
+        let recent = &touched[touched.len().saturating_sub(10)..];
+        let link = self.one(recent).unwrap_or(other);
+        self.steps.push(Step::Heal { link });
+    }
+
+    /// Restarts a broker, preferably one that has recently crashed.
+    fn restart_something(&mut self, other: String) {
+        let crashed = self.steps.iter().filter_map(|step| match step {
+            Step::Crash { broker } => Some(broker.clone()),
+            _ => None,
+        });
+        let crashed: Vec<String> = crashed.collect();
+        let recent = &crashed[crashed.len().saturating_sub(4)..];
+        let broker = self.one(recent).unwrap_or(other);
+        self.steps.push(Step::Restart { broker });
+    }
+
+    /// Separates a random subset of the core from all other brokers.
+    pub(super) fn partition(&mut self) {
+        let part: Vec<String> = self.brokers[..self.core].to_vec();
+        let part: Vec<String> = part.into_iter().filter(|_| self.random.random_bool(0.5)).collect();
+        self.steps.push(Step::Partition { groups: vec![part] });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seed_has_one_schedule_which_survives_being_written() {
+        for seed in 0..20 {
+            let drawn = schedule(seed, 12).expect("a good size");
+            assert_eq!(drawn, schedule(seed, 12).expect("a good size"));
+            assert_ne!(drawn, schedule(seed + 1, 12).expect("a good size"));
+            let text = drawn.to_toml();
+            let read = Scenario::parse(&text).unwrap_or_else(|error| panic!("seed {seed}: {error}\n{text}"));
+            assert_eq!(read, drawn, "seed {seed}");
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Converts topology files from public sources and other tools to scenarios.
+//!
+//! Each format has a parser that returns raw nodes and links (`parsed.rs`). One conversion for all formats then derives
+//! brokers and links from them (`convert.rs`).
+
+mod convert;
+mod edges;
+mod graphml;
+mod json;
+mod links;
+mod parsed;
+mod places;
+mod rocketfuel;
+mod sndlib;
+
+use crate::ScenarioError;
+use crate::scenario::parse::decode;
+use parsed::Found;
+use std::path::{Path, PathBuf};
+
+/// The options that supply data which a file lacks.
+#[derive(Clone, Debug, Default)]
+pub struct Import {
+    /// The delay of links that have none, in microseconds.
+    pub delay_us: Option<u64>,
+    /// A CSV file with names, latitudes and longitudes.
+    pub places: Option<PathBuf>,
+    /// The unit of capacities that have none, such as `Gbit/s`.
+    pub unit: Option<String>,
+}
+
+/// A runnable scenario.
+#[derive(Clone, Debug)]
+pub struct Imported {
+    /// The scenario's text.
+    pub toml: String,
+    /// The assumptions and omissions, which the text also lists.
+    pub notes: Vec<String>,
+}
+
+impl Import {
+    /// Converts a file in GraphML, SNDlib, Rocketfuel, NetworkX JSON or edge list format.
+    ///
+    /// # Errors
+    /// [`ScenarioError::Read`], or [`ScenarioError::Value`] if the content is invalid.
+    pub fn read(&self, path: &Path) -> Result<Imported, ScenarioError> {
+        let bytes = std::fs::read(path).map_err(ScenarioError::Read)?;
+        let (text, is_latin) = match decode(bytes.clone()) {
+            Ok(text) => (text, false),
+            // Decode the file as Latin-1.
+            Err(_) => (bytes.iter().map(|&byte| char::from(byte)).collect(), true),
+        };
+        let mut found = parse(&text).map_err(ScenarioError::value)?;
+        if is_latin {
+            found.notes.push("the file is not UTF-8 and was read as Latin-1".into());
+        }
+        let file = path.file_stem().unwrap_or_default().to_string_lossy();
+        convert::scenario(found, &file, self)
+    }
+}
+
+fn parse(text: &str) -> Result<Found, String> {
+    let text = text.trim_start_matches('\u{feff}').trim();
+    let first = text.lines().find(|line| !line.trim().is_empty() && !line.starts_with('#')).unwrap_or_default().trim();
+    match first.chars().next() {
+        None => Err("the file is empty".into()),
+        Some(_) if text.contains('\0') => Err("the file is not text; unpack it first if it is compressed".into()),
+        Some(_) if text.contains("[[step]]") => Err("the file is already a scenario; run it with `netsim run`".into()),
+        Some('<') => graphml::read(text),
+        Some('{' | '[') => json::read(text),
+        Some(_) if sndlib::is_one(text) => sndlib::read(text),
+        Some(_) if first == "graph" || first.starts_with("graph [") || first.starts_with("Creator") => {
+            Err("GML is not supported; export the network as GraphML instead".into())
+        }
+        Some(_) if first.starts_with("graph ") || first.starts_with("digraph") || first.starts_with("strict ") => {
+            Err("Graphviz DOT is not supported; export the network as GraphML or as a CSV edge list".into())
+        }
+        Some(_) if rocketfuel::is_routers(text) => Ok(rocketfuel::routers(text)),
+        Some(_) => edges::read(text),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,214 @@
+//! Compares a network with a freshly built one that has the same links and subscriptions.
+
+use crate::oracle::routes::NOBODY;
+use crate::{Settings, World, read_filter};
+use enroute_broker::{Counters, DurableSubscriptionStatus, LeafStatus, ReliableStatus, Status, UplinkStatus};
+use enroute_filter::Event;
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The scope in the status of a broker that may publish anything.
+const ANYTHING: &str = "anything";
+
+impl World {
+    /// Compares all tables with those of a freshly built network with the same running brokers, links and
+    /// subscriptions. Call it when the network has converged and all temporary state has expired.
+    ///
+    /// Differences are reported in [`World::complaints`].
+    pub fn check_fresh(&mut self) {
+        let mut fresh = self.fresh();
+        // Copy the scopes first, or different filters might represent the same scope.
+        let sources = self.keep_scopes(&mut fresh);
+        self.ask_for_the_same(&mut fresh);
+        if let Err(unsettled) = fresh.settle(Duration::from_secs(6), Duration::from_secs(600)) {
+            return self.complain(format!("the freshly built network does not converge: {unsettled}"));
+        }
+        for host in 0..self.hosts.len() {
+            if self.hosts[host].core.is_none() {
+                continue;
+            }
+            let (Some(mut mine), Some(mut other)) = (self.status(host), fresh.status(host)) else { continue };
+            if sources.contains(&host) {
+                (other.clients, other.advertisements) = (mine.clients, mine.advertisements);
+            }
+            // An offline leaf keeps the scope that its buffered events need. A fresh build has no such events.
+            if mine.uplink.as_ref().is_some_and(|uplink| uplink.kept_events > 0) {
+                mine.brokers
+                    .iter_mut()
+                    .filter(|it| it.scope == mine.scope)
+                    .for_each(|it| it.scope.clone_from(&other.scope));
+                mine.scope.clone_from(&other.scope);
+            }
+            let differences = differences(&plain(mine), &plain(other));
+            if !differences.is_empty() {
+                self.complain(format!("{} differs from a fresh build: {differences}", self.hosts[host].name));
+            }
+        }
+    }
+
+    /// A broker with durable events never narrows its scope, so an extra client advertises that scope in the fresh
+    /// build. Returns these brokers.
+    fn keep_scopes(&mut self, fresh: &mut World) -> BTreeSet<usize> {
+        let mut sources = self.oracle.promises.durable_sources();
+        // A broker that has lost the tail of its log cannot know whether it had durable events.
+        sources.extend((0..self.hosts.len()).filter(|&host| self.hosts[host].disk.log.has_lost_tail()));
+        for &host in &sources {
+            let Some(scope) = self.hosts[host].core.as_mut().map(|core| core.brief_status().scope) else { continue };
+            let client = fresh.add_client("scope", host);
+            if scope == ANYTHING {
+                fresh.publish(client, &Event::builder().build().expect("nothing is within all limits"));
+            } else if scope != NOBODY
+                && let Ok(filter) = read_filter(&scope)
+            {
+                fresh.advertise(client, "scope", filter);
+            }
+        }
+        sources
+    }
+
+    fn fresh(&self) -> World {
+        let up = self.connections.values().filter(|connection| connection.carries());
+        let edges: BTreeSet<usize> = up.map(|connection| connection.edge).collect();
+        let of_core = |edge: usize| !self.edges[edge].uplink && !self.edges[edge].is_loop();
+        let uplinks =
+            self.settings.uplinks.keys().map(|&leaf| (leaf, self.chain(leaf).get(1).copied().into_iter().collect()));
+        let uplinks = uplinks.collect();
+        let settings = Settings {
+            brokers: self.settings.brokers.clone(),
+            links: edges.iter().filter(|&&edge| of_core(edge)).map(|&edge| self.edges[edge].hosts).collect(),
+            uplinks,
+            ..self.settings.clone()
+        };
+        let mut fresh = World::new(Settings {
+            link: crate::world::network::link::LinkSettings { self_dials: false, ..settings.link.clone() },
+            ..settings
+        });
+        for (edge, &own) in fresh.edges.iter_mut().zip(edges.iter().filter(|&&edge| of_core(edge))) {
+            (edge.costs, edge.delay) = (self.edges[own].costs, self.edges[own].delay);
+        }
+        for host in 0..self.hosts.len() {
+            if self.hosts[host].core.is_some() {
+                fresh.start(host);
+            }
+        }
+        for client in &self.clients {
+            fresh.add_client(&client.name, client.host);
+        }
+        fresh
+    }
+
+    /// Repeats the clients' subscriptions and advertisements in the fresh build.
+    fn ask_for_the_same(&self, fresh: &mut World) {
+        for (number, client) in self.clients.iter().enumerate() {
+            if client.publishes_anything {
+                fresh.publish(number, &Event::builder().build().expect("nothing is within all limits"));
+            }
+            for (name, filter) in &client.advertisements {
+                fresh.advertise(number, name, filter.clone());
+            }
+            for (name, filter) in &client.subscriptions {
+                fresh.subscribe(number, name, filter.clone());
+            }
+        }
+        for (number, client) in self.clients.iter().enumerate() {
+            for (name, (filter, by)) in &client.memberships.wishes {
+                fresh.join(number, name, filter.clone(), by.as_deref());
+            }
+        }
+        for (client, filter) in self.oracle.replays.active() {
+            fresh.subscribe_since(client, filter.clone(), Duration::ZERO);
+        }
+        for ((_, name), client, filter) in self.oracle.gathered.standing() {
+            fresh.subscribe_durably(client, name, filter.clone(), false);
+        }
+    }
+}
+
+/// Removes the fields that differ between equivalent networks: incarnations, counters, link ids and events.
+fn plain(mut status: Status) -> Status {
+    status.incarnation = 0;
+    status.complete |= status.scope == NOBODY;
+    status.counters = Counters::default();
+    // If several roots cover a filter, the choice depends on the order of insertion.
+    status.roots.clear();
+    status.reliable = ReliableStatus::default();
+    status.scope = in_one_form(&status.scope);
+    status.brokers.iter_mut().for_each(|broker| broker.scope = in_one_form(&broker.scope));
+    status.leaves.iter_mut().for_each(|leaf| leaf.scope = in_one_form(&leaf.scope));
+    for it in &mut status.durable.subscriptions {
+        let (name, filter) = (std::mem::take(&mut it.name), std::mem::take(&mut it.filter));
+        *it = DurableSubscriptionStatus { name, filter, ..DurableSubscriptionStatus::default() };
+    }
+    status.roots.clear();
+    // Events that wait for a returning member are not part of the tables.
+    status.groups.retain(|group| group.members > 0);
+    status.groups.iter_mut().for_each(|group| (group.in_hand, group.waiting, group.done) = (0, 0, 0));
+    for link in &mut status.links {
+        link.link = 0;
+        link.control_sent = 0;
+        link.control_received = 0;
+        link.events_sent = 0;
+        link.events_received = 0;
+    }
+    for leaf in &mut status.leaves {
+        *leaf = LeafStatus {
+            link: 0,
+            control_sent: 0,
+            control_received: 0,
+            events_sent: 0,
+            events_received: 0,
+            ..std::mem::take(leaf)
+        };
+    }
+    status.leaves.sort_by(|a, b| a.id.cmp(&b.id));
+    if let Some(uplink) = &mut status.uplink {
+        *uplink = UplinkStatus {
+            link: None,
+            control_sent: 0,
+            control_received: 0,
+            events_sent: 0,
+            events_received: 0,
+            // A fresh build has no events that an offline leaf has buffered.
+            kept_events: 0,
+            ..std::mem::take(uplink)
+        };
+    }
+    status.links.sort_by(|a, b| a.neighbour.cmp(&b.neighbour));
+    status
+}
+
+/// The canonical text of a scope.
+fn in_one_form(scope: &str) -> String {
+    read_filter(scope).map_or(scope.to_owned(), |filter| filter.to_string())
+}
+
+/// Describes the differences between two statuses.
+fn differences(mine: &Status, other: &Status) -> String {
+    let (mine, other) = (json(mine), json(other));
+    let mut words = Vec::new();
+    for (key, is) in &mine {
+        let should = &other[key];
+        match (is, should) {
+            (Value::Array(is), Value::Array(should)) => {
+                let only = |these: &[Value], those: &[Value]| -> Vec<String> {
+                    these.iter().filter(|entry| !those.contains(entry)).map(Value::to_string).collect()
+                };
+                let (more, less) = (only(is, should), only(should, is));
+                if !more.is_empty() || !less.is_empty() {
+                    words.push(format!("{key} has {} instead of {}", more.join(", "), less.join(", ")));
+                }
+            }
+            _ if is != should => words.push(format!("{key} is {is} instead of {should}")),
+            _ => {}
+        }
+    }
+    words.join("; ")
+}
+
+fn json(status: &Status) -> serde_json::Map<String, Value> {
+    match serde_json::to_value(status) {
+        Ok(Value::Object(fields)) => fields,
+        Ok(_) | Err(_) => unreachable!("a status is a structure of plain fields"),
+    }
+}

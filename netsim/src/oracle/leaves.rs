@@ -1,0 +1,73 @@
+//! The oracle's tracking of events between leaves and their parents.
+
+use super::{Oracle, Publication};
+use crate::oracle::reliable::Promised;
+use enroute_broker::{EventFrame, EventId, Time, is_about_request, is_parcel};
+
+impl Oracle {
+    /// Records that an event is sent from a leaf to its parent, or the other way.
+    pub(crate) fn hop_sent(&mut self, hop: [usize; 2], up: bool, frame: &EventFrame, now: Time) {
+        if is_parcel(&frame.event) || is_about_request(frame.id) {
+            return;
+        }
+        let Some(number) = self.number(frame.id, &frame.event) else {
+            return self.book.complain(format!("a broker forwarded event {}, which was never published", frame.id));
+        };
+        let is_durable = self.promises.get(number).is_some_and(Promised::is_durable);
+        if !up
+            && !is_durable
+            && let Err(complaint) = self.custody.goes_down(hop, frame)
+        {
+            self.book.complain(complaint);
+        }
+        if let Some(publication) = self.moved(number, now) {
+            publication.crossings.push(hop);
+        }
+    }
+
+    /// Records an arrival over a link between a leaf and its parent.
+    pub(crate) fn hop_arrived(&mut self, at: usize, frame: &EventFrame, now: Time) {
+        self.custody.hop_arrived(frame);
+        if let Some(publication) = self.known(frame.id, now) {
+            publication.visited.insert(at);
+        }
+    }
+
+    /// Records that an event has left a leaf's buffer.
+    pub(crate) fn wait_ended(&mut self, id: EventId, now: Time) {
+        self.touch(id, now);
+    }
+
+    /// Records that a buffered event was lost in a crash. Its lifetime extends until now for all subscribers.
+    pub(super) fn lost_waiting(&mut self, id: EventId, now: Time) {
+        if let Some(publication) = self.known(id, now) {
+            publication.lost_up = true;
+        }
+    }
+
+    /// Records a loss on a link between a leaf and its parent. On the way up, it affects all brokers above. On the way
+    /// down, it affects the leaves in `below`.
+    pub(crate) fn hop_lost(&mut self, up: bool, below: Vec<usize>, frame: &EventFrame, now: Time) {
+        if let Some(publication) = self.known(frame.id, now) {
+            if up {
+                publication.lost_up = true;
+            } else {
+                publication.lost_down.extend(below);
+            }
+        }
+    }
+
+    /// Records that a broken uplink has returned an unsent event to the leaf, which will send it over the next one.
+    pub(crate) fn hop_returned(&mut self, from: usize, frame: &EventFrame, now: Time) {
+        if let Some(publication) = self.known(frame.id, now)
+            && let Some(place) = publication.crossings.iter().rposition(|hop| hop[0] == from)
+        {
+            publication.crossings.remove(place);
+        }
+    }
+
+    fn known(&mut self, id: EventId, now: Time) -> Option<&mut Publication> {
+        let number = *self.numbers.get(&id)?;
+        self.moved(number, now)
+    }
+}

@@ -1,0 +1,526 @@
+//! The oracles, which check every delivery. This module judges best-effort events against the subscriptions in the
+//! [`Book`], and dispatches to the oracles of the other guarantees.
+//!
+//! Every occurrence in the world has a moment on the logical clock. An event's lifetime lasts until the last moment at
+//! which one of its copies moved or left a broker's buffer, by being forwarded, discarded or lost in a crash.
+//!
+//! A required event that does not arrive is **lost** if a fault explains it, and **missed** otherwise. A missed event
+//! is a bug in the brokers. Only these faults explain a loss:
+//!
+//! 1. The copy for the client's broker was on a link that broke or in a broker that crashed. For a leaf's client, this
+//!    includes the copy for the leaf's core ancestor at publication, and a copy on its way down to the leaf. For every
+//!    client, it includes a copy on its way up from a leaf.
+//! 2. During the event's lifetime, there was temporarily no path from the publisher's broker, or from the broker that
+//!    held the copy ([`Paths`]).
+//! 3. The receipt said that the publisher's broker had not yet synchronised its subscriptions.
+//!
+//! No fault explains the loss of an event that has reached the client's broker.
+
+mod copies;
+pub(crate) mod durable;
+mod fresh;
+pub(crate) mod groups;
+pub mod history;
+mod leaves;
+mod leftovers;
+pub(crate) mod loss;
+pub(crate) mod paths;
+pub(crate) mod reliable;
+pub(crate) mod replays;
+pub(crate) mod requests;
+mod routes;
+pub(crate) mod shared;
+
+use crate::Bounds;
+use crate::oracle::copies::{Custody, Place};
+use crate::oracle::durable::{Gathered, Place as Gathering};
+use crate::oracle::groups::{Member, Sharing};
+use crate::oracle::history::{Audience, Book, Copies, number_of, numbered};
+use crate::oracle::loss::Log;
+use crate::oracle::paths::Paths;
+use crate::oracle::reliable::{Home, Promises};
+use crate::oracle::replays::Replays;
+use crate::oracle::requests::Questions;
+use crate::world::restrictions::may_go;
+use enroute_broker::{
+    BrokerId, ClientId, Delivery, EventFrame, EventId, Mode, Position, Receipt, Time, invites_to, is_about_request,
+    is_parcel,
+};
+use enroute_filter::{Event, Limits};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The state of a publication.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outcome {
+    /// It has no reply. This is final if the broker crashed.
+    Open,
+    Refused,
+    Published(Receipt),
+}
+
+/// A publication that has not been judged yet.
+#[derive(Clone, Debug)]
+struct Publication {
+    number: usize,
+    client: usize,
+    host: usize,
+    event: Event,
+    /// Whether the network has been converged since the publication.
+    calm: bool,
+    asked: u64,
+    asked_at: Time,
+    last: u64,
+    last_at: Time,
+    outcome: Outcome,
+    copies: Copies,
+    /// The link crossings of all its copies.
+    crossings: Vec<[usize; 2]>,
+    /// The number of crossings under flooding.
+    flooding: u64,
+    /// The brokers that it has reached over a link between a leaf and its parent.
+    visited: BTreeSet<usize>,
+    /// Whether it was lost on its way up from a leaf, or in the buffer of a crashed leaf.
+    lost_up: bool,
+    /// The leaves below a link that lost a copy on its way down.
+    lost_down: BTreeSet<usize>,
+    /// The core ancestor of each leaf at publication.
+    tops: BTreeMap<usize, BrokerId>,
+}
+
+/// The true state of the network, against which losses are judged.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Truth<'a> {
+    pub(crate) paths: &'a Paths,
+    /// The broker of each client.
+    pub(crate) homes: &'a [(usize, BrokerId)],
+    /// The ids of all brokers, by index.
+    pub(crate) brokers: &'a [BrokerId],
+    /// The indices of the leaves.
+    pub(crate) leaves: &'a BTreeSet<usize>,
+    /// The time for which a broker holds an event without a route.
+    pub(crate) park: Duration,
+}
+
+impl Truth<'_> {
+    /// Whether the publisher's broker, and the broker that holds the copy, always had a path to the client's broker.
+    fn had_path(&self, publication: &Publication, home: usize, place: Option<Place>) -> bool {
+        let holder = match place {
+            Some(Place::At(broker)) => self.brokers.iter().position(|&known| known == broker),
+            Some(Place::OnLink | Place::Arrived | Place::Lost) | None => None,
+        };
+        let until = publication.last_at + self.park;
+        self.paths.joined(publication.host, home, publication.asked_at, publication.last_at)
+            && holder.is_none_or(|holder| self.paths.joined(holder, home, publication.asked_at, until))
+    }
+}
+
+/// A publication in a converged network, whose link crossings are checked.
+#[derive(Clone, Debug)]
+pub(crate) struct Crossed {
+    pub(crate) number: usize,
+    pub(crate) host: usize,
+    /// The other brokers with clients that must receive it.
+    pub(crate) interested: BTreeSet<usize>,
+    pub(crate) crossings: Vec<[usize; 2]>,
+}
+
+/// The expected behaviour of the whole network.
+#[derive(Debug, Default)]
+pub(crate) struct Oracle {
+    pub(crate) book: Book,
+    bounds: Bounds,
+    publications: BTreeMap<usize, Publication>,
+    published: usize,
+    numbers: BTreeMap<EventId, usize>,
+    custody: Custody,
+    pub(crate) promises: Promises,
+    pub(crate) gathered: Gathered,
+    pub(crate) replays: Replays,
+    pub(crate) sharing: Sharing,
+    pub(crate) questions: Questions,
+    pub(crate) refused: u64,
+    pub(crate) unanswered: u64,
+    pub(crate) flooding: u64,
+}
+
+impl Oracle {
+    /// Creates the oracle for a network with these restricted brokers.
+    pub(crate) fn new(bounds: Bounds) -> Oracle {
+        Oracle { bounds, ..Oracle::default() }
+    }
+
+    pub(crate) fn publications(&self) -> usize {
+        self.published
+    }
+
+    /// Records and numbers a best-effort publication. `tops` has the core ancestor of each leaf.
+    pub(crate) fn publish(
+        &mut self,
+        client: usize,
+        host: usize,
+        now: Time,
+        (calm, tops): (bool, BTreeMap<usize, BrokerId>),
+        event: &Event,
+    ) -> (usize, Event) {
+        let (number, event) = self.number_next(event);
+        let publication = Publication {
+            number,
+            client,
+            host,
+            event: event.clone(),
+            calm,
+            asked: self.book.moment(),
+            asked_at: now,
+            last: self.book.moment(),
+            last_at: now,
+            outcome: Outcome::Open,
+            copies: Copies::default(),
+            crossings: Vec::new(),
+            flooding: 0,
+            visited: BTreeSet::new(),
+            lost_up: false,
+            lost_down: BTreeSet::new(),
+            tops,
+        };
+        self.publications.insert(number, publication);
+        (number, event)
+    }
+
+    fn number_next(&mut self, event: &Event) -> (usize, Event) {
+        let number = self.published;
+        self.published += 1;
+        (number, numbered(event, number))
+    }
+
+    /// Like [`Oracle::publish`], for a reliable or durable event.
+    pub(crate) fn publish_with_promise(
+        &mut self,
+        of: (usize, usize, Mode),
+        now: Time,
+        event: &Event,
+    ) -> (usize, Event) {
+        let (number, event) = self.number_next(event);
+        self.promises.publish(number, of, (self.book.moment(), now), event.clone());
+        (number, event)
+    }
+
+    /// Records the number of copies that flooding would send for a publication.
+    pub(crate) fn would_flood(&mut self, number: usize, copies: u64) {
+        if let Some(publication) = self.publications.get_mut(&number) {
+            publication.flooding = copies;
+        }
+    }
+
+    pub(crate) fn answered(&mut self, number: usize, receipt: Receipt, now: Time) {
+        let known = self.numbers.insert(receipt.id, number);
+        if known.is_some_and(|known| known != number) {
+            self.book.complain(format!("the id {} was assigned to two publications", receipt.id));
+        }
+        self.promises.answered(number, receipt.id, self.book.moment());
+        self.questions.name(receipt.id, number);
+        if let Some(publication) = self.moved(number, now) {
+            publication.outcome = Outcome::Published(receipt);
+        }
+    }
+
+    /// Records that a broker has refused a publication.
+    pub(crate) fn refused(&mut self, number: usize, now: Time) {
+        self.refused += 1;
+        self.promises.refused(number);
+        if let Some(publication) = self.moved(number, now) {
+            publication.outcome = Outcome::Refused;
+        }
+    }
+
+    fn moved(&mut self, number: usize, now: Time) -> Option<&mut Publication> {
+        let publication = self.publications.get_mut(&number)?;
+        publication.last = self.book.moment();
+        publication.last_at = now;
+        Some(publication)
+    }
+
+    /// The publication number of an event, which is in its payload.
+    pub(crate) fn number(&mut self, id: EventId, bytes: &bytes::Bytes) -> Option<usize> {
+        if let Some(&number) = self.numbers.get(&id) {
+            return Some(number);
+        }
+        let event = Event::from_bytes(bytes.clone(), &Limits::default()).ok()?;
+        let number = number_of(&event)?;
+        self.numbers.insert(id, number);
+        Some(number)
+    }
+
+    /// Records that a broker sends a copy to a neighbour.
+    pub(crate) fn forwarded(&mut self, from: (usize, BrokerId), to: usize, frame: &EventFrame, now: Time) {
+        if is_about_request(frame.id) {
+            return;
+        }
+        if let Err(complaint) = self.custody.forwarded(from.1, frame) {
+            self.book.complain(complaint);
+        }
+        if is_parcel(&frame.event) {
+            return;
+        }
+        let Some(number) = self.number(frame.id, &frame.event) else {
+            return self.book.complain(format!("a broker forwarded event {}, which was never published", frame.id));
+        };
+        if let Some(publication) = self.moved(number, now) {
+            publication.crossings.push([from.0, to]);
+        }
+    }
+
+    /// Records the arrival of a copy at a broker.
+    pub(crate) fn arrived(&mut self, at: BrokerId, frame: &EventFrame, now: Time) {
+        if is_about_request(frame.id) {
+            return;
+        }
+        self.custody.arrived(at, frame);
+        if let Some(stream) = invites_to(frame).filter(|_| frame.destinations.contains(&at)) {
+            self.promises.hear(at, stream);
+        }
+        self.touch(frame.id, now);
+    }
+
+    /// Records that a copy was lost with a link.
+    pub(crate) fn lost(&mut self, frame: &EventFrame, now: Time) {
+        if !is_about_request(frame.id) {
+            self.custody.lost(frame);
+            self.touch(frame.id, now);
+        }
+    }
+
+    /// Records that a dead link has returned an unsent copy to its broker.
+    pub(crate) fn returned(&mut self, to: BrokerId, frame: &EventFrame, now: Time) {
+        if !is_about_request(frame.id) {
+            self.custody.returned(to, frame);
+            self.touch(frame.id, now);
+        }
+    }
+
+    /// Records a broker's crash, which loses its copies and the events that it buffered for its uplink.
+    pub(crate) fn crashed(&mut self, (host, broker): (usize, BrokerId), waiting: &BTreeSet<EventId>, now: Time) {
+        self.promises.crash(broker);
+        self.gathered.crash(host);
+        self.replays.crash(host);
+        for id in self.custody.crashed((host, broker)) {
+            self.touch(id, now);
+        }
+        for &id in waiting {
+            self.lost_waiting(id, now);
+        }
+    }
+
+    /// The number of copies that each broker holds for other destinations.
+    pub(crate) fn held(&self) -> BTreeMap<BrokerId, u64> {
+        self.custody.held()
+    }
+
+    fn touch(&mut self, id: EventId, now: Time) {
+        if let Some(&number) = self.numbers.get(&id) {
+            self.moved(number, now);
+        }
+    }
+
+    /// Judges the reliable and durable publications.
+    pub(crate) fn judge_promises(&mut self, homes: &[Home], joins: impl Fn(usize, usize) -> bool, logs: &[Log<'_>]) {
+        self.promises.judge((homes, &self.bounds), &joins, logs, &mut self.book);
+        self.replays.judge(&self.promises, &joins, logs, &mut self.book);
+    }
+
+    /// Records and checks a delivery.
+    pub(crate) fn delivered(
+        &mut self,
+        (client, session, on_leaf): (usize, ClientId, bool),
+        delivery: &Delivery,
+        now: Time,
+    ) {
+        let Some(number) = self.number(delivery.id, &delivery.event) else {
+            return self
+                .book
+                .complain(format!("client {client} received event {}, which was never published", delivery.id));
+        };
+        if self.promises.get(number).is_some() {
+            let names = &delivery.subscriptions;
+            return self.promises.delivered((client, session.0, on_leaf), (number, now), names, &mut self.book);
+        }
+        let Some(publication) = self.moved(number, now) else {
+            self.book.verdict_mut(client).wrong += 1;
+            return self
+                .book
+                .complain(format!("client {client} received publication {number} after the network converged"));
+        };
+        publication.copies.add(client, session.0);
+        if publication.event.as_bytes() != &delivery.event {
+            self.book.complain(format!("client {client} received publication {number} with changed content"));
+        }
+        self.check_names(client, number, &delivery.subscriptions);
+    }
+
+    /// Records and checks a delivery from a durable subscription.
+    pub(crate) fn gathered_for(
+        &mut self,
+        place: &Gathering,
+        client: ClientId,
+        at: (Position, u8),
+        delivery: &Delivery,
+    ) {
+        let Some(number) = self.number(delivery.id, &delivery.event) else {
+            return self.book.complain(format!("a consumer received event {}, which was never published", delivery.id));
+        };
+        let what = (number, self.promises.get(number), at);
+        self.gathered.delivered(place, client.0, what, &mut self.book);
+    }
+
+    /// Records and checks a delivery to a group member.
+    pub(crate) fn shared_with(&mut self, member: &Member, delivery: &Delivery, event: &Event) -> Option<usize> {
+        let number = self.number(delivery.id, &delivery.event);
+        match number {
+            Some(number) => self.sharing.delivered(member, number, event, &mut self.book),
+            None => self.book.complain(format!("a group received event {}, which was never published", delivery.id)),
+        }
+        number
+    }
+
+    /// Checks that a delivery names exactly the client's current matching subscriptions.
+    fn check_names(&mut self, client: usize, number: usize, given: &[Arc<str>]) {
+        let Some(publication) = self.publications.get(&number) else { return };
+        let mut must = BTreeSet::new();
+        let mut may = BTreeSet::new();
+        for subscription in self.book.matching(client, &publication.event) {
+            if subscription.withdrawn.is_none() {
+                may.insert(&subscription.name);
+                if subscription.withdrawal_asked.is_none() {
+                    must.insert(&subscription.name);
+                }
+            }
+        }
+        let names: BTreeSet<_> = given.iter().collect();
+        if !names.is_superset(&must) || !names.is_subset(&may) || !given.is_sorted() {
+            let complaint = format!("client {client} received publication {number} for {names:?} instead of {must:?}");
+            self.book.complain(complaint);
+        }
+    }
+
+    /// Records a change of the network, after which the pending publications no longer count as converged.
+    pub(crate) fn disturb(&mut self) {
+        for publication in self.publications.values_mut() {
+            publication.calm = false;
+        }
+    }
+
+    /// Judges and forgets all publications, which must no longer be in flight. Returns those of converged periods.
+    ///
+    /// The cost is proportional to publications x subscriptions since the last call.
+    pub(crate) fn judge(&mut self, truth: Truth<'_>) -> Vec<Crossed> {
+        let mut crossed = Vec::new();
+        for publication in std::mem::take(&mut self.publications).into_values() {
+            self.flooding += publication.flooding;
+            let audience = self.audience(&publication, truth);
+            for client in 0..self.book.clients() {
+                if self.book.judge(client, publication.number, &audience, &publication.copies) {
+                    self.explain(&publication, client, truth);
+                }
+            }
+            if publication.calm {
+                let of = (publication.number, &publication.event, publication.asked);
+                let joined = |client: usize| truth.had_path(&publication, truth.homes[client].0, None);
+                if matches!(publication.outcome, Outcome::Published(_)) {
+                    self.sharing.judge(of, joined, &mut self.book);
+                    // A durable subscription's consumer may reply much later, and an unreachable responder has not
+                    // reported at all.
+                    let is_gathered = self.storing_homes(&publication.event).next().is_some();
+                    if !is_gathered && (0..truth.homes.len()).all(joined) {
+                        self.questions.judge(publication.number, &mut self.book);
+                    }
+                }
+                // A restricted broker sends a forbidden event in vain, so its path is not checked.
+                let bound = self.bounds.get(&publication.host).cloned();
+                if bound.is_none_or(|bound| bound.may_publish(&publication.event)) {
+                    crossed.push(self.crossed(publication, &audience.must, truth));
+                }
+            }
+        }
+        self.book.close();
+        self.numbers.clear();
+        self.custody.clear();
+        crossed
+    }
+
+    /// The brokers at which a durable subscription or a replay wants an event.
+    fn storing_homes(&self, event: &Event) -> impl Iterator<Item = usize> {
+        self.gathered.homes(event).chain(self.replays.homes(event))
+    }
+
+    fn crossed(&mut self, publication: Publication, must: &BTreeSet<usize>, truth: Truth<'_>) -> Crossed {
+        let Publication { number, host, outcome, crossings, event, tops, .. } = publication;
+        if matches!(outcome, Outcome::Published(Receipt { complete: false, .. })) {
+            self.book.complain(format!("publication {number} has an incomplete receipt in a converged network"));
+        }
+        let gathered = matches!(outcome, Outcome::Published(_)).then(|| self.storing_homes(&event));
+        // An event for a group travels up to the core, which assigns it to a member.
+        let goes_up = matches!(outcome, Outcome::Published(_)) && truth.leaves.contains(&host);
+        let top = tops.get(&host).filter(|_| goes_up && self.sharing.wants(&event));
+        let top = top.and_then(|top| truth.brokers.iter().position(|broker| broker == top));
+        let interested = must.iter().map(|&client| truth.homes[client].0).chain(gathered.into_iter().flatten());
+        let interested = interested.chain(top);
+        let interested = interested.filter(|&home| home != host).collect();
+        Crossed { number, host, interested, crossings }
+    }
+
+    fn audience(&mut self, publication: &Publication, truth: Truth<'_>) -> Audience {
+        let mut audience = self.book.audience(&publication.event, [publication.asked, publication.last]);
+        let may_get =
+            |client: &usize| may_go(&self.bounds, [publication.host, truth.homes[*client].0], &publication.event);
+        audience.must.retain(may_get);
+        audience.may.retain(may_get);
+        match publication.outcome {
+            Outcome::Refused => Audience::default(),
+            Outcome::Open => {
+                self.unanswered += 1;
+                Audience { must: BTreeSet::new(), ..audience }
+            }
+            // An offline leaf does not buffer requests.
+            Outcome::Published(receipt)
+                if receipt.id.is_request() && !publication.calm && truth.leaves.contains(&publication.host) =>
+            {
+                Audience { must: BTreeSet::new(), ..audience }
+            }
+            Outcome::Published(_) => audience,
+        }
+    }
+
+    /// Classifies the absence of a required event.
+    fn explain(&mut self, publication: &Publication, client: usize, truth: Truth<'_>) {
+        let (home, broker) = truth.homes[client];
+        let Outcome::Published(receipt) = publication.outcome else { return };
+        let place = match truth.leaves.contains(&home) {
+            false => self.custody.place(receipt.id, broker),
+            true => publication.tops.get(&home).and_then(|&top| self.custody.place(receipt.id, top)),
+        };
+        let was_here = home == publication.host
+            || publication.visited.contains(&home)
+            || self.custody.place(receipt.id, broker) == Some(Place::Arrived);
+        // A loss on the way up affects every broker that the event had not reached. A loss on the way down affects the
+        // leaves below.
+        let lost_below = publication.lost_up || publication.lost_down.contains(&home);
+        let verdict = self.book.verdict_mut(client);
+        if !was_here && (place == Some(Place::Lost) || lost_below) {
+            verdict.lost_with_link += 1;
+        } else if !was_here && !receipt.complete {
+            verdict.lost_incomplete += 1;
+        } else if !was_here && !truth.had_path(publication, home, place) {
+            verdict.lost_without_path += 1;
+        } else {
+            verdict.missed += 1;
+            let (number, from) = (publication.number, publication.client);
+            let (asked, last, id) = (publication.asked_at.0, publication.last_at.0, receipt.id);
+            self.book.complain(format!(
+                "client {client} missed publication {number} of client {from}, event {id}: sent at {asked} us, last seen \
+                 at {last} us, {} destinations; the copy for broker {broker} is {place:?}",
+                receipt.destinations
+            ));
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! The oracle for reliable and durable events. It is stricter than that for best-effort events, because no fault of a
+//! link or an intermediate broker explains a loss.
+//!
+//! A client must receive every event that was published after its subscription was confirmed, even if only partially.
+//! It must receive each once and in its publisher's order, or be notified of a gap that covers it. A loss is
+//! undetectable only if the source crashed or expired the event before the client's broker learnt of its stream, or if
+//! the source is a leaf that has restarted. Clients of leaves may receive less.
+//!
+//! Even that does not explain the loss of an acknowledged durable event. The module [`loss`](crate::oracle::loss) has the rule
+//! for events that a log has lost. A durable event without a receipt is optional.
+//!
+//! While there is no path between the two brokers, an event is not yet missed, because it may arrive later.
+
+use crate::Bounds;
+use crate::oracle::history::Book;
+use crate::oracle::loss::{Log, covers};
+use crate::world::restrictions::may_go;
+use enroute_broker::{BrokerId, EventId, Gap, Mode, Time};
+use enroute_filter::Event;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time for which a leaf recognises a duplicate. After its parent and the source have both restarted, it may
+/// receive a durable event again.
+const REMEMBERED_BY_LEAVES: Duration = Duration::from_secs(60);
+
+/// A reliable or durable publication.
+#[derive(Clone, Debug)]
+pub(crate) struct Promised {
+    client: usize,
+    host: usize,
+    is_durable: bool,
+    event: Event,
+    asked: u64,
+    time: Time,
+    /// The moment of the receipt.
+    answered: u64,
+    /// The event id from the receipt. It stays `None` if the broker crashed first.
+    id: Option<EventId>,
+}
+
+impl Promised {
+    pub(crate) fn is_durable(&self) -> bool {
+        self.is_durable
+    }
+
+    pub(crate) fn id(&self) -> Option<EventId> {
+        self.id
+    }
+
+    pub(crate) fn event(&self) -> &Event {
+        &self.event
+    }
+
+    /// The time at which the client published it.
+    pub(crate) fn time(&self) -> Time {
+        self.time
+    }
+
+    pub(crate) fn was_acknowledged_by(&self, moment: u64) -> bool {
+        self.answered < moment
+    }
+
+    /// The broker at which it was published.
+    pub(crate) fn host(&self) -> usize {
+        self.host
+    }
+
+    /// Whether it was published before a moment.
+    pub(crate) fn is_older(&self, moment: u64) -> bool {
+        self.asked <= moment
+    }
+
+    /// Whether it has a receipt and lies in a gap.
+    pub(crate) fn is_in(&self, gap: &Gap) -> bool {
+        self.id.is_some_and(|id| covers(gap, id.origin, id.into()))
+    }
+
+    /// The key of its ordering guarantee: the publisher, and whether the event is durable.
+    pub(crate) fn order(&self) -> (usize, bool) {
+        (self.client, self.is_durable)
+    }
+
+    /// The name of its guarantee in violations.
+    fn kind(&self) -> &'static str {
+        if self.is_durable { "durable" } else { "reliable" }
+    }
+}
+
+/// The reliable and durable publications and their deliveries. Client connections are identified by number.
+#[derive(Debug, Default)]
+pub(crate) struct Promises {
+    publications: BTreeMap<usize, Promised>,
+    /// The time of the first delivery of each publication, per connection.
+    came: BTreeMap<(u64, usize), Time>,
+    /// The last publication per connection and publisher, with durable events tracked separately.
+    last: BTreeMap<(u64, usize, bool), usize>,
+    gaps: BTreeMap<u64, Vec<Gap>>,
+    /// The streams that brokers have learnt of, as the source, its incarnation and the receiving broker.
+    heard: BTreeSet<(BrokerId, u64, BrokerId)>,
+    /// The pairs of client and publication whose verdict is final.
+    judged: BTreeSet<(usize, usize)>,
+}
+
+/// A connected client at the time of convergence.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Home {
+    pub(crate) client: usize,
+    pub(crate) host: usize,
+    pub(crate) broker: BrokerId,
+    pub(crate) connection: u64,
+}
+
+/// The outcome of a publication for a client that must receive it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    Came,
+    Told,
+    /// The client's broker has never heard of the stream.
+    Unknowable,
+    Missing,
+}
+
+impl Promises {
+    pub(crate) fn publish(
+        &mut self,
+        number: usize,
+        of: (usize, usize, Mode),
+        (asked, time): (u64, Time),
+        event: Event,
+    ) {
+        let (client, host, mode) = of;
+        let is_durable = mode == Mode::Durable;
+        self.publications
+            .insert(number, Promised { client, host, is_durable, event, asked, time, answered: u64::MAX, id: None });
+    }
+
+    pub(crate) fn get(&self, number: usize) -> Option<&Promised> {
+        self.publications.get(&number)
+    }
+
+    /// The numbers of all reliable and durable publications.
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = usize> {
+        self.publications.keys().copied()
+    }
+
+    /// The durable publications that have a receipt.
+    pub(crate) fn acknowledged(&self) -> impl Iterator<Item = (usize, &Promised)> {
+        let acknowledged = self.publications.iter().filter(|(_, it)| it.is_durable && it.id.is_some());
+        acknowledged.map(|(&number, it)| (number, it))
+    }
+
+    pub(crate) fn answered(&mut self, number: usize, id: EventId, moment: u64) {
+        if let Some(publication) = self.publications.get_mut(&number) {
+            (publication.id, publication.answered) = (Some(id), moment);
+        }
+    }
+
+    pub(crate) fn refused(&mut self, number: usize) {
+        self.publications.remove(&number);
+    }
+
+    /// The brokers at which durable events were published.
+    pub(crate) fn durable_sources(&self) -> BTreeSet<usize> {
+        let durable = self.publications.values().filter(|publication| publication.is_durable);
+        durable.map(|publication| publication.host).collect()
+    }
+
+    /// Records that a broker learns of a stream. It ignores the stream if it knows a later incarnation of the source.
+    pub(crate) fn hear(&mut self, at: BrokerId, (source, incarnation): (BrokerId, u64)) {
+        let later = self.heard.range((source, incarnation + 1, BrokerId(0))..);
+        if !later.take_while(|(origin, ..)| *origin == source).any(|(_, _, by)| *by == at) {
+            self.heard.insert((source, incarnation, at));
+        }
+    }
+
+    /// Records a broker's crash, in which it forgets all streams.
+    pub(crate) fn crash(&mut self, broker: BrokerId) {
+        self.heard.retain(|(_, _, at)| *at != broker);
+    }
+
+    /// Records a gap notification.
+    pub(crate) fn gap(&mut self, connection: u64, gap: Gap) {
+        self.gaps.entry(connection).or_default().push(gap);
+    }
+
+    /// Records and checks a delivery.
+    pub(crate) fn delivered(
+        &mut self,
+        (client, connection, on_leaf): (usize, u64, bool),
+        (number, now): (usize, Time),
+        names: &[Arc<str>],
+        book: &mut Book,
+    ) {
+        let Some(publication) = self.publications.get(&number) else { return };
+        let kind = publication.kind();
+        let is_new = !self.came.contains_key(&(connection, number));
+        let first = *self.came.entry((connection, number)).or_insert(now);
+        let is_forgotten = on_leaf && publication.is_durable && now.since(first) > REMEMBERED_BY_LEAVES;
+        if !is_new && !is_forgotten {
+            book.verdict_mut(client).duplicates += 1;
+            book.complain(format!("client {client} received {kind} publication {number} twice"));
+        }
+        let last = self.last.insert((connection, publication.client, publication.is_durable), number);
+        if let Some(last) = last.filter(|&last| last > number && !on_leaf) {
+            book.complain(format!("client {client} received {kind} publication {number} after {last}"));
+        }
+        let standing = book.matching(client, &publication.event).filter(|it| it.withdrawn.is_none());
+        let standing: BTreeSet<Arc<str>> = standing.map(|subscription| subscription.name.clone()).collect();
+        if names.is_empty() || !names.iter().all(|name| standing.contains(name)) {
+            book.complain(format!(
+                "client {client} received {kind} publication {number} for {names:?}, not {standing:?}"
+            ));
+        }
+    }
+
+    /// Judges the publications of a converged network. `joins` says whether there is a path between two brokers.
+    pub(crate) fn judge(
+        &mut self,
+        (homes, bounds): (&[Home], &Bounds),
+        joins: impl Fn(usize, usize) -> bool,
+        logs: &[Log<'_>],
+        book: &mut Book,
+    ) {
+        for (&number, publication) in &self.publications {
+            let Some(id) = publication.id else { continue };
+            for home in homes {
+                if self.judged.contains(&(home.client, number)) {
+                    continue;
+                }
+                let claims = |it: &crate::oracle::history::Subscription| {
+                    it.withdrawal_asked.is_none() && it.answered.is_some_and(|answered| answered < publication.asked)
+                };
+                if !joins(publication.host, home.host) {
+                    continue;
+                }
+                let may_get = may_go(bounds, [publication.host, home.host], &publication.event);
+                let must = may_get && book.matching(home.client, &publication.event).any(claims);
+                let fate = self.fate(home, (number, publication), id, logs);
+                let verdict = book.verdict_mut(home.client);
+                verdict.expected += u64::from(must);
+                match fate {
+                    Fate::Came if !may_get => verdict.wrong += 1,
+                    Fate::Came if must => verdict.received += 1,
+                    Fate::Came => verdict.optional += 1,
+                    _ if !must => {}
+                    Fate::Told | Fate::Unknowable => verdict.lost_and_told += 1,
+                    Fate::Missing => {
+                        verdict.missed += 1;
+                        let (client, kind) = (home.client, publication.kind());
+                        book.complain(format!("client {client} missed {kind} publication {number}, event {id}"));
+                    }
+                }
+                self.judged.insert((home.client, number));
+            }
+        }
+    }
+
+    fn fate(&self, home: &Home, (number, publication): (usize, &Promised), id: EventId, logs: &[Log<'_>]) -> Fate {
+        let gaps = self.gaps.get(&home.connection).map_or(&[][..], Vec::as_slice);
+        let (log, received) = (&logs[publication.host], |number| self.came.contains_key(&(home.connection, number)));
+        if received(number) {
+            Fate::Came
+        } else if publication.is_durable {
+            log.excuse(publication, gaps, self, received).map_or(Fate::Missing, |_| Fate::Told)
+        } else if gaps.iter().any(|gap| publication.is_in(gap)) {
+            Fate::Told
+        } else if log.has_ended(id) || !self.heard.contains(&(id.origin, id.incarnation, home.broker)) {
+            Fate::Unknowable
+        } else {
+            Fate::Missing
+        }
+    }
+}

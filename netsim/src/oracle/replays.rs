@@ -1,0 +1,272 @@
+//! Replays, which are subscriptions that start in the past, and the oracle's rule for them.
+//!
+//! A replay delivers each acknowledged durable event that matches and is not older than its start, once and in the order
+//! of the event's source. It resumes after a reconnect without duplicates. When it reports that it has caught up, each
+//! earlier event from a source that its broker knows has been delivered or is covered by a gap, which may be the gap of
+//! an unreachable source. The module [`loss`](crate::oracle::loss) has the rule for events that a log has lost.
+
+use crate::World;
+use crate::oracle::history::Book;
+use crate::oracle::loss::Log;
+use crate::oracle::reliable::{Promised, Promises};
+use crate::world::clients::Answer;
+use enroute_broker::{BrokerId, ClientId, Command, Delivery, EventId, Gap, Position, Time};
+use enroute_filter::{Event, Filter};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The subscription name of a client's replay. Scenarios cannot mistake it for a durable subscription.
+pub(crate) const REPLAY: &str = "(replay)";
+
+/// Brokers share no clock, so the start of a replay is uncertain by the transit time of its request. An event this close
+/// to the start is optional, unless it was published after the replay was confirmed.
+const START_TOLERANCE: Duration = Duration::from_secs(10);
+
+/// The replay of one client, across its connections.
+#[derive(Debug)]
+struct Replay {
+    host: usize,
+    filter: Filter,
+    /// The time at which the client asked for it, and how far it reached back then.
+    placed: Time,
+    since: Duration,
+    /// The moment of the request on the current connection, or `None` while the client is disconnected.
+    requested: Option<u64>,
+    /// The moment of its first confirmation.
+    confirmed: Option<u64>,
+    /// The sources that its broker knew at the request.
+    known_sources: BTreeSet<usize>,
+    received: BTreeSet<usize>,
+    /// The last event from each source.
+    last: BTreeMap<BrokerId, EventId>,
+    gaps: Vec<Gap>,
+    /// The number of gaps that earlier connections have received.
+    earlier_gaps: usize,
+    /// The publications that the client's verdict counts.
+    judged: BTreeSet<usize>,
+}
+
+impl Replay {
+    /// Whether an event matches and lies in the window, even by the clock of its source.
+    fn wants(&self, event: &Promised, clock_jumps: &[ClockJump]) -> bool {
+        let jumps = clock_jumps.iter().filter(|jump| jump.host == event.host() && jump.at >= event.time());
+        let is_live = self.confirmed.is_some_and(|moment| !event.is_older(moment));
+        let tolerance = if is_live { Duration::ZERO } else { START_TOLERANCE };
+        let error = tolerance + jumps.map(|jump| jump.by).sum::<Duration>();
+        event.time() + self.since >= self.placed + error && self.filter.matches(event.event())
+    }
+}
+
+/// A forward step of a broker's wall clock.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClockJump {
+    pub(crate) host: usize,
+    pub(crate) at: Time,
+    pub(crate) by: Duration,
+}
+
+/// All replays.
+#[derive(Debug, Default)]
+pub(crate) struct Replays {
+    by_client: BTreeMap<usize, Replay>,
+    /// For each broker, the sources of durable events that it could reach in a settled network since its start.
+    known_sources: BTreeMap<usize, BTreeSet<usize>>,
+    pub(crate) clock_jumps: Vec<ClockJump>,
+}
+
+impl Replays {
+    /// The clients with an active replay, and their filters.
+    pub(crate) fn active(&self) -> impl Iterator<Item = (usize, &Filter)> {
+        self.by_client.iter().filter(|(_, it)| it.requested.is_some()).map(|(client, it)| (*client, &it.filter))
+    }
+
+    /// The brokers at which an active replay wants an event.
+    pub(crate) fn homes(&self, event: &Event) -> impl Iterator<Item = usize> {
+        let active = self.by_client.values().filter(|it| it.requested.is_some());
+        active.filter(|it| it.filter.matches(event)).map(|it| it.host)
+    }
+
+    /// The sources of durable events that a broker is sure to know.
+    pub(crate) fn known_sources(&self, host: usize) -> BTreeSet<usize> {
+        self.known_sources.get(&host).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn has(&self, client: usize) -> bool {
+        self.by_client.contains_key(&client)
+    }
+
+    pub(crate) fn confirm(&mut self, client: usize, placed: Time, moment: u64) {
+        if let Some(replay) = self.by_client.get_mut(&client).filter(|replay| replay.placed == placed) {
+            replay.confirmed.get_or_insert(moment);
+        }
+    }
+
+    pub(crate) fn disconnect(&mut self, client: usize) {
+        if let Some(replay) = self.by_client.get_mut(&client) {
+            replay.requested = None;
+        }
+    }
+
+    pub(crate) fn crash(&mut self, host: usize) {
+        self.known_sources.remove(&host);
+    }
+
+    pub(crate) fn gap(&mut self, client: usize, gap: Gap) {
+        if let Some(replay) = self.by_client.get_mut(&client) {
+            replay.gaps.push(gap);
+        }
+    }
+
+    /// Judges the replays of a settled network. `joins` says whether there is a path between two brokers.
+    pub(crate) fn judge(
+        &mut self,
+        promises: &Promises,
+        joins: impl Fn(usize, usize) -> bool,
+        logs: &[Log<'_>],
+        book: &mut Book,
+    ) {
+        // A broker that has lost all its events may have no stream that others could know.
+        let retained = promises.acknowledged().filter(|(_, event)| logs[event.host()].lost(event).is_none());
+        let sources: BTreeSet<usize> = retained.map(|(_, event)| event.host()).collect();
+        for host in (0..logs.len()).filter(|_| !sources.is_empty()) {
+            let reachable = sources.iter().filter(|&&source| joins(source, host));
+            self.known_sources.entry(host).or_default().extend(reachable);
+        }
+        for (&client, replay) in self.by_client.iter_mut().filter(|(_, it)| it.requested.is_some()) {
+            for (number, event) in promises.acknowledged() {
+                if !replay.wants(event, &self.clock_jumps)
+                    || !joins(event.host(), replay.host)
+                    || !replay.judged.insert(number)
+                {
+                    continue;
+                }
+                let received = |number| replay.received.contains(&number);
+                let verdict = book.verdict_mut(client);
+                verdict.expected += 1;
+                if received(number) {
+                    verdict.received += 1;
+                } else if logs[event.host()].excuse(event, &replay.gaps, promises, received).is_some() {
+                    verdict.lost_and_told += 1;
+                } else {
+                    verdict.missed += 1;
+                    book.complain(format!("the replay of client {client} missed durable publication {number}"));
+                }
+            }
+        }
+    }
+}
+
+impl World {
+    /// Starts a client's replay, in place of its previous one.
+    pub(crate) fn subscribe_since(&mut self, client: usize, filter: Filter, since: Duration) {
+        self.end_replay(client);
+        let replay = Replay {
+            host: self.clients[client].host,
+            filter,
+            placed: self.now,
+            since,
+            requested: None,
+            confirmed: None,
+            known_sources: BTreeSet::new(),
+            received: BTreeSet::new(),
+            last: BTreeMap::new(),
+            gaps: Vec::new(),
+            earlier_gaps: 0,
+            judged: BTreeSet::new(),
+        };
+        self.oracle.replays.by_client.insert(client, replay);
+        self.resume_replay(client);
+    }
+
+    /// Requests a client's replay on its current connection, after the events that it has already received.
+    pub(crate) fn resume_replay(&mut self, client: usize) {
+        if self.clients[client].session.is_none() || !self.oracle.replays.has(client) {
+            return;
+        }
+        self.disturb();
+        let Replays { by_client, known_sources, .. } = &mut self.oracle.replays;
+        let Some(replay) = by_client.get_mut(&client) else { return };
+        replay.requested = Some(self.oracle.book.moment());
+        replay.earlier_gaps = replay.gaps.len();
+        replay.known_sources = known_sources.get(&replay.host).cloned().unwrap_or_default();
+        let (since, after) = (replay.since + self.now.since(replay.placed), replay.last.values().copied().collect());
+        let command = Command::Replay { name: REPLAY.into(), filter: replay.filter.clone(), since, after };
+        let answer = Answer::Replay { client, placed: replay.placed };
+        self.ask(client, answer, command);
+    }
+
+    /// Ends a client's replay, if it has one.
+    pub(crate) fn end_replay(&mut self, client: usize) {
+        if self.oracle.replays.by_client.remove(&client).is_some() {
+            self.disturb();
+            self.ask(client, Answer::Done, Command::Unsubscribe { name: REPLAY.into() });
+        }
+    }
+
+    /// Checks and acknowledges an event that a replay delivers.
+    pub(crate) fn on_replayed(&mut self, session: ClientId, at: Position, delivery: &Delivery) {
+        let client = self.sessions.get(&session).copied();
+        let Some((client, number)) = client.zip(self.oracle.number(delivery.id, &delivery.event)) else {
+            return self.complain(format!("a replay delivered event {}, which was not requested", delivery.id));
+        };
+        let acknowledge = move |world: &mut World| {
+            if world.clients[client].session == Some(session) {
+                world.ask(client, Answer::Done, Command::Acknowledge { name: REPLAY.into(), upto: at });
+            }
+        };
+        self.later(Duration::from_millis(1), Box::new(acknowledge));
+        let Some(event) = self.oracle.promises.get(number).filter(|event| event.is_durable()) else { return };
+        let Some(replay) = self.oracle.replays.by_client.get_mut(&client) else { return };
+        let previous = replay.last.insert(delivery.id.origin, delivery.id);
+        // The positions of a source that has started below an earlier incarnation are not ordered.
+        let previous = previous.filter(|_| !self.hosts[event.host()].has_regressed);
+        let fault = if !replay.received.insert(number) {
+            "twice"
+        } else if previous.is_some_and(|previous| Position::from(previous) > Position::from(delivery.id)) {
+            "out of order"
+        } else if !replay.filter.matches(event.event()) {
+            "although it does not match"
+        } else {
+            return;
+        };
+        self.complain(format!("a replay delivered publication {number} {fault} to client {client}"));
+    }
+
+    /// Whether a gap reports that a leaf cannot reach the core: it names the leaf or a broker above it as unreachable.
+    fn reports_no_core(&self, leaf: usize, gap: &Gap) -> bool {
+        let mut above = vec![leaf];
+        let mut next = 0;
+        while let Some(&host) = above.get(next) {
+            for edge in self.hosts[host].uplinks.edges.iter().map(|&edge| &self.edges[edge]) {
+                if !above.contains(&edge.hosts[1]) {
+                    above.push(edge.hosts[1]);
+                }
+            }
+            next += 1;
+        }
+        self.is_leaf(leaf) && gap.is_unreachable() && above.iter().any(|&host| self.hosts[host].id == gap.after.origin)
+    }
+
+    /// Checks that a replay which has caught up has delivered or reported the earlier events.
+    pub(crate) fn on_caught_up(&mut self, session: ClientId) {
+        let client = self.sessions.get(&session).copied();
+        let Some((client, replay)) = client.and_then(|it| Some((it, self.oracle.replays.by_client.get(&it)?))) else {
+            return self.complain(format!("connection {} has caught up without a replay", session.0));
+        };
+        let is_cut_off = replay.gaps[replay.earlier_gaps..].iter().any(|gap| self.reports_no_core(replay.host, gap));
+        let is_missing = |(number, event): &(usize, &Promised)| {
+            let is_due = event.was_acknowledged_by(replay.requested.unwrap_or(0))
+                && replay.wants(event, &self.oracle.replays.clock_jumps);
+            let is_reported =
+                replay.gaps.iter().any(|gap| event.is_in(gap)) || is_cut_off && event.host() != replay.host;
+            // The next settle judges the events that their source has lost.
+            let is_available =
+                replay.known_sources.contains(&event.host()) && self.log(event.host()).lost(event).is_none();
+            is_due && is_available && !is_reported && !replay.received.contains(number)
+        };
+        let missing = self.oracle.promises.acknowledged().find(is_missing).map(|(number, _)| number);
+        if let Some(number) = missing {
+            self.complain(format!("a replay caught up without publication {number} or a gap for client {client}"));
+        }
+    }
+}

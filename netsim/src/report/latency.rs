@@ -1,0 +1,153 @@
+//! The latency from publication to delivery.
+
+use crate::oracle::history::number_of;
+use enroute_broker::{Delivery, EventId, Time};
+use enroute_filter::{Event, Limits};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The significant bits that a histogram keeps, which gives an error below 1 %.
+const BITS: u32 = 8;
+
+/// A histogram of durations in microseconds, with logarithmic buckets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Histogram {
+    counts: BTreeMap<u64, u64>,
+    count: u64,
+    sum: u64,
+    max: u64,
+}
+
+impl Histogram {
+    /// Adds a duration.
+    pub fn add(&mut self, microseconds: u64) {
+        let shift = (u64::BITS - microseconds.leading_zeros()).saturating_sub(BITS);
+        *self.counts.entry(microseconds >> shift << shift).or_default() += 1;
+        self.count += 1;
+        self.sum = self.sum.saturating_add(microseconds);
+        self.max = self.max.max(microseconds);
+    }
+
+    /// The quantile at `share` / 1000.
+    fn thousandths(&self, share: u64) -> u64 {
+        let mut left = (self.count * share).div_ceil(1_000).max(1);
+        for (&duration, &count) in &self.counts {
+            match left.checked_sub(count) {
+                Some(rest @ 1..) => left = rest,
+                Some(0) | None => return duration,
+            }
+        }
+        self.max
+    }
+
+    /// The count of each bucket. Buckets are less than 1 % wide.
+    pub fn counts(&self) -> &BTreeMap<u64, u64> {
+        &self.counts
+    }
+
+    /// The summary statistics.
+    pub fn delays(&self) -> Delays {
+        if self.count == 0 {
+            return Delays::default();
+        }
+        Delays {
+            deliveries: self.count,
+            mean_us: self.sum / self.count,
+            p50_us: self.thousandths(500),
+            p90_us: self.thousandths(900),
+            p99_us: self.thousandths(990),
+            max_us: self.max,
+        }
+    }
+}
+
+/// The latency from publication to delivery. All fields are 0 if there was no delivery.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delays {
+    /// The number of measured deliveries.
+    pub deliveries: u64,
+    /// The mean, in microseconds.
+    pub mean_us: u64,
+    /// The median.
+    pub p50_us: u64,
+    /// The 90th percentile.
+    pub p90_us: u64,
+    /// The 99th percentile.
+    pub p99_us: u64,
+    /// The maximum.
+    pub max_us: u64,
+}
+
+/// Measures delivery latencies from the recorded publication times.
+#[derive(Debug, Default)]
+pub(crate) struct Clock {
+    /// The time of each publication that may still be in flight, by number.
+    published: BTreeMap<usize, Time>,
+    /// The same times by event id, for events that have been delivered.
+    known: BTreeMap<EventId, Time>,
+    pub(crate) all: Histogram,
+    /// The histogram of each client that has received an event.
+    pub(crate) clients: BTreeMap<usize, Histogram>,
+}
+
+impl Clock {
+    /// Records the publication time of a numbered event.
+    pub(crate) fn published(&mut self, event: &Event, now: Time) {
+        if let Some(number) = number_of(event) {
+            self.published.insert(number, now);
+        }
+    }
+
+    /// The time of a publication since the last convergence.
+    pub(crate) fn moment(&self, number: usize) -> Option<Time> {
+        self.published.get(&number).copied()
+    }
+
+    /// The number of publications that are not yet judged.
+    pub(crate) fn under_way(&self) -> usize {
+        self.published.len()
+    }
+
+    /// Records a delivery, and returns the time of the event's publication.
+    pub(crate) fn delivered(&mut self, client: usize, delivery: &Delivery, at: Time) -> Option<Time> {
+        let published = match self.known.get(&delivery.id) {
+            Some(&published) => published,
+            None => {
+                let event = Event::from_bytes(delivery.event.clone(), &Limits::default()).ok()?;
+                let published = self.moment(number_of(&event)?)?;
+                self.known.insert(delivery.id, published);
+                published
+            }
+        };
+        let took = at.since(published).as_micros() as u64;
+        self.all.add(took);
+        self.clients.entry(client).or_default().add(took);
+        Some(published)
+    }
+
+    /// Forgets the publication times after the network has converged.
+    pub(crate) fn forget(&mut self) {
+        self.published.clear();
+        self.known.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percentiles_are_right_to_a_percent() {
+        let mut histogram = Histogram::default();
+        assert_eq!(histogram.delays(), Delays::default());
+        (1..=10_000).for_each(|number| histogram.add(number * 100));
+        let delays = histogram.delays();
+        assert_eq!((delays.deliveries, delays.mean_us, delays.max_us), (10_000, 500_050, 1_000_000));
+        for (found, right) in [(delays.p50_us, 500_000.0), (delays.p90_us, 900_000.0), (delays.p99_us, 990_000.0)] {
+            assert!((found as f64 / right - 1.0).abs() < 0.01, "{found} instead of {right}");
+        }
+        let mut one = Histogram::default();
+        one.add(7);
+        assert_eq!((one.delays().p50_us, one.delays().p99_us), (7, 7));
+    }
+}

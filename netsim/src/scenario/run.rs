@@ -1,0 +1,65 @@
+//! Runs a scenario.
+
+use crate::scenario::script::SETTLING;
+use crate::scenario::setup::network;
+use crate::{Moment, Report, Scenario, ScenarioError, Script, World};
+
+/// A scenario that is ready to run.
+pub struct Run {
+    scenario: Scenario,
+    seed: u64,
+    pub(crate) world: World,
+    script: Script,
+}
+
+impl Run {
+    /// Builds a scenario's network and validates its steps, without running anything.
+    ///
+    /// # Errors
+    /// If the scenario is invalid.
+    pub fn new(scenario: Scenario, seed: u64) -> Result<Run, ScenarioError> {
+        let settings = network(&scenario, seed)?;
+        let script = Script::over(&scenario, &settings)?;
+        let mut world = World::new(settings);
+        if scenario.publish_on_answers {
+            world.publish_on_answers();
+        }
+        Ok(Run { scenario, seed, world, script })
+    }
+
+    /// The network, for traces and progress.
+    pub fn world_mut(&mut self) -> &mut World {
+        &mut self.world
+    }
+
+    /// Starts the network, connects the initial clients and runs all steps. It ends with a `settle`, unless the network
+    /// has converged and had no request since.
+    ///
+    /// # Errors
+    /// Only those that [`Run::new`] has already ruled out. Violations are not errors; the report lists them.
+    pub fn run(self) -> Result<Report, ScenarioError> {
+        self.run_and_keep().map(|(report, _)| report)
+    }
+
+    /// Like [`Run::run`], but also returns the final world.
+    pub(crate) fn run_and_keep(self) -> Result<(Report, World), ScenarioError> {
+        let Run { mut scenario, seed, mut world, mut script } = self;
+        match scenario.settled {
+            true => world.start_settled(),
+            false => world.start_all(),
+        }
+        script.begin().for_each(|action| world.play(0, action));
+        world.go_on();
+        let steps = std::mem::take(&mut scenario.steps);
+        let (end, mut moments) = (steps.len(), Vec::new());
+        for (number, step) in steps.into_iter().enumerate() {
+            moments.push(Moment { step: number, at_us: world.now().0, what: step.name() });
+            script.read(number, step)?.for_each(|action| world.play(number, action));
+        }
+        if !world.is_judged() {
+            moments.push(Moment { step: end, at_us: world.now().0, what: "end".into() });
+            world.settle_at(end, SETTLING);
+        }
+        Ok((Report::of(&mut world, &scenario, seed, moments), world))
+    }
+}

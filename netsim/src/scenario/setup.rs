@@ -1,0 +1,177 @@
+//! Derives a world's settings and its initial clients from a scenario and a seed.
+
+use crate::scenario::parse::Field;
+use crate::scenario::population;
+use crate::{Bounds, Scenario, ScenarioError, Settings, read_filter, seeded};
+use enroute_broker::{Bound, Config, MergingConfig};
+use enroute_filter::Filter;
+use rand::RngExt;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The limit on clients, which protects the machine's memory.
+pub(crate) const MOST_CLIENTS: usize = 2_000_000;
+
+/// A client that exists from the start.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Person {
+    pub(crate) name: String,
+    pub(crate) host: usize,
+    pub(crate) advertise: Vec<(String, Filter)>,
+    pub(crate) subscribe: Vec<(String, Filter)>,
+    /// The number of additional random subscriptions.
+    pub(crate) random: usize,
+}
+
+/// The settings of a scenario's world.
+pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, ScenarioError> {
+    scenario.links.check()?;
+    scenario.capacity.as_ref().map_or(Ok(()), |capacity| capacity.check())?;
+    let topology = scenario.network()?;
+    let mut brokers = topology.names()?;
+    let mut uplinks = BTreeMap::new();
+    if let Some(leaves) = &scenario.leaves {
+        let core = brokers.len();
+        if leaves.count > MOST_CLIENTS {
+            return Err(ScenarioError::value(format!("leaves.count must be at most {MOST_CLIENTS}")));
+        }
+        uplinks.extend((core..).zip(leaves.uplinks(core, &mut seeded(seed, "leaves"))));
+        brokers.extend(leaves.names());
+    }
+    let merging = MergingConfig { perfect: scenario.merge, imperfect: None };
+    let mut links = topology.edges(&mut seeded(seed, "topology"))?;
+    let mut clones = BTreeMap::new();
+    brokers.extend(scenario.leaf_plans.iter().map(|leaf| leaf.name.clone()));
+    brokers.extend(scenario.clones.iter().map(|clone| clone.name.clone()));
+    let mut places = BTreeMap::new();
+    for (place, name) in brokers.iter().enumerate() {
+        if places.insert(name.clone(), place).is_some() {
+            return Err(ScenarioError::NameTwice { name: name.clone() });
+        }
+    }
+    let place = |name: &String, field: Field<'_>| {
+        let unknown = || scenario.lines.name(field, ScenarioError::UnknownBroker { name: name.clone() });
+        places.get(name).copied().ok_or_else(unknown)
+    };
+    for (number, leaf) in scenario.leaf_plans.iter().enumerate() {
+        let above = leaf.uplinks.iter().map(|uplink| place(uplink, ("leaf", number, "uplinks")));
+        uplinks.insert(place(&leaf.name, ("leaf", number, "name"))?, above.collect::<Result<_, _>>()?);
+    }
+    for (number, clone) in scenario.clones.iter().enumerate() {
+        let own = place(&clone.name, ("clone", number, "name"))?;
+        clones.insert(own, place(&clone.of, ("clone", number, "of"))?);
+        for to in &clone.links {
+            links.push([own, place(to, ("clone", number, "links"))?]);
+        }
+    }
+    if scenario.settled && !scenario.bounds.is_empty() {
+        return Err(ScenarioError::value("a network with a [[bound]] cannot use settled = true"));
+    }
+    let mut bounds = Bounds::new();
+    for (number, plan) in scenario.bounds.iter().enumerate() {
+        let read =
+            |text: &str, field| read_filter(text).map_err(|error| scenario.lines.name(("bound", number, field), error));
+        let bound = Bound { publish: read(&plan.publish, "publish")?, subscribe: read(&plan.subscribe, "subscribe")? };
+        bounds.insert(place(&plan.broker, ("bound", number, "broker"))?, Arc::new(bound));
+    }
+    let unknown = |name: &&String| !places.contains_key(*name);
+    if let Some(name) = scenario.capacity.iter().flat_map(|capacity| capacity.brokers.keys()).find(unknown) {
+        return Err(ScenarioError::UnknownBroker { name: name.clone() });
+    }
+    Ok(Settings {
+        brokers,
+        uplinks,
+        links,
+        own: topology.own()?,
+        clones,
+        link: scenario.links.clone(),
+        capacity: scenario.capacity.clone(),
+        config: Config { merging, ..scenario.times.config() },
+        log_parts: scenario.log_parts,
+        signed: scenario.signed,
+        bounds,
+        domain: scenario.domain,
+        seed,
+    })
+}
+
+/// The initial clients, in the order in which they connect.
+pub(crate) fn people(scenario: &Scenario, settings: &Settings) -> Result<Vec<Person>, ScenarioError> {
+    let automatic = settings.brokers.len().saturating_mul(scenario.clients_per_broker);
+    let random = automatic.saturating_mul(scenario.subscriptions_per_client.max(1));
+    if random > 100 * MOST_CLIENTS || automatic > MOST_CLIENTS {
+        return Err(ScenarioError::value(format!(
+            "the limit is {MOST_CLIENTS} clients with {} subscriptions, but the scenario has {automatic} with {random}",
+            100 * MOST_CLIENTS
+        )));
+    }
+    let mut people = named(scenario, settings)?;
+    let core: Vec<usize> = (0..settings.brokers.len()).filter(|host| !settings.uplinks.contains_key(host)).collect();
+    audiences(scenario, settings, &core, &mut people)?;
+    for (host, broker) in settings.brokers.iter().enumerate() {
+        people.extend((1..=scenario.clients_per_broker).map(|number| Person {
+            name: format!("{broker}-{number}"),
+            host,
+            random: scenario.subscriptions_per_client,
+            ..Person::default()
+        }));
+    }
+    people.extend(population::people(scenario, settings)?);
+    let publishers = scenario.publishers.min(core.len());
+    people.extend((0..publishers).map(|number| {
+        let host = core[number * core.len() / publishers];
+        let name = format!("{}-publisher", settings.brokers[host]);
+        Person { name, host, advertise: vec![("anything".into(), Filter::always())], ..Person::default() }
+    }));
+    Ok(people)
+}
+
+fn named(scenario: &Scenario, settings: &Settings) -> Result<Vec<Person>, ScenarioError> {
+    let places: BTreeMap<&String, usize> = settings.brokers.iter().zip(0..).collect();
+    let mut people: Vec<Person> = Vec::new();
+    let mut names = BTreeMap::new();
+    for (number, plan) in scenario.clients.iter().enumerate() {
+        let at = |field: &'static str| move |error| scenario.lines.name(("client", number, field), error);
+        if names.insert(&plan.name, number).is_some() {
+            return Err(at("name")(ScenarioError::NameTwice { name: plan.name.clone() }));
+        }
+        let unknown = || at("broker")(ScenarioError::UnknownBroker { name: plan.broker.clone() });
+        let host = places.get(&plan.broker).copied().ok_or_else(unknown)?;
+        let advertise = plan.advertise.iter().map(|(name, text)| Ok((name.clone(), read_filter(text)?)));
+        let subscribe = plan.subscribe.iter().map(|(name, text)| Ok((name.clone(), read_filter(text)?)));
+        people.push(Person {
+            name: plan.name.clone(),
+            host,
+            advertise: advertise.collect::<Result<_, _>>().map_err(at("advertise"))?,
+            subscribe: subscribe.collect::<Result<_, _>>().map_err(at("subscribe"))?,
+            random: 0,
+        });
+    }
+    Ok(people)
+}
+
+/// Adds the clients of the audiences, on random brokers.
+fn audiences(
+    scenario: &Scenario,
+    settings: &Settings,
+    core: &[usize],
+    people: &mut Vec<Person>,
+) -> Result<(), ScenarioError> {
+    let mut random = seeded(settings.seed, "audiences");
+    for (number, audience) in scenario.audiences.iter().enumerate() {
+        let at = |error| scenario.lines.name(("audience", number, "subscribe"), error);
+        let wanted = read_filter(&audience.subscribe).map_err(at)?;
+        let mut core = core.to_vec();
+        for _ in 0..audience.brokers.min(core.len()) {
+            let host = core.swap_remove(random.random_range(0..core.len()));
+            let name = format!("{}-audience-{number}", settings.brokers[host]);
+            people.push(Person {
+                name,
+                host,
+                subscribe: vec![("audience".into(), wanted.clone())],
+                ..Person::default()
+            });
+        }
+    }
+    Ok(())
+}

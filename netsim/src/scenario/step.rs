@@ -1,0 +1,439 @@
+//! The steps of a scenario.
+
+use crate::{Chaos, Rate};
+use enroute_broker::Mode;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// The parameters of a `traffic` step.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Stream {
+    /// The duration.
+    pub seconds: f64,
+    /// Events per second, for all clients together.
+    pub rate: Rate,
+    /// The client or population from which each event's publisher is drawn. Default: all clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<String>,
+    /// The event as a line of JSON. Default: an event with one of the population's topics, or a random event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub event: Option<String>,
+    /// The delivery guarantee.
+    #[serde(default, skip_serializing_if = "is_best_effort")]
+    pub mode: Mode,
+    /// Whether the events are evenly spaced instead of a Poisson process.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub even: bool,
+}
+
+/// A step of a scenario. Times are virtual.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Step {
+    /// Wait until the network has converged, then run all checks.
+    Settle {
+        /// The time limit, whose excess is a violation. Default: one minute.
+        within_ms: Option<u64>,
+    },
+    /// Let time pass.
+    Wait {
+        /// The milliseconds to wait.
+        #[serde(default, skip_serializing_if = "is_zero")]
+        ms: u64,
+        /// Additional microseconds.
+        #[serde(default, skip_serializing_if = "is_zero")]
+        us: u64,
+    },
+    /// Add or replace a subscription.
+    Subscribe {
+        /// The client's name.
+        client: String,
+        /// The subscription's name.
+        name: String,
+        /// The filter. Default: a random filter.
+        filter: Option<String>,
+        /// Whether to wait for the confirmation.
+        #[serde(default = "yes")]
+        wait: bool,
+    },
+    /// Withdraw a subscription, if it exists.
+    Unsubscribe {
+        /// The client's name.
+        client: String,
+        /// The subscription's name.
+        name: String,
+    },
+    /// Withdraw all subscriptions of all clients, delete the durable ones, and leave all groups.
+    UnsubscribeAll,
+    /// Attach to a durable subscription at the client's broker, and create it if needed. The client attaches again
+    /// after a reconnect.
+    SubscribeDurably {
+        /// The client's name.
+        client: String,
+        /// The durable subscription's name.
+        name: String,
+        /// The filter. Default: a random filter.
+        filter: Option<String>,
+        /// Whether several consumers share it. Each receives different events and acknowledges them automatically.
+        #[serde(default, skip_serializing_if = "is_false")]
+        shared: bool,
+    },
+    /// Acknowledge the events that a durable subscription has delivered since the client attached.
+    Acknowledge {
+        /// The client's name.
+        client: String,
+        /// The durable subscription's name.
+        name: String,
+        /// The number of most recent events to leave unacknowledged.
+        #[serde(default, skip_serializing_if = "is_none")]
+        but: usize,
+    },
+    /// Look up the home of a durable subscription among the other brokers.
+    FindDurable {
+        /// The client's name.
+        client: String,
+        /// The durable subscription's name.
+        name: String,
+    },
+    /// Delete a durable subscription, even if it has consumers.
+    Forget {
+        /// The client's name.
+        client: String,
+        /// The durable subscription's name.
+        name: String,
+    },
+    /// Join a queue group, or change the member's filter. Each event goes to one matching member.
+    Join {
+        /// The client's name.
+        client: String,
+        /// The group's name.
+        group: String,
+        /// The filter. Default: a random filter.
+        filter: Option<String>,
+        /// The ordering key. Events with the same value of this attribute go to the same member.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        by: Option<String>,
+    },
+    /// Leave a group, if the client is a member.
+    Leave {
+        /// The client's name.
+        client: String,
+        /// The group's name.
+        group: String,
+    },
+    /// Make an advertisement.
+    Advertise {
+        /// The client's name.
+        client: String,
+        /// The advertisement's name.
+        name: String,
+        /// The filter. Default: a random filter.
+        filter: Option<String>,
+    },
+    /// Withdraw an advertisement, if it exists.
+    Unadvertise {
+        /// The client's name.
+        client: String,
+        /// The advertisement's name.
+        name: String,
+    },
+    /// Disconnect a client, which withdraws its subscriptions and advertisements until it reconnects.
+    Disconnect {
+        /// The client's name.
+        client: String,
+    },
+    /// Reconnect a client, which restores its subscriptions and advertisements.
+    Connect {
+        /// The client's name.
+        client: String,
+    },
+    /// Reconnect all disconnected clients.
+    ConnectAll,
+    /// Make a client stop reading for a while. Its queue drops the oldest delivery when it is full.
+    StallClient {
+        /// The client's name.
+        client: String,
+        /// The duration in milliseconds.
+        ms: u64,
+        /// The capacity of its queue.
+        #[serde(default = "queue")]
+        queue: usize,
+    },
+    /// Publish events.
+    Publish {
+        /// The publisher. Default: all clients in turn.
+        client: Option<String>,
+        /// The event as a line of JSON. Default: a random event.
+        event: Option<String>,
+        /// The delivery guarantee.
+        #[serde(default, skip_serializing_if = "is_best_effort")]
+        mode: Mode,
+        /// The number of events.
+        #[serde(default = "one", skip_serializing_if = "is_one")]
+        count: u64,
+        /// The interval between events.
+        #[serde(default, skip_serializing_if = "is_zero")]
+        gap_us: u64,
+    },
+    /// Send a request. Six of seven connections that receive it reply a few milliseconds later.
+    Request {
+        /// The requester.
+        client: String,
+        /// The event as a line of JSON. Default: a random event.
+        event: Option<String>,
+    },
+    /// Publish the events of a file of JSON lines.
+    Replay {
+        /// The file, relative to the scenario's directory. It may be compressed with gzip.
+        file: PathBuf,
+        /// The attribute that selects the publisher.
+        by: String,
+        /// The client for each value of that attribute.
+        clients: BTreeMap<String, String>,
+        /// The delivery guarantee.
+        #[serde(default, skip_serializing_if = "is_best_effort")]
+        mode: Mode,
+        /// The interval between events.
+        #[serde(default)]
+        gap_us: u64,
+        /// The most events to publish.
+        limit: Option<usize>,
+        /// The number of events to skip at the start.
+        #[serde(default, skip_serializing_if = "is_none")]
+        skip: usize,
+        /// The attribute with the event's time, which determines the order and the intervals.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        time: Option<String>,
+        /// The speed-up relative to those times.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        speed: Option<f64>,
+    },
+    /// Publish for a while, at a rate that may change.
+    Traffic(Stream),
+    /// Schedule a fault or repair while the following steps run.
+    Later {
+        /// The delay in milliseconds.
+        after_ms: u64,
+        /// The fault or repair.
+        step: Box<Step>,
+    },
+    /// Cut a link. Like all faults, this has no effect where it does not apply.
+    Cut {
+        /// The brokers at its ends.
+        link: [String; 2],
+    },
+    /// Repair a link, and end its slowness and flapping.
+    Heal {
+        /// The brokers at its ends.
+        link: [String; 2],
+    },
+    /// Heal all links.
+    HealAll,
+    /// Open a second connection over a link, as a broker does that has not noticed the other end's dial.
+    DialAgain {
+        /// The dialling broker and its neighbour.
+        link: [String; 2],
+    },
+    /// Slow a link down until it is healed. With different delays, control and events overtake each other.
+    Slow {
+        /// The brokers at its ends.
+        link: [String; 2],
+        /// The extra delay per control message, in microseconds.
+        #[serde(default, skip_serializing_if = "is_zero")]
+        control_us: u64,
+        /// The extra delay per event, in microseconds.
+        #[serde(default, skip_serializing_if = "is_zero")]
+        events_us: u64,
+        /// Bytes per second, for events and for control messages each. Default: the link's bandwidth.
+        bandwidth: Option<u64>,
+    },
+    /// Block a link for a while without closing it.
+    Stall {
+        /// The brokers at its ends.
+        link: [String; 2],
+        /// The duration in milliseconds.
+        ms: u64,
+    },
+    /// Cut and heal a link repeatedly while the following steps run. Healing the link stops this.
+    Flap {
+        /// The brokers at its ends.
+        link: [String; 2],
+        /// The number of cuts.
+        times: u32,
+        /// The duration of each cut, in milliseconds.
+        down_ms: u64,
+        /// The time between cuts, in milliseconds.
+        up_ms: u64,
+    },
+    /// Cut all links between groups. The brokers that are in no group form one more.
+    Partition {
+        /// Names of brokers.
+        groups: Vec<Vec<String>>,
+    },
+    /// Crash a broker.
+    Crash {
+        /// Its name.
+        broker: String,
+    },
+    /// Start a crashed broker again.
+    Restart {
+        /// Its name.
+        broker: String,
+    },
+    /// Start all crashed brokers again.
+    RestartAll,
+    /// Block a broker's disk for a while, as if it were full or hanging.
+    FillDisk {
+        /// The broker's name.
+        broker: String,
+        /// The duration in milliseconds.
+        ms: u64,
+    },
+    /// Make a broker's disk fail until the broker restarts.
+    FailDisk {
+        /// The broker's name.
+        broker: String,
+    },
+    /// Make one broker spoof another, and announce that the other has no links, publishers or subscribers.
+    Lie {
+        /// The spoofing broker.
+        broker: String,
+        /// The spoofed broker.
+        of: String,
+    },
+    /// Run random actions.
+    Chaos(Chaos),
+    /// Check the exact number of events that a client has received since the start.
+    Expect {
+        /// The client's name.
+        client: String,
+        /// The number of events.
+        received: u64,
+    },
+    /// Check how many brokers have stopped because their identity is in use, and reset that count.
+    ExpectInUse {
+        /// The number of brokers.
+        brokers: u64,
+    },
+    /// Check that all tables equal those of a fresh build. All temporary state must have expired.
+    CheckFresh,
+    /// Check that no broker holds any filter.
+    CheckEmpty,
+}
+
+impl Step {
+    /// The step's name in a scenario file.
+    pub fn name(&self) -> String {
+        let step = self.extension().map_or_else(|| serde_json::to_value(self), serde_json::to_value).ok();
+        step.and_then(|step| Some(step.get("do")?.as_str()?.to_owned())).unwrap_or_default()
+    }
+
+    /// The client that the step uses.
+    pub(crate) fn client(&self) -> Option<&String> {
+        match self {
+            Step::Subscribe { client, .. }
+            | Step::Unsubscribe { client, .. }
+            | Step::SubscribeDurably { client, .. }
+            | Step::Acknowledge { client, .. }
+            | Step::Forget { client, .. }
+            | Step::FindDurable { client, .. }
+            | Step::Join { client, .. }
+            | Step::Leave { client, .. }
+            | Step::Request { client, .. }
+            | Step::Advertise { client, .. }
+            | Step::Unadvertise { client, .. }
+            | Step::Disconnect { client }
+            | Step::Connect { client }
+            | Step::StallClient { client, .. }
+            | Step::Expect { client, .. } => Some(client),
+            Step::Publish { client, .. } => client.as_ref(),
+            Step::Settle { .. }
+            | Step::Wait { .. }
+            | Step::UnsubscribeAll
+            | Step::ConnectAll
+            | Step::Replay { .. }
+            | Step::Traffic(_)
+            | Step::Later { .. }
+            | Step::Cut { .. }
+            | Step::Heal { .. }
+            | Step::HealAll
+            | Step::DialAgain { .. }
+            | Step::Slow { .. }
+            | Step::Stall { .. }
+            | Step::Flap { .. }
+            | Step::Partition { .. }
+            | Step::Crash { .. }
+            | Step::Restart { .. }
+            | Step::RestartAll
+            | Step::FillDisk { .. }
+            | Step::FailDisk { .. }
+            | Step::Lie { .. }
+            | Step::Chaos(_)
+            | Step::ExpectInUse { .. }
+            | Step::CheckFresh
+            | Step::CheckEmpty => None,
+        }
+    }
+
+    /// The link that the step acts on.
+    pub(crate) fn link(&self) -> Option<&[String; 2]> {
+        match self {
+            Step::Cut { link }
+            | Step::Heal { link }
+            | Step::DialAgain { link }
+            | Step::Slow { link, .. }
+            | Step::Stall { link, .. }
+            | Step::Flap { link, .. } => Some(link),
+            Step::Later { step, .. } => step.link(),
+            _ => None,
+        }
+    }
+
+    /// The brokers that the step depends on.
+    pub(crate) fn brokers(&self) -> Vec<&String> {
+        match self {
+            Step::Crash { broker }
+            | Step::Restart { broker }
+            | Step::FillDisk { broker, .. }
+            | Step::FailDisk { broker } => vec![broker],
+            Step::Lie { broker, of } => vec![broker, of],
+            Step::Later { step, .. } => step.brokers(),
+            _ => self.link().into_iter().flatten().collect(),
+        }
+    }
+}
+
+fn yes() -> bool {
+    true
+}
+
+fn one() -> u64 {
+    1
+}
+
+fn is_one(number: &u64) -> bool {
+    *number == 1
+}
+
+fn is_none(number: &usize) -> bool {
+    *number == 0
+}
+
+fn is_false(is: &bool) -> bool {
+    !is
+}
+
+fn is_best_effort(mode: &Mode) -> bool {
+    *mode == Mode::BestEffort
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
+/// The default capacity of a stalled client's queue.
+fn queue() -> usize {
+    64
+}

@@ -1,0 +1,280 @@
+//! The steps that [`Step`] has no variant for.
+//!
+//! `Step` and [`Scenario`](crate::Scenario) are released exhaustive types, so they cannot grow. In a scenario file, an
+//! extension step is written like any other. In memory, it travels in `Scenario::steps` as a `Step::Lie` with a
+//! reserved broker name, so every function that takes a scenario accepts it.
+
+use crate::Step;
+use enroute_broker::RetentionPolicy;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::num::NonZeroUsize;
+
+/// The broker name that marks a `Step::Lie` as the carrier of an extension step.
+const CARRIER: &str = "\0extension";
+
+/// The names of the extension steps in a scenario file.
+pub(crate) const NAMES: [&str; 11] = [
+    "produce",
+    "subscribe-since",
+    "change-filter",
+    "purge",
+    "create-from-start",
+    "consume-by-key",
+    "set-retention",
+    "backup",
+    "restore",
+    "damage-log",
+    "set-clock",
+];
+
+/// The extension of [`Step`]. Convert it with [`Step::from`] and [`Step::extension`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
+#[non_exhaustive]
+pub enum StepExt {
+    /// Publishes durable events under the client's producer id, with consecutive sequence numbers.
+    ///
+    /// After a reconnect, the client resends every unacknowledged event. After a refusal, it waits for its next
+    /// `produce` step or reconnect.
+    #[non_exhaustive]
+    Produce {
+        /// The client. Its name is the producer id.
+        client: String,
+        /// The event as a line of JSON. Default: a random event.
+        event: Option<String>,
+        /// The number of events. Default: 1.
+        #[serde(default = "one")]
+        count: u16,
+    },
+    /// Starts a replay: a subscription that also delivers earlier durable events. It resumes after a reconnect.
+    #[non_exhaustive]
+    SubscribeSince {
+        /// The client, which has one replay at a time.
+        client: String,
+        /// The filter. Default: a random filter.
+        filter: Option<String>,
+        /// The age of the oldest event to deliver, in milliseconds.
+        since_ms: u64,
+    },
+    /// Asks for a new filter on a durable subscription, without forcing the change.
+    #[non_exhaustive]
+    ChangeFilter {
+        /// The client that asks.
+        client: String,
+        /// The durable subscription at that client's broker.
+        name: String,
+        /// The new filter. Default: a random filter.
+        filter: Option<String>,
+    },
+    /// Discards the backlog of a durable subscription.
+    #[non_exhaustive]
+    Purge {
+        /// The client that asks.
+        client: String,
+        /// The durable subscription at that client's broker.
+        name: String,
+    },
+    /// Creates a durable subscription that starts with the oldest retained event, and attaches the client to it. If the
+    /// name is in use, the step has no effect.
+    #[non_exhaustive]
+    CreateFromStart {
+        /// The client.
+        client: String,
+        /// The durable subscription.
+        name: String,
+        /// The filter. Default: a random filter.
+        filter: Option<String>,
+    },
+    /// Attaches a client to a shared durable subscription with an ordering key. All its consumers must use the same key.
+    #[non_exhaustive]
+    ConsumeByKey {
+        /// The client.
+        client: String,
+        /// The durable subscription.
+        name: String,
+        /// The filter. Default: a random filter.
+        filter: Option<String>,
+        /// The attribute whose equal values are delivered in order.
+        key: String,
+    },
+    /// Sets the retention limits of a broker's log, in place of the scenario's `log_parts`.
+    #[non_exhaustive]
+    SetRetention {
+        /// The broker.
+        broker: String,
+        /// The size limit, in segments of ten entries. Default: no limit.
+        segments: Option<NonZeroUsize>,
+        /// The age limit, in milliseconds of running time. Default: no limit.
+        age_ms: Option<u64>,
+        /// The treatment of unacknowledged events. Default: `evict`.
+        #[serde(default)]
+        policy: RetentionPolicy,
+    },
+    /// Copies a broker's data directory, whether the broker runs or not.
+    #[non_exhaustive]
+    Backup {
+        /// The broker.
+        broker: String,
+        /// The name of the copy.
+        #[serde(default)]
+        name: String,
+        /// Whether this is a plain file copy. Unlike `enroute backup`, it leaves no mark that reveals a restore.
+        #[serde(default)]
+        plain: bool,
+    },
+    /// Stops a broker and replaces its data directory with a copy. Without such a copy, the step has no effect.
+    #[non_exhaustive]
+    Restore {
+        /// The broker. A `restart` step starts it again.
+        broker: String,
+        /// The name of the copy.
+        #[serde(default)]
+        name: String,
+    },
+    /// Stops a broker and destroys a part of its log. If the log has no such part, the broker only stops.
+    #[non_exhaustive]
+    DamageLog {
+        /// The broker. A `restart` step starts it again.
+        broker: String,
+        /// The damage.
+        damage: Damage,
+    },
+    /// Sets a broker's wall clock, which determines its next incarnation and its measured downtime.
+    #[non_exhaustive]
+    SetClock {
+        /// The broker.
+        broker: String,
+        /// The difference from the true time in seconds, at most 12 hours. It is negative for a clock that is behind.
+        offset_s: i32,
+    },
+}
+
+/// Damage to a broker's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Damage {
+    /// The later half of the newest segment is cut off, and `enroute log repair` records the gap.
+    Truncated,
+    /// The newest segment is missing, and `enroute log repair` records the gap.
+    LastSegmentMissing,
+    /// An older segment is missing, and `enroute log repair` records the gap.
+    SegmentMissing,
+    /// An older segment is corrupt. The broker starts normally and finds the damage when it reads the segment.
+    SegmentCorrupt,
+}
+
+fn one() -> u16 {
+    1
+}
+
+impl StepExt {
+    /// The client that the step uses.
+    pub(crate) fn client(&self) -> Option<&String> {
+        match self {
+            StepExt::Produce { client, .. }
+            | StepExt::SubscribeSince { client, .. }
+            | StepExt::Purge { client, .. }
+            | StepExt::CreateFromStart { client, .. }
+            | StepExt::ConsumeByKey { client, .. }
+            | StepExt::ChangeFilter { client, .. } => Some(client),
+            _ => None,
+        }
+    }
+
+    /// The broker that the step acts on.
+    pub(crate) fn broker(&self) -> Option<&String> {
+        match self {
+            StepExt::SetRetention { broker, .. }
+            | StepExt::Backup { broker, .. }
+            | StepExt::Restore { broker, .. }
+            | StepExt::DamageLog { broker, .. }
+            | StepExt::SetClock { broker, .. } => Some(broker),
+            _ => None,
+        }
+    }
+}
+
+impl From<StepExt> for Step {
+    fn from(step: StepExt) -> Step {
+        Step::Lie { broker: CARRIER.to_owned(), of: serde_json::to_string(&step).expect("a step is plain data") }
+    }
+}
+
+impl Step {
+    /// The extension step that this step carries, if it carries one.
+    pub fn extension(&self) -> Option<StepExt> {
+        match self {
+            Step::Lie { broker, of } if broker == CARRIER => serde_json::from_str(of).ok(),
+            _ => None,
+        }
+    }
+}
+
+/// A step in the form that a file uses.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Written {
+    Released(Step),
+    Extension(StepExt),
+    /// Kept so that the error can name the wrong field. Serde's own error for an untagged enum does not.
+    Invalid(toml::Value),
+}
+
+impl Written {
+    fn of(step: &Step) -> Written {
+        step.extension().map_or_else(|| Written::Released(step.clone()), Written::Extension)
+    }
+
+    fn into_step(self) -> Result<Step, toml::de::Error> {
+        let is_extension = |value: &toml::Value| value.get("do")?.as_str().map(|name| NAMES.contains(&name));
+        match self {
+            Written::Released(step) => Ok(step),
+            Written::Extension(step) => Ok(step.into()),
+            Written::Invalid(value) if is_extension(&value) == Some(true) => {
+                value.try_into::<StepExt>().map(Step::from)
+            }
+            Written::Invalid(value) => value.try_into(),
+        }
+    }
+}
+
+/// Writes a list of steps, with the extension steps in their own form.
+pub(crate) fn serialize<S: Serializer>(steps: &[Step], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(steps.iter().map(Written::of))
+}
+
+/// Reads a list of released and extension steps.
+pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Step>, D::Error> {
+    let steps = Vec::<Written>::deserialize(deserializer)?.into_iter().map(Written::into_step);
+    steps.collect::<Result<_, _>>().map_err(|error| D::Error::custom(error.message()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Scenario;
+
+    fn parse(step: &str) -> Result<Scenario, String> {
+        let text = format!("topology = {{ brokers = 1 }}\n[[step]]\ndo = 'settle'\n[[step]]\n{step}");
+        Scenario::parse(&text).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn an_extension_step_is_written_as_it_was_read() {
+        let scenario = parse("do = 'set-clock'\nbroker = 'b00'\noffset_s = -5").unwrap();
+        assert_eq!(scenario.steps[1].extension(), Some(StepExt::SetClock { broker: "b00".into(), offset_s: -5 }));
+        assert_eq!(scenario.steps[1].name(), "set-clock");
+        assert!(scenario.to_toml().contains("do = \"set-clock\""), "{}", scenario.to_toml());
+        assert_eq!(Scenario::parse(&scenario.to_toml()).unwrap(), scenario);
+    }
+
+    #[test]
+    fn an_error_names_the_line_and_the_field() {
+        let error = parse("do = 'damage-log'\nbroker = 'b00'\ndamage = 'fire'").unwrap_err();
+        assert!(error.starts_with("line 7") && error.contains("segment-missing"), "{error}");
+        let error = parse("do = 'restor'").unwrap_err();
+        assert!(error.contains("`settle`") && error.contains("`restore`"), "{error}");
+    }
+}

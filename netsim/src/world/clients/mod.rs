@@ -1,0 +1,495 @@
+//! Simulated clients, their requests and the handling of replies.
+//!
+//! A client runs on its broker's machine, so requests and replies take no time. After a restart of its broker, it
+//! reconnects and restores its subscriptions under the same names.
+
+mod admin;
+pub(crate) mod consumer;
+mod groups;
+pub(crate) mod probes;
+mod producers;
+
+use crate::experiment::compare::workload::Asked;
+use crate::oracle::groups::Member;
+use crate::world::Happening;
+use crate::world::clients::consumer::{About, Taking};
+use crate::world::clients::groups::Memberships;
+use crate::world::clients::producers::Producer;
+use crate::{Verdict, World};
+use enroute_broker::{
+    ClientId, Command, CommandExt, Delivery, EventId, Input, InputExt, Mode, Purpose, Refusal, RejectionKind, Reply,
+    ReplyExt, RequestId, Time,
+};
+use enroute_filter::{Event, Filter};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A client, across all its connections.
+pub(crate) struct Client {
+    pub(crate) name: Arc<str>,
+    /// The index of its broker.
+    pub(crate) host: usize,
+    pub(crate) session: Option<ClientId>,
+    next_request: u64,
+    /// Whether it has published without an advertisement. That widens its broker's scope to "anything" until it
+    /// disconnects or advertises.
+    pub(crate) publishes_anything: bool,
+    /// The subscriptions to restore after a reconnect, by name.
+    pub(crate) subscriptions: BTreeMap<Arc<str>, Filter>,
+    pub(crate) advertisements: BTreeMap<Arc<str>, Filter>,
+    pub(crate) taking: Taking,
+    pub(crate) memberships: Memberships,
+    pub(crate) producer: Producer,
+    /// The unread deliveries and their limit, while the client is stalled.
+    unread: Option<(VecDeque<Delivery>, usize)>,
+    /// The number of stalls so far.
+    stalls: u64,
+    /// The deliveries that its full queue has dropped.
+    pub(crate) dropped: u64,
+    /// Whether a scenario step has disconnected it.
+    away: bool,
+}
+
+impl Client {
+    /// Receives a delivery. The full queue of a stalled client drops its oldest entry.
+    pub(crate) fn read(&mut self, delivery: Delivery) {
+        let Some((queue, most)) = &mut self.unread else { return };
+        queue.push_back(delivery);
+        if queue.len() > *most {
+            queue.pop_front();
+            self.dropped += 1;
+        }
+    }
+}
+
+/// The handle of a client's request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket {
+    client: ClientId,
+    request: RequestId,
+}
+
+/// The context of a request that awaits its reply.
+#[derive(Clone, Debug)]
+pub(crate) enum Answer {
+    Subscription {
+        number: u64,
+        asked: Time,
+    },
+    Withdrawal {
+        client: usize,
+        name: Arc<str>,
+    },
+    Advertisement {
+        asked: Time,
+    },
+    /// `allowed` says whether the event matches the client's advertisements.
+    Publication {
+        number: usize,
+        host: usize,
+        allowed: bool,
+    },
+    Durable(About),
+    /// A lookup of a durable subscription's home. `calm_at` is the time of the request, if the network had converged.
+    Home {
+        client: usize,
+        name: Arc<str>,
+        calm_at: Option<Time>,
+    },
+    /// A client joins a group.
+    Member(Member),
+    /// A client claims its producer id.
+    Producer {
+        client: usize,
+    },
+    /// A replay is active.
+    Replay {
+        client: usize,
+        placed: Time,
+    },
+    /// A request whose reply needs no check, such as a group acknowledgement.
+    Done,
+}
+
+impl World {
+    /// Adds a client to a broker and connects it if the broker is up. Clients are numbered from 0.
+    pub fn add_client(&mut self, name: &str, host: usize) -> usize {
+        let client = self.clients.len();
+        self.clients.push(Client {
+            name: name.into(),
+            host,
+            session: None,
+            next_request: 1,
+            publishes_anything: false,
+            subscriptions: BTreeMap::new(),
+            advertisements: BTreeMap::new(),
+            taking: Taking::default(),
+            memberships: Memberships::default(),
+            producer: Producer::default(),
+            unread: None,
+            stalls: 0,
+            dropped: 0,
+            away: false,
+        });
+        self.oracle.book.add_client();
+        self.on_connect(client, self.hosts[host].life);
+        client
+    }
+
+    /// The number of clients.
+    pub fn client_count(&self) -> usize {
+        self.clients.len()
+    }
+
+    /// The number of the client with this name.
+    pub fn client(&self, name: &str) -> Option<usize> {
+        self.clients.iter().position(|client| *client.name == *name)
+    }
+
+    /// The names of a client's subscriptions.
+    pub fn subscriptions(&self, client: usize) -> Vec<Arc<str>> {
+        self.clients[client].subscriptions.keys().cloned().collect()
+    }
+
+    /// The names of a client's advertisements.
+    pub fn advertisements(&self, client: usize) -> Vec<Arc<str>> {
+        self.clients[client].advertisements.keys().cloned().collect()
+    }
+
+    /// A client's delivery counts as of the last [`World::settle`].
+    pub fn verdict(&self, client: usize) -> Verdict {
+        self.oracle.book.verdicts()[client]
+    }
+
+    /// The sum of all clients' verdicts.
+    pub fn total(&self) -> Verdict {
+        self.oracle.book.total()
+    }
+
+    pub(crate) fn on_connect(&mut self, client: usize, life: u64) {
+        let host = self.clients[client].host;
+        if self.hosts[host].life != life || self.hosts[host].core.is_none() || self.clients[client].session.is_some() {
+            return;
+        }
+        if self.clients[client].away {
+            return;
+        }
+        let session = ClientId(self.next_session);
+        self.clients[client].publishes_anything = false;
+        self.next_session += 1;
+        self.clients[client].session = Some(session);
+        self.sessions.insert(session, client);
+        self.give(host, Input::ClientConnected { client: session });
+        for (name, filter) in self.clients[client].advertisements.clone() {
+            self.advertise(client, &name, filter);
+        }
+        for (name, filter) in self.clients[client].subscriptions.clone() {
+            self.subscribe(client, &name, filter);
+        }
+        self.take_again(client);
+        self.join_again(client);
+        self.resume_replay(client);
+        self.resume_producer(client);
+    }
+
+    /// Disconnects the clients of a crashed broker.
+    pub(crate) fn disconnect_clients(&mut self, host: usize) {
+        for client in 0..self.clients.len() {
+            if self.clients[client].host == host {
+                self.end_session(client);
+                self.clients[client].producer.abandon();
+            }
+        }
+        // Their pending requests will never be answered.
+        let sessions = &self.sessions;
+        self.open.retain(|ticket, answer| match answer {
+            Answer::Publication { host: at, .. } => *at != host,
+            Answer::Durable(about) => about.host() != host,
+            Answer::Subscription { .. }
+            | Answer::Withdrawal { .. }
+            | Answer::Advertisement { .. }
+            | Answer::Home { .. }
+            | Answer::Member(_)
+            | Answer::Producer { .. }
+            | Answer::Replay { .. }
+            | Answer::Done => sessions.contains_key(&ticket.client),
+        });
+    }
+
+    fn end_session(&mut self, client: usize) -> Option<ClientId> {
+        let session = self.clients[client].session.take()?;
+        self.sessions.remove(&session);
+        if let Some(workload) = &mut self.workload {
+            workload.disconnected(client, &self.clients[client]);
+        }
+        // The broker still sends the client's publications once it is synchronised, and completes pending writes.
+        let stands = |answer: &Answer| match answer {
+            Answer::Publication { .. } => true,
+            Answer::Durable(about) => about.is_answered_anyway(),
+            Answer::Subscription { .. }
+            | Answer::Withdrawal { .. }
+            | Answer::Advertisement { .. }
+            | Answer::Home { .. }
+            | Answer::Member(_)
+            | Answer::Producer { .. }
+            | Answer::Replay { .. }
+            | Answer::Done => false,
+        };
+        self.open.retain(|ticket, answer| ticket.client != session || stands(answer));
+        self.oracle.book.session_ends(client);
+        self.stop_taking(client, session);
+        self.stop_sharing(client);
+        self.oracle.replays.disconnect(client);
+        self.clients[client].producer.disconnect();
+        self.clients[client].unread = None;
+        Some(session)
+    }
+
+    /// Disconnects a client until [`World::connect`].
+    pub fn disconnect(&mut self, client: usize) {
+        self.clients[client].away = true;
+        self.disturb();
+        if let Some(session) = self.end_session(client) {
+            self.give(self.clients[client].host, Input::ClientDisconnected { client: session });
+        }
+    }
+
+    /// Reconnects a disconnected client and restores its subscriptions.
+    pub fn connect(&mut self, client: usize) {
+        if std::mem::take(&mut self.clients[client].away) {
+            self.disturb();
+            self.on_connect(client, self.hosts[self.clients[client].host].life);
+        }
+    }
+
+    /// Reconnects all disconnected clients.
+    pub fn connect_all(&mut self) {
+        (0..self.clients.len()).for_each(|client| self.connect(client));
+    }
+
+    /// Makes a client stop reading for a while. Its queue holds `queue` deliveries and then drops the oldest.
+    pub fn stall_client(&mut self, client: usize, span: Duration, queue: usize) {
+        let stalled = &mut self.clients[client];
+        stalled.stalls += 1;
+        stalled.unread = Some((VecDeque::new(), queue));
+        let stall = stalled.stalls;
+        self.schedule(self.now + span, Happening::ReadOn { client, stall });
+    }
+
+    pub(crate) fn on_read_on(&mut self, client: usize, stall: u64) {
+        let client = &mut self.clients[client];
+        if client.stalls == stall {
+            client.unread = None;
+        }
+    }
+
+    /// Adds or replaces a subscription. Returns `None` while the client is disconnected, and subscribes after the
+    /// reconnect.
+    pub fn subscribe(&mut self, client: usize, name: &str, filter: Filter) -> Option<Ticket> {
+        self.disturb();
+        let name: Arc<str> = name.into();
+        self.clients[client].subscriptions.insert(name.clone(), filter.clone());
+        self.clients[client].session?;
+        self.note(|| Asked::Subscribe { client, name: name.clone(), filter: filter.clone() });
+        let number = self.oracle.book.subscribe(client, name.clone(), filter.clone());
+        self.ask(client, Answer::Subscription { number, asked: self.now }, Command::Subscribe { name, filter })
+    }
+
+    /// Withdraws a subscription.
+    pub fn unsubscribe(&mut self, client: usize, name: &str) -> Option<Ticket> {
+        self.disturb();
+        let name: Arc<str> = name.into();
+        self.clients[client].subscriptions.remove(&name);
+        self.clients[client].session?;
+        self.note(|| Asked::Unsubscribe { client, name: name.clone() });
+        self.oracle.book.withdraw(client, &name);
+        self.ask(client, Answer::Withdrawal { client, name: name.clone() }, Command::Unsubscribe { name })
+    }
+
+    /// Withdraws all subscriptions of all clients.
+    pub fn unsubscribe_all(&mut self) {
+        for client in 0..self.clients.len() {
+            for name in self.subscriptions(client) {
+                self.unsubscribe(client, &name);
+            }
+        }
+    }
+
+    /// Adds or replaces an advertisement, in the manner of [`World::subscribe`].
+    pub fn advertise(&mut self, client: usize, name: &str, filter: Filter) -> Option<Ticket> {
+        self.disturb();
+        let name: Arc<str> = name.into();
+        self.clients[client].advertisements.insert(name.clone(), filter.clone());
+        self.clients[client].publishes_anything = false;
+        self.ask(client, Answer::Advertisement { asked: self.now }, Command::Advertise { name, filter })
+    }
+
+    /// Withdraws an advertisement.
+    pub fn unadvertise(&mut self, client: usize, name: &str) -> Option<Ticket> {
+        self.disturb();
+        let name: Arc<str> = name.into();
+        self.clients[client].advertisements.remove(&name);
+        self.ask(client, Answer::Advertisement { asked: self.now }, Command::Unadvertise { name })
+    }
+
+    /// Publishes an event, with the publication's number as its payload. Returns `None` while the client is
+    /// disconnected.
+    pub fn publish(&mut self, client: usize, event: &Event) -> Option<Ticket> {
+        self.publish_as(client, event, Mode::BestEffort)
+    }
+
+    /// Like [`World::publish`], with a delivery guarantee.
+    pub fn publish_as(&mut self, client: usize, event: &Event, mode: Mode) -> Option<Ticket> {
+        self.publish_for(client, event, Purpose::Event(mode))
+    }
+
+    pub(crate) fn publish_for(&mut self, client: usize, event: &Event, purpose: Purpose) -> Option<Ticket> {
+        let session = self.clients[client].session?;
+        let host = self.clients[client].host;
+        self.oracle.book.tick();
+        let calm = self.calm && self.reaches_core(host);
+        let (number, event) = match purpose {
+            Purpose::Event(mode @ (Mode::Reliable | Mode::Durable)) => {
+                self.oracle.publish_with_promise((client, host, mode), self.now, event)
+            }
+            Purpose::Numbered(_) => self.oracle.publish_with_promise((client, host, Mode::Durable), self.now, event),
+            _ => self.oracle.publish(client, host, self.now, (calm, self.tops()), event),
+        };
+        if matches!(purpose, Purpose::Request(_)) {
+            self.oracle.questions.ask(number, session);
+        }
+        self.oracle.would_flood(number, self.whole_graph().flooding(host));
+        let ticket = self.ticket(client, session);
+        let advertised = &self.clients[client].advertisements;
+        self.clients[client].publishes_anything |= advertised.is_empty();
+        let advertised = &self.clients[client].advertisements;
+        let allowed = advertised.is_empty() || advertised.values().any(|filter| filter.matches(&event));
+        if allowed {
+            self.note_links();
+            self.note(|| Asked::Publish { client, event: event.clone() });
+        }
+        self.open.insert(ticket, Answer::Publication { number, host, allowed });
+        self.give(host, Input::PublishAs { client: session, request: ticket.request, purpose, event });
+        Some(ticket)
+    }
+
+    /// Sends a client's reply to a request.
+    pub(crate) fn answer_question(&mut self, client: usize, to: EventId, event: Event) {
+        let Some(session) = self.clients[client].session else { return };
+        let ticket = self.ticket(client, session);
+        self.open.insert(ticket, Answer::Done);
+        let purpose = Purpose::Answer(to);
+        let input = Input::PublishAs { client: session, request: ticket.request, purpose, event };
+        self.give(self.clients[client].host, input);
+    }
+
+    pub(crate) fn note(&mut self, asked: impl FnOnce() -> Asked) {
+        if let Some(workload) = &mut self.workload {
+            workload.asked.push(asked());
+        }
+    }
+
+    fn ticket(&mut self, client: usize, session: ClientId) -> Ticket {
+        let request = RequestId(self.clients[client].next_request);
+        self.clients[client].next_request += 1;
+        Ticket { client: session, request }
+    }
+
+    pub(crate) fn ask(&mut self, client: usize, answer: Answer, command: Command) -> Option<Ticket> {
+        let session = self.clients[client].session?;
+        let ticket = self.ticket(client, session);
+        self.open.insert(ticket, answer);
+        self.give(self.clients[client].host, Input::Command { client: session, request: ticket.request, command });
+        Some(ticket)
+    }
+
+    /// As [`World::ask`], for an extension command.
+    pub(crate) fn ask_ext(&mut self, client: usize, answer: Answer, command: CommandExt) -> Option<Ticket> {
+        let session = self.clients[client].session?;
+        let ticket = self.ticket(client, session);
+        self.open.insert(ticket, answer);
+        let input = InputExt::Command { client: session, request: ticket.request, command, readable: None };
+        self.give_ext(self.clients[client].host, input);
+        Some(ticket)
+    }
+
+    /// Handles an extension reply. A purge is the only request that has one.
+    pub(crate) fn on_reply_ext(&mut self, client: ClientId, request: RequestId, reply: &ReplyExt) {
+        match reply {
+            ReplyExt::Count(_) => self.on_reply(client, request, Reply::Stored),
+            _ => self.complain(format!("an unexpected reply: {reply:?}")),
+        }
+    }
+
+    pub(crate) fn on_reply(&mut self, client: ClientId, request: RequestId, reply: Reply) {
+        let ticket = Ticket { client, request };
+        let Some(answer) = self.open.remove(&ticket) else {
+            // A reply that waits for the disk is sent even if the client has disconnected meanwhile.
+            let may_be_late = matches!(reply, Reply::Publisher { .. } | Reply::Refused(_));
+            if may_be_late && !self.sessions.contains_key(&client) {
+                return;
+            }
+            return self.complain(format!("a reply without a request: {client:?}, {request:?}, {reply:?}"));
+        };
+        if let Answer::Publication { number, host, .. } = answer
+            && self.on_produced(host, number, &reply)
+        {
+            return;
+        }
+        match (&answer, &reply) {
+            (&Answer::Subscription { number, asked }, Reply::InForce { .. }) => {
+                self.check_promptness("a subscription", asked, self.settings.config.subscribe_wait);
+                self.oracle.book.answer(number, true);
+                self.note_answer(number);
+            }
+            (&Answer::Advertisement { asked }, Reply::InForce { .. }) => {
+                self.check_promptness("an advertisement", asked, self.settings.config.publish_wait);
+            }
+            (Answer::Withdrawal { client, name }, Reply::Withdrawn) => self.oracle.book.withdrawn(*client, name),
+            (Answer::Publication { number, host, allowed: true }, Reply::Published(receipt)) => {
+                self.oracle.answered(*number, *receipt, self.now);
+                if self.oracle.promises.get(*number).is_none() {
+                    self.check_published(*host, receipt.id);
+                }
+                if let Some(workload) = &mut self.workload {
+                    workload.answered(receipt.id, *host);
+                }
+            }
+            (Answer::Publication { number, allowed: false, .. }, Reply::Refused(Refusal::NotAdvertised))
+            | (Answer::Publication { number, .. }, Reply::Refused(Refusal::Leaf)) => {
+                self.oracle.refused(*number, self.now);
+            }
+            (&Answer::Publication { number, host, .. }, Reply::Refused(refusal))
+                if refusal.rejection().is_some_and(|rejection| rejection.kind == RejectionKind::LogFull)
+                    && self.refuses_when_full(host) =>
+            {
+                self.oracle.refused(number, self.now);
+            }
+            (&Answer::Producer { client }, reply) => self.on_producer_claimed(client, reply),
+            (&Answer::Replay { client, placed }, Reply::InForce { .. } | Reply::Partial { .. }) => {
+                self.oracle.replays.confirm(client, placed, self.oracle.book.moment());
+            }
+            // The log may have stored the event, which is then delivered after a restart.
+            (&Answer::Publication { host, .. }, Reply::Refused(Refusal::StorageFailed { .. }))
+                if self.hosts[host].disk.has_failed() => {}
+            (&Answer::Subscription { number, .. }, Reply::Partial { .. }) => {
+                self.oracle.book.answer(number, false);
+                self.partial += 1;
+            }
+            (Answer::Advertisement { .. }, Reply::Withdrawn | Reply::Partial { .. }) => {}
+            (Answer::Member(member), Reply::InForce { .. }) => {
+                self.oracle.sharing.answered(member, self.oracle.book.moment());
+            }
+            (Answer::Member(_), Reply::Partial { .. }) => self.partial += 1,
+            // A member that has left meanwhile has nothing to acknowledge, so a refusal is valid.
+            (Answer::Done, Reply::Withdrawn | Reply::Stored | Reply::Published(_) | Reply::Refused(_)) => {}
+            (Answer::Home { client, name, calm_at }, reply) => self.on_home(*client, name, *calm_at, reply),
+            (Answer::Durable(about), reply) => self.on_durable_reply(client, about, reply),
+            _ => self.complain(format!("an unexpected reply: {answer:?}, {reply:?}")),
+        }
+        if !matches!(answer, Answer::Publication { .. }) {
+            self.replies.insert(ticket, reply);
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Advances virtual time: to a deadline, to a reply, or until the network has converged and can be judged.
+
+use crate::oracle::Truth;
+use crate::oracle::loss::Log;
+use crate::oracle::paths::Graph;
+use crate::oracle::reliable::Home;
+use crate::world::Host;
+use crate::{Count, Settle, Ticket, World};
+use enroute_broker::{BrokerId, Time};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A link's backlog is reported as the cause of a timeout only if it exceeds this.
+const LONG: Duration = Duration::from_secs(1);
+
+/// A network has converged after this time without activity. It exceeds the longest retry delay.
+const QUIET: Duration = Duration::from_secs(6);
+
+/// The extra time for a network that has missed its limit, so that all its events can still be judged.
+const PATIENCE: Duration = Duration::from_secs(10 * 60 * 60);
+
+/// The reason why a world has not converged.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unsettled {
+    /// Requests are pending, but nothing is scheduled.
+    #[error("the network is idle, but {open} requests have no reply")]
+    Stuck {
+        /// The number of pending requests.
+        open: usize,
+    },
+    /// The time limit was exceeded.
+    #[error("not converged after {} s of virtual time{}", .waited.as_secs_f64(), why(.congested))]
+    Busy {
+        /// The time limit.
+        waited: Duration,
+        /// The ends of the link with the longest backlog, and the time that it needs to drain.
+        congested: Option<([String; 2], Duration)>,
+    },
+}
+
+fn why(congested: &Option<([String; 2], Duration)>) -> String {
+    congested.as_ref().map_or_else(String::new, |([from, to], wait)| {
+        format!(": the queue at {from} for the link to {to} needs {} s to drain", wait.as_secs_f64())
+    })
+}
+
+impl Host {
+    fn log(&self, is_leaf: bool) -> Log<'_> {
+        let leaf_incarnation = is_leaf.then_some(self.incarnation);
+        Log {
+            broker: self.id,
+            segments: &self.disk.log,
+            losses: &self.disk.losses,
+            has_clone: self.has_clone,
+            leaf_incarnation,
+        }
+    }
+}
+
+impl World {
+    /// The oracle's view of a broker's log.
+    pub(crate) fn log(&self, host: usize) -> Log<'_> {
+        self.hosts[host].log(self.is_leaf(host))
+    }
+
+    /// Runs until a given time.
+    pub fn run_until(&mut self, moment: Time) {
+        while self.queue.first_key_value().is_some_and(|((at, _), _)| *at <= moment) {
+            self.step();
+        }
+        self.now = self.now.max(moment);
+    }
+
+    /// Runs for a while.
+    pub fn run_for(&mut self, span: Duration) {
+        self.run_until(self.now + span);
+    }
+
+    /// Runs until a request has a reply, or its broker has crashed.
+    ///
+    /// # Errors
+    /// [`Unsettled`] if there is no reply within `bound`.
+    pub fn await_answer(
+        &mut self,
+        ticket: Ticket,
+        bound: Duration,
+    ) -> Result<Option<enroute_broker::Reply>, Unsettled> {
+        let deadline = self.now + bound;
+        while self.open.contains_key(&ticket) {
+            if self.now > deadline {
+                return Err(self.busy(bound));
+            }
+            if !self.step() {
+                return Err(Unsettled::Stuck { open: self.open.len() });
+            }
+        }
+        Ok(self.replies.remove(&ticket))
+    }
+
+    /// Runs until the network has converged: nothing is in flight, no request is pending, and no broker has been active
+    /// for `quiet`. It then judges all publications, and checks the paths of those from converged periods. Returns the
+    /// time until the last activity.
+    ///
+    /// # Errors
+    /// [`Unsettled`] if the network has not converged within `bound` of virtual time.
+    pub fn settle(&mut self, quiet: Duration, bound: Duration) -> Result<Duration, Unsettled> {
+        let start = self.now;
+        let deadline = start + bound;
+        loop {
+            let next = self.queue.first_key_value().map(|((at, _), _)| *at);
+            if self.work == 0 && self.open.is_empty() && !self.a_leaf_may_attach() {
+                let quiet_at = self.active.max(start) + quiet;
+                if next.is_none_or(|next| next > quiet_at) {
+                    self.now = self.now.max(quiet_at);
+                    break;
+                }
+            }
+            match next {
+                None => return Err(Unsettled::Stuck { open: self.open.len() }),
+                Some(next) if next > deadline => return Err(self.busy(bound)),
+                Some(_) => self.step(),
+            };
+        }
+        let took = self.active.since(start);
+        self.judge();
+        self.calm = self.answers_come_in_time();
+        self.settled = true;
+        Ok(took)
+    }
+
+    /// Runs a `settle` step and records its result. Exceeding `within` is a violation.
+    pub(crate) fn settle_at(&mut self, step: usize, within: Duration) {
+        if let Some(timeout) = self.restore_detection_time() {
+            self.run_for(timeout);
+        }
+        let begin = self.now;
+        let settled = self.settle(QUIET, within).or_else(|unsettled| {
+            self.complain(format!("step {step}: {unsettled}"));
+            let late = self.now.since(begin);
+            self.settle(QUIET, PATIENCE).map(|took| late + took)
+        });
+        let Ok(took) = settled else { return };
+        self.note_settled(step);
+        let control = self.tally.control.values().fold(Count::default(), |sum, &kind| sum.plus(kind));
+        self.settles.push(Settle::since(&self.settles, step, took, control, self.total()));
+    }
+
+    /// Whether the network has converged and has had no request since.
+    pub(crate) fn is_judged(&self) -> bool {
+        self.settled && self.clock.under_way() == 0
+    }
+
+    /// Whether every round trip between brokers fits into the publish timeout. Otherwise, events may be lost without a
+    /// fault, as their receipts say.
+    fn answers_come_in_time(&self) -> bool {
+        let links = self.edges.iter().filter(|edge| !edge.is_loop()).map(|edge| (edge.hosts, edge.delay));
+        let furthest = Graph::new(self.hosts.len(), links).distances(0).into_iter().flatten().max().unwrap_or(0);
+        // No path is longer than twice this distance, and a round trip takes two paths.
+        Duration::from_micros(4 * furthest) < self.settings.config.publish_wait
+    }
+
+    /// Describes why the network has not converged in time.
+    fn busy(&self, waited: Duration) -> Unsettled {
+        let ends = self.connections.values().flat_map(|connection| {
+            let hosts = self.edges[connection.edge].hosts;
+            let whole = connection.broken.is_none();
+            [0, 1].map(|side| ([hosts[side], hosts[1 - side]], connection.ends[side].backlog(self.now), whole))
+        });
+        let longest = ends.filter(|&(_, wait, whole)| whole && wait > LONG).max_by_key(|&(_, wait, _)| wait);
+        let name = |host: usize| self.hosts[host].name.to_string();
+        Unsettled::Busy { waited, congested: longest.map(|(hosts, wait, _)| (hosts.map(name), wait)) }
+    }
+
+    fn judge(&mut self) {
+        let homes: Vec<_> = self.clients.iter().map(|client| (client.host, self.hosts[client.host].id)).collect();
+        let brokers: Vec<BrokerId> = self.hosts.iter().map(|host| host.id).collect();
+        self.check_copies();
+        self.judge_promises();
+        self.check_producers();
+        let park = self.settings.config.park;
+        let leaves: BTreeSet<usize> = self.settings.uplinks.keys().copied().collect();
+        let truth = Truth { paths: &self.paths, homes: &homes, brokers: &brokers, leaves: &leaves, park };
+        let crossed = self.oracle.judge(truth);
+        self.paths.forget();
+        let lost = self.oracle.book.take_missing();
+        lost.into_iter().filter_map(|number| self.clock.moment(number)).for_each(|moment| self.incidents.lost(moment));
+        self.clock.forget();
+        self.incidents.settled();
+        self.check_settled();
+        self.check_leaves();
+        self.check_forgotten();
+        self.check_crossings(&crossed);
+    }
+
+    /// Judges the reliable and durable publications. For remote events, leaves guarantee delivery only to durable
+    /// subscriptions.
+    fn judge_promises(&mut self) {
+        let homes = self.clients.iter().enumerate().filter(|(_, client)| !self.is_leaf(client.host));
+        let homes: Vec<Home> = homes
+            .filter_map(|(number, client)| {
+                let (host, connection) = (client.host, client.session?.0);
+                Some(Home { client: number, host, broker: self.hosts[host].id, connection })
+            })
+            .collect();
+        let parts = self.whole_graph().parts();
+        let joins = |source: usize, home: usize| parts[source] == parts[home];
+        let logs: Vec<Log<'_>> =
+            self.hosts.iter().enumerate().map(|(number, host)| host.log(self.is_leaf(number))).collect();
+        self.oracle.judge_promises(&homes, joins, &logs);
+        let times = (self.now, self.settings.config.stream_age / 2);
+        self.oracle.gathered.judge(&self.oracle.promises, joins, &logs, times, &mut self.oracle.book);
+    }
+}

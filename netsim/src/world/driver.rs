@@ -1,0 +1,269 @@
+//! Executes the brokers' outputs, as the daemon's driver does.
+
+use crate::oracle::replays::REPLAY;
+use crate::report::counters::kind;
+use crate::world::Happening;
+use crate::world::network::link::{Channel, Connection, End, Passage, Standing, draw};
+use crate::world::storage::Work;
+use crate::{Random, World};
+use enroute_broker::{
+    ClientId, CloseReason, EventFrame, LeafMessage, LinkId, Message, Notice, Output, OutputExt, Time,
+};
+use rand::RngExt;
+
+/// Whether a message only renews a lease.
+fn is_lease(message: &Message) -> bool {
+    matches!(message, Message::Leaf(LeafMessage::Renew { .. } | LeafMessage::Lease { .. }))
+}
+
+fn is_sign_of_life(output: &Output) -> bool {
+    matches!(output, Output::Send { message, .. } if is_lease(message))
+}
+
+/// The description of a message that is sent over a connection.
+struct Parcel {
+    /// The connection, and the sending side.
+    number: u64,
+    side: usize,
+    channel: Channel,
+    /// Whether it only renews a lease.
+    idle: bool,
+    bytes: u64,
+    /// The time at which the broker's CPU has finished with it.
+    leaves: Time,
+}
+
+/// The size of a packet.
+const PACKET: u64 = 1_400;
+
+/// Draws the number of retransmission rounds for a message at a packet loss rate.
+pub fn resent(random: &mut Random, loss: f64, bytes: u64) -> u64 {
+    let mut packets = if loss > 0.0 { bytes.div_ceil(PACKET) } else { 0 };
+    let mut times = 0;
+    while packets > 0 {
+        packets = (0..packets).filter(|_| random.random_bool(loss)).count() as u64;
+        times += u64::from(packets > 0);
+    }
+    times
+}
+
+impl World {
+    /// Executes one output of a broker.
+    pub(crate) fn perform(&mut self, host: usize, output: Output) {
+        if !is_sign_of_life(&output) {
+            self.active = self.now;
+        }
+        match output {
+            Output::Send { link, message } => {
+                let message = self.signed(host, message);
+                if let Some(message) = self.take_word(host, message) {
+                    self.send(host, link, message);
+                }
+            }
+            Output::Forward { link, frame } => self.forward(host, link, frame),
+            Output::Deliver { client, delivery } => match self.sessions.get(&client) {
+                Some(&number) => {
+                    let at = self.hand_out(host);
+                    if let Some(published) = self.clock.delivered(number, &delivery, at) {
+                        self.incidents.delivered(published, at);
+                    }
+                    self.oracle.delivered((number, client, self.is_leaf(host)), &delivery, self.now);
+                    if let Some(workload) = &mut self.workload {
+                        workload.delivered(delivery.id, host);
+                    }
+                    self.hear_question(client, &delivery);
+                    self.clients[number].read(delivery);
+                }
+                None => self.complain(format!("an event was delivered to the closed connection {client:?}")),
+            },
+            Output::DeliverDurably { client, at, delivery, .. } if delivery.subscriptions[..] == [REPLAY.into()] => {
+                self.on_replayed(client, at, &delivery);
+            }
+            Output::DeliverDurably { client, at, delivery, tries, .. } => {
+                match delivery.subscriptions.first().filter(|name| self.oracle.sharing.is_group(name)) {
+                    Some(group) => self.on_share(client, &group.clone(), at, &delivery),
+                    None => self.on_durable_delivery(client, (at, tries), &delivery),
+                }
+            }
+            Output::Answer { client, to, event } => self.on_answer(client, to, event),
+            Output::TakenOver { client, name } => self.on_taken_over(client, &name),
+            Output::Append { at, entry } => {
+                self.note_append(host, at, &entry);
+                self.ask_disk(host, Work::Append { at, entry, moment: self.oracle.book.moment() });
+            }
+            Output::Checkpoint(checkpoint) => self.ask_disk(host, Work::Checkpoint(checkpoint)),
+            Output::Fetch { read, after, bytes } => self.ask_disk(host, Work::Fetch { read, after, bytes }),
+            Output::CaughtUp { client, .. } => self.on_caught_up(client),
+            Output::Gap { client, gap } => {
+                self.oracle.promises.gap(client.0, gap);
+                self.oracle.gathered.gap(client.0, gap);
+                let replaying = self.sessions.get(&client).copied().filter(|&it| self.oracle.replays.has(it));
+                if let Some(replaying) = replaying {
+                    self.oracle.replays.gap(replaying, gap);
+                }
+                // A replay that reaches back beyond the log, or finds a source offline, is not a loss for the operator.
+                if replaying.is_none() || gap.after.incarnation != 0 && !gap.is_unreachable() {
+                    self.check_gap_is_counted(host, client);
+                }
+            }
+            Output::Reply { client, request, reply } => self.on_reply(client, request, reply),
+            Output::CloseLink { link, reason } => self.close(host, link, reason),
+            Output::StoreIncarnation(incarnation) => {
+                self.hosts[host].used_incarnations.insert(incarnation);
+                self.hosts[host].incarnation = self.hosts[host].incarnation.max(incarnation);
+            }
+            Output::IdentityInUse if self.is_double(host) => {
+                self.in_use += 1;
+                self.crash(host);
+            }
+            Output::Notice(Notice::Impersonated { .. }) if self.is_double(host) || self.hosts[host].has_regressed => {}
+            Output::IdentityInUse | Output::Notice(Notice::Impersonated { .. } | Notice::Unreadable { .. })
+                if self.forged => {}
+            Output::IdentityInUse => {
+                self.complain(format!("broker {} reports that its identity is in use", self.hosts[host].name));
+            }
+            Output::Notice(notice) => {
+                self.complain(format!("broker {} logged a warning: {notice}", self.hosts[host].name));
+            }
+        }
+    }
+
+    /// Dispatches an extension output. Warnings and counts of dropped events appear only in the trace.
+    pub(crate) fn perform_ext(&mut self, host: usize, output: &OutputExt) {
+        match output {
+            OutputExt::Release { upto } => self.release(host, *upto),
+            OutputExt::Reply { client, request, reply } => self.on_reply_ext(*client, *request, reply),
+            _ => {}
+        }
+    }
+
+    /// Checks that a broker which reports a gap also counts it. The counters start at 0 after a restart, but a durable
+    /// subscription keeps its own counts.
+    fn check_gap_is_counted(&mut self, host: usize, session: ClientId) {
+        let Some(core) = &mut self.hosts[host].core else { return };
+        let is_taken = |name: &str| self.oracle.gathered.is_taken_by(&(host, name.into()), session.0);
+        let is_counted = core.brief_status().counters.gaps > 0
+            || core.status_ext().durable.iter().any(|it| it.gaps > 0 && is_taken(&it.name));
+        if !is_counted {
+            self.complain(format!("broker {} reports a gap without counting it", self.hosts[host].name));
+        }
+    }
+
+    /// Whether another broker has the same identity.
+    fn is_double(&self, host: usize) -> bool {
+        self.settings.clones.iter().any(|(&clone, &original)| clone == host || original == host)
+    }
+
+    /// The connection and side of a link id. Using a link that is not up is a violation.
+    fn usable(&mut self, host: usize, link: LinkId) -> Option<(u64, usize)> {
+        let (number, side) = Connection::of_link(link);
+        let usable = self.connections.get(&number).is_some_and(|connection| {
+            self.edges[connection.edge].hosts[side] == host && connection.ends[side].standing == Standing::Up
+        });
+        if !usable {
+            self.complain(format!("broker {} uses link {}, which it does not have", self.hosts[host].name, link.0));
+        }
+        usable.then_some((number, side))
+    }
+
+    pub(crate) fn send(&mut self, host: usize, link: LinkId, message: Message) {
+        let Some((number, side)) = self.usable(host, link) else { return };
+        if self.calm && matches!(message, Message::LinkState(_)) {
+            // A measured cost has changed, so paths may change too.
+            self.disturb();
+        }
+        let bytes = enroute_wire::message_size(&message) as u64;
+        self.tally.at(self.now, [bytes, 0]);
+        self.tally.control.entry(kind(&message)).or_default().add(bytes);
+        let edge = self.connections[&number].edge;
+        self.tally.links[edge].control.add(bytes);
+        let idle = is_lease(&message);
+        let parcel = Parcel { number, side, channel: Channel::Control, idle, bytes, leaves: self.now };
+        self.pass(parcel, |end, passage| end.control.send(message, passage));
+    }
+
+    fn forward(&mut self, host: usize, link: LinkId, frame: EventFrame) {
+        let Some((number, side)) = self.usable(host, link) else { return };
+        let bytes = enroute_wire::event_frame_size(&frame) as u64;
+        let leaves = self.hand_out(host);
+        let edge = self.connections[&number].edge;
+        let to = self.edges[edge].hosts[1 - side];
+        if self.edges[edge].uplink {
+            self.oracle.hop_sent([host, to], side == 0, &frame, self.now);
+        } else {
+            self.oracle.forwarded((host, self.hosts[host].id), to, &frame, self.now);
+        }
+        if self.is_full(number, side, bytes) {
+            // A full queue loses events without a fault, so the paths of this period are not checked.
+            if self.calm {
+                self.disturb();
+            }
+            self.tally.links[edge].dropped += 1;
+            return self.lose_event(edge, side, &frame);
+        }
+        self.tally.at(self.now, [0, bytes]);
+        self.tally.events.add(bytes);
+        let tally = &mut self.tally.links[edge];
+        tally.events[side] += 1;
+        tally.event_bytes += bytes;
+        let parcel = Parcel { number, side, channel: Channel::Events, idle: false, bytes, leaves };
+        self.pass(parcel, |end, passage| end.events.send(frame, passage));
+    }
+
+    /// Whether the event queue at one side of a connection lacks room for `bytes` more. An empty queue always has room.
+    fn is_full(&self, number: u64, side: usize, bytes: u64) -> bool {
+        let connection = &self.connections[&number];
+        let edge = &self.edges[connection.edge];
+        let Some(bandwidth) = edge.rules.bandwidth.or(edge.bandwidth) else { return false };
+        let backlog = connection.ends[side].events.backlog(self.now).as_secs_f64();
+        backlog > 0.0 && backlog * bandwidth as f64 + bytes as f64 > edge.queue as f64
+    }
+
+    /// Queues a message on a connection and schedules its arrival.
+    fn pass(&mut self, parcel: Parcel, send: impl FnOnce(&mut End, Passage) -> Time) {
+        let Parcel { number, side, channel, idle, bytes, leaves } = parcel;
+        let jitter = draw(&mut self.random, [0, self.settings.link.jitter_us]);
+        let Some(connection) = self.connections.get_mut(&number) else { return };
+        let edge = &self.edges[connection.edge];
+        let again = resent(&mut self.random, edge.loss, bytes) * 2 * edge.delay;
+        let passage = Passage {
+            now: leaves.max(edge.rules.stalled_until),
+            bytes,
+            bandwidth: edge.rules.bandwidth.or(edge.bandwidth),
+            delay: edge.delay + jitter + again + edge.rules.delay_of(channel),
+            not_before: connection.ends[1 - side].up_at,
+        };
+        let waits = passage.now + connection.ends[side].backlog_of(channel, passage.now);
+        self.load.add(connection.edge, side, waits, bytes);
+        if channel == Channel::Events {
+            let tally = &mut self.tally.links[connection.edge];
+            tally.longest_wait_us = tally.longest_wait_us.max(waits.since(self.now).as_micros() as u64);
+        }
+        let arrival = send(&mut connection.ends[side], passage);
+        if connection.broken.is_none() {
+            self.schedule(arrival, Happening::Arrival { connection: number, side: 1 - side, channel, idle });
+        }
+    }
+
+    fn close(&mut self, host: usize, link: LinkId, reason: CloseReason) {
+        let Some((number, side)) = self.usable(host, link) else { return };
+        *self.tally.closes.entry(reason.to_string()).or_default() += 1;
+        if let CloseReason::Violation(what) = &reason {
+            self.complain(format!("broker {} reports a protocol violation: {what}", self.hosts[host].name));
+        }
+        let again = match reason {
+            CloseReason::Duplicate | CloseReason::Oneself => false,
+            CloseReason::Violation(_)
+            | CloseReason::IdClash { .. }
+            | CloseReason::OldIncarnation
+            | CloseReason::NoPath
+            | CloseReason::Cycle
+            | CloseReason::Moved
+            | CloseReason::Full { .. } => true,
+        };
+        if let Some(connection) = self.connections.get_mut(&number) {
+            connection.ends[side].doubled = reason == CloseReason::Duplicate;
+        }
+        self.close_end(number, side, again);
+    }
+}

@@ -1,0 +1,38 @@
+//! Round-trip measurements, as the driver makes them.
+
+use crate::World;
+use crate::world::Happening;
+use crate::world::network::link::{Channel, Connection, Edge, Standing};
+use enroute_broker::{Input, cost_of};
+use std::time::Duration;
+
+/// The interval between measurements, as in the daemon.
+const EVERY: Duration = Duration::from_secs(15);
+
+/// The size of a measurement in each direction.
+const PING: u64 = 64;
+
+/// Gives a link the costs that its ends will measure, if measuring is enabled.
+pub(crate) fn measured(measured: bool, edge: Edge) -> Edge {
+    if measured { Edge { costs: [cost_of(round_trip(&edge)); 2], ..edge } } else { edge }
+}
+
+fn round_trip(edge: &Edge) -> Duration {
+    let leaves = edge.bandwidth.map_or(0, |bandwidth| PING * 1_000_000 / bandwidth.max(1));
+    Duration::from_micros(2 * (edge.delay + edge.rules.delay_of(Channel::Control) + leaves))
+}
+
+impl World {
+    /// Measures the round trip at one side of a live connection and schedules the next measurement, if measuring is
+    /// enabled.
+    pub(crate) fn on_probe(&mut self, number: u64, side: usize) {
+        let Some(connection) = self.connections.get(&number).filter(|_| self.settings.link.measured) else { return };
+        let edge = &self.edges[connection.edge];
+        if connection.broken.is_some() || connection.ends[side].standing != Standing::Up || edge.uplink {
+            return;
+        }
+        let (host, took) = (edge.hosts[side], round_trip(edge));
+        self.give(host, Input::RoundTrip { link: Connection::link(number, side), took });
+        self.schedule(self.now + EVERY, Happening::Probe { connection: number, side });
+    }
+}

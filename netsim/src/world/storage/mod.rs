@@ -1,0 +1,294 @@
+//! A broker's disk. An append is stored after a delay, and a crash leaves the stored entries and a prefix of the write
+//! that was in progress.
+//!
+//! The disk runs one batch at a time. Requests that arrive meanwhile form the next batch.
+
+pub(crate) mod backup;
+pub(crate) mod retention;
+pub(crate) mod segments;
+
+use crate::oracle::loss::Losses;
+use crate::world::Happening;
+use crate::world::network::link::draw;
+use crate::world::storage::retention::Retention;
+use crate::world::storage::segments::Segments;
+use crate::{Random, World, seeded};
+use bytes::Bytes;
+use enroute_broker::{After, Input, InputExt, LogEntry, Position, Recovered, Time};
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+/// The range of a batch's duration, in microseconds.
+const PACE_US: [u64; 2] = [100, 6_000];
+
+/// A broker's request to its disk.
+#[derive(Clone, Debug)]
+pub(crate) enum Work {
+    /// `moment` is the oracle's moment of the request.
+    Append {
+        at: Position,
+        entry: Bytes,
+        moment: u64,
+    },
+    Checkpoint(Bytes),
+    Fetch {
+        read: u64,
+        after: After,
+        bytes: usize,
+    },
+}
+
+/// The circumstances in which an entry was written.
+#[derive(Clone, Copy, Debug)]
+struct Written {
+    moment: u64,
+    /// The broker's wall clock, in microseconds since the start of the simulation.
+    wall_us: i64,
+}
+
+/// A simulated disk.
+#[derive(Debug)]
+pub(crate) struct Disk {
+    random: Random,
+    pub(crate) log: Segments,
+    pub(crate) losses: Losses,
+    pub(crate) retention: Retention,
+    /// The error of the machine's wall clock, in microseconds.
+    pub(crate) clock_offset_us: i64,
+    written: BTreeMap<Position, Written>,
+    /// The broker's start, and its running time before that.
+    began: (Time, Duration),
+    /// The batch in progress, and its start.
+    busy: Option<(Vec<Work>, Time)>,
+    waiting: Vec<Work>,
+    /// No batch finishes before this time.
+    full_until: Time,
+    /// Whether the disk refuses writes until the broker restarts.
+    has_failed: bool,
+}
+
+impl Disk {
+    /// An empty disk. Each has its own generator, so that its activity does not change the delays of the others.
+    pub(crate) fn new(seed: u64, host: usize, max_segments: Option<NonZeroUsize>) -> Disk {
+        Disk {
+            random: seeded(seed, &format!("disk {host}")),
+            log: Segments::default(),
+            losses: Losses::default(),
+            retention: Retention::of_size(max_segments),
+            clock_offset_us: 0,
+            written: BTreeMap::new(),
+            began: (Time(0), Duration::ZERO),
+            busy: None,
+            waiting: Vec::new(),
+            full_until: Time(0),
+            has_failed: false,
+        }
+    }
+
+    /// The machine's wall clock, in microseconds since the start of the simulation.
+    pub(crate) fn wall_us(&self, now: Time) -> i64 {
+        (now.0 as i64).saturating_add(self.clock_offset_us)
+    }
+
+    /// The broker's total running time.
+    pub(crate) fn ran(&self, now: Time) -> Duration {
+        self.began.1 + now.since(self.began.0)
+    }
+
+    /// The oracle's moment at which the broker appended a stored entry.
+    pub(crate) fn moment_of(&self, at: Position) -> u64 {
+        self.written.get(&at).map_or(0, |written| written.moment)
+    }
+
+    /// The state that a starting broker finds.
+    fn recover(&mut self, now: Time) -> Recovered {
+        let (stored, ran) = (self.log.stored(), self.log.ran());
+        self.began = (now, ran);
+        self.has_failed = false;
+        let away_us = self.written.get(&stored).map_or(0, |written| self.wall_us(now) - written.wall_us);
+        let (checkpoint, entries) = self.log.recovery();
+        Recovered { checkpoint, entries, stored, ran, away: Duration::from_micros(away_us.max(0) as u64) }
+    }
+
+    /// Stores a random prefix of the batch in progress, and drops all other requests.
+    pub(crate) fn crash(&mut self) {
+        self.waiting.clear();
+        if let Some((mut works, since)) = self.busy.take() {
+            works.truncate(draw(&mut self.random, [0, works.len() as u64]) as usize);
+            self.finish(works, since);
+        }
+    }
+
+    /// Stops storing. Pending reads still complete.
+    fn fail(&mut self) {
+        let begun = self.busy.iter().flat_map(|(works, _)| works);
+        let reads = begun.chain(&self.waiting).filter(|work| matches!(work, Work::Fetch { .. })).cloned().collect();
+        self.crash();
+        (self.waiting, self.has_failed) = (reads, true);
+    }
+
+    /// Starts the next batch, if there is one, and returns its duration.
+    fn begin(&mut self, now: Time) -> Option<Duration> {
+        if self.busy.is_some() || self.waiting.is_empty() {
+            return None;
+        }
+        self.busy = Some((std::mem::take(&mut self.waiting), now));
+        Some(self.full_until.since(now) + Duration::from_micros(draw(&mut self.random, PACE_US)))
+    }
+
+    /// Completes a batch, and returns the inputs for the broker.
+    fn finish(&mut self, works: Vec<Work>, since: Time) -> Vec<Input> {
+        let (mut inputs, mut reads) = (Vec::new(), Vec::new());
+        let mut has_appended = false;
+        for work in works {
+            match work {
+                Work::Append { at, entry, moment } => {
+                    // The real log stores times in milliseconds.
+                    let ran = Duration::from_millis(self.ran(since).as_millis() as u64);
+                    self.written.insert(at, Written { moment, wall_us: self.wall_us(since) });
+                    self.log.append(LogEntry { at, ran, bytes: entry });
+                    has_appended = true;
+                }
+                Work::Checkpoint(checkpoint) if self.log.is_full() => self.log.begin_segment(checkpoint),
+                Work::Checkpoint(_) => {}
+                Work::Fetch { read, after, bytes } => reads.push((read, after, bytes)),
+            }
+        }
+        if has_appended {
+            inputs.push(Input::Stored { upto: self.log.stored(), is_full: self.log.is_full() });
+        }
+        let read = |(read, after, bytes)| Input::Fetched { read, fetched: self.log.read(after, bytes) };
+        inputs.extend(reads.into_iter().map(read));
+        inputs
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+}
+
+impl World {
+    /// Copies a broker's log to another machine.
+    pub(crate) fn copy_disk(&mut self, [from, to]: [usize; 2]) {
+        let Disk { log, written, .. } = &self.hosts[from].disk;
+        let copy = (log.clone(), written.clone());
+        let disk = &mut self.hosts[to].disk;
+        (disk.log, disk.written) = copy;
+    }
+
+    /// Gives a starting broker its log, and then the gaps that are recorded in it.
+    pub(crate) fn recover(&mut self, host: usize) {
+        let machine = &mut self.hosts[host];
+        let (recovered, gaps) = (machine.disk.recover(self.now), machine.disk.log.gaps(machine.incarnation));
+        let mut outputs = Vec::new();
+        if let Some(core) = &mut machine.core {
+            core.handle(Input::Recovered(recovered), self.now, &mut outputs);
+            for [after, until] in gaps {
+                core.handle_ext(InputExt::LogGap { after, until }, self.now, &mut outputs);
+            }
+        }
+        for output in outputs {
+            self.trace(host, &output);
+            self.perform(host, output);
+        }
+        self.adopt_restored_subscriptions(host);
+        self.begin_retention(host);
+    }
+
+    /// Makes a broker's disk hang for a while, as a full one does. It completes its requests afterwards.
+    pub fn fill_disk(&mut self, host: usize, span: Duration) {
+        self.disturb();
+        let disk = &mut self.hosts[host].disk;
+        disk.full_until = disk.full_until.max(self.now + span);
+    }
+
+    /// Makes a broker's disk fail until the broker restarts, and notifies the broker.
+    pub fn fail_disk(&mut self, host: usize) {
+        if self.hosts[host].core.is_some() {
+            self.disturb();
+            self.hosts[host].disk.fail();
+            self.give(host, Input::StorageFailed { reason: "the disk has failed".into() });
+            self.go_on_with_disk(host);
+        }
+    }
+
+    /// Queues a broker's request.
+    pub(crate) fn ask_disk(&mut self, host: usize, work: Work) {
+        let disk = &mut self.hosts[host].disk;
+        if !disk.has_failed || matches!(work, Work::Fetch { .. }) {
+            disk.waiting.push(work);
+            self.go_on_with_disk(host);
+        }
+    }
+
+    fn go_on_with_disk(&mut self, host: usize) {
+        if let Some(span) = self.hosts[host].disk.begin(self.now) {
+            let life = self.hosts[host].life;
+            self.schedule(self.now + span, Happening::Disk { host, life });
+        }
+    }
+
+    /// Completes the batch in progress.
+    pub(crate) fn on_disk(&mut self, host: usize, life: u64) {
+        if self.hosts[host].life != life {
+            return;
+        }
+        let disk = &mut self.hosts[host].disk;
+        let Some((works, since)) = disk.busy.take() else { return };
+        let inputs = disk.finish(works, since);
+        self.go_on_with_disk(host);
+        for input in inputs {
+            self.give(host, input);
+        }
+        self.watch_retention(host, Duration::ZERO);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    fn position(number: u64) -> Position {
+        Position { incarnation: 1, number }
+    }
+
+    fn append(numbers: std::ops::Range<u64>) -> Vec<Work> {
+        let entry = Bytes::from_static(b"entry");
+        numbers.map(|number| Work::Append { at: position(number), entry: entry.clone(), moment: 0 }).collect()
+    }
+
+    /// A disk with 100 stored entries, and a checkpoint after the first 50.
+    fn disk(seed: u64) -> Disk {
+        let mut disk = Disk::new(seed, 0, None);
+        disk.finish(append(1..51), Time(0));
+        disk.finish(vec![Work::Checkpoint(Bytes::from_static(b"50"))], Time(0));
+        let told = disk.finish(append(51..101), Time(7_900));
+        assert!(matches!(told[..], [Input::Stored { upto, is_full: true }] if upto == position(100)), "{told:?}");
+        disk
+    }
+
+    #[test]
+    fn a_crash_leaves_what_was_stored_and_some_of_what_was_being_written() {
+        let mut left = BTreeSet::new();
+        for seed in 0..50 {
+            let mut disk = disk(seed);
+            disk.waiting = append(101..105);
+            disk.begin(Time(8_000)).expect("there is something to do");
+            disk.waiting = append(105..109);
+            disk.crash();
+            let recovered = disk.recover(Time(20_000));
+            assert_eq!((&recovered.checkpoint[..], recovered.entries[0].at), (&b"50"[..], position(51)));
+            assert_eq!(recovered.entries.last().map(|entry| entry.at), Some(recovered.stored));
+            left.insert(recovered.stored.number);
+        }
+        assert_eq!(left, (100..105).collect());
+    }
+
+    #[test]
+    fn the_measured_downtime_follows_the_wall_clock() {
+        let away_us = |clock_offset_us| Disk { clock_offset_us, ..disk(1) }.recover(Time(10_000)).away.as_micros();
+        assert_eq!([0, 5_000, -5_000].map(away_us), [2_100, 7_100, 0]);
+    }
+}

@@ -1,0 +1,99 @@
+//! The driver's side of retention. It tells the broker that the oldest segment exceeds a limit, and deletes the segment
+//! when the broker releases it.
+
+use crate::World;
+use crate::oracle::loss::Cause;
+use crate::world::Happening;
+use enroute_broker::{ConfigExt, InputExt, Position, RetentionPolicy};
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+/// The interval at which the driver checks the limits and repeats its request.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The retention settings of one broker.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Retention {
+    pub(crate) max_segments: Option<NonZeroUsize>,
+    pub(crate) max_age: Option<Duration>,
+    pub(crate) policy: RetentionPolicy,
+}
+
+impl Retention {
+    pub(crate) fn of_size(max_segments: Option<NonZeroUsize>) -> Retention {
+        Retention { max_segments, ..Retention::default() }
+    }
+
+    /// The broker's configuration for these settings.
+    pub(crate) fn config(&self) -> ConfigExt {
+        let mut config = ConfigExt::default();
+        config.retention = self.policy;
+        config
+    }
+}
+
+impl World {
+    /// Changes a broker's retention settings. A real broker needs a restart for that. The simulated one restarts only if it
+    /// may be refusing events, because it would otherwise keep doing so under the new settings.
+    pub(crate) fn set_retention(&mut self, host: usize, retention: Retention) {
+        self.disturb();
+        let needs_restart = self.hosts[host].core.is_some() && self.refuses_when_full(host);
+        self.hosts[host].disk.retention = retention;
+        if needs_restart {
+            self.crash(host);
+            return self.start(host);
+        }
+        if let Some(core) = &mut self.hosts[host].core {
+            core.configure(retention.config());
+        }
+        self.watch_retention(host, Duration::ZERO);
+    }
+
+    /// Enforces the limits of a broker that has just started.
+    pub(crate) fn begin_retention(&mut self, host: usize) {
+        self.hosts[host].is_retention_scheduled = false;
+        self.watch_retention(host, Duration::ZERO);
+    }
+
+    pub(crate) fn refuses_when_full(&self, host: usize) -> bool {
+        self.hosts[host].disk.retention.policy == RetentionPolicy::Refuse
+    }
+
+    fn is_over_size(&self, host: usize) -> bool {
+        let disk = &self.hosts[host].disk;
+        disk.retention.max_segments.is_some_and(|max| disk.log.closed().count() >= max.get())
+    }
+
+    /// Schedules a check, if the oldest segment exceeds a limit or will do so.
+    pub(crate) fn watch_retention(&mut self, host: usize, delay: Duration) {
+        let disk = &self.hosts[host].disk;
+        let is_ageing = disk.retention.max_age.is_some() && disk.log.closed().next().is_some();
+        if (is_ageing || self.is_over_size(host))
+            && !std::mem::replace(&mut self.hosts[host].is_retention_scheduled, true)
+        {
+            self.schedule(self.now + delay, Happening::Retention { host, life: self.hosts[host].life });
+        }
+    }
+
+    pub(crate) fn on_retention_check(&mut self, host: usize, life: u64) {
+        if self.hosts[host].life != life || self.hosts[host].core.is_none() {
+            return;
+        }
+        let (is_over_size, disk) = (self.is_over_size(host), &self.hosts[host].disk);
+        let is_too_old = |ran| disk.retention.max_age.is_some_and(|max| disk.ran(self.now).saturating_sub(ran) > max);
+        let due = disk.log.closed().next().filter(|last| is_over_size || is_too_old(last.ran)).map(|last| last.at);
+        self.hosts[host].is_retention_scheduled = false;
+        if let Some(upto) = due {
+            self.give_ext(host, InputExt::RetentionDue { upto, is_over_size });
+        }
+        self.watch_retention(host, CHECK_INTERVAL);
+    }
+
+    /// Deletes the segments that a broker has released.
+    pub(crate) fn release(&mut self, host: usize, upto: Position) {
+        let cause = if self.refuses_when_full(host) { Cause::Released } else { Cause::Detectable };
+        let disk = &mut self.hosts[host].disk;
+        disk.losses.add(disk.log.release(upto), cause);
+        self.watch_retention(host, Duration::ZERO);
+    }
+}
