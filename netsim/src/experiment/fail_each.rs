@@ -64,14 +64,14 @@ pub fn fail_each(
     let after_ms = quarter_ms(&scenario.steps[place]);
     let world = Run::new(scenario.clone(), seed)?.world;
     let names: Vec<String> = world.hosts.iter().map(|host| host.name.to_string()).collect();
-    let links: Vec<[usize; 2]> = world.edges.iter().filter(|edge| !edge.is_loop()).map(|edge| edge.hosts).collect();
+    let links: Vec<[usize; 2]> = world.net.edges.iter().filter(|edge| !edge.is_loop()).map(|edge| edge.hosts).collect();
     let whole = parts(names.len(), links.iter());
     let off = |without: &dyn Fn(&[usize; 2]) -> bool| {
         cut_off(&whole, &parts(names.len(), links.iter().filter(|link| !without(link))))
     };
     let mut cases = vec![(Vec::new(), Vec::new())];
     if brokers {
-        let core = (0..names.len()).filter(|&host| !world.is_leaf(host));
+        let core = (0..names.len()).filter(|&host| !world.net.is_leaf(host));
         cases.extend(core.map(|host| {
             let mut off = off(&|link| link.contains(&host));
             off.retain(|&other| other != host);

@@ -68,15 +68,18 @@ impl World {
     }
 
     fn fresh(&self) -> World {
-        let up = self.connections.values().filter(|connection| connection.carries());
+        let up = self.net.connections.values().filter(|connection| connection.carries());
         let edges: BTreeSet<usize> = up.map(|connection| connection.edge).collect();
-        let of_core = |edge: usize| !self.edges[edge].uplink && !self.edges[edge].is_loop();
-        let uplinks =
-            self.settings.uplinks.keys().map(|&leaf| (leaf, self.chain(leaf).get(1).copied().into_iter().collect()));
+        let of_core = |edge: usize| !self.net.edges[edge].uplink && !self.net.edges[edge].is_loop();
+        let uplinks = self
+            .settings
+            .uplinks
+            .keys()
+            .map(|&leaf| (leaf, self.net.chain(leaf).get(1).copied().into_iter().collect()));
         let uplinks = uplinks.collect();
         let settings = Settings {
             brokers: self.settings.brokers.clone(),
-            links: edges.iter().filter(|&&edge| of_core(edge)).map(|&edge| self.edges[edge].hosts).collect(),
+            links: edges.iter().filter(|&&edge| of_core(edge)).map(|&edge| self.net.edges[edge].hosts).collect(),
             uplinks,
             ..self.settings.clone()
         };
@@ -84,15 +87,15 @@ impl World {
             link: crate::world::network::link::LinkSettings { self_dials: false, ..settings.link.clone() },
             ..settings
         });
-        for (edge, &own) in fresh.edges.iter_mut().zip(edges.iter().filter(|&&edge| of_core(edge))) {
-            (edge.costs, edge.delay) = (self.edges[own].costs, self.edges[own].delay);
+        for (edge, &own) in fresh.net.edges.iter_mut().zip(edges.iter().filter(|&&edge| of_core(edge))) {
+            (edge.costs, edge.delay) = (self.net.edges[own].costs, self.net.edges[own].delay);
         }
         for host in 0..self.hosts.len() {
             if self.hosts[host].core.is_some() {
                 fresh.start(host);
             }
         }
-        for client in &self.clients {
+        for client in self.clients.iter() {
             fresh.add_client(&client.name, client.host);
         }
         fresh

@@ -13,12 +13,12 @@ const UNDER_WAY: Duration = Duration::from_secs(2);
 impl World {
     /// Whether a broker has been down long enough for all others to notice, plus the grace period.
     fn is_long_gone(&self, broker: BrokerId) -> bool {
-        let Some(&since) = self.down.get(&broker) else { return false };
+        let Some(&since) = self.oracle.down.get(&broker) else { return false };
         let [low, high] = self.settings.link.detection_us;
-        let found_out = Duration::from_micros(low.max(high)) + self.allowance() + UNDER_WAY;
+        let found_out = Duration::from_micros(low.max(high)) + self.net.allowance() + UNDER_WAY;
         // After a partition heals, the two sides briefly believe each other's stale records, which restarts the grace
         // period.
-        let since = since.max(self.stalled_until).max(self.healed_at);
+        let since = since.max(self.net.stalled_until).max(self.net.healed_at);
         // If two brokers share an identity, the other one may be up.
         self.now.since(since) > found_out + self.settings.config.grace && self.settings.clones.is_empty()
     }
@@ -26,7 +26,7 @@ impl World {
     /// Checks that no broker of a converged network keeps records or filters for a broker that has been down for longer
     /// than the grace period.
     pub(crate) fn check_forgotten(&mut self) {
-        let gone = self.down.keys().filter(|&&broker| self.is_long_gone(broker));
+        let gone = self.oracle.down.keys().filter(|&&broker| self.is_long_gone(broker));
         let gone: BTreeSet<String> = gone.map(BrokerId::to_string).collect();
         if gone.is_empty() {
             return;
@@ -79,13 +79,13 @@ impl World {
     /// Checks a broker whose connection was closed as a duplicate. If the other connection is intact, the broker must
     /// have it.
     pub(crate) fn check_doubled(&mut self, edge: usize, side: usize) {
-        let [host, other] = [side, 1 - side].map(|side| self.edges[edge].hosts[side]);
-        let mut whole = self.connections.values().filter(|it| it.edge == edge && it.broken.is_none());
+        let [host, other] = [side, 1 - side].map(|side| self.net.edges[edge].hosts[side]);
+        let mut whole = self.net.connections.values().filter(|it| it.edge == edge && it.broken.is_none());
         let is_kept = whole.any(|connection| connection.ends[1 - side].standing == Standing::Up);
         let link = self.hosts[host].core.as_ref().and_then(|core| core.link_nonce(self.hosts[other].id));
         // A neighbour may refuse the new connection of a broker that has gone back to an earlier incarnation.
         let has_regressed = [host, other].iter().any(|&end| self.hosts[end].has_regressed);
-        if is_kept && link.is_none() && !self.edges[edge].uplink && !has_regressed {
+        if is_kept && link.is_none() && !self.net.edges[edge].uplink && !has_regressed {
             let [name, other] = [host, other].map(|host| self.hosts[host].name.clone());
             self.complain(format!("{name} lost its link to {other} when both dialled at once"));
         }
@@ -117,7 +117,7 @@ mod tests {
         world.check_forgotten();
         assert_eq!(world.complaints(), [""; 0]);
         // Pretend that a running, known broker is down.
-        world.down.insert(world.hosts[1].id, Time(0));
+        world.oracle.down.insert(world.hosts[1].id, Time(0));
         world.check_forgotten();
         assert!(world.complaints()[0].contains("a still knows b"), "{:?}", world.complaints());
         assert_eq!(world.complaints().len(), 2, "b knows itself, too");

@@ -111,8 +111,8 @@ impl Truth<'_> {
             Some(Place::OnLink | Place::Arrived | Place::Lost) | None => None,
         };
         let until = publication.last_at + self.park;
-        self.paths.joined(publication.host, home, publication.asked_at, publication.last_at)
-            && holder.is_none_or(|holder| self.paths.joined(holder, home, publication.asked_at, until))
+        self.net.paths.joined(publication.host, home, publication.asked_at, publication.last_at)
+            && holder.is_none_or(|holder| self.net.paths.joined(holder, home, publication.asked_at, until))
     }
 }
 
@@ -143,6 +143,18 @@ pub(crate) struct Oracle {
     pub(crate) refused: u64,
     pub(crate) unanswered: u64,
     pub(crate) flooding: u64,
+    /// Whether the network has converged and nothing has changed since.
+    pub(crate) settled: bool,
+    /// Like `settled`, but only if every round trip fits into the publish timeout, so that no event may be lost.
+    pub(crate) calm: bool,
+    /// The index of each broker id, as of the last convergence.
+    indices: BTreeMap<BrokerId, usize>,
+    /// The crashed brokers, with the time of the crash.
+    pub(crate) down: BTreeMap<BrokerId, Time>,
+    /// The number of brokers that have stopped because their identity is in use.
+    pub(crate) in_use: u64,
+    /// Whether a message was forged, after which brokers may report impersonation.
+    pub(crate) forged: bool,
 }
 
 impl Oracle {
@@ -301,6 +313,7 @@ impl Oracle {
 
     /// Records a broker's crash, which loses its copies and the events that it buffered for its uplink.
     pub(crate) fn crashed(&mut self, (host, broker): (usize, BrokerId), waiting: &BTreeSet<EventId>, now: Time) {
+        self.down.insert(broker, now);
         self.promises.crash(broker);
         self.gathered.crash(host);
         self.replays.crash(host);
@@ -405,6 +418,8 @@ impl Oracle {
 
     /// Records a change of the network, after which the pending publications no longer count as converged.
     pub(crate) fn disturb(&mut self) {
+        (self.calm, self.settled) = (false, false);
+        self.book.tick();
         for publication in self.publications.values_mut() {
             publication.calm = false;
         }

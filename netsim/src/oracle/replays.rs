@@ -183,7 +183,7 @@ impl World {
         if self.clients[client].session.is_none() || !self.oracle.replays.has(client) {
             return;
         }
-        self.disturb();
+        self.oracle.disturb();
         let Replays { by_client, known_sources, .. } = &mut self.oracle.replays;
         let Some(replay) = by_client.get_mut(&client) else { return };
         replay.requested = Some(self.oracle.book.moment());
@@ -198,14 +198,14 @@ impl World {
     /// Ends a client's replay, if it has one.
     pub(crate) fn end_replay(&mut self, client: usize) {
         if self.oracle.replays.by_client.remove(&client).is_some() {
-            self.disturb();
+            self.oracle.disturb();
             self.ask(client, Answer::Done, Command::Unsubscribe { name: REPLAY.into() });
         }
     }
 
     /// Checks and acknowledges an event that a replay delivers.
     pub(crate) fn on_replayed(&mut self, session: ClientId, at: Position, delivery: &Delivery) {
-        let client = self.sessions.get(&session).copied();
+        let client = self.clients.of(session);
         let Some((client, number)) = client.zip(self.oracle.number(delivery.id, &delivery.event)) else {
             return self.complain(format!("a replay delivered event {}, which was not requested", delivery.id));
         };
@@ -249,7 +249,7 @@ impl World {
 
     /// Checks that a replay which has caught up has delivered or reported the earlier events.
     pub(crate) fn on_caught_up(&mut self, session: ClientId) {
-        let client = self.sessions.get(&session).copied();
+        let client = self.clients.of(session);
         let Some((client, replay)) = client.and_then(|it| Some((it, self.oracle.replays.by_client.get(&it)?))) else {
             return self.complain(format!("connection {} has caught up without a replay", session.0));
         };

@@ -144,7 +144,7 @@ impl World {
     }
 
     pub(crate) fn on_answers(&mut self, session: ClientId, to: EventId, number: usize) {
-        let Some(&client) = self.sessions.get(&session) else { return };
+        let Some(client) = self.clients.of(session) else { return };
         let answer = Event::builder().payload(format!("{ANSWER}{}", session.0)).build();
         let Ok(event) = answer else { return self.complain("a reply is not a valid event".into()) };
         self.oracle.questions.answer(number, session);
@@ -153,7 +153,7 @@ impl World {
 
     /// Checks a reply. An empty one marks the end of the replies. Replies to a closed connection are ignored.
     pub(crate) fn on_answer(&mut self, session: ClientId, to: EventId, answer: Bytes) {
-        let Some(&client) = self.sessions.get(&session) else { return };
+        let Some(client) = self.clients.of(session) else { return };
         let event = Event::from_bytes(answer.clone(), &Limits::default()).ok();
         let from = event.and_then(|event| read_answer(&event));
         if from.is_none() && !answer.is_empty() {

@@ -17,13 +17,13 @@ impl World {
     /// Checks that nothing is pending, that subscriptions are synchronised, and that every broker's routes match the
     /// true network in reachability and cost and are symmetric.
     pub(crate) fn check_settled(&mut self) {
-        self.places = self.places();
+        self.oracle.indices = self.places();
         for host in 0..self.hosts.len() {
             let Some(status) = self.hosts[host].core.as_mut().map(|core| core.brief_status()) else { continue };
             self.note_costs(&status.links);
             // A broker without publishers receives no announcements, so its view does not matter. A leaf without a path
             // to the core cannot know the remote subscriptions, and must report that.
-            let (reaches_core, name) = (self.reaches_core(host), self.hosts[host].name.clone());
+            let (reaches_core, name) = (self.net.reaches_core(host), self.hosts[host].name.clone());
             let incomplete = !status.complete && status.scope != NOBODY && reaches_core;
             if status.complete && status.scope != NOBODY && !reaches_core {
                 self.complain(format!("{name} reports synchronised subscriptions, but has no path to the core"));
@@ -42,7 +42,7 @@ impl World {
                 ));
             }
         }
-        let graph = self.graph();
+        let graph = self.net.graph();
         let every = (self.hosts.len() * self.hosts.len()).div_ceil(PATHS).max(1);
         let complaints: Vec<String> =
             (0..self.hosts.len()).step_by(every).flat_map(|host| self.check_routes(&graph, host)).collect();
@@ -54,8 +54,8 @@ impl World {
         let links = if self.settings.link.measured { links } else { &[] };
         for link in links {
             let (number, side) = Connection::of_link(LinkId(link.link));
-            let Some(connection) = self.connections.get(&number) else { continue };
-            let edge = &mut self.edges[connection.edge];
+            let Some(connection) = self.net.connections.get(&number) else { continue };
+            let edge = &mut self.net.edges[connection.edge];
             if !edge.uplink && std::mem::replace(&mut edge.costs[side], link.cost) != link.cost {
                 self.links_change();
             }
@@ -67,14 +67,14 @@ impl World {
         let Some(core) = &self.hosts[host].core else { return Vec::new() };
         let (distances, name) = (graph.distances(host), &self.hosts[host].name);
         let mut complaints = Vec::new();
-        for (&id, &to) in self.places.iter().filter(|&(_, &to)| to != host) {
+        for (&id, &to) in self.oracle.indices.iter().filter(|&(_, &to)| to != host) {
             let said = core.route_to(id).map(|(_, cost)| cost);
             if distances[to] != said {
                 let (truth, other) = (distances[to], &self.hosts[to].name);
                 complaints.push(format!("{name} has a route to {other} with cost {said:?} instead of {truth:?}"));
             }
         }
-        let others = self.places.values().copied().filter(|&to| to != host);
+        let others = self.oracle.indices.values().copied().filter(|&to| to != host);
         let reached = others.filter(|&to| self.next_hop(host, to).is_some());
         complaints.extend(asymmetries(graph, host, reached, |at, to| self.next_hop(at, to)));
         complaints
@@ -83,7 +83,7 @@ impl World {
     /// The next hop from `at` towards `to`, according to the routing table of `at`.
     fn next_hop(&self, at: usize, to: usize) -> Option<usize> {
         let (next, _) = self.hosts[at].core.as_ref()?.route_to(self.hosts[to].id)?;
-        self.places.get(&next).copied()
+        self.oracle.indices.get(&next).copied()
     }
 
     fn places(&self) -> BTreeMap<BrokerId, usize> {
@@ -95,24 +95,24 @@ impl World {
 
     /// Checks that each event of a converged period crossed exactly the union of the shortest paths to its subscribers.
     pub(crate) fn check_crossings(&mut self, crossed: &[Crossed]) {
-        let graph = self.whole_graph();
+        let graph = self.net.whole_graph();
         let tree = graph.shared_tree();
         for event in crossed {
             for percent in stretches(&graph, event) {
-                *self.stretch.entry(percent).or_default() += 1;
+                *self.metrics.stretch.entry(percent).or_default() += 1;
             }
-            self.calm_tree += links_in_tree(&tree, event.host, event.interested.iter().copied());
+            self.metrics.calm_tree += links_in_tree(&tree, event.host, event.interested.iter().copied());
             let mut expected = BTreeSet::new();
             for &to in &event.interested {
                 expected.extend(self.route(event.host, to));
             }
-            self.calm_publications += 1;
-            self.calm_crossings += event.crossings.len() as u64;
-            self.calm_union += expected.len() as u64;
+            self.metrics.calm_publications += 1;
+            self.metrics.calm_crossings += event.crossings.len() as u64;
+            self.metrics.calm_union += expected.len() as u64;
             let once: BTreeSet<[usize; 2]> = event.crossings.iter().copied().collect();
             for &[from, to] in once.difference(&expected) {
                 if let Some(link) = self.link_between(from, to) {
-                    self.tally.links[link].useless += 1;
+                    self.metrics.links[link].useless += 1;
                 }
             }
             if once != expected || once.len() != event.crossings.len() {
@@ -131,7 +131,7 @@ impl World {
     /// The links that an event must take between two brokers: up through the leaves' parents, across the core and down
     /// again. It turns at the lowest common ancestor.
     fn route(&self, from: usize, to: usize) -> Vec<[usize; 2]> {
-        let (up, mut down) = (self.chain(from), self.chain(to));
+        let (up, mut down) = (self.net.chain(from), self.net.chain(to));
         let meet = up.iter().position(|broker| down.contains(broker));
         let up = &up[..meet.map_or(up.len(), |place| place + 1)];
         let (Some(&top), Some(&core)) = (up.last(), down.last()) else { return Vec::new() };
@@ -139,7 +139,7 @@ impl World {
         let place = down.iter().position(|&broker| broker == turn).unwrap_or(0);
         down.truncate(place + 1);
         down.reverse();
-        if meet.is_none() && (self.is_leaf(top) || self.is_leaf(core)) {
+        if meet.is_none() && (self.net.is_leaf(top) || self.net.is_leaf(core)) {
             return Vec::new();
         }
         let steps = |brokers: &[usize]| brokers.windows(2).map(|pair| [pair[0], pair[1]]).collect::<Vec<_>>();
@@ -148,7 +148,7 @@ impl World {
 
     /// Checks the number of brokers that have stopped because their identity is in use.
     pub(crate) fn expect_in_use(&mut self, brokers: u64) {
-        let found = std::mem::take(&mut self.in_use);
+        let found = std::mem::take(&mut self.oracle.in_use);
         if found != brokers {
             self.complain(format!("{found} brokers stopped because their identity is in use, instead of {brokers}"));
         }

@@ -10,7 +10,7 @@ const FEWEST: usize = 10;
 const MOST_IN_ALL: usize = 200_000;
 
 /// The bytes per link, direction and interval.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Load {
     /// The length of an interval, in microseconds.
     pub(crate) span_us: u64,

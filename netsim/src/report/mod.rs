@@ -1,12 +1,12 @@
 //! The results of a run, and the measurements and formats behind them.
 
-pub(crate) mod counters;
 pub(crate) mod diff;
 pub mod export;
 pub mod html;
 pub(crate) mod incidents;
 pub(crate) mod latency;
 pub(crate) mod load;
+pub(crate) mod metrics;
 pub(crate) mod print;
 
 use crate::{Count, Delays, Incident, LinkTally, Scenario, Verdict, World};
@@ -201,7 +201,7 @@ impl Report {
 
     pub(crate) fn of(world: &mut World, scenario: &Scenario, seed: u64, steps: Vec<Moment>) -> Report {
         let tables = table_lines(world);
-        let mut load = std::mem::take(&mut world.load.links);
+        let mut load = std::mem::take(&mut world.metrics.load.links);
         let world = &*world;
         let broker = |host: usize| world.hosts[host].name.to_string();
         let clients = world.clients.iter().enumerate().map(|(number, client)| ClientLine {
@@ -209,15 +209,16 @@ impl Report {
             broker: broker(client.host),
             dropped: client.dropped,
             verdict: world.verdict(number),
-            delays: world.clock.clients.get(&number).map(|histogram| histogram.delays()).unwrap_or_default(),
+            delays: world.metrics.clock.clients.get(&number).map(|histogram| histogram.delays()).unwrap_or_default(),
         });
-        let links = world.edges.iter().enumerate().filter(|(_, edge)| !edge.is_loop()).map(|(link, edge)| LinkLine {
-            ends: edge.hosts.map(broker),
-            delay_us: edge.delay,
-            bandwidth: edge.bandwidth,
-            tally: world.tally.links[link],
-            load: std::mem::take(&mut load[link]),
-        });
+        let links =
+            world.net.edges.iter().enumerate().filter(|(_, edge)| !edge.is_loop()).map(|(link, edge)| LinkLine {
+                ends: edge.hosts.map(broker),
+                delay_us: edge.delay,
+                bandwidth: edge.bandwidth,
+                tally: world.metrics.links[link],
+                load: std::mem::take(&mut load[link]),
+            });
         let thousandths = |degrees: f64| (degrees * 1e3).round() as i32;
         let places = scenario.topology.places.iter();
         Report {
@@ -229,29 +230,29 @@ impl Report {
             publications: world.oracle.publications(),
             refused: world.oracle.refused,
             unanswered: world.oracle.unanswered,
-            unjudged: world.clock.under_way(),
-            partial: world.partial,
+            unjudged: world.metrics.clock.under_way(),
+            partial: world.metrics.partial,
             total: world.total(),
-            delays: world.clock.all.delays(),
-            delay_counts: world.clock.all.counts().clone(),
-            incidents: world.incidents.list.clone(),
+            delays: world.metrics.clock.all.delays(),
+            delay_counts: world.metrics.clock.all.counts().clone(),
+            incidents: world.metrics.incidents.list.clone(),
             steps,
             places: places.map(|(name, place)| (name.clone(), place.map(thousandths))).collect(),
             clients: clients.collect(),
             links: links.collect(),
-            load_span_us: world.load.span_us,
-            events: world.tally.events,
-            calm_publications: world.calm_publications,
-            calm_crossings: world.calm_crossings,
-            calm_shortest: world.calm_union,
-            calm_shared_tree: world.calm_tree,
-            stretch: world.stretch.clone(),
+            load_span_us: world.metrics.load.span_us,
+            events: world.metrics.events,
+            calm_publications: world.metrics.calm_publications,
+            calm_crossings: world.metrics.calm_crossings,
+            calm_shortest: world.metrics.calm_union,
+            calm_shared_tree: world.metrics.calm_tree,
+            stretch: world.metrics.stretch.clone(),
             flooding: world.oracle.flooding,
-            seconds: world.tally.seconds.clone(),
-            control: world.tally.control.clone(),
+            seconds: world.metrics.seconds.clone(),
+            control: world.metrics.control.clone(),
             tables,
-            settles: world.settles.clone(),
-            closes: world.tally.closes.clone(),
+            settles: world.metrics.settles.clone(),
+            closes: world.metrics.closes.clone(),
             complaints: world.complaints().to_vec(),
         }
     }

@@ -62,15 +62,7 @@ impl World {
 
     /// Schedules an operation while other steps continue. The network does not converge before it has run.
     pub(crate) fn later(&mut self, after: Duration, order: Order) {
-        let number = self.orders.keys().next_back().map_or(0, |last| last + 1);
-        self.orders.insert(number, order);
-        self.schedule(self.now + after, Happening::Order { number });
-    }
-
-    pub(crate) fn on_order(&mut self, number: u64) {
-        if let Some(order) = self.orders.remove(&number) {
-            order(self);
-        }
+        self.scheduler.defer(self.now + after, order);
     }
 
     /// Counts the outputs of all brokers, and crashes the broker that emits this one right after it. The broker

@@ -5,6 +5,7 @@ use crate::oracle::loss::Log;
 use crate::oracle::paths::Graph;
 use crate::oracle::reliable::Home;
 use crate::world::Host;
+use crate::world::network::Network;
 use crate::{Count, Settle, Ticket, World};
 use enroute_broker::{BrokerId, Time};
 use std::collections::BTreeSet;
@@ -60,12 +61,12 @@ impl Host {
 impl World {
     /// The oracle's view of a broker's log.
     pub(crate) fn log(&self, host: usize) -> Log<'_> {
-        self.hosts[host].log(self.is_leaf(host))
+        self.hosts[host].log(self.net.is_leaf(host))
     }
 
     /// Runs until a given time.
     pub fn run_until(&mut self, moment: Time) {
-        while self.queue.first_key_value().is_some_and(|((at, _), _)| *at <= moment) {
+        while self.scheduler.next_time().is_some_and(|at| at <= moment) {
             self.step();
         }
         self.now = self.now.max(moment);
@@ -86,15 +87,15 @@ impl World {
         bound: Duration,
     ) -> Result<Option<enroute_broker::Reply>, Unsettled> {
         let deadline = self.now + bound;
-        while self.open.contains_key(&ticket) {
+        while self.clients.open.contains_key(&ticket) {
             if self.now > deadline {
                 return Err(self.busy(bound));
             }
             if !self.step() {
-                return Err(Unsettled::Stuck { open: self.open.len() });
+                return Err(Unsettled::Stuck { open: self.clients.open.len() });
             }
         }
-        Ok(self.replies.remove(&ticket))
+        Ok(self.clients.replies.remove(&ticket))
     }
 
     /// Runs until the network has converged: nothing is in flight, no request is pending, and no broker has been active
@@ -107,24 +108,24 @@ impl World {
         let start = self.now;
         let deadline = start + bound;
         loop {
-            let next = self.queue.first_key_value().map(|((at, _), _)| *at);
-            if self.work == 0 && self.open.is_empty() && !self.a_leaf_may_attach() {
-                let quiet_at = self.active.max(start) + quiet;
+            let next = self.scheduler.next_time();
+            if !self.scheduler.has_work() && self.clients.open.is_empty() && !self.a_leaf_may_attach() {
+                let quiet_at = self.scheduler.last_activity.max(start) + quiet;
                 if next.is_none_or(|next| next > quiet_at) {
                     self.now = self.now.max(quiet_at);
                     break;
                 }
             }
             match next {
-                None => return Err(Unsettled::Stuck { open: self.open.len() }),
+                None => return Err(Unsettled::Stuck { open: self.clients.open.len() }),
                 Some(next) if next > deadline => return Err(self.busy(bound)),
                 Some(_) => self.step(),
             };
         }
-        let took = self.active.since(start);
+        let took = self.scheduler.last_activity.since(start);
         self.judge();
-        self.calm = self.answers_come_in_time();
-        self.settled = true;
+        self.oracle.calm = self.answers_come_in_time();
+        self.oracle.settled = true;
         Ok(took)
     }
 
@@ -141,19 +142,18 @@ impl World {
         });
         let Ok(took) = settled else { return };
         self.note_settled(step);
-        let control = self.tally.control.values().fold(Count::default(), |sum, &kind| sum.plus(kind));
-        self.settles.push(Settle::since(&self.settles, step, took, control, self.total()));
+        self.metrics.record_settle(step, took, self.oracle.book.total());
     }
 
     /// Whether the network has converged and has had no request since.
     pub(crate) fn is_judged(&self) -> bool {
-        self.settled && self.clock.under_way() == 0
+        self.oracle.settled && self.metrics.clock.under_way() == 0
     }
 
     /// Whether every round trip between brokers fits into the publish timeout. Otherwise, events may be lost without a
     /// fault, as their receipts say.
     fn answers_come_in_time(&self) -> bool {
-        let links = self.edges.iter().filter(|edge| !edge.is_loop()).map(|edge| (edge.hosts, edge.delay));
+        let links = self.net.edges.iter().filter(|edge| !edge.is_loop()).map(|edge| (edge.hosts, edge.delay));
         let furthest = Graph::new(self.hosts.len(), links).distances(0).into_iter().flatten().max().unwrap_or(0);
         // No path is longer than twice this distance, and a round trip takes two paths.
         Duration::from_micros(4 * furthest) < self.settings.config.publish_wait
@@ -161,8 +161,8 @@ impl World {
 
     /// Describes why the network has not converged in time.
     fn busy(&self, waited: Duration) -> Unsettled {
-        let ends = self.connections.values().flat_map(|connection| {
-            let hosts = self.edges[connection.edge].hosts;
+        let ends = self.net.connections.values().flat_map(|connection| {
+            let hosts = self.net.edges[connection.edge].hosts;
             let whole = connection.broken.is_none();
             [0, 1].map(|side| ([hosts[side], hosts[1 - side]], connection.ends[side].backlog(self.now), whole))
         });
@@ -178,14 +178,11 @@ impl World {
         self.judge_promises();
         self.check_producers();
         let park = self.settings.config.park;
-        let leaves: BTreeSet<usize> = self.settings.uplinks.keys().copied().collect();
-        let truth = Truth { paths: &self.paths, homes: &homes, brokers: &brokers, leaves: &leaves, park };
+        let Network { paths, leaves, .. } = &self.net;
+        let truth = Truth { paths, homes: &homes, brokers: &brokers, leaves, park };
         let crossed = self.oracle.judge(truth);
-        self.paths.forget();
-        let lost = self.oracle.book.take_missing();
-        lost.into_iter().filter_map(|number| self.clock.moment(number)).for_each(|moment| self.incidents.lost(moment));
-        self.clock.forget();
-        self.incidents.settled();
+        self.net.paths.forget();
+        self.metrics.end_period(self.oracle.book.take_missing());
         self.check_settled();
         self.check_leaves();
         self.check_forgotten();
@@ -195,17 +192,17 @@ impl World {
     /// Judges the reliable and durable publications. For remote events, leaves guarantee delivery only to durable
     /// subscriptions.
     fn judge_promises(&mut self) {
-        let homes = self.clients.iter().enumerate().filter(|(_, client)| !self.is_leaf(client.host));
+        let homes = self.clients.iter().enumerate().filter(|(_, client)| !self.net.is_leaf(client.host));
         let homes: Vec<Home> = homes
             .filter_map(|(number, client)| {
                 let (host, connection) = (client.host, client.session?.0);
                 Some(Home { client: number, host, broker: self.hosts[host].id, connection })
             })
             .collect();
-        let parts = self.whole_graph().parts();
+        let parts = self.net.whole_graph().parts();
         let joins = |source: usize, home: usize| parts[source] == parts[home];
         let logs: Vec<Log<'_>> =
-            self.hosts.iter().enumerate().map(|(number, host)| host.log(self.is_leaf(number))).collect();
+            self.hosts.iter().enumerate().map(|(number, host)| host.log(self.net.is_leaf(number))).collect();
         self.oracle.judge_promises(&homes, joins, &logs);
         let times = (self.now, self.settings.config.stream_age / 2);
         self.oracle.gathered.judge(&self.oracle.promises, joins, &logs, times, &mut self.oracle.book);

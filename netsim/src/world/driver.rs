@@ -1,7 +1,7 @@
 //! Executes the brokers' outputs, as the daemon's driver does.
 
 use crate::oracle::replays::REPLAY;
-use crate::report::counters::kind;
+
 use crate::world::Happening;
 use crate::world::network::link::{Channel, Connection, End, Passage, Standing, draw};
 use crate::world::storage::Work;
@@ -51,7 +51,7 @@ impl World {
     /// Executes one output of a broker.
     pub(crate) fn perform(&mut self, host: usize, output: Output) {
         if !is_sign_of_life(&output) {
-            self.active = self.now;
+            self.scheduler.last_activity = self.now;
         }
         match output {
             Output::Send { link, message } => {
@@ -61,13 +61,13 @@ impl World {
                 }
             }
             Output::Forward { link, frame } => self.forward(host, link, frame),
-            Output::Deliver { client, delivery } => match self.sessions.get(&client) {
-                Some(&number) => {
+            Output::Deliver { client, delivery } => match self.clients.of(client) {
+                Some(number) => {
                     let at = self.hand_out(host);
-                    if let Some(published) = self.clock.delivered(number, &delivery, at) {
-                        self.incidents.delivered(published, at);
+                    if let Some(published) = self.metrics.clock.delivered(number, &delivery, at) {
+                        self.metrics.incidents.delivered(published, at);
                     }
-                    self.oracle.delivered((number, client, self.is_leaf(host)), &delivery, self.now);
+                    self.oracle.delivered((number, client, self.net.is_leaf(host)), &delivery, self.now);
                     if let Some(workload) = &mut self.workload {
                         workload.delivered(delivery.id, host);
                     }
@@ -97,7 +97,7 @@ impl World {
             Output::Gap { client, gap } => {
                 self.oracle.promises.gap(client.0, gap);
                 self.oracle.gathered.gap(client.0, gap);
-                let replaying = self.sessions.get(&client).copied().filter(|&it| self.oracle.replays.has(it));
+                let replaying = self.clients.of(client).filter(|&it| self.oracle.replays.has(it));
                 if let Some(replaying) = replaying {
                     self.oracle.replays.gap(replaying, gap);
                 }
@@ -113,12 +113,12 @@ impl World {
                 self.hosts[host].incarnation = self.hosts[host].incarnation.max(incarnation);
             }
             Output::IdentityInUse if self.is_double(host) => {
-                self.in_use += 1;
+                self.oracle.in_use += 1;
                 self.crash(host);
             }
             Output::Notice(Notice::Impersonated { .. }) if self.is_double(host) || self.hosts[host].has_regressed => {}
             Output::IdentityInUse | Output::Notice(Notice::Impersonated { .. } | Notice::Unreadable { .. })
-                if self.forged => {}
+                if self.oracle.forged => {}
             Output::IdentityInUse => {
                 self.complain(format!("broker {} reports that its identity is in use", self.hosts[host].name));
             }
@@ -157,8 +157,8 @@ impl World {
     /// The connection and side of a link id. Using a link that is not up is a violation.
     fn usable(&mut self, host: usize, link: LinkId) -> Option<(u64, usize)> {
         let (number, side) = Connection::of_link(link);
-        let usable = self.connections.get(&number).is_some_and(|connection| {
-            self.edges[connection.edge].hosts[side] == host && connection.ends[side].standing == Standing::Up
+        let usable = self.net.connections.get(&number).is_some_and(|connection| {
+            self.net.edges[connection.edge].hosts[side] == host && connection.ends[side].standing == Standing::Up
         });
         if !usable {
             self.complain(format!("broker {} uses link {}, which it does not have", self.hosts[host].name, link.0));
@@ -168,15 +168,12 @@ impl World {
 
     pub(crate) fn send(&mut self, host: usize, link: LinkId, message: Message) {
         let Some((number, side)) = self.usable(host, link) else { return };
-        if self.calm && matches!(message, Message::LinkState(_)) {
+        if self.oracle.calm && matches!(message, Message::LinkState(_)) {
             // A measured cost has changed, so paths may change too.
-            self.disturb();
+            self.oracle.disturb();
         }
         let bytes = enroute_wire::message_size(&message) as u64;
-        self.tally.at(self.now, [bytes, 0]);
-        self.tally.control.entry(kind(&message)).or_default().add(bytes);
-        let edge = self.connections[&number].edge;
-        self.tally.links[edge].control.add(bytes);
+        self.metrics.count_control(self.now, self.net.connections[&number].edge, &message, bytes);
         let idle = is_lease(&message);
         let parcel = Parcel { number, side, channel: Channel::Control, idle, bytes, leaves: self.now };
         self.pass(parcel, |end, passage| end.control.send(message, passage));
@@ -186,45 +183,32 @@ impl World {
         let Some((number, side)) = self.usable(host, link) else { return };
         let bytes = enroute_wire::event_frame_size(&frame) as u64;
         let leaves = self.hand_out(host);
-        let edge = self.connections[&number].edge;
-        let to = self.edges[edge].hosts[1 - side];
-        if self.edges[edge].uplink {
+        let edge = self.net.connections[&number].edge;
+        let to = self.net.edges[edge].hosts[1 - side];
+        if self.net.edges[edge].uplink {
             self.oracle.hop_sent([host, to], side == 0, &frame, self.now);
         } else {
             self.oracle.forwarded((host, self.hosts[host].id), to, &frame, self.now);
         }
-        if self.is_full(number, side, bytes) {
+        if self.net.is_full(number, side, bytes, self.now) {
             // A full queue loses events without a fault, so the paths of this period are not checked.
-            if self.calm {
-                self.disturb();
+            if self.oracle.calm {
+                self.oracle.disturb();
             }
-            self.tally.links[edge].dropped += 1;
+            self.metrics.links[edge].dropped += 1;
             return self.lose_event(edge, side, &frame);
         }
-        self.tally.at(self.now, [0, bytes]);
-        self.tally.events.add(bytes);
-        let tally = &mut self.tally.links[edge];
-        tally.events[side] += 1;
-        tally.event_bytes += bytes;
+        self.metrics.count_event(self.now, edge, side, bytes);
         let parcel = Parcel { number, side, channel: Channel::Events, idle: false, bytes, leaves };
         self.pass(parcel, |end, passage| end.events.send(frame, passage));
-    }
-
-    /// Whether the event queue at one side of a connection lacks room for `bytes` more. An empty queue always has room.
-    fn is_full(&self, number: u64, side: usize, bytes: u64) -> bool {
-        let connection = &self.connections[&number];
-        let edge = &self.edges[connection.edge];
-        let Some(bandwidth) = edge.rules.bandwidth.or(edge.bandwidth) else { return false };
-        let backlog = connection.ends[side].events.backlog(self.now).as_secs_f64();
-        backlog > 0.0 && backlog * bandwidth as f64 + bytes as f64 > edge.queue as f64
     }
 
     /// Queues a message on a connection and schedules its arrival.
     fn pass(&mut self, parcel: Parcel, send: impl FnOnce(&mut End, Passage) -> Time) {
         let Parcel { number, side, channel, idle, bytes, leaves } = parcel;
         let jitter = draw(&mut self.random, [0, self.settings.link.jitter_us]);
-        let Some(connection) = self.connections.get_mut(&number) else { return };
-        let edge = &self.edges[connection.edge];
+        let Some(connection) = self.net.connections.get_mut(&number) else { return };
+        let edge = &self.net.edges[connection.edge];
         let again = resent(&mut self.random, edge.loss, bytes) * 2 * edge.delay;
         let passage = Passage {
             now: leaves.max(edge.rules.stalled_until),
@@ -234,9 +218,9 @@ impl World {
             not_before: connection.ends[1 - side].up_at,
         };
         let waits = passage.now + connection.ends[side].backlog_of(channel, passage.now);
-        self.load.add(connection.edge, side, waits, bytes);
+        self.metrics.load.add(connection.edge, side, waits, bytes);
         if channel == Channel::Events {
-            let tally = &mut self.tally.links[connection.edge];
+            let tally = &mut self.metrics.links[connection.edge];
             tally.longest_wait_us = tally.longest_wait_us.max(waits.since(self.now).as_micros() as u64);
         }
         let arrival = send(&mut connection.ends[side], passage);
@@ -247,7 +231,7 @@ impl World {
 
     fn close(&mut self, host: usize, link: LinkId, reason: CloseReason) {
         let Some((number, side)) = self.usable(host, link) else { return };
-        *self.tally.closes.entry(reason.to_string()).or_default() += 1;
+        *self.metrics.closes.entry(reason.to_string()).or_default() += 1;
         if let CloseReason::Violation(what) = &reason {
             self.complain(format!("broker {} reports a protocol violation: {what}", self.hosts[host].name));
         }
@@ -261,7 +245,7 @@ impl World {
             | CloseReason::Moved
             | CloseReason::Full { .. } => true,
         };
-        if let Some(connection) = self.connections.get_mut(&number) {
+        if let Some(connection) = self.net.connections.get_mut(&number) {
             connection.ends[side].doubled = reason == CloseReason::Duplicate;
         }
         self.close_end(number, side, again);

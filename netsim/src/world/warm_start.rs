@@ -46,14 +46,15 @@ impl World {
     /// Leaves and clients start normally. Until [`World::go_on`], scopes and end-to-end control messages arrive
     /// immediately and are not counted, so the subscriptions up to then also start converged.
     pub fn start_settled(&mut self) {
-        self.disturb();
+        self.oracle.disturb();
         self.share_filters();
-        let stays_down = |world: &World, host: &usize| world.is_leaf(*host) || world.settings.clones.contains_key(host);
+        let stays_down =
+            |world: &World, host: &usize| world.net.is_leaf(*host) || world.settings.clones.contains_key(host);
         let core: Vec<usize> = (0..self.hosts.len()).filter(|host| !stays_down(self, host)).collect();
         for &host in &core {
             self.create(host);
         }
-        let first = self.next_connection;
+        let first = self.net.next_connection;
         let mut links = self.connect_all_hosts();
         let a_link = links.iter().map(|links| links.first().map(|&(link, _)| link)).collect();
         let mut records = Vec::with_capacity(core.len());
@@ -71,11 +72,11 @@ impl World {
             self.restart_timer(host);
             self.connect_clients_soon(host);
         }
-        self.count_links();
-        for number in first..self.next_connection {
+        self.net.count_links(self.now);
+        for number in first..self.net.next_connection {
             (0..2).for_each(|side| self.on_probe(number, side));
         }
-        for leaf in self.settings.uplinks.keys().copied().collect::<Vec<_>>() {
+        for leaf in self.net.leaves.clone() {
             self.start(leaf);
         }
     }
@@ -166,25 +167,25 @@ impl World {
     fn connect_all_hosts(&mut self) -> Vec<Vec<(LinkId, Neighbour)>> {
         self.links_change();
         let mut links = vec![Vec::new(); self.hosts.len()];
-        for edge in 0..self.edges.len() {
-            let hosts = self.edges[edge].hosts;
+        for edge in 0..self.net.edges.len() {
+            let hosts = self.net.edges[edge].hosts;
             let both_up = hosts.iter().all(|&host| self.hosts[host].core.is_some());
-            if self.edges[edge].is_loop() || self.edges[edge].uplink || self.edges[edge].cut || !both_up {
+            if self.net.edges[edge].is_loop() || self.net.edges[edge].uplink || self.net.edges[edge].cut || !both_up {
                 continue;
             }
-            let dialler = usize::from(!self.edges[edge].dials[0]);
+            let dialler = usize::from(!self.net.edges[edge].dials[0]);
             self.hosts[hosts[dialler]].dials += 1;
             let dial = self.hosts[hosts[dialler]].dials;
             let told = hosts.map(|host| self.hosts[host].incarnation);
             let ends = [0, 1].map(|_| End { standing: Standing::Up, ..End::new(self.now) });
             let connection = Connection { edge, dialler, dial, told, broken: None, ends };
             for side in 0..2 {
-                let link = Connection::link(self.next_connection, side);
+                let link = Connection::link(self.net.next_connection, side);
                 links[hosts[side]].push((link, self.neighbour(&connection, side)));
             }
-            self.connections.insert(self.next_connection, connection);
-            self.next_connection += 1;
-            self.edges[edge].counted = true;
+            self.net.connections.insert(self.net.next_connection, connection);
+            self.net.next_connection += 1;
+            self.net.edges[edge].counted = true;
         }
         links
     }

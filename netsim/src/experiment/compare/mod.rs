@@ -89,7 +89,7 @@ pub fn compare(scenario: Scenario, seed: u64) -> Result<Comparison, ScenarioErro
         Asked::Links(links) => Some(links.graph.clone()),
         Asked::Subscribe { .. } | Asked::Unsubscribe { .. } | Asked::Publish { .. } | Asked::Settled { .. } => None,
     });
-    let (graph, homes) = (first.unwrap_or_else(|| world.whole_graph()), world.homes());
+    let (graph, homes) = (first.unwrap_or_else(|| world.net.whole_graph()), world.clients.homes());
     let mut own = Meter::new(&graph);
     trips.values().for_each(|trip| own.take(trip));
     let mut replay = Replay::new(&homes, &graph);

@@ -122,7 +122,7 @@ impl WideArea {
         run.world_mut().record_workload();
         let (report, world) = run.run_and_keep()?;
         let Workload { asked, trips, .. } = world.take_workload();
-        let (graph, homes) = (world.whole_graph(), world.homes());
+        let (graph, homes) = (world.net.whole_graph(), world.clients.homes());
         let mut own = Meter::new(&graph);
         trips.values().for_each(|trip| own.take(trip));
         let control = report.control.values().map(|count| count.bytes).sum();

@@ -138,9 +138,9 @@ impl World {
 
     /// The links as currently known. A dead link is known once a running broker at one of its ends has detected it.
     pub(crate) fn known_links(&self) -> Links {
-        let mut links = Links::whole(self.whole_graph());
-        for connection in self.connections.values().filter(|connection| connection.broken.is_some()) {
-            let edge = &self.edges[connection.edge];
+        let mut links = Links::whole(self.net.whole_graph());
+        for connection in self.net.connections.values().filter(|connection| connection.broken.is_some()) {
+            let edge = &self.net.edges[connection.edge];
             let [a, b] = edge.hosts;
             let holds = |side: usize| connection.ends[side].standing == Standing::Up;
             let knows = |side: usize| !holds(side) && self.hosts[edge.hosts[side]].core.is_some();

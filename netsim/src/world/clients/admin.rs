@@ -15,14 +15,14 @@ use enroute_filter::Filter;
 
 impl World {
     fn administer(&mut self, client: usize, about: About, command: DurableCommand) -> Option<Ticket> {
-        self.disturb();
+        self.oracle.disturb();
         let name = about.place().1.clone();
         self.ask_ext(client, Answer::Durable(about), CommandExt::Durable { name, command })
     }
 
     /// Asks for a new filter without forcing it.
     pub(crate) fn change_filter(&mut self, client: usize, name: &str, filter: Filter) {
-        let (place, gathered) = (self.place_of(client, name), &self.oracle.gathered);
+        let (place, gathered) = (self.clients.place_of(client, name), &self.oracle.gathered);
         let Some(current) = gathered.confirmed_filter(&place).filter(|current| **current != filter) else { return };
         let is_wider = filter_covers(&filter, current);
         let discarded = gathered.discarded_by(&place, &filter, &self.oracle.promises, self.log(place.0));
@@ -32,7 +32,7 @@ impl World {
         let Some(ticket) = self.administer(client, about, command) else { return };
         let host = place.0;
         // A broker refuses immediately, and accepts only after it has stored the change.
-        if let Some(Reply::Refused(refusal)) = self.replies.get(&ticket) {
+        if let Some(Reply::Refused(refusal)) = self.clients.replies.get(&ticket) {
             if is_wider && refusal.rejection().is_some() {
                 self.complain(format!("a wider filter was refused for {name} at broker {host}: {refusal}"));
             }
@@ -51,7 +51,7 @@ impl World {
 
     /// Discards the backlog of a subscription.
     pub(crate) fn purge(&mut self, client: usize, name: &str) {
-        let place = self.place_of(client, name);
+        let place = self.clients.place_of(client, name);
         if self.clients[client].session.is_none() || self.oracle.gathered.confirmed_filter(&place).is_none() {
             return;
         }
@@ -62,13 +62,13 @@ impl World {
 
     /// Creates a subscription that starts with the oldest retained event, unless the name is in use.
     pub(crate) fn create_from_start(&mut self, client: usize, name: &str, filter: Filter) {
-        let place = self.place_of(client, name);
+        let place = self.clients.place_of(client, name);
         let mut local = self.clients.iter().filter(|other| other.host == place.0);
         if self.clients[client].session.is_none() || local.any(|other| other.taking.wishes.contains_key(name)) {
             return;
         }
         self.clients[client].taking.wishes.insert(place.1.clone(), Some((filter.clone(), false)));
-        self.oracle.gathered.adopt((&place, self.is_leaf(place.0)), client, &filter);
+        self.oracle.gathered.adopt((&place, self.net.is_leaf(place.0)), client, &filter);
         let sources = self.oracle.replays.known_sources(place.0);
         let (start, options) = (StartPosition::Start, DurableOptions::default());
         let about = About::Created { place, filter: filter.clone(), client, sources };

@@ -76,20 +76,16 @@ impl About {
 }
 
 impl World {
-    pub(crate) fn place_of(&self, client: usize, name: &str) -> Place {
-        (self.clients[client].host, name.into())
-    }
-
     /// Attaches a client to a durable subscription, exclusively or shared, and creates it if needed. Returns `None`
     /// while the client is disconnected.
     pub fn subscribe_durably(&mut self, client: usize, name: &str, filter: Filter, shares: bool) -> Option<Ticket> {
-        self.disturb();
-        let place = self.place_of(client, name);
+        self.oracle.disturb();
+        let place = self.clients.place_of(client, name);
         self.clients[client].taking.wishes.insert(place.1.clone(), Some((filter.clone(), shares)));
         let session = self.clients[client].session?;
         self.clients[client].taking.came.remove(name);
         let is_unchanged = self.oracle.gathered.confirmed_filter(&place) == Some(&filter);
-        self.oracle.gathered.take((&place, self.is_leaf(place.0)), (client, session.0), &filter, shares);
+        self.oracle.gathered.take((&place, self.net.is_leaf(place.0)), (client, session.0), &filter, shares);
         let shared = shares.then_some(Portion { at_once: AT_ONCE, within: None });
         let (name, answer) = (place.1.clone(), Answer::Durable(About::Force(place, filter.clone())));
         let key = self.clients[client].taking.keys.get(&name).filter(|_| shares).cloned();
@@ -106,7 +102,7 @@ impl World {
     pub fn acknowledge(&mut self, client: usize, name: &str, but: usize) -> Option<Ticket> {
         let came = self.clients[client].taking.came.get(name)?;
         let upto = *came.get(came.len().checked_sub(1 + but)?)?;
-        let place = self.place_of(client, name);
+        let place = self.clients.place_of(client, name);
         if self.oracle.gathered.is_taken_by(&place, self.clients[client].session?.0) {
             self.oracle.gathered.acknowledge(&place, upto);
         }
@@ -116,8 +112,8 @@ impl World {
 
     /// Deletes a durable subscription, even if it has consumers. Returns `None` while the client is disconnected.
     pub fn forget(&mut self, client: usize, name: &str) -> Option<Ticket> {
-        self.disturb();
-        let place = self.place_of(client, name);
+        self.oracle.disturb();
+        let place = self.clients.place_of(client, name);
         if self.clients[client].session.is_none() {
             self.clients[client].taking.wishes.insert(place.1, None);
             return None;
@@ -140,7 +136,7 @@ impl World {
     /// Looks up the home of a durable subscription among the other brokers.
     pub fn find_durable(&mut self, client: usize, name: &str) -> Option<Ticket> {
         let name: Arc<str> = name.into();
-        let answer = Answer::Home { client, name: name.clone(), calm_at: self.calm.then_some(self.now) };
+        let answer = Answer::Home { client, name: name.clone(), calm_at: self.oracle.calm.then_some(self.now) };
         self.ask(client, answer, Command::FindDurable { name })
     }
 
@@ -149,9 +145,9 @@ impl World {
         let host = self.clients[client].host;
         let places = self.oracle.gathered.standing().filter(|((_, known), ..)| known == name);
         let places: Vec<usize> = places.map(|((at, _), ..)| *at).collect();
-        let is_own = self.is_leaf(host) || places.contains(&host);
-        let parts = self.whole_graph().parts();
-        let others = places.into_iter().filter(|&at| !is_own && !self.is_leaf(at) && parts[at] == parts[host]);
+        let is_own = self.net.is_leaf(host) || places.contains(&host);
+        let parts = self.net.whole_graph().parts();
+        let others = places.into_iter().filter(|&at| !is_own && !self.net.is_leaf(at) && parts[at] == parts[host]);
         let others: BTreeSet<&str> = others.map(|at| &*self.hosts[at].name).collect();
         let said = match reply {
             Reply::Home(home) => home.iter().map(|home| &*home.peer_id).collect(),
@@ -164,7 +160,7 @@ impl World {
         // On slow links, the lookup times out before the last replies arrive.
         let is_late = calm_at.is_some_and(|at| self.now.since(at) >= Duration::from_secs(2));
         let is_part = is_late && !said.is_empty() && said.is_subset(&others);
-        if calm_at.is_some() && self.calm && !is_first && !is_part && said != others {
+        if calm_at.is_some() && self.oracle.calm && !is_first && !is_part && said != others {
             let complaint =
                 format!("the lookup of {name} returned the homes {said:?} to client {client} instead of {others:?}");
             self.complain(complaint);
@@ -190,11 +186,11 @@ impl World {
 
     /// Handles a delivery from a durable subscription.
     pub(crate) fn on_durable_delivery(&mut self, session: ClientId, (at, tries): (Position, u8), delivery: &Delivery) {
-        let Some(&client) = self.sessions.get(&session) else {
+        let Some(client) = self.clients.of(session) else {
             return self.complain(format!("a durable event was delivered to the closed connection {session:?}"));
         };
         for name in delivery.subscriptions.iter() {
-            let place = self.place_of(client, name);
+            let place = self.clients.place_of(client, name);
             // With a failed disk, a requested takeover cannot complete, so the previous consumer still receives events.
             if self.hosts[place.0].disk.has_failed() && !self.oracle.gathered.is_taken_by(&place, session.0) {
                 continue;
@@ -211,7 +207,7 @@ impl World {
 
     /// Checks that a detached consumer was really replaced, or that its subscription was deleted.
     pub(crate) fn on_taken_over(&mut self, session: ClientId, name: &Arc<str>) {
-        let place = self.sessions.get(&session).map(|&client| self.place_of(client, name));
+        let place = self.clients.of(session).map(|client| self.clients.place_of(client, name));
         if place.is_none_or(|place| self.oracle.gathered.is_taken_by(&place, session.0)) {
             self.complain(format!(
                 "connection {session:?} was detached from {name} although no other consumer took over"

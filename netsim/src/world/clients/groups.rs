@@ -24,7 +24,7 @@ pub(crate) struct Memberships {
 impl World {
     /// Adds a client to a group, or changes its filter. Returns `None` while the client is disconnected.
     pub fn join(&mut self, client: usize, group: &str, filter: Filter, by: Option<&str>) -> Option<Ticket> {
-        self.disturb();
+        self.oracle.disturb();
         let (name, by): (Arc<str>, Option<Arc<str>>) = (group.into(), by.map(Into::into));
         self.clients[client].memberships.wishes.insert(name.clone(), (filter.clone(), by.clone()));
         self.clients[client].session?;
@@ -36,7 +36,7 @@ impl World {
     /// Removes a client from a group, if it is a member. It acknowledges its oldest event and leaves the rest to other
     /// members.
     pub fn leave(&mut self, client: usize, group: &str) -> Option<Ticket> {
-        self.disturb();
+        self.oracle.disturb();
         let (name, _) = self.clients[client].memberships.wishes.remove_entry(group)?;
         self.clients[client].session?;
         let in_hand = std::mem::take(&mut self.clients[client].memberships.in_hand);
@@ -76,7 +76,7 @@ impl World {
 
     /// Handles a delivery to a member, which acknowledges it a few milliseconds later.
     pub(crate) fn on_share(&mut self, session: ClientId, group: &Arc<str>, at: Position, delivery: &Delivery) {
-        let Some(&client) = self.sessions.get(&session) else {
+        let Some(client) = self.clients.of(session) else {
             return self.complain(format!("a group event was delivered to the closed connection {session:?}"));
         };
         let event = Event::from_bytes(delivery.event.clone(), &Limits::default());

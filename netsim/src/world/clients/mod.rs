@@ -10,6 +10,7 @@ pub(crate) mod probes;
 mod producers;
 
 use crate::experiment::compare::workload::Asked;
+use crate::oracle::durable::Place;
 use crate::oracle::groups::Member;
 use crate::world::Happening;
 use crate::world::clients::consumer::{About, Taking};
@@ -22,16 +23,18 @@ use enroute_broker::{
 };
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// A client, across all its connections.
+#[derive(Default)]
 pub(crate) struct Client {
     pub(crate) name: Arc<str>,
     /// The index of its broker.
     pub(crate) host: usize,
     pub(crate) session: Option<ClientId>,
-    next_request: u64,
+    last_request: u64,
     /// Whether it has published without an advertisement. That widens its broker's scope to "anything" until it
     /// disconnects or advertises.
     pub(crate) publishes_anything: bool,
@@ -112,26 +115,76 @@ pub(crate) enum Answer {
     Done,
 }
 
+impl Answer {
+    /// The broker that replies even after the client has disconnected. A broker still sends a client's publications once
+    /// it is synchronised, and completes pending writes.
+    fn replier_after_disconnect(&self) -> Option<usize> {
+        match self {
+            Answer::Publication { host, .. } => Some(*host),
+            Answer::Durable(about) if about.is_answered_anyway() => Some(about.host()),
+            _ => None,
+        }
+    }
+}
+
+/// All clients by number, with their connections and requests.
+#[derive(Default)]
+pub(crate) struct Clients {
+    all: Vec<Client>,
+    /// The client of each open connection.
+    sessions: BTreeMap<ClientId, usize>,
+    last_session: u64,
+    /// The requests that await a reply.
+    pub(super) open: BTreeMap<Ticket, Answer>,
+    /// The replies that [`World::await_answer`] can still collect.
+    pub(super) replies: BTreeMap<Ticket, Reply>,
+}
+
+impl Deref for Clients {
+    type Target = [Client];
+
+    fn deref(&self) -> &[Client] {
+        &self.all
+    }
+}
+
+impl DerefMut for Clients {
+    fn deref_mut(&mut self) -> &mut [Client] {
+        &mut self.all
+    }
+}
+
+impl Clients {
+    /// The client of an open connection.
+    pub(crate) fn of(&self, session: ClientId) -> Option<usize> {
+        self.sessions.get(&session).copied()
+    }
+
+    /// The broker of each client.
+    pub(crate) fn homes(&self) -> Vec<usize> {
+        self.all.iter().map(|client| client.host).collect()
+    }
+
+    pub(crate) fn place_of(&self, client: usize, name: &str) -> Place {
+        (self.all[client].host, name.into())
+    }
+
+    /// Registers a request on a client's connection, if it has one.
+    fn begin_request(&mut self, client: usize, answer: Answer) -> Option<Ticket> {
+        let client = &mut self.all[client];
+        let session = client.session?;
+        client.last_request += 1;
+        let ticket = Ticket { client: session, request: RequestId(client.last_request) };
+        self.open.insert(ticket, answer);
+        Some(ticket)
+    }
+}
+
 impl World {
     /// Adds a client to a broker and connects it if the broker is up. Clients are numbered from 0.
     pub fn add_client(&mut self, name: &str, host: usize) -> usize {
         let client = self.clients.len();
-        self.clients.push(Client {
-            name: name.into(),
-            host,
-            session: None,
-            next_request: 1,
-            publishes_anything: false,
-            subscriptions: BTreeMap::new(),
-            advertisements: BTreeMap::new(),
-            taking: Taking::default(),
-            memberships: Memberships::default(),
-            producer: Producer::default(),
-            unread: None,
-            stalls: 0,
-            dropped: 0,
-            away: false,
-        });
+        self.clients.all.push(Client { name: name.into(), host, ..Client::default() });
         self.oracle.book.add_client();
         self.on_connect(client, self.hosts[host].life);
         client
@@ -175,11 +228,11 @@ impl World {
         if self.clients[client].away {
             return;
         }
-        let session = ClientId(self.next_session);
+        self.clients.last_session += 1;
+        let session = ClientId(self.clients.last_session);
         self.clients[client].publishes_anything = false;
-        self.next_session += 1;
         self.clients[client].session = Some(session);
-        self.sessions.insert(session, client);
+        self.clients.sessions.insert(session, client);
         self.give(host, Input::ClientConnected { client: session });
         for (name, filter) in self.clients[client].advertisements.clone() {
             self.advertise(client, &name, filter);
@@ -202,41 +255,18 @@ impl World {
             }
         }
         // Their pending requests will never be answered.
-        let sessions = &self.sessions;
-        self.open.retain(|ticket, answer| match answer {
-            Answer::Publication { host: at, .. } => *at != host,
-            Answer::Durable(about) => about.host() != host,
-            Answer::Subscription { .. }
-            | Answer::Withdrawal { .. }
-            | Answer::Advertisement { .. }
-            | Answer::Home { .. }
-            | Answer::Member(_)
-            | Answer::Producer { .. }
-            | Answer::Replay { .. }
-            | Answer::Done => sessions.contains_key(&ticket.client),
-        });
+        self.clients.open.retain(|_, answer| answer.replier_after_disconnect() != Some(host));
     }
 
     fn end_session(&mut self, client: usize) -> Option<ClientId> {
         let session = self.clients[client].session.take()?;
-        self.sessions.remove(&session);
+        self.clients.sessions.remove(&session);
         if let Some(workload) = &mut self.workload {
             workload.disconnected(client, &self.clients[client]);
         }
-        // The broker still sends the client's publications once it is synchronised, and completes pending writes.
-        let stands = |answer: &Answer| match answer {
-            Answer::Publication { .. } => true,
-            Answer::Durable(about) => about.is_answered_anyway(),
-            Answer::Subscription { .. }
-            | Answer::Withdrawal { .. }
-            | Answer::Advertisement { .. }
-            | Answer::Home { .. }
-            | Answer::Member(_)
-            | Answer::Producer { .. }
-            | Answer::Replay { .. }
-            | Answer::Done => false,
-        };
-        self.open.retain(|ticket, answer| ticket.client != session || stands(answer));
+        self.clients
+            .open
+            .retain(|ticket, answer| ticket.client != session || answer.replier_after_disconnect().is_some());
         self.oracle.book.session_ends(client);
         self.stop_taking(client, session);
         self.stop_sharing(client);
@@ -249,7 +279,7 @@ impl World {
     /// Disconnects a client until [`World::connect`].
     pub fn disconnect(&mut self, client: usize) {
         self.clients[client].away = true;
-        self.disturb();
+        self.oracle.disturb();
         if let Some(session) = self.end_session(client) {
             self.give(self.clients[client].host, Input::ClientDisconnected { client: session });
         }
@@ -258,7 +288,7 @@ impl World {
     /// Reconnects a disconnected client and restores its subscriptions.
     pub fn connect(&mut self, client: usize) {
         if std::mem::take(&mut self.clients[client].away) {
-            self.disturb();
+            self.oracle.disturb();
             self.on_connect(client, self.hosts[self.clients[client].host].life);
         }
     }
@@ -287,7 +317,7 @@ impl World {
     /// Adds or replaces a subscription. Returns `None` while the client is disconnected, and subscribes after the
     /// reconnect.
     pub fn subscribe(&mut self, client: usize, name: &str, filter: Filter) -> Option<Ticket> {
-        self.disturb();
+        self.oracle.disturb();
         let name: Arc<str> = name.into();
         self.clients[client].subscriptions.insert(name.clone(), filter.clone());
         self.clients[client].session?;
@@ -298,7 +328,7 @@ impl World {
 
     /// Withdraws a subscription.
     pub fn unsubscribe(&mut self, client: usize, name: &str) -> Option<Ticket> {
-        self.disturb();
+        self.oracle.disturb();
         let name: Arc<str> = name.into();
         self.clients[client].subscriptions.remove(&name);
         self.clients[client].session?;
@@ -318,7 +348,7 @@ impl World {
 
     /// Adds or replaces an advertisement, in the manner of [`World::subscribe`].
     pub fn advertise(&mut self, client: usize, name: &str, filter: Filter) -> Option<Ticket> {
-        self.disturb();
+        self.oracle.disturb();
         let name: Arc<str> = name.into();
         self.clients[client].advertisements.insert(name.clone(), filter.clone());
         self.clients[client].publishes_anything = false;
@@ -327,7 +357,7 @@ impl World {
 
     /// Withdraws an advertisement.
     pub fn unadvertise(&mut self, client: usize, name: &str) -> Option<Ticket> {
-        self.disturb();
+        self.oracle.disturb();
         let name: Arc<str> = name.into();
         self.clients[client].advertisements.remove(&name);
         self.ask(client, Answer::Advertisement { asked: self.now }, Command::Unadvertise { name })
@@ -348,7 +378,7 @@ impl World {
         let session = self.clients[client].session?;
         let host = self.clients[client].host;
         self.oracle.book.tick();
-        let calm = self.calm && self.reaches_core(host);
+        let calm = self.oracle.calm && self.net.reaches_core(host);
         let (number, event) = match purpose {
             Purpose::Event(mode @ (Mode::Reliable | Mode::Durable)) => {
                 self.oracle.publish_with_promise((client, host, mode), self.now, event)
@@ -359,59 +389,50 @@ impl World {
         if matches!(purpose, Purpose::Request(_)) {
             self.oracle.questions.ask(number, session);
         }
-        self.oracle.would_flood(number, self.whole_graph().flooding(host));
-        let ticket = self.ticket(client, session);
-        let advertised = &self.clients[client].advertisements;
-        self.clients[client].publishes_anything |= advertised.is_empty();
+        self.oracle.would_flood(number, self.net.whole_graph().flooding(host));
+        self.clients[client].publishes_anything |= self.clients[client].advertisements.is_empty();
         let advertised = &self.clients[client].advertisements;
         let allowed = advertised.is_empty() || advertised.values().any(|filter| filter.matches(&event));
         if allowed {
             self.note_links();
             self.note(|| Asked::Publish { client, event: event.clone() });
         }
-        self.open.insert(ticket, Answer::Publication { number, host, allowed });
+        let ticket = self.clients.begin_request(client, Answer::Publication { number, host, allowed })?;
         self.give(host, Input::PublishAs { client: session, request: ticket.request, purpose, event });
         Some(ticket)
     }
 
     /// Sends a client's reply to a request.
     pub(crate) fn answer_question(&mut self, client: usize, to: EventId, event: Event) {
-        let Some(session) = self.clients[client].session else { return };
-        let ticket = self.ticket(client, session);
-        self.open.insert(ticket, Answer::Done);
-        let purpose = Purpose::Answer(to);
-        let input = Input::PublishAs { client: session, request: ticket.request, purpose, event };
+        let Some(Ticket { client: session, request }) = self.clients.begin_request(client, Answer::Done) else {
+            return;
+        };
+        let input = Input::PublishAs { client: session, request, purpose: Purpose::Answer(to), event };
         self.give(self.clients[client].host, input);
+    }
+
+    /// Sends a command, if the client is connected.
+    pub(crate) fn ask(&mut self, client: usize, answer: Answer, command: Command) -> Option<Ticket> {
+        let ticket = self.clients.begin_request(client, answer)?;
+        self.give(
+            self.clients[client].host,
+            Input::Command { client: ticket.client, request: ticket.request, command },
+        );
+        Some(ticket)
+    }
+
+    /// Like [`World::ask`], for an extension command.
+    fn ask_ext(&mut self, client: usize, answer: Answer, command: CommandExt) -> Option<Ticket> {
+        let ticket = self.clients.begin_request(client, answer)?;
+        let input = InputExt::Command { client: ticket.client, request: ticket.request, command, readable: None };
+        self.give_ext(self.clients[client].host, input);
+        Some(ticket)
     }
 
     pub(crate) fn note(&mut self, asked: impl FnOnce() -> Asked) {
         if let Some(workload) = &mut self.workload {
             workload.asked.push(asked());
         }
-    }
-
-    fn ticket(&mut self, client: usize, session: ClientId) -> Ticket {
-        let request = RequestId(self.clients[client].next_request);
-        self.clients[client].next_request += 1;
-        Ticket { client: session, request }
-    }
-
-    pub(crate) fn ask(&mut self, client: usize, answer: Answer, command: Command) -> Option<Ticket> {
-        let session = self.clients[client].session?;
-        let ticket = self.ticket(client, session);
-        self.open.insert(ticket, answer);
-        self.give(self.clients[client].host, Input::Command { client: session, request: ticket.request, command });
-        Some(ticket)
-    }
-
-    /// As [`World::ask`], for an extension command.
-    pub(crate) fn ask_ext(&mut self, client: usize, answer: Answer, command: CommandExt) -> Option<Ticket> {
-        let session = self.clients[client].session?;
-        let ticket = self.ticket(client, session);
-        self.open.insert(ticket, answer);
-        let input = InputExt::Command { client: session, request: ticket.request, command, readable: None };
-        self.give_ext(self.clients[client].host, input);
-        Some(ticket)
     }
 
     /// Handles an extension reply. A purge is the only request that has one.
@@ -424,10 +445,10 @@ impl World {
 
     pub(crate) fn on_reply(&mut self, client: ClientId, request: RequestId, reply: Reply) {
         let ticket = Ticket { client, request };
-        let Some(answer) = self.open.remove(&ticket) else {
+        let Some(answer) = self.clients.open.remove(&ticket) else {
             // A reply that waits for the disk is sent even if the client has disconnected meanwhile.
             let may_be_late = matches!(reply, Reply::Publisher { .. } | Reply::Refused(_));
-            if may_be_late && !self.sessions.contains_key(&client) {
+            if may_be_late && !self.clients.sessions.contains_key(&client) {
                 return;
             }
             return self.complain(format!("a reply without a request: {client:?}, {request:?}, {reply:?}"));
@@ -475,13 +496,13 @@ impl World {
                 if self.hosts[host].disk.has_failed() => {}
             (&Answer::Subscription { number, .. }, Reply::Partial { .. }) => {
                 self.oracle.book.answer(number, false);
-                self.partial += 1;
+                self.metrics.partial += 1;
             }
             (Answer::Advertisement { .. }, Reply::Withdrawn | Reply::Partial { .. }) => {}
             (Answer::Member(member), Reply::InForce { .. }) => {
                 self.oracle.sharing.answered(member, self.oracle.book.moment());
             }
-            (Answer::Member(_), Reply::Partial { .. }) => self.partial += 1,
+            (Answer::Member(_), Reply::Partial { .. }) => self.metrics.partial += 1,
             // A member that has left meanwhile has nothing to acknowledge, so a refusal is valid.
             (Answer::Done, Reply::Withdrawn | Reply::Stored | Reply::Published(_) | Reply::Refused(_)) => {}
             (Answer::Home { client, name, calm_at }, reply) => self.on_home(*client, name, *calm_at, reply),
@@ -489,7 +510,7 @@ impl World {
             _ => self.complain(format!("an unexpected reply: {answer:?}, {reply:?}")),
         }
         if !matches!(answer, Answer::Publication { .. }) {
-            self.replies.insert(ticket, reply);
+            self.clients.replies.insert(ticket, reply);
         }
     }
 }

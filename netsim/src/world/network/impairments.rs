@@ -42,9 +42,9 @@ impl World {
     /// Slows a link down. `delay` is added to control messages and to events, in microseconds. `bandwidth` is in bytes
     /// per second.
     pub fn slow(&mut self, link: usize, delay: [u64; 2], bandwidth: Option<u64>) {
-        let rules = &mut self.edges[link].rules;
+        let rules = &mut self.net.edges[link].rules;
         (rules.delay, rules.bandwidth) = (delay, bandwidth);
-        self.slowest = self.slowest.max(delay[0]).max(delay[1]);
+        self.net.slowest = self.net.slowest.max(delay[0]).max(delay[1]);
         self.trace_link(link, &("slow", delay, bandwidth));
         self.note_incident(link, "slow");
     }
@@ -52,28 +52,28 @@ impl World {
     /// Blocks a link for a while without closing it.
     pub fn stall(&mut self, link: usize, span: Duration) {
         let until = self.now + span;
-        self.edges[link].rules.stalled_until = self.edges[link].rules.stalled_until.max(until);
-        self.stalled_until = self.stalled_until.max(until);
+        self.net.edges[link].rules.stalled_until = self.net.edges[link].rules.stalled_until.max(until);
+        self.net.stalled_until = self.net.stalled_until.max(until);
         self.trace_link(link, &("stalled", span));
         self.note_incident(link, "stall");
-        self.schedule(until + self.allowance(), Happening::Counted);
+        self.schedule(until + self.net.allowance(), Happening::Counted);
     }
 
     /// Cuts and heals a link `times` times while the simulation continues.
     pub fn flap(&mut self, link: usize, times: u32, down: Duration, up: Duration) {
-        if self.edges[link].cut || times == 0 {
+        if self.net.edges[link].cut || times == 0 {
             return;
         }
         self.lift_rules(link);
-        let number = self.edges[link].rules.flapping;
+        let number = self.net.edges[link].rules.flapping;
         self.on_flap(link, Flap { number, left: times, down, up });
     }
 
     pub(crate) fn on_flap(&mut self, edge: usize, flap: Flap) {
-        if self.edges[edge].rules.flapping != flap.number {
+        if self.net.edges[edge].rules.flapping != flap.number {
             return;
         }
-        if self.edges[edge].cut {
+        if self.net.edges[edge].cut {
             self.make_whole(edge);
             if flap.left > 0 {
                 self.schedule(self.now + flap.up, Happening::Flap { edge, flap });
@@ -87,13 +87,13 @@ impl World {
     /// Records a fault or repair of a link for the report.
     pub(crate) fn note_incident(&mut self, link: usize, what: &str) {
         let name = |host: usize| &self.hosts[host].name;
-        let [from, to] = self.edges[link].hosts;
-        self.incidents.add(self.now, || format!("{what} {} - {}", name(from), name(to)));
+        let [from, to] = self.net.edges[link].hosts;
+        self.metrics.incidents.add(self.now, || format!("{what} {} - {}", name(from), name(to)));
     }
 
     /// Ends a link's slowness and flapping. A stall continues until its end.
     pub(crate) fn lift_rules(&mut self, link: usize) {
-        let Rules { stalled_until, flapping, .. } = self.edges[link].rules;
-        self.edges[link].rules = Rules { stalled_until, flapping: flapping + 1, ..Rules::default() };
+        let Rules { stalled_until, flapping, .. } = self.net.edges[link].rules;
+        self.net.edges[link].rules = Rules { stalled_until, flapping: flapping + 1, ..Rules::default() };
     }
 }

@@ -77,22 +77,9 @@ pub(crate) struct Uplinks {
 }
 
 impl World {
-    pub(crate) fn is_leaf(&self, host: usize) -> bool {
-        self.settings.uplinks.contains_key(&host)
-    }
-
-    /// Whether a leaf has an open or opening connection to an uplink.
-    fn has_uplink(&self, host: usize) -> bool {
-        self.connections.values().any(|connection| {
-            let edge = &self.edges[connection.edge];
-            let standing = connection.ends[0].standing;
-            edge.uplink && edge.hosts[0] == host && matches!(standing, Standing::Opening | Standing::Up)
-        })
-    }
-
     /// Schedules a leaf's next dial.
     pub(crate) fn dial_uplink_later(&mut self, host: usize) {
-        if self.hosts[host].core.is_none() || self.hosts[host].uplinks.edges.is_empty() || self.has_uplink(host) {
+        if self.hosts[host].core.is_none() || self.hosts[host].uplinks.edges.is_empty() || self.net.has_uplink(host) {
             return;
         }
         let slow = self.hosts[host].uplinks.fruitless >= QUICK_ROUNDS * self.hosts[host].uplinks.edges.len();
@@ -112,11 +99,11 @@ impl World {
         let edge = uplinks.edges[uplinks.next];
         uplinks.next = (uplinks.next + 1) % uplinks.edges.len();
         uplinks.fruitless += 1;
-        if self.has_uplink(host) {
+        if self.net.has_uplink(host) {
             return;
         }
-        let parent = self.edges[edge].hosts[1];
-        if self.edges[edge].cut || self.hosts[parent].core.is_none() {
+        let parent = self.net.edges[edge].hosts[1];
+        if self.net.edges[edge].cut || self.hosts[parent].core.is_none() {
             self.tried(host, edge);
             self.dial_uplink_later(host);
         } else {
@@ -142,50 +129,16 @@ impl World {
 
     /// Makes offline leaves retry promptly after a repair or a start.
     pub(crate) fn wake_leaves(&mut self) {
-        for host in self.settings.uplinks.keys().copied().collect::<Vec<_>>() {
+        for host in self.net.leaves.clone() {
             self.hosts[host].uplinks.fruitless = 0;
             self.dial_uplink_later(host);
         }
     }
 
-    /// A leaf's parent, if both ends use their connection.
-    fn parent(&self, host: usize) -> Option<usize> {
-        if !self.is_leaf(host) {
-            return None;
-        }
-        let hangs = |connection: &&Connection| {
-            let edge = &self.edges[connection.edge];
-            edge.uplink && edge.hosts[0] == host && connection.carries()
-        };
-        self.connections.values().find(hangs).map(|connection| self.edges[connection.edge].hosts[1])
-    }
-
-    /// A broker followed by its ancestors.
-    pub(crate) fn chain(&self, host: usize) -> Vec<usize> {
-        let mut chain = vec![host];
-        while let Some(parent) = chain.last().and_then(|&last| self.parent(last)) {
-            if chain.contains(&parent) {
-                break;
-            }
-            chain.push(parent);
-        }
-        chain
-    }
-
-    /// A leaf and all its descendants.
-    pub(crate) fn leaves_below(&self, leaf: usize) -> Vec<usize> {
-        self.settings.uplinks.keys().copied().filter(|&other| self.chain(other).contains(&leaf)).collect()
-    }
-
     /// The core ancestor of each leaf that has one.
     pub(crate) fn tops(&self) -> BTreeMap<usize, BrokerId> {
-        let top = |leaf: usize| self.chain(leaf).last().copied().filter(|&top| !self.is_leaf(top));
+        let top = |leaf: usize| self.net.chain(leaf).last().copied().filter(|&top| !self.net.is_leaf(top));
         self.settings.uplinks.keys().filter_map(|&leaf| Some((leaf, self.hosts[top(leaf)?].id))).collect()
-    }
-
-    /// Whether a broker is in the core or has a core ancestor.
-    pub(crate) fn reaches_core(&self, host: usize) -> bool {
-        self.chain(host).last().is_some_and(|&last| !self.is_leaf(last))
     }
 
     /// Whether an offline leaf could attach, in which case the network has not converged.
@@ -193,11 +146,11 @@ impl World {
         let may = |edge: &crate::world::network::link::Edge| {
             let [leaf, parent] = edge.hosts;
             let both_up = [leaf, parent].iter().all(|&host| self.hosts[host].core.is_some());
-            edge.uplink && !edge.cut && both_up && !self.reaches_core(leaf) && {
-                self.reaches_core(parent) && !self.chain(parent).contains(&leaf)
+            edge.uplink && !edge.cut && both_up && !self.net.reaches_core(leaf) && {
+                self.net.reaches_core(parent) && !self.net.chain(parent).contains(&leaf)
             }
         };
-        !self.settings.uplinks.is_empty() && self.edges.iter().any(may)
+        !self.settings.uplinks.is_empty() && self.net.edges.iter().any(may)
     }
 
     /// Tracks the events that a leaf buffers for its uplink, and reports those that have left the buffer.
@@ -214,25 +167,16 @@ impl World {
         }
         // Requests are not buffered.
         gone.retain(|id| !id.is_request());
-        if !gone.is_empty() && self.is_cut_off(host) {
+        if !gone.is_empty() && self.net.is_cut_off(host) {
             let name = self.hosts[host].name.clone();
             self.complain(format!("{name} is offline and has dropped {gone:?} from its buffer"));
         }
     }
 
-    /// Whether a leaf has no connection to an uplink. It must then buffer all its events and drop none.
-    fn is_cut_off(&self, host: usize) -> bool {
-        self.is_leaf(host)
-            && !self.connections.values().any(|connection| {
-                let edge = &self.edges[connection.edge];
-                edge.uplink && edge.hosts[0] == host && connection.ends[0].standing == Standing::Up
-            })
-    }
-
     /// Checks that an offline leaf has buffered an event that was published there.
     pub(crate) fn check_published(&mut self, host: usize, id: EventId) {
         let Some(core) = &self.hosts[host].core else { return };
-        if self.is_cut_off(host) && !id.is_request() && !core.waiting_to_go_up().any(|kept| kept == id) {
+        if self.net.is_cut_off(host) && !id.is_request() && !core.waiting_to_go_up().any(|kept| kept == id) {
             let name = self.hosts[host].name.clone();
             self.complain(format!("{name} is offline and did not buffer its own event {id}"));
         }
@@ -250,9 +194,9 @@ impl World {
 
     /// Compares the status of each leaf with the true topology.
     pub(crate) fn check_leaves(&mut self) {
-        for host in self.settings.uplinks.keys().copied().collect::<Vec<_>>() {
+        for host in self.net.leaves.clone() {
             let Some(status) = self.status(host) else { continue };
-            let truth = if self.reaches_core(host) { self.chain(host).split_off(1) } else { Vec::new() };
+            let truth = if self.net.reaches_core(host) { self.net.chain(host).split_off(1) } else { Vec::new() };
             let truth: Vec<String> = truth.into_iter().map(|host| self.hosts[host].id.to_string()).collect();
             let uplink = status.uplink.unwrap_or_default();
             let name = self.hosts[host].name.clone();

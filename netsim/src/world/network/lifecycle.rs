@@ -32,9 +32,9 @@ impl World {
         if self.hosts[host].core.is_some() {
             return;
         }
-        self.disturb();
+        self.oracle.disturb();
         if self.hosts[host].life > 0 {
-            self.incidents.add(self.now, || format!("restart {}", self.hosts[host].name));
+            self.metrics.incidents.add(self.now, || format!("restart {}", self.hosts[host].name));
         }
         self.create(host);
         self.restart_timer(host);
@@ -60,7 +60,7 @@ impl World {
         broker.life += 1;
         broker.dials = 0;
         broker.written_off = 0;
-        self.down.remove(&broker.id);
+        self.oracle.down.remove(&broker.id);
         broker.incarnation = milliseconds.max(broker.incarnation + 1);
         while !broker.used_incarnations.insert(broker.incarnation) {
             broker.incarnation += 1;
@@ -95,13 +95,13 @@ impl World {
 
     fn dial_at_start(&mut self, host: usize) {
         self.hosts[host].untried.clear();
-        for edge in 0..self.edges.len() {
+        for edge in 0..self.net.edges.len() {
             for side in 0..2 {
-                let (own, other) = (self.edges[edge].hosts[side], self.edges[edge].hosts[1 - side]);
-                if !self.edges[edge].dials[side] {
+                let (own, other) = (self.net.edges[edge].hosts[side], self.net.edges[edge].hosts[1 - side]);
+                if !self.net.edges[edge].dials[side] {
                     continue;
                 }
-                if self.edges[edge].uplink {
+                if self.net.edges[edge].uplink {
                     if own == host {
                         self.hosts[host].untried.insert(edge);
                     }
@@ -130,14 +130,14 @@ impl World {
     }
 
     pub(crate) fn on_dial(&mut self, edge: usize, side: usize, life: u64) {
-        let host = self.edges[edge].hosts[side];
-        let other = self.edges[edge].hosts[1 - side];
+        let host = self.net.edges[edge].hosts[side];
+        let other = self.net.edges[edge].hosts[1 - side];
         if self.hosts[host].life != life || self.hosts[host].core.is_none() {
             return;
         }
         // A broker with a link does not dial. If it learns of the other end's dial only after its own, both connections
         // open.
-        let mut of_edge = self.connections.values().filter(|connection| connection.edge == edge);
+        let mut of_edge = self.net.connections.values().filter(|connection| connection.edge == edge);
         if of_edge.any(|connection| match connection.ends[side].standing {
             Standing::Up => true,
             Standing::Opening => connection.dialler == side,
@@ -145,7 +145,7 @@ impl World {
         }) {
             return;
         }
-        if self.edges[edge].cut || self.hosts[other].core.is_none() {
+        if self.net.edges[edge].cut || self.hosts[other].core.is_none() {
             self.tried(host, edge);
             return;
         }
@@ -156,65 +156,65 @@ impl World {
     /// it must lose nothing.
     pub fn dial_again(&mut self, link: usize, side: usize) {
         // A leaf's uplink never dials it.
-        let side = if self.edges[link].uplink { 0 } else { side };
-        let up = self.edges[link].hosts.iter().all(|&host| self.hosts[host].core.is_some());
-        if up && !self.edges[link].cut {
+        let side = if self.net.edges[link].uplink { 0 } else { side };
+        let up = self.net.edges[link].hosts.iter().all(|&host| self.hosts[host].core.is_some());
+        if up && !self.net.edges[link].cut {
             self.open(link, side);
         }
     }
 
     /// Like [`World::dial_again`], with the index of the dialling broker.
     pub(crate) fn dial_again_from(&mut self, link: usize, from: usize) {
-        self.dial_again(link, usize::from(self.edges[link].hosts[0] != from));
+        self.dial_again(link, usize::from(self.net.edges[link].hosts[0] != from));
     }
 
     /// Opens a connection, whose ends come up at different times.
     pub(crate) fn open(&mut self, edge: usize, side: usize) {
-        let host = self.edges[edge].hosts[side];
+        let host = self.net.edges[edge].hosts[side];
         self.hosts[host].dials += 1;
         let dial = self.hosts[host].dials;
-        let delay = self.edges[edge].delay;
+        let delay = self.net.edges[edge].delay;
         // The listener's end is up when it has replied, and the dialler's when that reply arrives.
         let answered = self.after([delay, 2 * delay]);
         let comes = answered + Duration::from_micros(delay);
         let ends = [0, 1].map(|end| End::new(if end == side { comes } else { answered }));
-        let number = self.next_connection;
-        self.next_connection += 1;
+        let number = self.net.next_connection;
+        self.net.next_connection += 1;
         for (side, end) in ends.iter().enumerate() {
             self.schedule(end.up_at, Happening::Up { connection: number, side });
         }
-        let told = self.edges[edge].hosts.map(|host| self.hosts[host].incarnation);
-        self.connections.insert(number, Connection { edge, dialler: side, dial, told, broken: None, ends });
+        let told = self.net.edges[edge].hosts.map(|host| self.hosts[host].incarnation);
+        self.net.connections.insert(number, Connection { edge, dialler: side, dial, told, broken: None, ends });
     }
 
     pub(crate) fn on_up(&mut self, number: u64, side: usize) {
         self.links_change();
-        let Some(connection) = self.connections.get_mut(&number) else { return };
+        let Some(connection) = self.net.connections.get_mut(&number) else { return };
         if connection.broken.is_some() || connection.ends[side].standing != Standing::Opening {
             return;
         }
         connection.ends[side].standing = Standing::Up;
         let edge = connection.edge;
-        let hosts = self.edges[edge].hosts;
-        let neighbour = self.neighbour(&self.connections[&number], side);
+        let hosts = self.net.edges[edge].hosts;
+        let neighbour = self.neighbour(&self.net.connections[&number], side);
         self.give(hosts[side], Input::LinkUp { link: Connection::link(number, side), neighbour });
-        match self.edges[edge].uplink {
+        match self.net.edges[edge].uplink {
             false => self.tried(hosts[side], edge),
             true if side == 0 => self.on_uplink_up(hosts[0]),
             true => {}
         }
-        self.schedule(self.now + self.allowance(), Happening::Counted);
+        self.schedule(self.now + self.net.allowance(), Happening::Counted);
         self.on_probe(number, side);
     }
 
     /// The neighbour at the other end of a connection, as the driver describes it to its broker.
     pub(crate) fn neighbour(&self, connection: &Connection, side: usize) -> Neighbour {
         let &Connection { edge, dialler, dial, told, .. } = connection;
-        let hosts = self.edges[edge].hosts;
+        let hosts = self.net.edges[edge].hosts;
         let other = &self.hosts[hosts[1 - side]];
         Neighbour {
             broker: other.id,
-            role: match (self.edges[edge].uplink, side) {
+            role: match (self.net.edges[edge].uplink, side) {
                 (false, _) => Role::Core,
                 (true, 0) => Role::Parent,
                 (true, _) => Role::Leaf,
@@ -225,17 +225,17 @@ impl World {
             told_incarnation: told[side],
             dialled_by: self.hosts[hosts[dialler]].id,
             dial,
-            cost: self.edges[edge].costs[side],
+            cost: self.net.edges[edge].costs[side],
         }
     }
 
     /// Closes one end of a connection at its broker's request.
     pub(crate) fn close_end(&mut self, number: u64, side: usize, again: bool) {
         self.links_change();
-        let Some(connection) = self.connections.get_mut(&number) else { return };
+        let Some(connection) = self.net.connections.get_mut(&number) else { return };
         connection.ends[side].standing = Standing::Closed;
         let edge = connection.edge;
-        let delay = Duration::from_micros(self.edges[edge].delay);
+        let delay = Duration::from_micros(self.net.edges[edge].delay);
         if connection.broken.is_none() {
             let end = connection.ends[side].last_arrival().max(connection.ends[1 - side].up_at).max(self.now + delay);
             self.schedule(end, Happening::Ended { connection: number, side: 1 - side });
@@ -243,12 +243,12 @@ impl World {
         if again {
             self.redial(edge, side);
         }
-        self.count_links();
+        self.net.count_links(self.now);
     }
 
     pub(crate) fn on_ended(&mut self, number: u64, side: usize) {
         self.links_change();
-        let Some(connection) = self.connections.get_mut(&number) else { return };
+        let Some(connection) = self.net.connections.get_mut(&number) else { return };
         if connection.broken.is_some() {
             return;
         }
@@ -258,9 +258,9 @@ impl World {
             connection.ends[side].standing = Standing::Gone;
         }
         if connection.is_over() {
-            self.connections.remove(&number);
+            self.net.connections.remove(&number);
         }
-        let host = self.edges[edge].hosts[side];
+        let host = self.net.edges[edge].hosts[side];
         if standing == Standing::Up {
             self.give(host, Input::LinkDown { link: Connection::link(number, side), unsent: Vec::new() });
             if doubled {
@@ -272,17 +272,17 @@ impl World {
             self.redial(edge, side);
         }
         self.tried(host, edge);
-        self.count_links();
+        self.net.count_links(self.now);
     }
 
     /// Schedules a new dial, if this side of the link dials.
     fn redial(&mut self, edge: usize, side: usize) {
-        let host = self.edges[edge].hosts[side];
-        if self.edges[edge].uplink {
+        let host = self.net.edges[edge].hosts[side];
+        if self.net.edges[edge].uplink {
             if side == 0 {
                 self.on_uplink_lost(host);
             }
-        } else if self.edges[edge].dials[side] && !self.edges[edge].is_loop() {
+        } else if self.net.edges[edge].dials[side] && !self.net.edges[edge].is_loop() {
             let at = self.after(self.settings.link.redial_us);
             self.schedule(at, Happening::Dial { edge, side, life: self.hosts[host].life });
         }
@@ -291,11 +291,11 @@ impl World {
     /// Cuts a link. Messages in flight are lost, each end detects the failure after its own delay, and dials fail until
     /// [`World::heal`].
     pub fn cut(&mut self, link: usize) {
-        if !self.edges[link].cut {
-            self.disturb();
+        if !self.net.edges[link].cut {
+            self.oracle.disturb();
             self.trace_link(link, &"cut");
             self.note_incident(link, "cut");
-            self.edges[link].cut = true;
+            self.net.edges[link].cut = true;
             self.break_connections(|_, connection| connection.edge == link);
         }
     }
@@ -307,17 +307,17 @@ impl World {
     }
 
     pub(crate) fn make_whole(&mut self, link: usize) {
-        if !self.edges[link].cut {
+        if !self.net.edges[link].cut {
             return;
         }
-        self.disturb();
+        self.oracle.disturb();
         self.trace_link(link, &"healed");
         self.note_incident(link, "heal");
-        self.edges[link].cut = false;
-        self.healed_at = self.now;
+        self.net.edges[link].cut = false;
+        self.net.healed_at = self.now;
         self.wake_leaves();
         for side in 0..2 {
-            if self.hosts[self.edges[link].hosts[side]].core.is_some() {
+            if self.hosts[self.net.edges[link].hosts[side]].core.is_some() {
                 self.redial(link, side);
             }
         }
@@ -325,7 +325,7 @@ impl World {
 
     /// Heals all links.
     pub fn heal_all(&mut self) {
-        for link in 0..self.edges.len() {
+        for link in 0..self.net.edges.len() {
             self.heal(link);
         }
     }
@@ -333,8 +333,8 @@ impl World {
     /// Cuts all links between groups. The brokers that are in no group form one more.
     pub fn partition(&mut self, groups: &[Vec<usize>]) {
         let group = |host: usize| groups.iter().position(|group| group.contains(&host));
-        for link in 0..self.edges.len() {
-            let [a, b] = self.edges[link].hosts;
+        for link in 0..self.net.edges.len() {
+            let [a, b] = self.net.edges[link].hosts;
             if group(a) != group(b) {
                 self.cut(link);
             }
@@ -346,22 +346,22 @@ impl World {
         if self.hosts[host].core.take().is_none() {
             return;
         }
-        self.disturb();
+        self.oracle.disturb();
         self.trace(host, &"crashes");
-        self.incidents.add(self.now, || format!("crash {}", self.hosts[host].name));
+        self.metrics.incidents.add(self.now, || format!("crash {}", self.hosts[host].name));
         let waiting = std::mem::take(&mut self.hosts[host].waiting);
         self.hosts[host].disk.crash();
         self.hosts[host].untried.clear();
-        self.down.insert(self.hosts[host].id, self.now);
         self.oracle.crashed((host, self.hosts[host].id), &waiting, self.now);
-        if self.is_leaf(host) {
+        if self.net.is_leaf(host) {
             self.oracle.gathered.crash_of_leaf(host);
         }
         let own: Vec<(u64, usize)> = self
+            .net
             .connections
             .iter()
             .flat_map(|(&number, connection)| [(number, 0, connection), (number, 1, connection)])
-            .filter(|&(_, side, connection)| self.edges[connection.edge].hosts[side] == host)
+            .filter(|&(_, side, connection)| self.net.edges[connection.edge].hosts[side] == host)
             .map(|(number, side, _)| (number, side))
             .collect();
         let numbers: BTreeSet<u64> = own.iter().map(|&(number, _)| number).collect();
@@ -375,7 +375,7 @@ impl World {
     /// Discards the end of a crashed broker, with its messages in flight.
     fn lose(&mut self, number: u64, side: usize) {
         self.links_change();
-        let Some(connection) = self.connections.get_mut(&number) else { return };
+        let Some(connection) = self.net.connections.get_mut(&number) else { return };
         connection.ends[side].standing = Standing::Gone;
         connection.ends[side].control.clear();
         let (begun, untouched) = connection.ends[side].events.break_at(Time(0));
@@ -387,8 +387,8 @@ impl World {
 
     /// Reports to the oracle that an event was lost with the link that it was sent on.
     pub(crate) fn lose_event(&mut self, edge: usize, side: usize, frame: &EventFrame) {
-        if self.edges[edge].uplink {
-            let below = self.leaves_below(self.edges[edge].hosts[0]);
+        if self.net.edges[edge].uplink {
+            let below = self.net.leaves_below(self.net.edges[edge].hosts[0]);
             self.oracle.hop_lost(side == 0, below, frame, self.now);
         } else {
             self.oracle.lost(frame, self.now);
@@ -400,32 +400,32 @@ impl World {
         let whole = |(&number, connection): (&u64, &Connection)| {
             (connection.broken.is_none() && which(number, connection)).then_some(number)
         };
-        let numbers: Vec<u64> = self.connections.iter().filter_map(whole).collect();
+        let numbers: Vec<u64> = self.net.connections.iter().filter_map(whole).collect();
         self.links_change();
         for number in numbers {
             for side in 0..2 {
                 let at = self.after(self.settings.link.detection_us);
                 self.schedule(at, Happening::Down { connection: number, side });
             }
-            if let Some(connection) = self.connections.get_mut(&number) {
+            if let Some(connection) = self.net.connections.get_mut(&number) {
                 connection.broken = Some(self.now);
             }
         }
-        self.count_links();
+        self.net.count_links(self.now);
     }
 
     pub(crate) fn on_down(&mut self, number: u64, side: usize) {
         self.links_change();
-        let Some(connection) = self.connections.get_mut(&number) else { return };
+        let Some(connection) = self.net.connections.get_mut(&number) else { return };
         let broken = connection.broken.unwrap_or(self.now);
         let edge = connection.edge;
-        let host = self.edges[edge].hosts[side];
+        let host = self.net.edges[edge].hosts[side];
         let standing = connection.ends[side].standing;
         connection.ends[side].standing = Standing::Gone;
         connection.ends[side].control.clear();
         let (mut lost, mut unsent) = connection.ends[side].events.break_at(broken);
         if connection.is_over() {
-            self.connections.remove(&number);
+            self.net.connections.remove(&number);
         }
         // The transport had accepted some events that never left the machine.
         let taken = crate::world::network::link::draw(&mut self.random, [0, unsent.len() as u64]) as usize;
@@ -435,7 +435,7 @@ impl World {
             self.lose_event(edge, side, frame);
         }
         for frame in &kept {
-            match (self.edges[edge].uplink, side) {
+            match (self.net.edges[edge].uplink, side) {
                 (false, _) => self.oracle.returned(self.hosts[host].id, frame, self.now),
                 (true, 0) => self.oracle.hop_returned(host, frame, self.now),
                 // A parent discards the events for a disconnected leaf.
@@ -447,7 +447,7 @@ impl World {
                 let waits = |frame: &&EventFrame| !is_parcel(&frame.event) && !is_of_request(frame.id);
                 let unsent = kept.iter().filter(waits).map(|frame| frame.id).collect();
                 self.give(host, Input::LinkDown { link: Connection::link(number, side), unsent: kept });
-                if self.edges[edge].uplink && side == 0 {
+                if self.net.edges[edge].uplink && side == 0 {
                     self.check_kept(host, unsent);
                 }
                 self.redial(edge, side);
@@ -458,31 +458,5 @@ impl World {
             }
             Standing::Closed | Standing::Gone => {}
         }
-    }
-
-    /// The time until the oracle relies on a new link. Its ends must first synchronise and then flood their link
-    /// states.
-    pub(crate) fn allowance(&self) -> Duration {
-        let [low, high] = self.settings.link.delay_us;
-        Duration::from_micros(1_000_000 + 20 * (low.max(high) + self.slowest))
-    }
-
-    /// Records which brokers the oracle expects to reach each other. A reliable link stays so when a second connection
-    /// replaces the first.
-    pub(crate) fn count_links(&mut self) {
-        let allowance = self.allowance();
-        let held = |end: &End| matches!(end.standing, Standing::Up | Standing::Closed);
-        let mut counted = vec![false; self.edges.len()];
-        for connection in self.connections.values() {
-            let since = connection.ends[0].up_at.max(connection.ends[1].up_at).max(self.stalled_until);
-            let whole = connection.broken.is_none() && connection.ends.iter().all(held);
-            let old = self.now.since(since) >= allowance || self.edges[connection.edge].counted;
-            counted[connection.edge] |= whole && old;
-        }
-        for (edge, counted) in self.edges.iter_mut().zip(counted) {
-            edge.counted = counted;
-        }
-        let links = self.edges.iter().filter(|edge| edge.counted).map(|edge| edge.hosts);
-        self.paths.record(self.now, self.hosts.len(), links);
     }
 }

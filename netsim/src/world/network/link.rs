@@ -137,7 +137,8 @@ pub(crate) struct Edge {
 impl Edge {
     /// Creates an intact core link. Its delay and costs are drawn unless the scenario sets them.
     pub(crate) fn new(
-        (link, own): (&LinkSettings, Option<&LinkPlan>),
+        link: &LinkSettings,
+        own: Option<&LinkPlan>,
         random: &mut Random,
         hosts: [usize; 2],
         dials: [bool; 2],

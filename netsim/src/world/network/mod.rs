@@ -7,3 +7,176 @@ pub(crate) mod link;
 mod round_trip;
 mod signatures;
 mod spoofing;
+
+use crate::oracle::paths::{Graph, Paths};
+use crate::{Dial, Random, Settings};
+use enroute_broker::{LONG_WAY, Time};
+use link::{Connection, Edge, End, Standing};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The true state of all links, against which the brokers' view is checked.
+#[derive(Debug, Default)]
+pub(crate) struct Network {
+    brokers: usize,
+    pub(crate) leaves: BTreeSet<usize>,
+    /// The brokers with a restricted invitation, which routes avoid.
+    restricted: BTreeSet<usize>,
+    pub(crate) edges: Vec<Edge>,
+    pub(crate) connections: BTreeMap<u64, Connection>,
+    pub(crate) next_connection: u64,
+    pub(crate) paths: Paths,
+    /// The upper end of the default range of delays, in microseconds.
+    max_default_delay: u64,
+    /// The largest delay of any link beyond the default range, in microseconds.
+    slowest: u64,
+    /// The time of the last repair of a cut link.
+    pub(crate) healed_at: Time,
+    /// The end of the last stall.
+    pub(crate) stalled_until: Time,
+}
+
+impl Network {
+    /// Creates all links, without connections.
+    pub(super) fn new(settings: &Settings, random: &mut Random) -> Network {
+        let edges = edges(settings, random);
+        let max_default_delay = settings.link.delay_us[0].max(settings.link.delay_us[1]);
+        Network {
+            brokers: settings.brokers.len(),
+            leaves: settings.uplinks.keys().copied().collect(),
+            restricted: settings.bounds.keys().copied().collect(),
+            slowest: edges.iter().map(|edge| edge.delay).max().unwrap_or(0).saturating_sub(max_default_delay),
+            max_default_delay,
+            edges,
+            ..Network::default()
+        }
+    }
+
+    pub(crate) fn is_leaf(&self, host: usize) -> bool {
+        self.leaves.contains(&host)
+    }
+
+    /// Whether a leaf has an open or opening connection to an uplink.
+    fn has_uplink(&self, host: usize) -> bool {
+        self.connections.values().any(|connection| {
+            let edge = &self.edges[connection.edge];
+            let standing = connection.ends[0].standing;
+            edge.uplink && edge.hosts[0] == host && matches!(standing, Standing::Opening | Standing::Up)
+        })
+    }
+
+    /// Whether a leaf has no connection to an uplink. It must then buffer all its events and drop none.
+    fn is_cut_off(&self, host: usize) -> bool {
+        self.is_leaf(host)
+            && !self.connections.values().any(|connection| {
+                let edge = &self.edges[connection.edge];
+                edge.uplink && edge.hosts[0] == host && connection.ends[0].standing == Standing::Up
+            })
+    }
+
+    /// A leaf's parent, if both ends use their connection.
+    fn parent(&self, host: usize) -> Option<usize> {
+        if !self.is_leaf(host) {
+            return None;
+        }
+        let hangs = |connection: &&Connection| {
+            let edge = &self.edges[connection.edge];
+            edge.uplink && edge.hosts[0] == host && connection.carries()
+        };
+        self.connections.values().find(hangs).map(|connection| self.edges[connection.edge].hosts[1])
+    }
+
+    /// A broker followed by its ancestors.
+    pub(crate) fn chain(&self, host: usize) -> Vec<usize> {
+        let mut chain = vec![host];
+        while let Some(parent) = chain.last().and_then(|&last| self.parent(last)) {
+            if chain.contains(&parent) {
+                break;
+            }
+            chain.push(parent);
+        }
+        chain
+    }
+
+    /// A leaf and all its descendants.
+    pub(crate) fn leaves_below(&self, leaf: usize) -> Vec<usize> {
+        self.leaves.iter().copied().filter(|&other| self.chain(other).contains(&leaf)).collect()
+    }
+
+    /// Whether a broker is in the core or has a core ancestor.
+    pub(crate) fn reaches_core(&self, host: usize) -> bool {
+        self.chain(host).last().is_some_and(|&last| !self.is_leaf(last))
+    }
+
+    /// The core links that are up, with their costs.
+    pub(crate) fn graph(&self) -> Graph {
+        self.graph_of(|edge| !edge.uplink)
+    }
+
+    /// All links that are up, including uplinks.
+    pub(crate) fn whole_graph(&self) -> Graph {
+        self.graph_of(|_| true)
+    }
+
+    fn graph_of(&self, which: impl Fn(&Edge) -> bool) -> Graph {
+        let links = self.connections.values().filter(|connection| connection.carries()).filter_map(|connection| {
+            let edge = &self.edges[connection.edge];
+            let is_long = edge.hosts.iter().any(|host| self.restricted.contains(host));
+            let cost = edge.cost() + if is_long { u64::from(LONG_WAY) } else { 0 };
+            (!edge.is_loop() && which(edge)).then_some((edge.hosts, cost))
+        });
+        Graph::new(self.brokers, links)
+    }
+
+    /// The time until the oracle relies on a new link. Its ends must first synchronise and then flood their link
+    /// states.
+    pub(crate) fn allowance(&self) -> Duration {
+        Duration::from_micros(1_000_000 + 20 * (self.max_default_delay + self.slowest))
+    }
+
+    /// Records which brokers the oracle expects to reach each other. A reliable link stays so when a second connection
+    /// replaces the first.
+    pub(crate) fn count_links(&mut self, now: Time) {
+        let allowance = self.allowance();
+        let held = |end: &End| matches!(end.standing, Standing::Up | Standing::Closed);
+        let mut counted = vec![false; self.edges.len()];
+        for connection in self.connections.values() {
+            let since = connection.ends[0].up_at.max(connection.ends[1].up_at).max(self.stalled_until);
+            let whole = connection.broken.is_none() && connection.ends.iter().all(held);
+            let old = now.since(since) >= allowance || self.edges[connection.edge].counted;
+            counted[connection.edge] |= whole && old;
+        }
+        for (edge, counted) in self.edges.iter_mut().zip(counted) {
+            edge.counted = counted;
+        }
+        let links = self.edges.iter().filter(|edge| edge.counted).map(|edge| edge.hosts);
+        self.paths.record(now, self.brokers, links);
+    }
+
+    /// Whether the event queue at one side of a connection lacks room for `bytes` more. An empty queue always has room.
+    pub(super) fn is_full(&self, number: u64, side: usize, bytes: u64, now: Time) -> bool {
+        let connection = &self.connections[&number];
+        let edge = &self.edges[connection.edge];
+        let Some(bandwidth) = edge.rules.bandwidth.or(edge.bandwidth) else { return false };
+        let backlog = connection.ends[side].events.backlog(now).as_secs_f64();
+        backlog > 0.0 && backlog * bandwidth as f64 + bytes as f64 > edge.queue as f64
+    }
+}
+
+/// Creates the core's links, the leaves' uplinks and the self-dials, in that order.
+fn edges(settings: &Settings, random: &mut Random) -> Vec<Edge> {
+    let Settings { brokers, links, uplinks, link, own, .. } = settings;
+    let mut edge = |hosts: [usize; 2], dials| {
+        let pair = [hosts[0].min(hosts[1]), hosts[0].max(hosts[1])];
+        Edge::new(link, own.get(&pair), random, hosts, dials)
+    };
+    let mut edges: Vec<Edge> = settings.pairs().map(|hosts| edge(hosts, [true, link.dial == Dial::Both])).collect();
+    for edge in &mut edges[links.len()..] {
+        (edge.uplink, edge.dials) = (true, [true, false]);
+    }
+    if link.self_dials {
+        let core = (0..brokers.len()).filter(|host| !uplinks.contains_key(host));
+        edges.extend(core.map(|host| edge([host, host], [true, false])));
+    }
+    edges
+}

@@ -26,8 +26,10 @@ impl World {
     /// Measures the round trip at one side of a live connection and schedules the next measurement, if measuring is
     /// enabled.
     pub(crate) fn on_probe(&mut self, number: u64, side: usize) {
-        let Some(connection) = self.connections.get(&number).filter(|_| self.settings.link.measured) else { return };
-        let edge = &self.edges[connection.edge];
+        let Some(connection) = self.net.connections.get(&number).filter(|_| self.settings.link.measured) else {
+            return;
+        };
+        let edge = &self.net.edges[connection.edge];
         if connection.broken.is_some() || connection.ends[side].standing != Standing::Up || edge.uplink {
             return;
         }

@@ -19,16 +19,16 @@ impl World {
     /// signature or MAC.
     pub fn lie(&mut self, liar: usize, of: usize) {
         if !self.settings.signed {
-            self.disturb();
-            self.forged = true;
+            self.oracle.disturb();
+            self.oracle.forged = true;
         }
         self.trace(liar, &"lies");
         let is_open = |number: u64, side: usize, world: &World| {
-            let connection = &world.connections[&number];
-            let edge = &world.edges[connection.edge];
+            let connection = &world.net.connections[&number];
+            let edge = &world.net.edges[connection.edge];
             edge.hosts[side] == liar && !edge.uplink && connection.ends[side].standing == Standing::Up
         };
-        let ends = self.connections.keys().flat_map(|&number| [(number, 0), (number, 1)]);
+        let ends = self.net.connections.keys().flat_map(|&number| [(number, 0), (number, 1)]);
         let links: Vec<_> = ends.filter(|&(number, side)| is_open(number, side, self)).collect();
         let lies: Vec<Message> = self.false_records(liar, of).into_iter().chain(self.false_letters(liar, of)).collect();
         for (number, side) in links {
@@ -66,7 +66,7 @@ impl World {
         };
         let taken = |epoch| RoutedBody::Ack { epoch, received: u64::MAX };
         let bodies: Vec<RoutedBody> = (1..=3).map(nothing).chain((1..=3).map(taken)).collect();
-        let deceived = (0..self.hosts.len()).filter(|&host| host != of && host != liar && !self.is_leaf(host));
+        let deceived = (0..self.hosts.len()).filter(|&host| host != of && host != liar && !self.net.is_leaf(host));
         let letters = deceived.flat_map(|host| {
             let letter = |body: &RoutedBody| {
                 let letter =
@@ -100,20 +100,20 @@ impl World {
     /// Sends both ends of a link a forged incarnation of a broker, `later_ms` after its current one, without links and
     /// publishers.
     pub fn forge_life(&mut self, link: usize, of: usize, later_ms: u64) {
-        self.disturb();
-        self.forged = true;
+        self.oracle.disturb();
+        self.oracle.forged = true;
         self.trace_link(link, &"hears a forged record");
         let named = &self.hosts[of];
         let version = Version { incarnation: named.incarnation.saturating_add(later_ms), sequence: 1 };
         let (record, scope) = self.empty_records(of, version);
         let messages = [Message::LinkState(Arc::new(record)), Message::Scope(Arc::new(scope))];
-        let open = self.connections.iter().filter(|(_, connection)| connection.edge == link);
+        let open = self.net.connections.iter().filter(|(_, connection)| connection.edge == link);
         let ends =
             open.flat_map(|(&number, connection)| [0, 1].map(|side| (number, side, connection.ends[side].standing)));
         let up: Vec<_> = ends.filter(|&(.., standing)| standing == Standing::Up).collect();
         for (number, side, _) in up {
             for message in messages.clone() {
-                let host = self.edges[link].hosts[side];
+                let host = self.net.edges[link].hosts[side];
                 self.give(host, Input::Message { link: Connection::link(number, side), message });
             }
         }

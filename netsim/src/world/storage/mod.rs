@@ -198,7 +198,7 @@ impl World {
 
     /// Makes a broker's disk hang for a while, as a full one does. It completes its requests afterwards.
     pub fn fill_disk(&mut self, host: usize, span: Duration) {
-        self.disturb();
+        self.oracle.disturb();
         let disk = &mut self.hosts[host].disk;
         disk.full_until = disk.full_until.max(self.now + span);
     }
@@ -206,7 +206,7 @@ impl World {
     /// Makes a broker's disk fail until the broker restarts, and notifies the broker.
     pub fn fail_disk(&mut self, host: usize) {
         if self.hosts[host].core.is_some() {
-            self.disturb();
+            self.oracle.disturb();
             self.hosts[host].disk.fail();
             self.give(host, Input::StorageFailed { reason: "the disk has failed".into() });
             self.go_on_with_disk(host);

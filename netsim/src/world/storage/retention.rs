@@ -36,7 +36,7 @@ impl World {
     /// Changes a broker's retention settings. A real broker needs a restart for that. The simulated one restarts only if it
     /// may be refusing events, because it would otherwise keep doing so under the new settings.
     pub(crate) fn set_retention(&mut self, host: usize, retention: Retention) {
-        self.disturb();
+        self.oracle.disturb();
         let needs_restart = self.hosts[host].core.is_some() && self.refuses_when_full(host);
         self.hosts[host].disk.retention = retention;
         if needs_restart {

@@ -1,8 +1,13 @@
-//! Counters of the traffic on links.
+//! The measurements that a world takes while it runs.
 
+use super::incidents::Incidents;
+use super::latency::Clock;
+use super::load::Load;
+use crate::{Settle, Verdict};
 use enroute_broker::{LeafMessage, Message, Payload, RoutedBody, Time};
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Messages and their bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -20,8 +25,8 @@ impl Count {
         self.bytes += bytes;
     }
 
-    pub(crate) fn plus(self, other: Count) -> Count {
-        Count { messages: self.messages + other.messages, bytes: self.bytes + other.bytes }
+    pub(crate) fn sum<'a>(counts: impl Iterator<Item = &'a Count> + Clone) -> Count {
+        Count { messages: counts.clone().map(|it| it.messages).sum(), bytes: counts.map(|it| it.bytes).sum() }
     }
 
     /// The increase since an earlier count.
@@ -47,9 +52,9 @@ pub struct LinkTally {
     pub control: Count,
 }
 
-/// The traffic of all links.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Tally {
+/// All measurements of a run.
+#[derive(Debug, Default)]
+pub(crate) struct Metrics {
     /// The control messages by kind.
     pub(crate) control: BTreeMap<&'static str, Count>,
     pub(crate) events: Count,
@@ -58,14 +63,60 @@ pub(crate) struct Tally {
     pub(crate) seconds: Vec<[u64; 2]>,
     /// The number of closed connections, by reason.
     pub(crate) closes: BTreeMap<String, u64>,
+    pub(crate) load: Load,
+    pub(crate) clock: Clock,
+    pub(crate) incidents: Incidents,
+    /// The publications of converged periods, and their link crossings.
+    pub(crate) calm_publications: u64,
+    pub(crate) calm_crossings: u64,
+    /// The links in the unions of their shortest paths.
+    pub(crate) calm_union: u64,
+    /// The links that one shared tree would have used for them.
+    pub(crate) calm_tree: u64,
+    /// Their paths, by cost in percent of the shortest.
+    pub(crate) stretch: BTreeMap<u64, u64>,
+    /// The subscriptions that were confirmed at their timeout.
+    pub(crate) partial: u64,
+    pub(super) settles: Vec<Settle>,
 }
 
 /// The number of seconds for which traffic is recorded individually.
 const MOST_SECONDS: usize = 3_600;
 
-impl Tally {
+impl Metrics {
+    pub(crate) fn new(links: usize) -> Metrics {
+        Metrics { links: vec![LinkTally::default(); links], load: Load::new(links), ..Metrics::default() }
+    }
+
+    pub(crate) fn count_control(&mut self, now: Time, link: usize, message: &Message, bytes: u64) {
+        self.at(now, [bytes, 0]);
+        self.control.entry(kind(message)).or_default().add(bytes);
+        self.links[link].control.add(bytes);
+    }
+
+    pub(crate) fn count_event(&mut self, now: Time, link: usize, side: usize, bytes: u64) {
+        self.at(now, [0, bytes]);
+        self.events.add(bytes);
+        self.links[link].events[side] += 1;
+        self.links[link].event_bytes += bytes;
+    }
+
+    /// Attributes the missing publications of a period to its faults, and starts the next period.
+    pub(crate) fn end_period(&mut self, missing: Vec<usize>) {
+        for published in missing.into_iter().filter_map(|number| self.clock.moment(number)) {
+            self.incidents.lost(published);
+        }
+        self.clock.forget();
+        self.incidents.settled();
+    }
+
+    /// Records the result of a `settle` step. `total` has the deliveries of the whole run so far.
+    pub(crate) fn record_settle(&mut self, step: usize, took: Duration, total: Verdict) {
+        self.settles.push(Settle::since(&self.settles, step, took, Count::sum(self.control.values()), total));
+    }
+
     /// Adds control and event bytes to the current second.
-    pub(crate) fn at(&mut self, now: Time, bytes: [u64; 2]) {
+    fn at(&mut self, now: Time, bytes: [u64; 2]) {
         let second = (now.0 / 1_000_000) as usize;
         if second < MOST_SECONDS {
             if self.seconds.len() <= second {
@@ -78,7 +129,7 @@ impl Tally {
 }
 
 /// The name of a control message's kind. A batch of different kinds is called "letters".
-pub(crate) fn kind(message: &Message) -> &'static str {
+fn kind(message: &Message) -> &'static str {
     match message {
         Message::Offer { .. } => "offer",
         Message::Synced => "synced",
