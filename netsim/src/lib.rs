@@ -85,7 +85,7 @@ pub use world::network::link::{Dial, LinkSettings};
 pub use world::restrictions::Bounds;
 pub use world::{Settings, World};
 
-use rand::SeedableRng;
+use rand::{RngExt, SeedableRng};
 
 /// The random generator of a simulation.
 pub type Random = rand_chacha::ChaCha8Rng;
@@ -98,4 +98,19 @@ pub fn seeded(seed: u64, purpose: &str) -> Random {
         *byte = letter;
     }
     Random::from_seed(key)
+}
+
+/// A random element, unless the list is empty.
+fn pick<T: Clone>(random: &mut Random, choices: &[T]) -> Option<T> {
+    (!choices.is_empty()).then(|| choices[random.random_range(0..choices.len())].clone())
+}
+
+/// Whether serialisation may omit a field.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// The default value of counts in a scenario file.
+fn one<T: From<u8>>() -> T {
+    T::from(1)
 }

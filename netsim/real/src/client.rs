@@ -3,9 +3,10 @@
 use crate::oracle::Oracle;
 use enroute_client::{Builder, Client, ClientError, Keypair, Multiaddr};
 use enroute_filter::Filter;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use tokio::task::JoinHandle;
 
 /// The oracle, shared between the tasks of a run.
@@ -15,7 +16,7 @@ pub(crate) struct Books(Arc<Mutex<Oracle>>);
 impl Books {
     /// Advances the oracle's logical clock and gives access to the oracle.
     pub(crate) fn with<T>(&self, note: impl FnOnce(&mut Oracle) -> T) -> T {
-        let mut oracle = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut oracle = self.0.lock();
         oracle.book.tick();
         note(&mut oracle)
     }
@@ -52,7 +53,12 @@ pub(crate) struct Session {
 
 impl Session {
     /// Connects a client and spawns a task that reports its deliveries to the oracle.
-    pub(crate) async fn open(address: Multiaddr, books: Books, number: (usize, u64)) -> Result<Session, ClientError> {
+    pub(crate) async fn open(
+        address: Multiaddr,
+        books: Books,
+        index: usize,
+        session: u64,
+    ) -> Result<Session, ClientError> {
         let keypair = Keypair::generate_ed25519();
         let peer_id = keypair.public().to_peer_id().to_string();
         let client = Builder::new(address).keypair(keypair).connect().await?;
@@ -61,7 +67,7 @@ impl Session {
             let (client, received) = (client.clone(), Arc::clone(&received));
             async move {
                 while let Some(delivery) = client.next().await {
-                    books.with(|oracle| oracle.delivered(number.0, number.1, &delivery.event, &delivery.subscriptions));
+                    books.with(|oracle| oracle.delivered(index, session, &delivery.event, &delivery.subscriptions));
                     received.fetch_add(1, Ordering::Release);
                 }
             }

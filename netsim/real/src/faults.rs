@@ -44,28 +44,25 @@ impl Run {
                 self.disturb();
             }
             Fault::Thaw { broker } => {
-                let broker = names.broker(&broker)?;
-                self.network.freeze(broker, false)?;
+                self.network.freeze(names.broker(&broker)?, false)?;
                 self.disturb();
             }
             Fault::Silence { link } => {
-                let link = names.link(&link)?;
-                self.network.silence(link).await;
+                self.network.silence(names.link(&link)?).await;
                 self.disturb();
             }
             Fault::SilenceClients { broker } => {
                 let broker = names.broker(&broker)?;
                 self.network.silence_clients(broker);
                 for client in self.clients_of(broker) {
-                    self.people[client].session.iter_mut().for_each(|session| session.silenced = true);
+                    if let Some(session) = &mut self.people[client].session {
+                        session.silenced = true;
+                    }
                 }
                 self.disturb();
             }
             Fault::Log { broker, reader } => self.network.log_reader(names.broker(&broker)?, reader),
-            Fault::Disk { broker, full } => {
-                let broker = names.broker(&broker)?;
-                self.network.fill_disk(broker, full)?;
-            }
+            Fault::Disk { broker, full } => self.network.fill_disk(names.broker(&broker)?, full)?,
             Fault::Clock { broker, ahead_s } => self.network.set_clock(names.broker(&broker)?, ahead_s)?,
             Fault::RandomFaults(_) => unreachable!("drawn before anything is done"),
         }

@@ -68,6 +68,15 @@ struct Link {
     proxies: Vec<Proxy>,
 }
 
+impl Link {
+    /// Applies a fault or a repair to each of the link's proxies.
+    fn apply(&self, change: impl Fn(&Proxy)) {
+        for proxy in &self.proxies {
+            change(proxy);
+        }
+    }
+}
+
 /// A network of broker processes on this machine. Dropping it kills them.
 pub struct Network {
     program: PathBuf,
@@ -120,15 +129,8 @@ impl Network {
                 disk_full: false,
             };
             let front = Proxy::start(Space::loopback().outside, Wire::default()).await?;
-            brokers.push(Broker {
-                plan,
-                process: None,
-                _space: space,
-                id: String::new(),
-                lives: 0,
-                frozen: false,
-                front,
-            });
+            let id = String::new();
+            brokers.push(Broker { plan, process: None, _space: space, id, lives: 0, frozen: false, front });
         }
         let (dead, traffic) = (BTreeSet::new(), Traffic::default());
         Ok(Network { program: plans.program, brokers, links, dead, traffic })
@@ -183,23 +185,23 @@ impl Network {
     /// Cuts a link, which closes its connections and refuses new ones.
     pub fn cut(&mut self, link: usize) {
         self.links[link].cut = true;
-        self.links[link].proxies.iter().for_each(Proxy::cut);
+        self.links[link].apply(Proxy::cut);
     }
 
     /// Heals a link.
     pub fn heal(&mut self, link: usize) {
         self.links[link].cut = false;
-        self.links[link].proxies.iter().for_each(Proxy::heal);
+        self.links[link].apply(Proxy::heal);
     }
 
     /// Resets a link's connections. New ones are accepted immediately.
     pub fn reset(&self, link: usize) {
-        self.links[link].proxies.iter().for_each(Proxy::reset);
+        self.links[link].apply(Proxy::reset);
     }
 
     /// Blocks a link for a while. It stays connected and loses nothing.
     pub fn stall(&self, link: usize, time: Duration) {
-        self.links[link].proxies.iter().for_each(|proxy| proxy.stall(time));
+        self.links[link].apply(|proxy| proxy.stall(time));
     }
 
     /// Silently drops the traffic of a link's current connections. New connections work. The network has not converged
@@ -212,7 +214,7 @@ impl Network {
             let dead = status.broker.links.iter().filter(|link| ids.contains(&link.neighbour.as_str()));
             self.dead.extend(dead.map(|link| ((place, self.brokers[place].lives), link.link)));
         }
-        self.links[link].proxies.iter().for_each(Proxy::silence);
+        self.links[link].apply(Proxy::silence);
     }
 
     /// Silently drops the traffic of the clients that are connected through [`Network::front`].
@@ -248,7 +250,9 @@ impl Network {
 
     /// Sets the behaviour of a running broker's log reader until the next restart.
     pub fn log_reader(&self, broker: usize, reader: Reader) {
-        self.brokers[broker].process.iter().for_each(|process| process.log_reader(reader));
+        if let Some(process) = &self.brokers[broker].process {
+            process.log_reader(reader);
+        }
     }
 
     /// Gives each broker that starts from now on its own wall clock, for [`Network::set_clock`].

@@ -106,15 +106,13 @@ impl Oracle {
     /// Records and checks a delivery.
     pub(crate) fn delivered(&mut self, client: usize, session: u64, event: &Event, given: &[Arc<str>]) {
         let Some(number) = number_of(event) else {
-            return self
-                .book
-                .complain(format!("client {client} received an event that was never published: {event:?}"));
+            let complaint = format!("client {client} received an event that was never published: {event:?}");
+            return self.book.complain(complaint);
         };
         let Some(publication) = self.publications.get_mut(&number) else {
             self.book.verdict_mut(client).wrong += 1;
-            return self
-                .book
-                .complain(format!("client {client} received publication {number} after the network converged"));
+            let complaint = format!("client {client} received publication {number} after the network converged");
+            return self.book.complain(complaint);
         };
         publication.copies.add(client, session);
         let same = publication.event.as_bytes() == event.as_bytes();
@@ -143,7 +141,9 @@ impl Oracle {
     /// Records that a broker was killed.
     pub(crate) fn kill(&mut self, host: usize) {
         let here = self.publications.values_mut().filter(|publication| publication.host == host);
-        here.for_each(|publication| publication.killed = true);
+        for publication in here {
+            publication.killed = true;
+        }
     }
 
     /// Whether the network has converged and has had no fault since.
@@ -229,7 +229,9 @@ mod tests {
         let event = Event::builder().attribute("a", 1).build().expect("an event");
         let (number, event) = then(oracle).publish(0, Mode::BestEffort, &event);
         then(oracle).answered(number, complete);
-        (0..copies).for_each(|_| deliver(oracle, &event));
+        for _ in 0..copies {
+            deliver(oracle, &event);
+        }
         number
     }
 

@@ -229,21 +229,8 @@ mod tests {
         assert_eq!(acts, plan.draw(7, &targets));
         assert_ne!(acts, plan.draw(8, &targets));
         let text = serde_json::to_string(&acts).expect("plain data");
-        let words = [
-            "cut",
-            "heal",
-            "crash",
-            "restart",
-            "freeze",
-            "thaw",
-            "stall",
-            "silence",
-            "silence-clients",
-            "disk",
-            "clock",
-        ];
-        let missing: Vec<&str> =
-            words.into_iter().filter(|word| !text.contains(&format!("\"do\":\"{word}\""))).collect();
+        let words = "cut heal crash restart freeze thaw stall silence silence-clients disk clock".split(' ');
+        let missing: Vec<&str> = words.filter(|word| !text.contains(&format!("\"do\":\"{word}\""))).collect();
         assert!(missing.is_empty() && text.contains("stalls") && text.contains("goes"), "no {missing:?} in {text}");
     }
 }

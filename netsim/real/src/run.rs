@@ -129,7 +129,7 @@ impl Run {
         let person = &mut self.people[client];
         let Some(address) = self.network.front(person.home).filter(|_| person.session.is_none()) else { return };
         person.sessions += 1;
-        match Session::open(address, self.books.clone(), (client, person.sessions)).await {
+        match Session::open(address, self.books.clone(), client, person.sessions).await {
             Ok(session) => person.session = Some(session),
             Err(error) => {
                 let complaint = format!("{} cannot connect: {error}", person.name);

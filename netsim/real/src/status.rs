@@ -72,18 +72,10 @@ impl View<'_> {
             return Some(format!("has announced {told} filters to {there_name}, which holds {held}"));
         }
         // Use the connection's counts, because the core counts each chunk of a long message.
-        let sent: u64 = ours
-            .link_queues
-            .iter()
-            .filter(|it| it.neighbour == there_id)
-            .map(|it| it.control_sent + it.events_sent)
-            .sum();
-        let received: u64 = theirs
-            .link_queues
-            .iter()
-            .filter(|it| it.neighbour == here_id)
-            .map(|it| it.control_received + it.events_received)
-            .sum();
+        let outgoing = ours.link_queues.iter().filter(|it| it.neighbour == there_id);
+        let incoming = theirs.link_queues.iter().filter(|it| it.neighbour == here_id);
+        let sent: u64 = outgoing.map(|it| it.control_sent + it.events_sent).sum();
+        let received: u64 = incoming.map(|it| it.control_received + it.events_received).sum();
         (sent != received).then(|| format!("{sent} messages sent to {there_name}, which has received {received}"))
     }
 }

@@ -1,6 +1,7 @@
 //! Runs a scenario once for each link or broker with that one failing, to find the critical ones.
 
 use crate::experiment::in_parallel;
+use crate::oracle::paths::parts;
 use crate::report::print::{milliseconds, table};
 use crate::{Delays, Report, Run, Scenario, ScenarioError, Step};
 use serde::Serialize;
@@ -65,9 +66,9 @@ pub fn fail_each(
     let world = Run::new(scenario.clone(), seed)?.world;
     let names: Vec<String> = world.hosts.iter().map(|host| host.name.to_string()).collect();
     let links: Vec<[usize; 2]> = world.net.edges.iter().filter(|edge| !edge.is_loop()).map(|edge| edge.hosts).collect();
-    let whole = parts(names.len(), links.iter());
+    let whole = parts(names.len(), links.iter().copied());
     let off = |without: &dyn Fn(&[usize; 2]) -> bool| {
-        cut_off(&whole, &parts(names.len(), links.iter().filter(|link| !without(link))))
+        cut_off(&whole, &parts(names.len(), links.iter().copied().filter(|link| !without(link))))
     };
     let mut cases = vec![(Vec::new(), Vec::new())];
     if brokers {
@@ -94,7 +95,7 @@ pub fn fail_each(
         scenario.steps.splice(place..place, step.map(|step| Step::Later { after_ms, step: Box::new(step) }));
         Run::new(scenario, seed).and_then(Run::run).map(|report| (what, report))
     };
-    let total = cases.len();
+
     let kept = |number: usize| {
         run(number).map(|(what, report)| {
             let failure = Failure::of(what, cases[number].1.iter().map(|&host| names[host].clone()).collect(), &report);
@@ -102,7 +103,7 @@ pub fn fail_each(
             (failure, (number == 0).then_some(report))
         })
     };
-    let mut results = in_parallel(total, kept, |done| progress(done, total)).into_iter();
+    let mut results = in_parallel(cases.len(), kept, progress).into_iter();
     let whole = results.next().transpose()?.and_then(|(_, report)| report).unwrap_or_default();
     let mut failures = results.map(|result| Ok(result?.0)).collect::<Result<Vec<Failure>, ScenarioError>>()?;
     for failure in failures.iter_mut().filter(|failure| failure.lost <= whole.total.lost()) {
@@ -123,31 +124,13 @@ fn quarter_ms(step: &Step) -> u64 {
     }
 }
 
-/// The connected component of each broker, as its lowest index.
-fn parts<'a>(brokers: usize, links: impl Iterator<Item = &'a [usize; 2]>) -> Vec<usize> {
-    let mut neighbours = vec![Vec::new(); brokers];
-    for &[a, b] in links {
-        neighbours[a].push(b);
-        neighbours[b].push(a);
-    }
-    let mut first = vec![usize::MAX; brokers];
-    for broker in 0..brokers {
-        let mut next = vec![broker];
-        while let Some(at) = next.pop() {
-            if first[at] == usize::MAX {
-                first[at] = broker;
-                next.extend(&neighbours[at]);
-            }
-        }
-    }
-    first
-}
-
 /// The brokers that are separated from the majority of their former component. The network may have been partitioned
 /// before.
 fn cut_off(before: &[usize], after: &[usize]) -> Vec<usize> {
     let mut sizes: BTreeMap<(usize, usize), usize> = BTreeMap::new();
-    before.iter().zip(after).for_each(|(before, after)| *sizes.entry((*before, *after)).or_default() += 1);
+    for (before, after) in before.iter().zip(after) {
+        *sizes.entry((*before, *after)).or_default() += 1;
+    }
     let mut largest: BTreeMap<usize, (usize, Reverse<usize>)> = BTreeMap::new();
     for ((before, after), size) in sizes {
         let best = largest.entry(before).or_insert((size, Reverse(after)));
@@ -225,9 +208,9 @@ mod tests {
     #[test]
     fn a_network_in_parts_is_parted_only_by_its_bridges() {
         let links = [[0, 1], [1, 2], [2, 0], [3, 4]];
-        let whole = parts(5, links.iter());
+        let whole = parts(5, links.into_iter());
         let off = |without: usize| {
-            let rest = links.iter().enumerate().filter(|(place, _)| *place != without).map(|(_, link)| link);
+            let rest = links.iter().enumerate().filter(|(place, _)| *place != without).map(|(_, link)| *link);
             cut_off(&whole, &parts(5, rest))
         };
         assert_eq!([0, 1, 2, 3].map(off), [vec![], vec![], vec![], vec![4]]);

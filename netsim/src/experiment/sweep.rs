@@ -2,6 +2,7 @@
 
 use crate::experiment::in_parallel;
 use crate::report::print::table;
+use crate::scenario::error::ensure;
 use crate::{Report, Run, Scenario, ScenarioError, read_text};
 use serde::Serialize;
 use std::fmt;
@@ -53,7 +54,7 @@ pub struct Mean {
 /// The measurements of one run.
 fn measures(report: &Report) -> [(&'static str, f64); 8] {
     let (total, publications) = (&report.total, report.publications.max(1) as f64);
-    let control = report.control.values().map(|count| count.bytes).sum::<u64>();
+
     [
         ("deliveries", (total.received + total.optional) as f64),
         ("lost, %", 100.0 * total.lost() as f64 / total.expected.max(1) as f64),
@@ -61,7 +62,7 @@ fn measures(report: &Report) -> [(&'static str, f64); 8] {
         ("delay, 99 %, ms", report.delays.p99_us as f64 / 1e3),
         ("links an event", report.events.messages as f64 / publications),
         ("event MB", report.events.bytes as f64 / 1e6),
-        ("control MB", control as f64 / 1e6),
+        ("control MB", report.control_bytes() as f64 / 1e6),
         ("busiest link, MB", busiest(report) as f64 / 1e6),
     ]
 }
@@ -101,9 +102,8 @@ impl Sweep {
         let fields = self.set.iter().map(|set| field(set)).collect::<Result<Vec<Field>, _>>()?;
         let combinations: usize = fields.iter().map(|(_, values)| values.len()).product();
         let seeds = usize::try_from(self.seeds.max(1)).unwrap_or(usize::MAX);
-        if combinations.saturating_mul(seeds) > MOST_RUNS {
-            return Err(ScenarioError::value(format!("the sweep exceeds the limit of {MOST_RUNS} runs")));
-        }
+        let runs = combinations.saturating_mul(seeds);
+        ensure(runs <= MOST_RUNS, format!("the sweep exceeds the limit of {MOST_RUNS} runs"))?;
         let mut scenarios = Vec::new();
         for number in 0..combinations {
             let set = chosen(&fields, number);
@@ -119,16 +119,15 @@ impl Sweep {
             Run::new(scenario.clone(), scenario.seed).map_err(wrong)?;
             scenarios.push((named, scenario));
         }
-        let runs = combinations * seeds;
+
         let run = |number: usize| {
             let scenario = scenarios[number / seeds].1.clone();
             let seed = scenario.seed.wrapping_add((number % seeds) as u64);
             let report = Run::new(scenario, seed).and_then(Run::run)?;
-            let wrong =
-                report.complaints.first().cloned().or((!report.is_good()).then(|| format!("{:?}", report.total)));
-            Ok((measures(&report), wrong.map(|wrong| format!("seed {seed}: {wrong}"))))
+
+            Ok((measures(&report), report.first_violation().map(|wrong| format!("seed {seed}: {wrong}"))))
         };
-        let results = in_parallel(runs, run, |done| progress(done, runs));
+        let results = in_parallel(runs, run, progress);
         let results = results.into_iter().collect::<Result<Vec<_>, ScenarioError>>()?;
         let lines = scenarios.into_iter().zip(results.chunks(seeds)).map(|((set, _), results)| {
             let of = |place: usize| results.iter().map(|(measures, _)| measures[place].1).collect::<Vec<f64>>();

@@ -5,6 +5,7 @@ use super::parsed::Found;
 use super::places::{Place, distance, places};
 use super::{Import, Imported};
 use crate::ScenarioError;
+use crate::oracle::paths::parts;
 use crate::scenario::link_plan::LONGEST_DELAY;
 use crate::scenario::topology;
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,11 +69,11 @@ fn joined(found: &mut Found, places: &BTreeMap<String, Place>, import: &Import) 
         joined.links[back] += 1;
     }
     if said == 0 && links.values().any(|link| link.delay.is_some()) {
-        found.notes.push("delays are estimated from the brokers' coordinates, at the speed of light in fibre".into());
+        found.note("delays are estimated from the brokers' coordinates, at the speed of light in fibre");
     }
     let doubled = links.values().filter(|link| link.links.iter().any(|&links| links > 1)).count();
     if doubled > 0 {
-        found.notes.push(format!(
+        found.note(format!(
             "{doubled} pairs of brokers have parallel links, merged with the lowest delay and highest capacity"
         ));
     }
@@ -88,11 +89,11 @@ fn fill_in(found: &mut Found, links: &mut BTreeMap<[String; 2], Joined>, import:
     let unknown: Vec<&mut Joined> = links.values_mut().filter(|link| link.delay.is_none()).collect();
     if !unknown.is_empty() && import.delay_us.is_none() {
         let count = unknown.len();
-        found
-            .notes
-            .push(format!("{count} links have no delay, so {some} us is assumed; set it with --delay-us or --places"));
+        found.note(format!("{count} links have no delay, so {some} us is assumed; set it with --delay-us or --places"));
     }
-    unknown.into_iter().for_each(|link| link.delay = Some(some));
+    for link in unknown {
+        link.delay = Some(some);
+    }
 }
 
 /// Names the brokers by their labels, and adds the id to duplicate labels.
@@ -102,7 +103,9 @@ fn names(found: &Found, order: &[String]) -> BTreeMap<String, String> {
         label.unwrap_or_else(|| broker(id))
     };
     let mut count: BTreeMap<String, usize> = BTreeMap::new();
-    order.iter().for_each(|id| *count.entry(label(id)).or_default() += 1);
+    for id in order {
+        *count.entry(label(id)).or_default() += 1;
+    }
     let mut taken = BTreeSet::new();
     let mut names = BTreeMap::new();
     for id in order {
@@ -131,29 +134,17 @@ fn broker(text: &str) -> String {
 fn say_alone(found: &mut Found, order: &[String]) {
     let alone = found.order.len() - order.len();
     if alone > 0 {
-        found.notes.push(format!("omitted {alone} brokers that have no links"));
+        found.note(format!("omitted {alone} brokers that have no links"));
     }
 }
 
 /// Warns if the network is not connected.
 fn say_parts(found: &mut Found, order: &[String], links: &BTreeMap<[String; 2], Joined>) {
-    let mut neighbours: BTreeMap<&String, Vec<&String>> = BTreeMap::new();
-    for [from, to] in links.keys() {
-        neighbours.entry(from).or_default().push(to);
-        neighbours.entry(to).or_default().push(from);
-    }
-    let (mut seen, mut parts) = (BTreeSet::new(), 0);
-    for id in order {
-        parts += usize::from(!seen.contains(id));
-        let mut next = vec![id];
-        while let Some(id) = next.pop() {
-            if seen.insert(id) {
-                next.extend(&neighbours[id]);
-            }
-        }
-    }
+    let indices: BTreeMap<&String, usize> = order.iter().zip(0..).collect();
+    let links = links.keys().map(|ends| ends.each_ref().map(|end| indices[end]));
+    let parts = parts(order.len(), links).into_iter().collect::<BTreeSet<_>>().len();
     if parts > 1 {
-        found.notes.push(format!("the network has {parts} disconnected parts, and events cannot pass between them"));
+        found.note(format!("the network has {parts} disconnected parts, and events cannot pass between them"));
     }
 }
 

@@ -32,7 +32,7 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
     let third = |row: &Vec<String>| row.get(2).is_some_and(|cell| number(cell).is_some());
     let headless = columns.is_none() && (third(&rows[0]) || !rows.iter().any(third));
     if headless && rows.iter().any(third) {
-        found.notes.push("the file has no header, so the third column is read as the delay in milliseconds".into());
+        found.note("the file has no header, so the third column is read as the delay in milliseconds");
     }
     for (line, row) in rows.iter().enumerate().skip(usize::from(!headless)) {
         let end = |column: usize| row.get(column).map(|name| name.trim()).filter(|name| !name.is_empty());
@@ -43,12 +43,8 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
             return Err(format!("line {} of the edge list does not name two brokers: {row:?}", line + 1));
         };
         let attributes: BTreeMap<String, String> = match headless {
-            true => row
-                .get(2)
-                .filter(|cell| number(cell).is_some())
-                .map(|cell| ("delayms".into(), cell.clone()))
-                .into_iter()
-                .collect(),
+            true if third(row) => [("delayms".into(), row[2].clone())].into(),
+            true => BTreeMap::new(),
             false => head.iter().cloned().zip(row.iter().cloned()).collect(),
         };
         found.link([from, to], attributes);
@@ -58,9 +54,7 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
 
 fn rocketfuel(lines: &[&str]) -> Result<Found, String> {
     let mut found = Found::default();
-    found
-        .notes
-        .push("the numbers are read as latencies in milliseconds; do not import a file of Rocketfuel weights".into());
+    found.note("the numbers are read as latencies in milliseconds; do not import a file of Rocketfuel weights");
     for line in lines {
         let ([from, to], delay) = rocketfuel::link(line).ok_or_else(|| format!("invalid link: {line}"))?;
         found.link([&from, &to], BTreeMap::from([("delayms".to_owned(), delay)]));

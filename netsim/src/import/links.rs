@@ -45,7 +45,7 @@ pub(super) fn lengths(found: &mut Found) -> Vec<Option<f64>> {
     if lengths.iter().flatten().all(|&length| length <= LONGEST) {
         return lengths;
     }
-    found.notes.push("link lengths are read as metres, because they are too large to be kilometres".into());
+    found.note("link lengths are read as metres, because they are too large to be kilometres");
     lengths.into_iter().map(|length| length.map(|length| length / 1e3)).collect()
 }
 
@@ -87,7 +87,7 @@ pub(super) fn capacities(found: &mut Found, import: &Import) -> Vec<Option<u64>>
     };
     let capacities = found.links.iter().map(&mut capacity).collect();
     if unread > 0 {
-        found.notes.push(format!("ignored the capacity of {unread} links because it has no unit; set one with --unit"));
+        found.note(format!("ignored the capacity of {unread} links because it has no unit; set one with --unit"));
     }
     capacities
 }

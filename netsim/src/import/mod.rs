@@ -52,7 +52,7 @@ impl Import {
         };
         let mut found = parse(&text).map_err(ScenarioError::value)?;
         if is_latin {
-            found.notes.push("the file is not UTF-8 and was read as Latin-1".into());
+            found.note("the file is not UTF-8 and was read as Latin-1");
         }
         let file = path.file_stem().unwrap_or_default().to_string_lossy();
         convert::scenario(found, &file, self)

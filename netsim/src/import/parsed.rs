@@ -55,6 +55,11 @@ pub(super) fn number(text: &str) -> Option<f64> {
 }
 
 impl Found {
+    /// Adds a note for the user.
+    pub(super) fn note(&mut self, note: impl Into<String>) {
+        self.notes.push(note.into());
+    }
+
     /// Returns a node, and adds it if it is new.
     pub(super) fn node(&mut self, id: &str) -> &mut Node {
         if !self.nodes.contains_key(id) {

@@ -47,15 +47,14 @@ pub(super) fn places(found: &mut Found, list: Option<&Path>) -> Result<BTreeMap<
         // Two letters may mean something else, but rarely in most of the names.
         if countries.len() * 3 >= found.nodes.len() * 2 {
             places = countries;
-            found
-                .notes
-                .push("the brokers have country codes and no coordinates, so they are placed in the capitals".into());
+            let note = "the brokers have country codes and no coordinates, so they are placed in the capitals";
+            found.notes.push(note.into());
         }
     }
     let without: Vec<String> = found.nodes.keys().filter(|id| !places.contains_key(*id)).map(label).collect();
     if !places.is_empty() && !without.is_empty() {
         let some = without.iter().take(5).map(String::as_str).collect::<Vec<_>>().join(", ");
-        found.notes.push(format!("{} brokers have no coordinates ({some}); supply them with --places", without.len()));
+        found.note(format!("{} brokers have no coordinates ({some}); supply them with --places", without.len()));
     }
     Ok(places)
 }

@@ -62,22 +62,15 @@ impl Custody {
         }
     }
 
-    /// Records the loss of a frame.
-    pub(crate) fn lost(&mut self, frame: &EventFrame) {
+    /// Moves the copies for all destinations of a frame.
+    pub(crate) fn set(&mut self, frame: &EventFrame, place: Place) {
         for &destination in &frame.destinations {
-            self.places.insert((frame.id, destination), Place::Lost);
-        }
-    }
-
-    /// Records that a dead link has returned a frame to its sender.
-    pub(crate) fn returned(&mut self, to: BrokerId, frame: &EventFrame) {
-        for &destination in &frame.destinations {
-            self.places.insert((frame.id, destination), Place::At(to));
+            self.places.insert((frame.id, destination), place);
         }
     }
 
     /// Marks all copies in a crashed broker as lost, and returns their event ids.
-    pub(crate) fn crashed(&mut self, (host, broker): (usize, BrokerId)) -> Vec<EventId> {
+    pub(crate) fn crashed(&mut self, host: usize, broker: BrokerId) -> Vec<EventId> {
         self.gone_down.retain(|&(_, [parent, _])| parent != host);
         let mut events = Vec::new();
         for (&(event, _), place) in &mut self.places {
@@ -118,11 +111,5 @@ impl Custody {
 
     pub(crate) fn place(&self, event: EventId, destination: BrokerId) -> Option<Place> {
         self.places.get(&(event, destination)).copied()
-    }
-
-    pub(crate) fn clear(&mut self) {
-        self.places.clear();
-        self.come_up.clear();
-        self.gone_down.clear();
     }
 }

@@ -22,6 +22,15 @@ use std::time::Duration;
 /// The index of a broker, and the name of a durable subscription there.
 pub(crate) type Place = (usize, Arc<str>);
 
+/// One delivery from a durable subscription.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Attempt {
+    /// The event's position in the broker's log.
+    pub(crate) at: Position,
+    /// The number of earlier deliveries.
+    pub(crate) tries: u8,
+}
+
 /// The oracle's model of a durable subscription.
 #[derive(Clone, Debug)]
 struct Gathering {
@@ -94,8 +103,10 @@ impl Gathered {
     /// Records that a client attaches to a subscription, which is created if needed.
     pub(crate) fn take(
         &mut self,
-        (place, is_on_leaf): (&Place, bool),
-        (client, connection): (usize, u64),
+        place: &Place,
+        is_on_leaf: bool,
+        client: usize,
+        connection: u64,
         filter: &Filter,
         shares: bool,
     ) {
@@ -118,7 +129,7 @@ impl Gathered {
     }
 
     /// Records the confirmation of an attachment, unless another consumer has changed the filter meanwhile.
-    pub(crate) fn answered(&mut self, place: &Place, (connection, filter): (u64, &Filter), moment: u64) {
+    pub(crate) fn answered(&mut self, place: &Place, connection: u64, filter: &Filter, moment: u64) {
         let is_meant = |it: &&mut Gathering| it.is_taken_by(connection) && it.filter == *filter;
         let gathering = self.places.get_mut(place).filter(is_meant);
         if let Some(gathering) = gathering {
@@ -134,7 +145,9 @@ impl Gathered {
 
     /// Detaches a closed connection from all subscriptions.
     pub(crate) fn session_ends(&mut self, connection: u64) {
-        self.places.values_mut().for_each(|it| it.session_ends(connection));
+        for it in self.places.values_mut() {
+            it.session_ends(connection);
+        }
     }
 
     /// The state of a subscription's events, if it is shared.
@@ -145,20 +158,29 @@ impl Gathered {
     /// Records a gap notification for all subscriptions of a connection.
     pub(crate) fn gap(&mut self, connection: u64, gap: Gap) {
         let taken = self.places.values_mut().filter(|it| it.is_taken_by(connection));
-        taken.for_each(|it| it.gaps.push(gap));
+        for it in taken {
+            it.gaps.push(gap);
+        }
     }
 
     /// Records a broker's crash. Until the network converges, events that it had read or published may be delivered to
     /// new subscriptions.
-    pub(crate) fn crash(&mut self, host: usize) {
+    pub(crate) fn crash(&mut self, host: usize, is_leaf: bool) {
         self.settled.remove(&host);
-        self.settled.values_mut().for_each(|settled| _ = settled.sources.remove(&host));
-        let unanswered = self.places.iter_mut().filter(|((home, _), it)| *home == host && !it.is_placed);
-        unanswered.for_each(|(_, it)| it.before = Settled::default());
-        // A restarted broker underestimates the age of its earlier events.
-        self.places.values_mut().for_each(|it| _ = it.before.sources.remove(&host));
-        let here = self.places.iter_mut().filter(|((home, _), _)| *home == host);
-        here.filter_map(|(_, it)| it.tasks.as_mut()).for_each(Tasks::crash);
+        for settled in self.settled.values_mut() {
+            settled.sources.remove(&host);
+        }
+        for ((home, _), gathering) in &mut self.places {
+            // A restarted broker underestimates the age of its earlier events.
+            gathering.before.sources.remove(&host);
+            if *home == host && (is_leaf || !gathering.is_placed) {
+                // A restarted leaf recognises only the earlier events that matched its subscriptions.
+                gathering.before = Settled::default();
+            }
+            if let Some(tasks) = gathering.tasks.as_mut().filter(|_| *home == host) {
+                tasks.crash();
+            }
+        }
     }
 
     /// Notes that a broker has lost everything that it stored from a moment on. `stored` is the new end of its log.
@@ -170,7 +192,7 @@ impl Gathered {
     }
 
     /// Registers a subscription that a restored broker has, unless it is known.
-    pub(crate) fn adopt(&mut self, (place, is_on_leaf): (&Place, bool), client: usize, filter: &Filter) {
+    pub(crate) fn adopt(&mut self, place: &Place, is_on_leaf: bool, client: usize, filter: &Filter) {
         let new = || Gathering { is_adopted: true, ..Gathering::new(filter, client, is_on_leaf, Settled::default()) };
         self.places.entry(place.clone()).or_insert_with(new);
     }
@@ -229,8 +251,8 @@ impl Gathered {
             (_, None) => false,
         };
         let is_discarded = |(number, event): &(usize, &Promised)| {
-            let is_waiting = gathering.is_owed(event) && !is_acknowledged(*number) && log.has(event.event());
-            is_waiting && !filter.matches(event.event()) && !log.reports(event, false, &gathering.gaps)
+            let is_waiting = gathering.is_owed(event) && !is_acknowledged(*number) && log.has(&event.event);
+            is_waiting && !filter.matches(&event.event) && !log.reports(event, false, &gathering.gaps)
         };
         promises.acknowledged().find(is_discarded).map(|(number, _)| number)
     }
@@ -243,7 +265,7 @@ impl Gathered {
     }
 
     /// Notes that a changed filter is active, unless a later change has replaced it.
-    pub(crate) fn filter_is_active(&mut self, place: &Place, (filter, changes): (&Filter, usize), moment: u64) {
+    pub(crate) fn filter_is_active(&mut self, place: &Place, filter: &Filter, changes: usize, moment: u64) {
         let is_current = |it: &&mut Gathering| it.filter == *filter && it.earlier_filters.len() == changes;
         if let Some(gathering) = self.places.get_mut(place).filter(is_current) {
             gathering.answered.get_or_insert(moment);
@@ -255,15 +277,11 @@ impl Gathered {
         self.places.get(place).map_or(0, |it| it.earlier_filters.len())
     }
 
-    /// Records a leaf's crash. Afterwards, it recognises only the earlier events that matched its subscriptions.
-    pub(crate) fn crash_of_leaf(&mut self, host: usize) {
-        let here = self.places.iter_mut().filter(|((home, _), _)| *home == host);
-        here.for_each(|(_, it)| it.before = Settled::default());
-    }
-
     /// Records the request for a cumulative acknowledgement.
     pub(crate) fn acknowledge(&mut self, place: &Place, upto: Position) {
-        self.places.get_mut(place).into_iter().for_each(|it| it.perhaps = it.perhaps.max(upto));
+        if let Some(it) = self.places.get_mut(place) {
+            it.perhaps = it.perhaps.max(upto);
+        }
     }
 
     /// Records that a cumulative acknowledgement is stored.
@@ -299,7 +317,9 @@ impl Gathered {
         &mut self,
         place: &Place,
         connection: u64,
-        (number, promised, (at, tries)): (usize, Option<&Promised>, (Position, u8)),
+        number: usize,
+        promised: Option<&Promised>,
+        Attempt { at, tries }: Attempt,
         book: &mut Book,
     ) {
         let (host, name) = place;
@@ -315,7 +335,7 @@ impl Gathered {
         // Leaves give no guarantee for reliable events that are not durable. A restarted leaf also does not know which
         // best-effort events it had received.
         let in_one_life = before.is_none_or(|before| before.incarnation == at.incarnation);
-        let is_promised = !gathering.is_on_leaf || promised.map_or(in_one_life, Promised::is_durable);
+        let is_promised = !gathering.is_on_leaf || promised.map_or(in_one_life, |it| it.is_durable);
         if before.is_some() && is_promised {
             complain("was stored twice");
         }
@@ -329,8 +349,8 @@ impl Gathered {
         }
         taken.last = at;
         if let Some(promised) = promised {
-            let is_old = promised.is_durable() && promised.is_older(gathering.before.moment);
-            if is_old && gathering.before.sources.contains(&promised.host()) {
+            let is_old = promised.is_durable && promised.is_older(gathering.before.moment);
+            if is_old && gathering.before.sources.contains(&promised.host) {
                 complain("predates the subscription but was delivered");
             }
             let last = taken.last_of.insert(promised.order(), number);
@@ -346,7 +366,8 @@ impl Gathered {
         promises: &Promises,
         joins: impl Fn(usize, usize) -> bool,
         logs: &[Log<'_>],
-        (now, told_within): (Time, Duration),
+        now: Time,
+        told_within: Duration,
         book: &mut Book,
     ) {
         let (at, moment) = self.lately;
@@ -363,7 +384,7 @@ impl Gathered {
                 continue;
             }
             let client = gathering.client;
-            let must = promises.acknowledged().filter(|(_, it)| gathering.is_owed(it) && joins(it.host(), *host));
+            let must = promises.acknowledged().filter(|(_, it)| gathering.is_owed(it) && joins(it.host, *host));
             let must: BTreeMap<usize, &Promised> = must.collect();
             for (&number, promised) in &must {
                 if gathering.has_done(number) {
@@ -443,7 +464,9 @@ impl Gathering {
 
     fn session_ends(&mut self, connection: u64) {
         self.takers.remove(&connection);
-        self.tasks.iter_mut().for_each(|tasks| tasks.end(connection));
+        if let Some(tasks) = &mut self.tasks {
+            tasks.end(connection);
+        }
     }
 
     /// Whether a publication has reached the current consumer or has been acknowledged.
@@ -465,25 +488,25 @@ impl Gathering {
         let earlier = self.earlier_filters.iter().rev().map(|(filter, answered)| (filter, *answered));
         let filters = std::iter::once((&self.filter, self.answered)).chain(earlier);
         for (filter, answered) in filters {
-            if !filter.matches(event.event()) {
+            if !filter.matches(&event.event) {
                 return false;
             }
             if answered.is_some_and(|moment| !event.is_older(moment)) {
                 return true;
             }
         }
-        self.backfill.as_ref().is_some_and(|backfill| backfill.sources.contains(&event.host()))
+        self.backfill.as_ref().is_some_and(|backfill| backfill.sources.contains(&event.host))
     }
 
     /// Whether the loss of an event by its source or by the subscription's own broker is reported, or undetectable.
     fn is_excused(&self, event: &Promised, home: usize, logs: &[Log<'_>], promises: &Promises) -> bool {
-        let source = &logs[event.host()];
+        let source = &logs[event.host];
         // A backfill starts with the oldest event that is retained, and does not wait for an unreachable source.
         let is_backfilled = self.backfill.as_ref().is_some_and(|backfill| event.is_older(backfill.moment));
         if is_backfilled && (source.lost(event).is_some() || self.gaps.iter().any(|gap| event.is_in(gap))) {
             return true;
         }
-        if event.host() == home {
+        if event.host == home {
             return source.lost(event) != Some(Cause::Released)
                 && source.excuse(event, &self.gaps, promises, |_| false).is_some();
         }

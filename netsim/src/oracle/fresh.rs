@@ -2,7 +2,7 @@
 
 use crate::oracle::routes::NOBODY;
 use crate::{Settings, World, read_filter};
-use enroute_broker::{Counters, DurableSubscriptionStatus, LeafStatus, ReliableStatus, Status, UplinkStatus};
+use enroute_broker::{Counters, DurableSubscriptionStatus, ReliableStatus, Status};
 use enroute_filter::Event;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -25,19 +25,15 @@ impl World {
             return self.complain(format!("the freshly built network does not converge: {unsettled}"));
         }
         for host in 0..self.hosts.len() {
-            if self.hosts[host].core.is_none() {
-                continue;
-            }
             let (Some(mut mine), Some(mut other)) = (self.status(host), fresh.status(host)) else { continue };
             if sources.contains(&host) {
                 (other.clients, other.advertisements) = (mine.clients, mine.advertisements);
             }
             // An offline leaf keeps the scope that its buffered events need. A fresh build has no such events.
             if mine.uplink.as_ref().is_some_and(|uplink| uplink.kept_events > 0) {
-                mine.brokers
-                    .iter_mut()
-                    .filter(|it| it.scope == mine.scope)
-                    .for_each(|it| it.scope.clone_from(&other.scope));
+                for broker in mine.brokers.iter_mut().filter(|it| it.scope == mine.scope) {
+                    broker.scope.clone_from(&other.scope);
+                }
                 mine.scope.clone_from(&other.scope);
             }
             let differences = differences(&plain(mine), &plain(other));
@@ -78,22 +74,17 @@ impl World {
             .map(|&leaf| (leaf, self.net.chain(leaf).get(1).copied().into_iter().collect()));
         let uplinks = uplinks.collect();
         let settings = Settings {
-            brokers: self.settings.brokers.clone(),
             links: edges.iter().filter(|&&edge| of_core(edge)).map(|&edge| self.net.edges[edge].hosts).collect(),
             uplinks,
+            link: crate::LinkSettings { self_dials: false, ..self.settings.link.clone() },
             ..self.settings.clone()
         };
-        let mut fresh = World::new(Settings {
-            link: crate::world::network::link::LinkSettings { self_dials: false, ..settings.link.clone() },
-            ..settings
-        });
+        let mut fresh = World::new(settings);
         for (edge, &own) in fresh.net.edges.iter_mut().zip(edges.iter().filter(|&&edge| of_core(edge))) {
             (edge.costs, edge.delay) = (self.net.edges[own].costs, self.net.edges[own].delay);
         }
-        for host in 0..self.hosts.len() {
-            if self.hosts[host].core.is_some() {
-                fresh.start(host);
-            }
+        for host in self.brokers(true) {
+            fresh.start(host);
         }
         for client in self.clients.iter() {
             fresh.add_client(&client.name, client.host);
@@ -137,45 +128,30 @@ fn plain(mut status: Status) -> Status {
     status.roots.clear();
     status.reliable = ReliableStatus::default();
     status.scope = in_one_form(&status.scope);
-    status.brokers.iter_mut().for_each(|broker| broker.scope = in_one_form(&broker.scope));
-    status.leaves.iter_mut().for_each(|leaf| leaf.scope = in_one_form(&leaf.scope));
+    for broker in &mut status.brokers {
+        broker.scope = in_one_form(&broker.scope);
+    }
     for it in &mut status.durable.subscriptions {
         let (name, filter) = (std::mem::take(&mut it.name), std::mem::take(&mut it.filter));
         *it = DurableSubscriptionStatus { name, filter, ..DurableSubscriptionStatus::default() };
     }
-    status.roots.clear();
     // Events that wait for a returning member are not part of the tables.
     status.groups.retain(|group| group.members > 0);
-    status.groups.iter_mut().for_each(|group| (group.in_hand, group.waiting, group.done) = (0, 0, 0));
+    for group in &mut status.groups {
+        (group.in_hand, group.waiting, group.done) = (0, 0, 0);
+    }
     for link in &mut status.links {
-        link.link = 0;
-        link.control_sent = 0;
-        link.control_received = 0;
-        link.events_sent = 0;
-        link.events_received = 0;
+        (link.link, link.control_sent, link.control_received, link.events_sent, link.events_received) = (0, 0, 0, 0, 0);
     }
     for leaf in &mut status.leaves {
-        *leaf = LeafStatus {
-            link: 0,
-            control_sent: 0,
-            control_received: 0,
-            events_sent: 0,
-            events_received: 0,
-            ..std::mem::take(leaf)
-        };
+        leaf.scope = in_one_form(&leaf.scope);
+        (leaf.link, leaf.control_sent, leaf.control_received, leaf.events_sent, leaf.events_received) = (0, 0, 0, 0, 0);
     }
     status.leaves.sort_by(|a, b| a.id.cmp(&b.id));
     if let Some(uplink) = &mut status.uplink {
-        *uplink = UplinkStatus {
-            link: None,
-            control_sent: 0,
-            control_received: 0,
-            events_sent: 0,
-            events_received: 0,
-            // A fresh build has no events that an offline leaf has buffered.
-            kept_events: 0,
-            ..std::mem::take(uplink)
-        };
+        (uplink.control_sent, uplink.control_received, uplink.events_sent, uplink.events_received) = (0, 0, 0, 0);
+        // A fresh build has no events that an offline leaf has buffered.
+        (uplink.link, uplink.kept_events) = (None, 0);
     }
     status.links.sort_by(|a, b| a.neighbour.cmp(&b.neighbour));
     status

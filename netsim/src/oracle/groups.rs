@@ -39,7 +39,9 @@ impl Sharing {
     }
 
     pub(crate) fn answered(&mut self, member: &Member, moment: u64) {
-        self.members.get_mut(member).into_iter().for_each(|membership| membership.answered = Some(moment));
+        if let Some(membership) = self.members.get_mut(member) {
+            membership.answered = Some(moment);
+        }
     }
 
     pub(crate) fn leave(&mut self, member: &Member) {
@@ -66,7 +68,9 @@ impl Sharing {
 
     /// Records that a member has left without processing a publication.
     pub(crate) fn not_taken(&mut self, number: Option<usize>, group: &Arc<str>) {
-        number.into_iter().for_each(|number| _ = self.came.remove(&(number, group.clone())));
+        if let Some(number) = number {
+            self.came.remove(&(number, group.clone()));
+        }
     }
 
     /// Whether any member's filter matches an event.
@@ -78,7 +82,9 @@ impl Sharing {
     /// `moment` must have received it.
     pub(crate) fn judge(
         &self,
-        (number, event, moment): (usize, &Event, u64),
+        number: usize,
+        event: &Event,
+        moment: u64,
         is_in_reach: impl Fn(usize) -> bool,
         book: &mut Book,
     ) {

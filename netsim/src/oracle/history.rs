@@ -35,7 +35,7 @@ pub struct Verdict {
     /// Expected events whose receipt said that the subscriptions were not yet synchronised.
     pub lost_incomplete: u64,
     /// Expected reliable events that were no longer available, and were reported to the client as a gap.
-    #[serde(default, skip_serializing_if = "is_none")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub lost_and_told: u64,
     /// Expected events whose loss no fault explains.
     pub missed: u64,
@@ -86,10 +86,6 @@ pub struct Subscription {
     pub withdrawal_asked: Option<u64>,
     /// The moment at which its withdrawal was confirmed.
     pub withdrawn: Option<u64>,
-}
-
-fn is_none(count: &u64) -> bool {
-    *count == 0
 }
 
 /// The clients that must or may receive an event.
@@ -189,7 +185,9 @@ impl Book {
     /// The sum of all verdicts.
     pub fn total(&self) -> Verdict {
         let mut total = Verdict::default();
-        self.verdicts.iter().for_each(|verdict| total.add(verdict));
+        for verdict in &self.verdicts {
+            total.add(verdict);
+        }
         total
     }
 
@@ -258,7 +256,9 @@ impl Book {
             let subscription = self.subscriptions.get_mut(number);
             let standing = subscription.filter(|subscription| subscription.withdrawn.is_none());
             let named = |subscription: &&mut Subscription| name.is_none_or(|name| *subscription.name == *name);
-            standing.filter(named).into_iter().for_each(&change);
+            if let Some(subscription) = standing.filter(named) {
+                change(subscription);
+            }
         }
     }
 

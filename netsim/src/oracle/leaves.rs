@@ -1,7 +1,7 @@
 //! The oracle's tracking of events between leaves and their parents.
 
-use super::{Oracle, Publication};
-use crate::oracle::reliable::Promised;
+use super::Oracle;
+
 use enroute_broker::{EventFrame, EventId, Time, is_about_request, is_parcel};
 
 impl Oracle {
@@ -13,7 +13,7 @@ impl Oracle {
         let Some(number) = self.number(frame.id, &frame.event) else {
             return self.book.complain(format!("a broker forwarded event {}, which was never published", frame.id));
         };
-        let is_durable = self.promises.get(number).is_some_and(Promised::is_durable);
+        let is_durable = self.promises.get(number).is_some_and(|it| it.is_durable);
         if !up
             && !is_durable
             && let Err(complaint) = self.custody.goes_down(hop, frame)
@@ -28,19 +28,19 @@ impl Oracle {
     /// Records an arrival over a link between a leaf and its parent.
     pub(crate) fn hop_arrived(&mut self, at: usize, frame: &EventFrame, now: Time) {
         self.custody.hop_arrived(frame);
-        if let Some(publication) = self.known(frame.id, now) {
+        if let Some(publication) = self.touch(frame.id, now) {
             publication.visited.insert(at);
         }
     }
 
     /// Records that an event has left a leaf's buffer.
-    pub(crate) fn wait_ended(&mut self, id: EventId, now: Time) {
+    pub(crate) fn left_buffer(&mut self, id: EventId, now: Time) {
         self.touch(id, now);
     }
 
     /// Records that a buffered event was lost in a crash. Its lifetime extends until now for all subscribers.
     pub(super) fn lost_waiting(&mut self, id: EventId, now: Time) {
-        if let Some(publication) = self.known(id, now) {
+        if let Some(publication) = self.touch(id, now) {
             publication.lost_up = true;
         }
     }
@@ -48,7 +48,7 @@ impl Oracle {
     /// Records a loss on a link between a leaf and its parent. On the way up, it affects all brokers above. On the way
     /// down, it affects the leaves in `below`.
     pub(crate) fn hop_lost(&mut self, up: bool, below: Vec<usize>, frame: &EventFrame, now: Time) {
-        if let Some(publication) = self.known(frame.id, now) {
+        if let Some(publication) = self.touch(frame.id, now) {
             if up {
                 publication.lost_up = true;
             } else {
@@ -59,15 +59,10 @@ impl Oracle {
 
     /// Records that a broken uplink has returned an unsent event to the leaf, which will send it over the next one.
     pub(crate) fn hop_returned(&mut self, from: usize, frame: &EventFrame, now: Time) {
-        if let Some(publication) = self.known(frame.id, now)
+        if let Some(publication) = self.touch(frame.id, now)
             && let Some(place) = publication.crossings.iter().rposition(|hop| hop[0] == from)
         {
             publication.crossings.remove(place);
         }
-    }
-
-    fn known(&mut self, id: EventId, now: Time) -> Option<&mut Publication> {
-        let number = *self.numbers.get(&id)?;
-        self.moved(number, now)
     }
 }

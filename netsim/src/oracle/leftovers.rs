@@ -52,7 +52,7 @@ impl World {
 
     /// Checks that every copy which is still in a broker of a converged network is counted as dropped.
     pub(crate) fn check_copies(&mut self) {
-        let held = self.oracle.held();
+        let held = self.oracle.custody.held();
         for host in 0..self.hosts.len() {
             let machine = &mut self.hosts[host];
             let Some(core) = &mut machine.core else { continue };

@@ -110,7 +110,7 @@ pub(crate) fn covers(gap: &Gap, broker: BrokerId, at: Position) -> bool {
 impl Log<'_> {
     /// The reason why this log has lost a durable event that was published at its broker.
     pub(crate) fn lost(&self, event: &Promised) -> Option<Cause> {
-        self.losses.cause(event.id().filter(|_| event.is_durable())?.into())
+        self.losses.cause(event.id.filter(|_| event.is_durable)?.into())
     }
 
     /// Whether an event belongs to an earlier incarnation of a leaf. Other brokers learn of its end only from the
@@ -132,8 +132,8 @@ impl Log<'_> {
             return Some(Excuse::Reported);
         }
         let is_evidence = |(number, other): (usize, &Promised)| {
-            let is_earlier = other.id().map(Position::from) < event.id().map(Position::from);
-            other.host() == event.host() && is_earlier && self.lost(other) == Some(cause) && received(number)
+            let is_earlier = other.id.map(Position::from) < event.id.map(Position::from);
+            other.host == event.host && is_earlier && self.lost(other) == Some(cause) && received(number)
         };
         let is_undetectable = matches!(cause, Cause::PlainRestore(_)) && !promises.acknowledged().any(is_evidence);
         is_undetectable.then_some(Excuse::Undetectable)
@@ -143,7 +143,7 @@ impl Log<'_> {
     /// a lost entry with the event. If the source has lost the event, any lost entry may have been the record of that.
     pub(crate) fn reports(&self, event: &Promised, is_lost_at_source: bool, gaps: &[Gap]) -> bool {
         self.losses.0.values().any(|(entry, cause)| {
-            let is_relevant = is_lost_at_source || *cause != Cause::Released && stores(&entry.bytes, event.event());
+            let is_relevant = is_lost_at_source || *cause != Cause::Released && stores(&entry.bytes, &event.event);
             is_relevant && gaps.iter().any(|gap| covers(gap, self.broker, entry.at))
         })
     }

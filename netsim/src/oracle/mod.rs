@@ -33,18 +33,17 @@ pub(crate) mod shared;
 
 use crate::Bounds;
 use crate::oracle::copies::{Custody, Place};
-use crate::oracle::durable::{Gathered, Place as Gathering};
+use crate::oracle::durable::{Attempt, Gathered, Place as Gathering};
 use crate::oracle::groups::{Member, Sharing};
 use crate::oracle::history::{Audience, Book, Copies, number_of, numbered};
 use crate::oracle::loss::Log;
 use crate::oracle::paths::Paths;
-use crate::oracle::reliable::{Home, Promises};
+use crate::oracle::reliable::{Home, Promised, Promises, Recipient};
 use crate::oracle::replays::Replays;
 use crate::oracle::requests::Questions;
 use crate::world::restrictions::may_go;
 use enroute_broker::{
-    BrokerId, ClientId, Delivery, EventFrame, EventId, Mode, Position, Receipt, Time, invites_to, is_about_request,
-    is_parcel,
+    BrokerId, ClientId, Delivery, EventFrame, EventId, Receipt, Time, invites_to, is_about_request, is_parcel,
 };
 use enroute_filter::{Event, Limits};
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,8 +110,8 @@ impl Truth<'_> {
             Some(Place::OnLink | Place::Arrived | Place::Lost) | None => None,
         };
         let until = publication.last_at + self.park;
-        self.net.paths.joined(publication.host, home, publication.asked_at, publication.last_at)
-            && holder.is_none_or(|holder| self.net.paths.joined(holder, home, publication.asked_at, until))
+        self.paths.joined(publication.host, home, publication.asked_at, publication.last_at)
+            && holder.is_none_or(|holder| self.paths.joined(holder, home, publication.asked_at, until))
     }
 }
 
@@ -173,7 +172,8 @@ impl Oracle {
         client: usize,
         host: usize,
         now: Time,
-        (calm, tops): (bool, BTreeMap<usize, BrokerId>),
+        calm: bool,
+        tops: BTreeMap<usize, BrokerId>,
         event: &Event,
     ) -> (usize, Event) {
         let (number, event) = self.number_next(event);
@@ -209,12 +209,17 @@ impl Oracle {
     /// Like [`Oracle::publish`], for a reliable or durable event.
     pub(crate) fn publish_with_promise(
         &mut self,
-        of: (usize, usize, Mode),
+        client: usize,
+        host: usize,
+        is_durable: bool,
         now: Time,
         event: &Event,
     ) -> (usize, Event) {
         let (number, event) = self.number_next(event);
-        self.promises.publish(number, of, (self.book.moment(), now), event.clone());
+        let (asked, answered) = (self.book.moment(), u64::MAX);
+        let promised =
+            Promised { client, host, is_durable, event: event.clone(), asked, time: now, answered, id: None };
+        self.promises.publications.insert(number, promised);
         (number, event)
     }
 
@@ -265,11 +270,11 @@ impl Oracle {
     }
 
     /// Records that a broker sends a copy to a neighbour.
-    pub(crate) fn forwarded(&mut self, from: (usize, BrokerId), to: usize, frame: &EventFrame, now: Time) {
+    pub(crate) fn forwarded(&mut self, broker: BrokerId, hop: [usize; 2], frame: &EventFrame, now: Time) {
         if is_about_request(frame.id) {
             return;
         }
-        if let Err(complaint) = self.custody.forwarded(from.1, frame) {
+        if let Err(complaint) = self.custody.forwarded(broker, frame) {
             self.book.complain(complaint);
         }
         if is_parcel(&frame.event) {
@@ -279,7 +284,7 @@ impl Oracle {
             return self.book.complain(format!("a broker forwarded event {}, which was never published", frame.id));
         };
         if let Some(publication) = self.moved(number, now) {
-            publication.crossings.push([from.0, to]);
+            publication.crossings.push(hop);
         }
     }
 
@@ -298,7 +303,7 @@ impl Oracle {
     /// Records that a copy was lost with a link.
     pub(crate) fn lost(&mut self, frame: &EventFrame, now: Time) {
         if !is_about_request(frame.id) {
-            self.custody.lost(frame);
+            self.custody.set(frame, Place::Lost);
             self.touch(frame.id, now);
         }
     }
@@ -306,18 +311,18 @@ impl Oracle {
     /// Records that a dead link has returned an unsent copy to its broker.
     pub(crate) fn returned(&mut self, to: BrokerId, frame: &EventFrame, now: Time) {
         if !is_about_request(frame.id) {
-            self.custody.returned(to, frame);
+            self.custody.set(frame, Place::At(to));
             self.touch(frame.id, now);
         }
     }
 
     /// Records a broker's crash, which loses its copies and the events that it buffered for its uplink.
-    pub(crate) fn crashed(&mut self, (host, broker): (usize, BrokerId), waiting: &BTreeSet<EventId>, now: Time) {
+    pub(crate) fn crashed(&mut self, host: usize, broker: BrokerId, waiting: &BTreeSet<EventId>, now: Time) {
         self.down.insert(broker, now);
         self.promises.crash(broker);
-        self.gathered.crash(host);
+
         self.replays.crash(host);
-        for id in self.custody.crashed((host, broker)) {
+        for id in self.custody.crashed(host, broker) {
             self.touch(id, now);
         }
         for &id in waiting {
@@ -325,46 +330,34 @@ impl Oracle {
         }
     }
 
-    /// The number of copies that each broker holds for other destinations.
-    pub(crate) fn held(&self) -> BTreeMap<BrokerId, u64> {
-        self.custody.held()
-    }
-
-    fn touch(&mut self, id: EventId, now: Time) {
-        if let Some(&number) = self.numbers.get(&id) {
-            self.moved(number, now);
-        }
+    /// Extends the lifetime of an event, and returns its publication if that is still open.
+    fn touch(&mut self, id: EventId, now: Time) -> Option<&mut Publication> {
+        self.moved(*self.numbers.get(&id)?, now)
     }
 
     /// Judges the reliable and durable publications.
     pub(crate) fn judge_promises(&mut self, homes: &[Home], joins: impl Fn(usize, usize) -> bool, logs: &[Log<'_>]) {
-        self.promises.judge((homes, &self.bounds), &joins, logs, &mut self.book);
+        self.promises.judge(homes, &self.bounds, &joins, logs, &mut self.book);
         self.replays.judge(&self.promises, &joins, logs, &mut self.book);
     }
 
     /// Records and checks a delivery.
-    pub(crate) fn delivered(
-        &mut self,
-        (client, session, on_leaf): (usize, ClientId, bool),
-        delivery: &Delivery,
-        now: Time,
-    ) {
+    pub(crate) fn delivered(&mut self, to: Recipient, delivery: &Delivery, now: Time) {
+        let client = to.client;
         let Some(number) = self.number(delivery.id, &delivery.event) else {
-            return self
-                .book
-                .complain(format!("client {client} received event {}, which was never published", delivery.id));
+            let complaint = format!("client {client} received event {}, which was never published", delivery.id);
+            return self.book.complain(complaint);
         };
         if self.promises.get(number).is_some() {
             let names = &delivery.subscriptions;
-            return self.promises.delivered((client, session.0, on_leaf), (number, now), names, &mut self.book);
+            return self.promises.delivered(to, number, now, names, &mut self.book);
         }
         let Some(publication) = self.moved(number, now) else {
             self.book.verdict_mut(client).wrong += 1;
-            return self
-                .book
-                .complain(format!("client {client} received publication {number} after the network converged"));
+            let complaint = format!("client {client} received publication {number} after the network converged");
+            return self.book.complain(complaint);
         };
-        publication.copies.add(client, session.0);
+        publication.copies.add(client, to.connection);
         if publication.event.as_bytes() != &delivery.event {
             self.book.complain(format!("client {client} received publication {number} with changed content"));
         }
@@ -372,18 +365,12 @@ impl Oracle {
     }
 
     /// Records and checks a delivery from a durable subscription.
-    pub(crate) fn gathered_for(
-        &mut self,
-        place: &Gathering,
-        client: ClientId,
-        at: (Position, u8),
-        delivery: &Delivery,
-    ) {
+    pub(crate) fn gathered_for(&mut self, place: &Gathering, client: ClientId, attempt: Attempt, delivery: &Delivery) {
         let Some(number) = self.number(delivery.id, &delivery.event) else {
             return self.book.complain(format!("a consumer received event {}, which was never published", delivery.id));
         };
-        let what = (number, self.promises.get(number), at);
-        self.gathered.delivered(place, client.0, what, &mut self.book);
+
+        self.gathered.delivered(place, client.0, number, self.promises.get(number), attempt, &mut self.book);
     }
 
     /// Records and checks a delivery to a group member.
@@ -439,10 +426,10 @@ impl Oracle {
                 }
             }
             if publication.calm {
-                let of = (publication.number, &publication.event, publication.asked);
+                let Publication { number, ref event, asked, .. } = publication;
                 let joined = |client: usize| truth.had_path(&publication, truth.homes[client].0, None);
                 if matches!(publication.outcome, Outcome::Published(_)) {
-                    self.sharing.judge(of, joined, &mut self.book);
+                    self.sharing.judge(number, event, asked, joined, &mut self.book);
                     // A durable subscription's consumer may reply much later, and an unreachable responder has not
                     // reported at all.
                     let is_gathered = self.storing_homes(&publication.event).next().is_some();
@@ -459,7 +446,7 @@ impl Oracle {
         }
         self.book.close();
         self.numbers.clear();
-        self.custody.clear();
+        self.custody = Custody::default();
         crossed
     }
 

@@ -39,7 +39,7 @@ impl Paths {
 }
 
 /// The connected component of each broker, as its lowest index.
-fn parts(brokers: usize, links: impl Iterator<Item = [usize; 2]>) -> Vec<usize> {
+pub(crate) fn parts(brokers: usize, links: impl Iterator<Item = [usize; 2]>) -> Vec<usize> {
     let mut parts: Vec<usize> = (0..brokers).collect();
     for [a, b] in links {
         let (a, b) = (root(&parts, a), root(&parts, b));

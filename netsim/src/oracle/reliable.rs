@@ -15,7 +15,7 @@ use crate::Bounds;
 use crate::oracle::history::Book;
 use crate::oracle::loss::{Log, covers};
 use crate::world::restrictions::may_go;
-use enroute_broker::{BrokerId, EventId, Gap, Mode, Time};
+use enroute_broker::{BrokerId, EventId, Gap, Time};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,43 +28,23 @@ const REMEMBERED_BY_LEAVES: Duration = Duration::from_secs(60);
 /// A reliable or durable publication.
 #[derive(Clone, Debug)]
 pub(crate) struct Promised {
-    client: usize,
-    host: usize,
-    is_durable: bool,
-    event: Event,
-    asked: u64,
-    time: Time,
+    pub(super) client: usize,
+    /// The broker at which it was published.
+    pub(super) host: usize,
+    pub(crate) is_durable: bool,
+    pub(crate) event: Event,
+    /// The moment and the time of the publication.
+    pub(super) asked: u64,
+    pub(super) time: Time,
     /// The moment of the receipt.
-    answered: u64,
+    pub(super) answered: u64,
     /// The event id from the receipt. It stays `None` if the broker crashed first.
-    id: Option<EventId>,
+    pub(super) id: Option<EventId>,
 }
 
 impl Promised {
-    pub(crate) fn is_durable(&self) -> bool {
-        self.is_durable
-    }
-
-    pub(crate) fn id(&self) -> Option<EventId> {
-        self.id
-    }
-
-    pub(crate) fn event(&self) -> &Event {
-        &self.event
-    }
-
-    /// The time at which the client published it.
-    pub(crate) fn time(&self) -> Time {
-        self.time
-    }
-
     pub(crate) fn was_acknowledged_by(&self, moment: u64) -> bool {
         self.answered < moment
-    }
-
-    /// The broker at which it was published.
-    pub(crate) fn host(&self) -> usize {
-        self.host
     }
 
     /// Whether it was published before a moment.
@@ -91,7 +71,7 @@ impl Promised {
 /// The reliable and durable publications and their deliveries. Client connections are identified by number.
 #[derive(Debug, Default)]
 pub(crate) struct Promises {
-    publications: BTreeMap<usize, Promised>,
+    pub(super) publications: BTreeMap<usize, Promised>,
     /// The time of the first delivery of each publication, per connection.
     came: BTreeMap<(u64, usize), Time>,
     /// The last publication per connection and publisher, with durable events tracked separately.
@@ -112,6 +92,14 @@ pub(crate) struct Home {
     pub(crate) connection: u64,
 }
 
+/// The receiver of a delivery.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Recipient {
+    pub(crate) client: usize,
+    pub(crate) connection: u64,
+    pub(crate) on_leaf: bool,
+}
+
 /// The outcome of a publication for a client that must receive it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
@@ -123,19 +111,6 @@ enum Fate {
 }
 
 impl Promises {
-    pub(crate) fn publish(
-        &mut self,
-        number: usize,
-        of: (usize, usize, Mode),
-        (asked, time): (u64, Time),
-        event: Event,
-    ) {
-        let (client, host, mode) = of;
-        let is_durable = mode == Mode::Durable;
-        self.publications
-            .insert(number, Promised { client, host, is_durable, event, asked, time, answered: u64::MAX, id: None });
-    }
-
     pub(crate) fn get(&self, number: usize) -> Option<&Promised> {
         self.publications.get(&number)
     }
@@ -186,14 +161,9 @@ impl Promises {
     }
 
     /// Records and checks a delivery.
-    pub(crate) fn delivered(
-        &mut self,
-        (client, connection, on_leaf): (usize, u64, bool),
-        (number, now): (usize, Time),
-        names: &[Arc<str>],
-        book: &mut Book,
-    ) {
+    pub(crate) fn delivered(&mut self, to: Recipient, number: usize, now: Time, names: &[Arc<str>], book: &mut Book) {
         let Some(publication) = self.publications.get(&number) else { return };
+        let Recipient { client, connection, on_leaf } = to;
         let kind = publication.kind();
         let is_new = !self.came.contains_key(&(connection, number));
         let first = *self.came.entry((connection, number)).or_insert(now);
@@ -218,7 +188,8 @@ impl Promises {
     /// Judges the publications of a converged network. `joins` says whether there is a path between two brokers.
     pub(crate) fn judge(
         &mut self,
-        (homes, bounds): (&[Home], &Bounds),
+        homes: &[Home],
+        bounds: &Bounds,
         joins: impl Fn(usize, usize) -> bool,
         logs: &[Log<'_>],
         book: &mut Book,
@@ -226,18 +197,16 @@ impl Promises {
         for (&number, publication) in &self.publications {
             let Some(id) = publication.id else { continue };
             for home in homes {
-                if self.judged.contains(&(home.client, number)) {
+                if self.judged.contains(&(home.client, number)) || !joins(publication.host, home.host) {
                     continue;
                 }
                 let claims = |it: &crate::oracle::history::Subscription| {
                     it.withdrawal_asked.is_none() && it.answered.is_some_and(|answered| answered < publication.asked)
                 };
-                if !joins(publication.host, home.host) {
-                    continue;
-                }
+
                 let may_get = may_go(bounds, [publication.host, home.host], &publication.event);
                 let must = may_get && book.matching(home.client, &publication.event).any(claims);
-                let fate = self.fate(home, (number, publication), id, logs);
+                let fate = self.fate(home, number, publication, id, logs);
                 let verdict = book.verdict_mut(home.client);
                 verdict.expected += u64::from(must);
                 match fate {
@@ -257,7 +226,7 @@ impl Promises {
         }
     }
 
-    fn fate(&self, home: &Home, (number, publication): (usize, &Promised), id: EventId, logs: &[Log<'_>]) -> Fate {
+    fn fate(&self, home: &Home, number: usize, publication: &Promised, id: EventId, logs: &[Log<'_>]) -> Fate {
         let gaps = self.gaps.get(&home.connection).map_or(&[][..], Vec::as_slice);
         let (log, received) = (&logs[publication.host], |number| self.came.contains_key(&(home.connection, number)));
         if received(number) {

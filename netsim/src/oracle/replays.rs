@@ -49,11 +49,11 @@ struct Replay {
 impl Replay {
     /// Whether an event matches and lies in the window, even by the clock of its source.
     fn wants(&self, event: &Promised, clock_jumps: &[ClockJump]) -> bool {
-        let jumps = clock_jumps.iter().filter(|jump| jump.host == event.host() && jump.at >= event.time());
+        let jumps = clock_jumps.iter().filter(|jump| jump.host == event.host && jump.at >= event.time);
         let is_live = self.confirmed.is_some_and(|moment| !event.is_older(moment));
         let tolerance = if is_live { Duration::ZERO } else { START_TOLERANCE };
         let error = tolerance + jumps.map(|jump| jump.by).sum::<Duration>();
-        event.time() + self.since >= self.placed + error && self.filter.matches(event.event())
+        event.time + self.since >= self.placed + error && self.filter.matches(&event.event)
     }
 }
 
@@ -126,8 +126,8 @@ impl Replays {
         book: &mut Book,
     ) {
         // A broker that has lost all its events may have no stream that others could know.
-        let retained = promises.acknowledged().filter(|(_, event)| logs[event.host()].lost(event).is_none());
-        let sources: BTreeSet<usize> = retained.map(|(_, event)| event.host()).collect();
+        let retained = promises.acknowledged().filter(|(_, event)| logs[event.host].lost(event).is_none());
+        let sources: BTreeSet<usize> = retained.map(|(_, event)| event.host).collect();
         for host in (0..logs.len()).filter(|_| !sources.is_empty()) {
             let reachable = sources.iter().filter(|&&source| joins(source, host));
             self.known_sources.entry(host).or_default().extend(reachable);
@@ -135,7 +135,7 @@ impl Replays {
         for (&client, replay) in self.by_client.iter_mut().filter(|(_, it)| it.requested.is_some()) {
             for (number, event) in promises.acknowledged() {
                 if !replay.wants(event, &self.clock_jumps)
-                    || !joins(event.host(), replay.host)
+                    || !joins(event.host, replay.host)
                     || !replay.judged.insert(number)
                 {
                     continue;
@@ -145,7 +145,7 @@ impl Replays {
                 verdict.expected += 1;
                 if received(number) {
                     verdict.received += 1;
-                } else if logs[event.host()].excuse(event, &replay.gaps, promises, received).is_some() {
+                } else if logs[event.host].excuse(event, &replay.gaps, promises, received).is_some() {
                     verdict.lost_and_told += 1;
                 } else {
                     verdict.missed += 1;
@@ -215,16 +215,16 @@ impl World {
             }
         };
         self.later(Duration::from_millis(1), Box::new(acknowledge));
-        let Some(event) = self.oracle.promises.get(number).filter(|event| event.is_durable()) else { return };
+        let Some(event) = self.oracle.promises.get(number).filter(|event| event.is_durable) else { return };
         let Some(replay) = self.oracle.replays.by_client.get_mut(&client) else { return };
         let previous = replay.last.insert(delivery.id.origin, delivery.id);
         // The positions of a source that has started below an earlier incarnation are not ordered.
-        let previous = previous.filter(|_| !self.hosts[event.host()].has_regressed);
+        let previous = previous.filter(|_| !self.hosts[event.host].has_regressed);
         let fault = if !replay.received.insert(number) {
             "twice"
         } else if previous.is_some_and(|previous| Position::from(previous) > Position::from(delivery.id)) {
             "out of order"
-        } else if !replay.filter.matches(event.event()) {
+        } else if !replay.filter.matches(&event.event) {
             "although it does not match"
         } else {
             return;
@@ -260,8 +260,7 @@ impl World {
             let is_reported =
                 replay.gaps.iter().any(|gap| event.is_in(gap)) || is_cut_off && event.host() != replay.host;
             // The next settle judges the events that their source has lost.
-            let is_available =
-                replay.known_sources.contains(&event.host()) && self.log(event.host()).lost(event).is_none();
+            let is_available = replay.known_sources.contains(&event.host) && self.log(event.host).lost(event).is_none();
             is_due && is_available && !is_reported && !replay.received.contains(number)
         };
         let missing = self.oracle.promises.acknowledged().find(is_missing).map(|(number, _)| number);

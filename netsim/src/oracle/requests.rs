@@ -78,26 +78,22 @@ impl Questions {
     }
 
     fn answer(&mut self, number: usize, hearer: ClientId) {
-        let question = self.asked.get_mut(&number).and_then(|question| question.hearers.get_mut(&hearer.0));
-        question.into_iter().for_each(|hearer| hearer.answered += 1);
+        if let Some(hearer) = self.asked.get_mut(&number).and_then(|question| question.hearers.get_mut(&hearer.0)) {
+            hearer.answered += 1;
+        }
     }
 
     /// Checks a reply, or the end of the replies if `from` is `None`. The error describes the violation.
     fn answered(&mut self, number: usize, asker: ClientId, from: Option<u64>) -> Result<(), &'static str> {
-        let question = self
-            .asked
-            .get_mut(&number)
-            .filter(|question| question.asker == asker)
-            .ok_or("received a reply to another client's request")?;
+        let question = self.asked.get_mut(&number).filter(|question| question.asker == asker);
+        let question = question.ok_or("received a reply to another client's request")?;
         if question.is_over {
             return Err("received a reply after the end of the replies");
         }
         let Some(from) = from else {
             question.is_over = true;
-            return question
-                .is_answered()
-                .then_some(())
-                .ok_or("received the end of the replies while a responder remained");
+            let is_complete = question.is_answered();
+            return is_complete.then_some(()).ok_or("received the end of the replies while a responder remained");
         };
         let hearer =
             question.hearers.get_mut(&from).ok_or("received a reply from a client that did not get the request")?;

@@ -44,9 +44,11 @@ impl World {
         }
         let graph = self.net.graph();
         let every = (self.hosts.len() * self.hosts.len()).div_ceil(PATHS).max(1);
-        let complaints: Vec<String> =
-            (0..self.hosts.len()).step_by(every).flat_map(|host| self.check_routes(&graph, host)).collect();
-        complaints.into_iter().for_each(|complaint| self.complain(complaint));
+        for host in (0..self.hosts.len()).step_by(every) {
+            for complaint in self.check_routes(&graph, host) {
+                self.complain(complaint);
+            }
+        }
     }
 
     /// Adopts a broker's costs for measured links, because its estimate follows a change of the round trip only slowly.
@@ -222,9 +224,7 @@ fn asymmetries(
                 "the path from {from} to {to} is {there:?} with cost {cost:?}, which is not the shortest"
             ));
         }
-        let mut back = path(brokers, to, from, &next_hop);
-        back.reverse();
-        back.iter_mut().for_each(|link| link.reverse());
+        let back: Vec<_> = path(brokers, to, from, &next_hop).into_iter().rev().map(|[a, b]| [b, a]).collect();
         if there != back {
             complaints.push(format!("the path from {from} to {to} is {there:?}, but the return path is {back:?}"));
         }
@@ -253,18 +253,9 @@ mod tests {
         let good = [(0, 2, 1), (1, 2, 2), (2, 0, 1), (1, 0, 0), (0, 1, 1), (2, 1, 1)];
         assert_eq!(found(&graph, &[(0, 1, 1), (1, 0, 0)]), 0);
         assert_eq!(found(&graph, &good), 0);
-        let one_way = [
-            (0, 2, 1),
-            (1, 2, 2),
-            (2, 0, 3),
-            (3, 0, 0),
-            (1, 0, 0),
-            (3, 2, 2),
-            (0, 1, 1),
-            (0, 3, 3),
-            (2, 1, 1),
-            (2, 3, 3),
-        ];
+        let return_by_3 = [(2, 0, 3), (3, 0, 0), (3, 2, 2), (0, 3, 3), (2, 3, 3)];
+        // A later entry replaces an earlier one.
+        let one_way = [&good[..], &return_by_3].concat();
         assert_eq!(found(&graph, &one_way), 2);
         assert!(found(&graph, &[(0, 2, 1), (1, 2, 0)]) > 0);
         let detour = [(0, 1, 3), (3, 1, 2), (2, 1, 1), (1, 0, 2), (2, 0, 3), (3, 0, 0)];

@@ -2,7 +2,7 @@
 //! after a nack or the loss of its consumer or broker, and then has a redelivery count.
 
 use crate::World;
-use crate::oracle::durable::Place;
+use crate::oracle::durable::{Attempt, Place};
 use crate::world::Happening;
 use crate::world::clients::Answer;
 use crate::world::clients::consumer::About;
@@ -11,8 +11,8 @@ use enroute_filter::{Event, Limits};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// A client's unacknowledged events of shared subscriptions, with their positions and redelivery counts.
-pub(crate) type InHand = VecDeque<(Place, Position, u8)>;
+/// A client's unacknowledged events of shared subscriptions.
+pub(crate) type InHand = VecDeque<(Place, Attempt)>;
 
 /// One event in this many is nacked on its first two deliveries.
 const REFUSED: u64 = 8;
@@ -71,30 +71,29 @@ impl Tasks {
         self.last_of_key.clear();
     }
 
-    fn put(&mut self, at: Position, standing: Standing) {
-        self.events.insert(at, standing);
+    /// Moves all events whose state matches to a new state.
+    fn replace(&mut self, matches: impl Fn(Standing) -> bool, new: Standing) {
+        for standing in self.events.values_mut().filter(|it| matches(**it)) {
+            *standing = new;
+        }
     }
 
     /// Frees the events of a closed connection for other consumers.
     pub(crate) fn end(&mut self, connection: u64) {
-        let held = self.events.values_mut().filter(|it| **it == Standing::Held(connection));
-        held.for_each(|it| *it = Standing::Free);
+        self.replace(|it| it == Standing::Held(connection), Standing::Free);
     }
 
     /// Records the broker's crash.
     pub(crate) fn crash(&mut self) {
         self.has_crashed = true;
         self.last_of_key.clear();
-        self.events.values_mut().filter(|it| **it == Standing::Told).for_each(|it| *it = Standing::Perhaps);
+        self.replace(|it| it == Standing::Told, Standing::Perhaps);
     }
 
     /// Notes that the broker has lost the acknowledgements that it stored from a moment on.
     pub(crate) fn roll_back(&mut self, moment: u64) {
         self.has_crashed = true;
-        for standing in self.events.values_mut().filter(|it| matches!(it, Standing::Done(stored) if *stored >= moment))
-        {
-            *standing = Standing::Perhaps;
-        }
+        self.replace(|it| matches!(it, Standing::Done(stored) if stored >= moment), Standing::Perhaps);
     }
 
     pub(crate) fn is_done(&self, at: Position) -> bool {
@@ -114,9 +113,9 @@ impl World {
     }
 
     /// Queues an event at a consumer, which finishes it a few milliseconds later.
-    pub(crate) fn on_task(&mut self, client: usize, session: ClientId, place: &Place, (at, tries): (Position, u8)) {
-        self.clients[client].taking.in_hand.push_back((place.clone(), at, tries));
-        let work = Duration::from_millis(1 + at.number % 32);
+    pub(crate) fn on_task(&mut self, client: usize, session: ClientId, place: &Place, attempt: Attempt) {
+        self.clients[client].taking.in_hand.push_back((place.clone(), attempt));
+        let work = Duration::from_millis(1 + attempt.at.number % 32);
         self.schedule(self.now + work, Happening::TaskDone { client, session });
     }
 
@@ -125,11 +124,13 @@ impl World {
         if self.clients[client].session != Some(session) {
             return;
         }
-        let Some((place, at, tries)) = self.clients[client].taking.in_hand.pop_front() else { return };
+        let Some((place, Attempt { at, tries })) = self.clients[client].taking.in_hand.pop_front() else { return };
         let name = place.1.clone();
         let is_refused = at.number.is_multiple_of(REFUSED) && tries < 2;
         let standing = if is_refused { Standing::Free } else { Standing::Told };
-        self.oracle.gathered.tasks(&place).into_iter().for_each(|tasks| tasks.put(at, standing));
+        if let Some(tasks) = self.oracle.gathered.tasks(&place) {
+            tasks.events.insert(at, standing);
+        }
         let (about, command) = match is_refused {
             true => (About::Refused(place), Command::Refuse { name, at, reason: "too much to do".into() }),
             false => (About::Done(place, at), Command::Acknowledge { name, upto: at }),
@@ -140,7 +141,8 @@ impl World {
     /// Records that an event's acknowledgement is stored.
     pub(crate) fn on_task_stored(&mut self, place: &Place, at: Position) {
         let moment = self.oracle.book.moment();
-        let tasks = self.oracle.gathered.tasks(place).filter(|tasks| tasks.is_done(at));
-        tasks.into_iter().for_each(|tasks| tasks.put(at, Standing::Done(moment)));
+        if let Some(tasks) = self.oracle.gathered.tasks(place).filter(|tasks| tasks.is_done(at)) {
+            tasks.events.insert(at, Standing::Done(moment));
+        }
     }
 }

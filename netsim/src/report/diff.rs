@@ -52,7 +52,9 @@ fn flatten(value: &Value, name: String, into: &mut BTreeMap<String, Value>) {
     match value {
         Value::Object(fields) => {
             let told = |(field, _): &(&String, &Value)| !OVER_TIME.contains(&field.as_str());
-            fields.iter().filter(told).for_each(|(field, value)| flatten(value, inner(field), into));
+            for (field, value) in fields.iter().filter(told) {
+                flatten(value, inner(field), into);
+            }
         }
         Value::Array(list) => {
             for (place, entry) in list.iter().enumerate() {

@@ -1,9 +1,9 @@
 //! Writes a report as CSV files, one per table, for pandas and spreadsheets.
 
-use crate::{ClientLine, Delays, LinkLine, Report};
+use crate::{ClientLine, Delays, LinkLine, LinkTally, Report, TableLine, Verdict};
 use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Writes a report's files into a directory. It creates the directory if needed, and replaces earlier files.
 ///
@@ -11,30 +11,26 @@ use std::path::Path;
 /// If a file cannot be written.
 pub fn write(report: &Report, folder: &Path) -> io::Result<()> {
     std::fs::create_dir_all(folder)?;
-    let table = |name: &str| Table::new(&folder.join(name));
-    run(report, table("run.csv")?)?;
-    clients(report, table("clients.csv")?)?;
-    links(report, table("links.csv")?)?;
-    load(report, table("load.csv")?)?;
-    brokers(report, table("brokers.csv")?)?;
+    summary(report, folder)?;
+    clients(report, folder)?;
+    links(report, folder)?;
+    load(report, folder)?;
+    brokers(report, folder)?;
     times(report, folder)
 }
 
-/// A CSV file whose first row names the columns.
-struct Table(csv::Writer<File>);
-
-impl Table {
-    fn new(path: &Path) -> io::Result<Table> {
-        Ok(Table(csv::Writer::from_writer(File::create(path)?)))
+/// Writes a CSV file. `head` has the column names, separated by commas.
+fn table(path: PathBuf, head: &str, rows: impl IntoIterator<Item = Vec<String>>) -> io::Result<()> {
+    let mut file = csv::Writer::from_writer(File::create(path)?);
+    file.write_record(head.split(','))?;
+    for row in rows {
+        file.write_record(row.into_iter().map(as_text))?;
     }
+    file.flush()
+}
 
-    fn row<const N: usize>(&mut self, cells: [&dyn ToString; N]) -> io::Result<()> {
-        self.0.write_record(cells.map(|cell| as_text(cell.to_string()))).map_err(io::Error::other)
-    }
-
-    fn end(mut self) -> io::Result<()> {
-        self.0.flush()
-    }
+fn cells(values: &[&dyn ToString]) -> Vec<String> {
+    values.iter().map(|value| value.to_string()).collect()
 }
 
 /// Prefixes an apostrophe to a cell that a spreadsheet would evaluate as a formula. Names come from scenarios and imported
@@ -44,10 +40,9 @@ fn as_text(cell: String) -> String {
     if is_formula { format!("'{cell}") } else { cell }
 }
 
-fn run(report: &Report, mut table: Table) -> io::Result<()> {
+fn summary(report: &Report, folder: &Path) -> io::Result<()> {
     let Delays { deliveries, mean_us, p50_us, p90_us, p99_us, max_us } = report.delays;
-    let (total, control) = (&report.total, report.control.values().map(|count| count.bytes).sum::<u64>());
-    table.row([&"what", &"value"])?;
+    let total = &report.total;
     let rows: [(&str, &dyn ToString); 24] = [
         ("name", &report.name),
         ("seed", &report.seed),
@@ -64,7 +59,7 @@ fn run(report: &Report, mut table: Table) -> io::Result<()> {
         ("wrong", &total.wrong),
         ("events_over_links", &report.events.messages),
         ("event_bytes", &report.events.bytes),
-        ("control_bytes", &control),
+        ("control_bytes", &report.control_bytes()),
         ("deliveries", &deliveries),
         ("delay_mean_us", &mean_us),
         ("delay_p50_us", &p50_us),
@@ -74,149 +69,69 @@ fn run(report: &Report, mut table: Table) -> io::Result<()> {
         ("flooding", &report.flooding),
         ("complaints", &report.complaints.len()),
     ];
-    rows.into_iter().try_for_each(|(what, value)| table.row([&what, value]))?;
-    table.end()
+    table(folder.join("run.csv"), "what,value", rows.map(|(what, value)| cells(&[&what, value])))
 }
 
-fn clients(report: &Report, mut table: Table) -> io::Result<()> {
-    table.row([
-        &"client",
-        &"broker",
-        &"expected",
-        &"received",
-        &"also",
-        &"twice",
-        &"lost",
-        &"missed",
-        &"wrong",
-        &"dropped",
-        &"delay_p50_us",
-        &"delay_p90_us",
-        &"delay_p99_us",
-        &"delay_max_us",
-    ])?;
-    for ClientLine { client, broker, dropped, verdict, delays } in &report.clients {
-        table.row([
-            client,
-            broker,
-            &verdict.expected,
-            &verdict.received,
-            &verdict.optional,
-            &verdict.duplicates,
-            &verdict.lost(),
-            &verdict.missed,
-            &verdict.wrong,
-            dropped,
-            &delays.p50_us,
-            &delays.p90_us,
-            &delays.p99_us,
-            &delays.max_us,
-        ])?;
-    }
-    table.end()
+fn clients(report: &Report, folder: &Path) -> io::Result<()> {
+    let head = "client,broker,expected,received,also,twice,lost,missed,wrong,dropped,\
+                delay_p50_us,delay_p90_us,delay_p99_us,delay_max_us";
+    let row = |ClientLine { client, broker, dropped, verdict, delays }: &ClientLine| {
+        let Verdict { expected, received, optional, duplicates, missed, wrong, .. } = verdict;
+        let counts = cells(&[expected, received, optional, duplicates, &verdict.lost(), missed, wrong, dropped]);
+        let latencies = cells(&[&delays.p50_us, &delays.p90_us, &delays.p99_us, &delays.max_us]);
+        [cells(&[client, broker]), counts, latencies].concat()
+    };
+    table(folder.join("clients.csv"), head, report.clients.iter().map(row))
 }
 
-fn links(report: &Report, mut table: Table) -> io::Result<()> {
-    table.row([
-        &"from",
-        &"to",
-        &"delay_us",
-        &"bandwidth",
-        &"events_there",
-        &"events_back",
-        &"useless",
-        &"event_bytes",
-        &"control_messages",
-        &"control_bytes",
-        &"dropped",
-        &"longest_wait_us",
-    ])?;
-    for LinkLine { ends: [from, to], delay_us, bandwidth, tally, .. } in &report.links {
+fn links(report: &Report, folder: &Path) -> io::Result<()> {
+    let head = "from,to,delay_us,bandwidth,events_there,events_back,useless,event_bytes,\
+                control_messages,control_bytes,dropped,longest_wait_us";
+    let row = |LinkLine { ends: [from, to], delay_us, bandwidth, tally, .. }: &LinkLine| {
         let bandwidth = bandwidth.map_or_else(String::new, |bandwidth| bandwidth.to_string());
-        table.row([
-            from,
-            to,
-            delay_us,
-            &bandwidth,
-            &tally.events[0],
-            &tally.events[1],
-            &tally.useless,
-            &tally.event_bytes,
-            &tally.control.messages,
-            &tally.control.bytes,
-            &tally.dropped,
-            &tally.longest_wait_us,
-        ])?;
-    }
-    table.end()
+        let LinkTally { events: [there, back], useless, event_bytes, control, dropped, longest_wait_us } = tally;
+        let traffic = cells(&[there, back, useless, event_bytes, &control.messages, &control.bytes]);
+        [cells(&[from, to, delay_us, &bandwidth]), traffic, cells(&[dropped, longest_wait_us])].concat()
+    };
+    table(folder.join("links.csv"), head, report.links.iter().map(row))
+}
+
+fn brokers(report: &Report, folder: &Path) -> io::Result<()> {
+    let head = "broker,subscriptions,distinct,roots,interest_held,announced,busy_us,longest_wait_us";
+    let row = |line: &TableLine| {
+        let TableLine { broker, subscriptions, forest_nodes, forest_roots, interest, announced, .. } = line;
+        let filters = cells(&[broker, subscriptions, forest_nodes, forest_roots, interest, announced]);
+        [filters, cells(&[&line.busy_us, &line.longest_wait_us])].concat()
+    };
+    table(folder.join("brokers.csv"), head, report.tables.iter().map(row))
 }
 
 /// Writes a row for each link, direction and interval with traffic.
-fn load(report: &Report, mut table: Table) -> io::Result<()> {
-    table.row([&"time_us", &"from", &"to", &"bytes", &"bytes_a_second"])?;
-    let span = report.load_span_us.max(1);
+fn load(report: &Report, folder: &Path) -> io::Result<()> {
+    let (span, mut rows) = (report.load_span_us.max(1), Vec::new());
     for LinkLine { ends: [from, to], load, .. } in &report.links {
-        for (place, bytes) in load.iter().enumerate() {
-            for ([from, to], &bytes) in [[from, to], [to, from]].into_iter().zip(bytes).filter(|(_, bytes)| **bytes > 0)
-            {
+        for (interval, bytes) in (0u64..).zip(load) {
+            for ([from, to], &bytes) in [[from, to], [to, from]].into_iter().zip(bytes).filter(|it| *it.1 > 0) {
                 let rate = (bytes as f64 * 1e6 / span as f64).round();
-                table.row([&(place as u64 * span), from, to, &bytes, &rate])?;
+                rows.push(cells(&[&(interval * span), from, to, &bytes, &rate]));
             }
         }
     }
-    table.end()
-}
-
-fn brokers(report: &Report, mut table: Table) -> io::Result<()> {
-    table.row([
-        &"broker",
-        &"subscriptions",
-        &"distinct",
-        &"roots",
-        &"interest_held",
-        &"announced",
-        &"busy_us",
-        &"longest_wait_us",
-    ])?;
-    for line in &report.tables {
-        table.row([
-            &line.broker,
-            &line.subscriptions,
-            &line.forest_nodes,
-            &line.forest_roots,
-            &line.interest,
-            &line.announced,
-            &line.busy_us,
-            &line.longest_wait_us,
-        ])?;
-    }
-    table.end()
+    table(folder.join("load.csv"), "time_us,from,to,bytes,bytes_a_second", rows)
 }
 
 /// Writes the steps, faults, convergence times and latencies.
 fn times(report: &Report, folder: &Path) -> io::Result<()> {
-    let mut table = Table::new(&folder.join("steps.csv"))?;
-    table.row([&"step", &"time_us", &"what"])?;
-    report.steps.iter().try_for_each(|it| table.row([&it.step, &it.at_us, &it.what]))?;
-    table.end()?;
-    let mut table = Table::new(&folder.join("faults.csv"))?;
-    table.row([&"time_us", &"what", &"lost", &"outage_us", &"slowest_us"])?;
-    report
-        .incidents
-        .iter()
-        .try_for_each(|it| table.row([&it.at_us, &it.what, &it.lost, &it.outage_us, &it.slowest_us]))?;
-    table.end()?;
-    let mut table = Table::new(&folder.join("settles.csv"))?;
-    table.row([&"step", &"took_us", &"control_bytes", &"expected", &"lost"])?;
-    report
-        .settles
-        .iter()
-        .try_for_each(|it| table.row([&it.step, &it.took_us, &it.control.bytes, &it.expected, &it.lost]))?;
-    table.end()?;
-    let mut table = Table::new(&folder.join("delays.csv"))?;
-    table.row([&"delay_us", &"deliveries"])?;
-    report.delay_counts.iter().try_for_each(|(delay, count)| table.row([delay, count]))?;
-    table.end()
+    let steps = report.steps.iter().map(|it| cells(&[&it.step, &it.at_us, &it.what]));
+    table(folder.join("steps.csv"), "step,time_us,what", steps)?;
+    let faults =
+        report.incidents.iter().map(|it| cells(&[&it.at_us, &it.what, &it.lost, &it.outage_us, &it.slowest_us]));
+    table(folder.join("faults.csv"), "time_us,what,lost,outage_us,slowest_us", faults)?;
+    let settles =
+        report.settles.iter().map(|it| cells(&[&it.step, &it.took_us, &it.control.bytes, &it.expected, &it.lost]));
+    table(folder.join("settles.csv"), "step,took_us,control_bytes,expected,lost", settles)?;
+    let delays = report.delay_counts.iter().map(|(delay, count)| cells(&[delay, count]));
+    table(folder.join("delays.csv"), "delay_us,deliveries", delays)
 }
 
 #[cfg(test)]

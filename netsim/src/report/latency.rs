@@ -140,7 +140,9 @@ mod tests {
     fn percentiles_are_right_to_a_percent() {
         let mut histogram = Histogram::default();
         assert_eq!(histogram.delays(), Delays::default());
-        (1..=10_000).for_each(|number| histogram.add(number * 100));
+        for number in 1..=10_000 {
+            histogram.add(number * 100);
+        }
         let delays = histogram.delays();
         assert_eq!((delays.deliveries, delays.mean_us, delays.max_us), (10_000, 500_050, 1_000_000));
         for (found, right) in [(delays.p50_us, 500_000.0), (delays.p90_us, 900_000.0), (delays.p99_us, 990_000.0)] {

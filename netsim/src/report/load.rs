@@ -45,7 +45,7 @@ impl Load {
         for spans in &mut self.links {
             for place in 0..spans.len() {
                 let bytes = std::mem::take(&mut spans[place]);
-                (0..2).for_each(|side| spans[place / 2][side] += bytes[side]);
+                spans[place / 2] = [0, 1].map(|side| spans[place / 2][side] + bytes[side]);
             }
             spans.truncate(spans.len().div_ceil(2));
         }
@@ -59,7 +59,9 @@ mod tests {
     #[test]
     fn a_long_run_has_longer_spans_and_the_same_bytes() {
         let mut load = Load::new(2);
-        (0..100).for_each(|second| load.add(1, 0, Time(second * 1_000_000), 10));
+        for second in 0..100 {
+            load.add(1, 0, Time(second * 1_000_000), 10);
+        }
         load.add(1, 1, Time(0), 5);
         assert_eq!(load.span_us, 3_200_000);
         assert!(load.links[0].is_empty() && load.links[1].len() <= MOST);

@@ -199,6 +199,16 @@ impl Report {
         links.chain(brokers).collect()
     }
 
+    /// The first violation, or the delivery counts if only they show one.
+    pub(crate) fn first_violation(&self) -> Option<String> {
+        self.complaints.first().cloned().or_else(|| (!self.is_good()).then(|| format!("{:?}", self.total)))
+    }
+
+    /// The bytes of all control messages.
+    pub(crate) fn control_bytes(&self) -> u64 {
+        Count::sum(self.control.values()).bytes
+    }
+
     pub(crate) fn of(world: &mut World, scenario: &Scenario, seed: u64, steps: Vec<Moment>) -> Report {
         let tables = table_lines(world);
         let mut load = std::mem::take(&mut world.metrics.load.links);

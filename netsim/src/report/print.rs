@@ -124,14 +124,11 @@ impl Report {
     }
 
     fn write_control(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut total = Count::default();
-        let mut lines: Vec<Vec<String>> = Vec::new();
-        for (kind, count) in &self.control {
-            total.messages += count.messages;
-            total.bytes += count.bytes;
-            lines.push(vec![(*kind).to_owned(), count.messages.to_string(), count.bytes.to_string()]);
-        }
-        lines.push(vec!["total".to_owned(), total.messages.to_string(), total.bytes.to_string()]);
+        let total = Count::sum(self.control.values());
+        let cells = |(kind, count): (&&str, &Count)| {
+            vec![kind.to_string(), count.messages.to_string(), count.bytes.to_string()]
+        };
+        let lines: Vec<_> = self.control.iter().chain([(&"total", &total)]).map(cells).collect();
         writeln!(f)?;
         table(f, &["control message", "count", "bytes"], &lines)?;
         self.closes.iter().try_for_each(|(reason, count)| writeln!(f, "  closed {count} times: {reason}"))

@@ -95,14 +95,12 @@ impl Chaos {
             }
             Some(Action::DialAgain) => {
                 let side = random.random_range(0..2);
-                any(random, world.links(false)).into_iter().for_each(|link| world.dial_again(link, side));
+                with_any(random, world.links(false), |link| world.dial_again(link, side));
             }
-            Some(Action::Cut) => any(random, world.links(false)).into_iter().for_each(|link| world.cut(link)),
-            Some(Action::Heal) => any(random, world.links(true)).into_iter().for_each(|link| world.heal(link)),
-            Some(Action::Crash) => any(random, world.brokers(true)).into_iter().for_each(|broker| world.crash(broker)),
-            Some(Action::Restart) => {
-                any(random, world.brokers(false)).into_iter().for_each(|broker| world.start(broker));
-            }
+            Some(Action::Cut) => with_any(random, world.links(false), |link| world.cut(link)),
+            Some(Action::Heal) => with_any(random, world.links(true), |link| world.heal(link)),
+            Some(Action::Crash) => with_any(random, world.brokers(true), |broker| world.crash(broker)),
+            Some(Action::Restart) => with_any(random, world.brokers(false), |broker| world.start(broker)),
             Some(_) | None => {}
         }
     }
@@ -132,9 +130,11 @@ impl Chaos {
     }
 }
 
-/// A random element, if there is one.
-fn any(random: &mut Random, places: Vec<usize>) -> Option<usize> {
-    (!places.is_empty()).then(|| places[random.random_range(0..places.len())])
+/// Acts on a random candidate, if there is one.
+fn with_any(random: &mut Random, candidates: Vec<usize>, act: impl FnOnce(usize)) {
+    if let Some(chosen) = crate::pick(random, &candidates) {
+        act(chosen);
+    }
 }
 
 #[derive(Clone, Copy)]

@@ -107,3 +107,8 @@ impl ScenarioError {
         ScenarioError::Value { what: what.into() }
     }
 }
+
+/// Returns [`ScenarioError::Value`] with a message unless a condition holds.
+pub(crate) fn ensure(is_valid: bool, what: impl Into<String>) -> Result<(), ScenarioError> {
+    if is_valid { Ok(()) } else { Err(ScenarioError::value(what)) }
+}

@@ -19,7 +19,6 @@ pub(crate) mod topology;
 pub(crate) mod traffic;
 pub(crate) mod units;
 
-use crate::scenario::parse::{self};
 use crate::{Capacity, Domain, Leaves, Lines, LinkSettings, Population, ScenarioError, Step, Topology, read_text};
 use enroute_broker::Config;
 use serde::{Deserialize, Serialize};
@@ -69,7 +68,7 @@ pub struct Scenario {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_parts: Option<NonZeroUsize>,
     /// Whether brokers require signatures on relayed records, as with `signatures = "require"`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub signed: bool,
     /// Core brokers whose invitations restrict publishing and subscribing. Their clients may still try anything.
     #[serde(default, rename = "bound", skip_serializing_if = "Vec::is_empty")]
@@ -78,14 +77,14 @@ pub struct Scenario {
     #[serde(default, rename = "client", skip_serializing_if = "Vec::is_empty")]
     pub clients: Vec<ClientPlan>,
     /// The number of additional clients on each broker. They are named after it, such as `b00-1`.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub clients_per_broker: usize,
     /// The domain of random subscriptions and events. The default is three attributes with four values, so about a
     /// dozen filters cover any number of a broker's subscriptions.
     #[serde(default)]
     pub domain: Domain,
     /// The number of random subscriptions of each client from `clients_per_broker`.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub subscriptions_per_client: usize,
     /// Clients on random brokers.
     #[serde(default, rename = "audience", skip_serializing_if = "Vec::is_empty")]
@@ -95,7 +94,7 @@ pub struct Scenario {
     pub populations: Vec<Population>,
     /// The number of evenly spaced core brokers that get an extra client which may publish anything. It is named after
     /// its broker, such as `b00-publisher`.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub publishers: usize,
     /// Whether a random client publishes a matching event as soon as any subscription is confirmed.
     #[serde(default)]
@@ -217,10 +216,6 @@ pub struct Audience {
     pub subscribe: String,
 }
 
-fn is_zero(number: &usize) -> bool {
-    *number == 0
-}
-
 impl Scenario {
     /// The core's topology, including the individual links from `links`.
     ///
@@ -268,6 +263,6 @@ impl Scenario {
     /// # Errors
     /// [`ScenarioError::Syntax`], or [`ScenarioError::At`] with the line of a wrong step.
     pub fn parse(text: &str) -> Result<Scenario, ScenarioError> {
-        text::parse(text)
+        parse::parse(text)
     }
 }

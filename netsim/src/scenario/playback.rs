@@ -1,5 +1,6 @@
 //! Publishes the events of a file, at fixed intervals or by their timestamps.
 
+use super::error::ensure;
 use crate::ScenarioError;
 use enroute_broker::Mode;
 use enroute_filter::{Event, Timestamp, ValueRef};
@@ -31,9 +32,7 @@ impl Replay {
         let gap = Duration::from_micros(self.gap_us);
         let Some(attribute) = &self.time else { return Ok(chosen.map(|(_, event)| (event, gap)).collect()) };
         let speed = self.speed.unwrap_or(1.0);
-        if !(1e-9..=1e12).contains(&speed) {
-            return Err(ScenarioError::value("speed must be above 0"));
-        }
+        ensure((1e-9..=1e12).contains(&speed), "speed must be above 0")?;
         let time = |(place, event): (usize, &'a Event)| {
             let missing = || ScenarioError::Events {
                 path: self.file.clone(),

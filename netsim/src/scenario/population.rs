@@ -1,5 +1,6 @@
 //! Populations: many clients at chosen brokers, with Zipf-distributed topics or with filters from a file.
 
+use super::error::ensure;
 use crate::scenario::setup::Person;
 use crate::{Random, Scenario, ScenarioError, Settings, read_filter, read_text, seeded};
 use enroute_filter::{Event, Filter};
@@ -38,7 +39,7 @@ pub struct Topics {
     /// The number of topics, which are numbered from 1.
     pub count: usize,
     /// The skew: 0 is uniform, and 1 is Zipf's law.
-    #[serde(default = "one")]
+    #[serde(default = "crate::one")]
     pub exponent: f64,
     /// The number of distinct topics that each client subscribes to. With 0, it only publishes.
     #[serde(default)]
@@ -46,10 +47,6 @@ pub struct Topics {
     /// The attribute that holds the topic's number.
     #[serde(default = "topic")]
     pub attribute: String,
-}
-
-fn one() -> f64 {
-    1.0
 }
 
 fn topic() -> String {
@@ -94,16 +91,9 @@ impl Zipf {
 
 impl Topics {
     fn check(&self) -> Result<(), ScenarioError> {
-        let wrong = |what: &str| Err(ScenarioError::value(format!("topics.{what}")));
-        if !(1..=MOST_TOPICS).contains(&self.count) {
-            return wrong("count must be between 1 and 10000000");
-        }
-        if !(0.0..=10.0).contains(&self.exponent) {
-            return wrong("exponent must be between 0 and 10");
-        }
-        if self.wanted > self.count.min(1_000) {
-            return wrong("wanted must be at most `count`, and at most 1000");
-        }
+        ensure((1..=MOST_TOPICS).contains(&self.count), "topics.count must be between 1 and 10000000")?;
+        ensure((0.0..=10.0).contains(&self.exponent), "topics.exponent must be between 0 and 10")?;
+        ensure(self.wanted <= self.count.min(1_000), "topics.wanted must be at most `count`, and at most 1000")?;
         let event = Event::builder().attribute(&self.attribute, 1).build();
         event.map(|_| ()).map_err(|error| ScenarioError::value(format!("topics.attribute: {error}")))
     }
@@ -126,12 +116,8 @@ pub(crate) fn people(scenario: &Scenario, settings: &Settings) -> Result<Vec<Per
         let lines = population.read(scenario, &places).map_err(at("subscriptions"))?;
         let wanted = population.subscribe.as_deref().map(read_filter).transpose().map_err(at("subscribe"))?;
         let clients = if population.clients == 0 { lines.len() } else { population.clients };
-        if clients == 0 {
-            return Err(at("clients")(ScenarioError::value("clients must be at least 1")));
-        }
-        if clients > crate::scenario::setup::MOST_CLIENTS {
-            return Err(at("clients")(ScenarioError::value("clients must be at most 2000000")));
-        }
+        ensure(clients > 0, "clients must be at least 1").map_err(at("clients"))?;
+        ensure(clients <= super::setup::MOST_CLIENTS, "clients must be at most 2000000").map_err(at("clients"))?;
         let zipf = population.topics.as_ref().map(Zipf::new);
         let mut random = seeded(settings.seed.wrapping_add(number as u64), "populations");
         let total: f64 = sites.iter().map(|site| site.1).sum();
@@ -163,14 +149,8 @@ fn draw(zipf: &Zipf, topics: &Topics, random: &mut Random) -> Vec<Filter> {
         }
         drawn.insert(zipf.topic(random));
     }
-    (1..)
-        .filter(|topic| !drawn.contains(topic))
-        .take(topics.wanted - drawn.len())
-        .collect::<Vec<i64>>()
-        .into_iter()
-        .chain(drawn.iter().copied())
-        .map(|topic| zipf.filter(topic))
-        .collect()
+    let rest = (1..).filter(|topic| !drawn.contains(topic)).take(topics.wanted - drawn.len());
+    rest.chain(drawn.iter().copied()).map(|topic| zipf.filter(topic)).collect()
 }
 
 /// The broker at which the cumulative weight exceeds `share`.
@@ -193,11 +173,8 @@ impl Population {
         if self.at.is_empty() {
             return Ok(everywhere.to_vec());
         }
-        if !self.at.values().all(|share| (0.0..=1e12).contains(share)) || self.at.values().all(|&share| share == 0.0) {
-            return Err(ScenarioError::value(
-                "the weights in `at` must not be negative, and at least one must be positive",
-            ));
-        }
+        let is_valid = self.at.values().all(|it| (0.0..=1e12).contains(it)) && self.at.values().any(|&it| it > 0.0);
+        ensure(is_valid, "the weights in `at` must not be negative, and at least one must be positive")?;
         let site = |(name, &share): (&String, &f64)| {
             let place = places.get(name.as_str()).copied();
             Ok((place.ok_or_else(|| ScenarioError::UnknownBroker { name: name.clone() })?, share))
@@ -247,7 +224,9 @@ mod tests {
     fn the_first_topic_is_the_most_popular() {
         let (zipf, mut random) = (Zipf::new(&topics(1_000, 1.0, 0)), seeded(1, "zipf"));
         let mut counts = vec![0; 1_001];
-        (0..100_000).for_each(|_| counts[zipf.topic(&mut random) as usize] += 1);
+        for _ in 0..100_000 {
+            counts[zipf.topic(&mut random) as usize] += 1;
+        }
         // Its share is the reciprocal of the harmonic sum.
         assert!((counts[1] as f64 / 100_000.0 - 1.0 / 7.485).abs() < 0.01, "{}", counts[1]);
         assert!((counts[1] as f64 / counts[10] as f64 - 10.0).abs() < 2.0, "{} and {}", counts[1], counts[10]);

@@ -1,5 +1,6 @@
 //! The steps that publish.
 
+use super::error::ensure;
 use crate::scenario::playback::Replay;
 use crate::{Action, Actions, ScenarioError, Script, Stream, read_event, read_events, seeded};
 use enroute_broker::Mode;
@@ -16,12 +17,11 @@ impl Script {
         client: Option<usize>,
         event: Option<String>,
         mode: Mode,
-        (count, gap_us): (u64, u64),
+        count: u64,
+        gap_us: u64,
     ) -> Result<Actions<'_>, ScenarioError> {
         let event = event.as_deref().map(read_event).transpose()?;
-        if count > MOST_EVENTS {
-            return Err(ScenarioError::value(format!("count must be at most {MOST_EVENTS}")));
-        }
+        ensure(count <= MOST_EVENTS, format!("count must be at most {MOST_EVENTS}"))?;
         if self.clients == 0 {
             return Err(ScenarioError::NoClients);
         }

@@ -1,5 +1,6 @@
 //! Event rates that vary over time, and the arrival times that they generate.
 
+use super::error::ensure;
 use crate::{Random, ScenarioError};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
@@ -27,16 +28,13 @@ impl Rate {
         let points = self.pieces(seconds);
         let in_order = points.windows(2).all(|pair| pair[0][0] <= pair[1][0]);
         let all = points.iter().flatten().all(|number| (0.0..=MOST_EVENTS).contains(number));
-        if !in_order || !all || !(0.0..=MOST_EVENTS).contains(&seconds) {
-            return Err(ScenarioError::value("rate: the times must increase, and no number may be below 0"));
-        }
+        let is_valid = in_order && all && (0.0..=MOST_EVENTS).contains(&seconds);
+        ensure(is_valid, "rate: the times must increase, and no number may be below 0")?;
         let events: f64 = points.windows(2).map(|pair| area(pair[0], pair[1])).sum();
-        match events <= MOST_EVENTS {
-            true => Ok(()),
-            false => Err(ScenarioError::value(format!(
-                "the step publishes {events:.0} events, but the limit is {MOST_EVENTS:.0}"
-            ))),
-        }
+        ensure(
+            events <= MOST_EVENTS,
+            format!("the step publishes {events:.0} events, but the limit is {MOST_EVENTS:.0}"),
+        )
     }
 
     /// The points, extended to cover the whole duration.

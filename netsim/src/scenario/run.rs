@@ -48,13 +48,13 @@ impl Run {
             true => world.start_settled(),
             false => world.start_all(),
         }
-        script.begin().for_each(|action| world.play(0, action));
+        world.play(0, script.begin());
         world.go_on();
         let steps = std::mem::take(&mut scenario.steps);
         let (end, mut moments) = (steps.len(), Vec::new());
         for (number, step) in steps.into_iter().enumerate() {
             moments.push(Moment { step: number, at_us: world.now().0, what: step.name() });
-            script.read(number, step)?.for_each(|action| world.play(number, action));
+            world.play(number, script.read(number, step)?);
         }
         if !world.is_judged() {
             moments.push(Moment { step: end, at_us: world.now().0, what: "end".into() });

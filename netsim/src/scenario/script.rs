@@ -1,5 +1,6 @@
 //! Expands a scenario's clients and steps to actions, for both simulated and real brokers.
 
+use super::error::ensure;
 use crate::scenario::playback::Replay;
 use crate::scenario::population::Zipf;
 use crate::scenario::setup::{Person, network, people};
@@ -144,7 +145,7 @@ impl Script {
                 only_virtual(move |world| world.stall_client(client, Duration::from_millis(ms), queue))
             }
             Step::Publish { client: name, event, mode, count, gap_us } => {
-                return self.publish(name.and(Some(client)), event, mode, (count, gap_us));
+                return self.publish(name.and(Some(client)), event, mode, count, gap_us);
             }
             Step::Request { event, .. } => {
                 let event = event.map_or_else(|| Ok(self.traffic.event()), |line| read_event(&line))?;
@@ -155,11 +156,10 @@ impl Script {
             }
             Step::Traffic(stream) => return self.stream(number, stream),
             Step::Later { after_ms, step } => {
-                if !LATER.split(", ").any(|name| name == step.name()) {
-                    return Err(ScenarioError::value(format!("`later` accepts only faults and repairs: {LATER}")));
-                }
+                let is_fault = LATER.split(", ").any(|name| name == step.name());
+                ensure(is_fault, format!("`later` accepts only faults and repairs: {LATER}"))?;
                 let actions: Vec<Action> = self.read(number, *step)?.collect();
-                let order: Order = Box::new(move |world| actions.into_iter().for_each(|it| world.play(number, it)));
+                let order: Order = Box::new(move |world| world.play(number, actions));
                 only_virtual(move |world| world.later(Duration::from_millis(after_ms), order))
             }
             Step::Cut { .. } => Action::Cut(link),
@@ -229,11 +229,11 @@ impl Script {
             StepExt::Backup { name, plain, .. } => only_virtual(move |world| world.backup(broker, name, plain)),
             StepExt::Restore { name, .. } => only_virtual(move |world| world.restore(broker, &name)),
             StepExt::DamageLog { damage, .. } => only_virtual(move |world| world.damage_log(broker, damage)),
-            StepExt::SetClock { offset_s, .. } if offset_s.unsigned_abs() > MAX_CLOCK_OFFSET_S => {
+            StepExt::SetClock { offset_s, .. } => {
                 let limit = MAX_CLOCK_OFFSET_S;
-                return Err(ScenarioError::value(format!("offset_s must be between -{limit} and {limit}")));
+                ensure(offset_s.unsigned_abs() <= limit, format!("offset_s must be between -{limit} and {limit}"))?;
+                only_virtual(move |world| world.set_clock(broker, offset_s))
             }
-            StepExt::SetClock { offset_s, .. } => only_virtual(move |world| world.set_clock(broker, offset_s)),
         })
     }
 

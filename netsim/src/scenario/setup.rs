@@ -1,5 +1,6 @@
 //! Derives a world's settings and its initial clients from a scenario and a seed.
 
+use super::error::ensure;
 use crate::scenario::parse::Field;
 use crate::scenario::population;
 use crate::{Bounds, Scenario, ScenarioError, Settings, read_filter, seeded};
@@ -32,9 +33,7 @@ pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, Scenar
     let mut uplinks = BTreeMap::new();
     if let Some(leaves) = &scenario.leaves {
         let core = brokers.len();
-        if leaves.count > MOST_CLIENTS {
-            return Err(ScenarioError::value(format!("leaves.count must be at most {MOST_CLIENTS}")));
-        }
+        ensure(leaves.count <= MOST_CLIENTS, format!("leaves.count must be at most {MOST_CLIENTS}"))?;
         uplinks.extend((core..).zip(leaves.uplinks(core, &mut seeded(seed, "leaves"))));
         brokers.extend(leaves.names());
     }
@@ -64,9 +63,7 @@ pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, Scenar
             links.push([own, place(to, ("clone", number, "links"))?]);
         }
     }
-    if scenario.settled && !scenario.bounds.is_empty() {
-        return Err(ScenarioError::value("a network with a [[bound]] cannot use settled = true"));
-    }
+    ensure(!scenario.settled || scenario.bounds.is_empty(), "a network with a [[bound]] cannot use settled = true")?;
     let mut bounds = Bounds::new();
     for (number, plan) in scenario.bounds.iter().enumerate() {
         let read =
@@ -165,12 +162,8 @@ fn audiences(
         for _ in 0..audience.brokers.min(core.len()) {
             let host = core.swap_remove(random.random_range(0..core.len()));
             let name = format!("{}-audience-{number}", settings.brokers[host]);
-            people.push(Person {
-                name,
-                host,
-                subscribe: vec![("audience".into(), wanted.clone())],
-                ..Person::default()
-            });
+            let subscribe = vec![("audience".into(), wanted.clone())];
+            people.push(Person { name, host, subscribe, ..Person::default() });
         }
     }
     Ok(())

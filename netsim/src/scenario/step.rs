@@ -21,10 +21,10 @@ pub struct Stream {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event: Option<String>,
     /// The delivery guarantee.
-    #[serde(default, skip_serializing_if = "is_best_effort")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub mode: Mode,
     /// Whether the events are evenly spaced instead of a Poisson process.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub even: bool,
 }
 
@@ -40,10 +40,10 @@ pub enum Step {
     /// Let time pass.
     Wait {
         /// The milliseconds to wait.
-        #[serde(default, skip_serializing_if = "is_zero")]
+        #[serde(default, skip_serializing_if = "crate::is_default")]
         ms: u64,
         /// Additional microseconds.
-        #[serde(default, skip_serializing_if = "is_zero")]
+        #[serde(default, skip_serializing_if = "crate::is_default")]
         us: u64,
     },
     /// Add or replace a subscription.
@@ -77,7 +77,7 @@ pub enum Step {
         /// The filter. Default: a random filter.
         filter: Option<String>,
         /// Whether several consumers share it. Each receives different events and acknowledges them automatically.
-        #[serde(default, skip_serializing_if = "is_false")]
+        #[serde(default, skip_serializing_if = "crate::is_default")]
         shared: bool,
     },
     /// Acknowledge the events that a durable subscription has delivered since the client attached.
@@ -87,7 +87,7 @@ pub enum Step {
         /// The durable subscription's name.
         name: String,
         /// The number of most recent events to leave unacknowledged.
-        #[serde(default, skip_serializing_if = "is_none")]
+        #[serde(default, skip_serializing_if = "crate::is_default")]
         but: usize,
     },
     /// Look up the home of a durable subscription among the other brokers.
@@ -168,13 +168,13 @@ pub enum Step {
         /// The event as a line of JSON. Default: a random event.
         event: Option<String>,
         /// The delivery guarantee.
-        #[serde(default, skip_serializing_if = "is_best_effort")]
+        #[serde(default, skip_serializing_if = "crate::is_default")]
         mode: Mode,
         /// The number of events.
-        #[serde(default = "one", skip_serializing_if = "is_one")]
+        #[serde(default = "crate::one", skip_serializing_if = "is_one")]
         count: u64,
         /// The interval between events.
-        #[serde(default, skip_serializing_if = "is_zero")]
+        #[serde(default, skip_serializing_if = "crate::is_default")]
         gap_us: u64,
     },
     /// Send a request. Six of seven connections that receive it reply a few milliseconds later.
@@ -193,7 +193,7 @@ pub enum Step {
         /// The client for each value of that attribute.
         clients: BTreeMap<String, String>,
         /// The delivery guarantee.
-        #[serde(default, skip_serializing_if = "is_best_effort")]
+        #[serde(default, skip_serializing_if = "crate::is_default")]
         mode: Mode,
         /// The interval between events.
         #[serde(default)]
@@ -201,7 +201,7 @@ pub enum Step {
         /// The most events to publish.
         limit: Option<usize>,
         /// The number of events to skip at the start.
-        #[serde(default, skip_serializing_if = "is_none")]
+        #[serde(default, skip_serializing_if = "crate::is_default")]
         skip: usize,
         /// The attribute with the event's time, which determines the order and the intervals.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -241,10 +241,10 @@ pub enum Step {
         /// The brokers at its ends.
         link: [String; 2],
         /// The extra delay per control message, in microseconds.
-        #[serde(default, skip_serializing_if = "is_zero")]
+        #[serde(default, skip_serializing_if = "crate::is_default")]
         control_us: u64,
         /// The extra delay per event, in microseconds.
-        #[serde(default, skip_serializing_if = "is_zero")]
+        #[serde(default, skip_serializing_if = "crate::is_default")]
         events_us: u64,
         /// Bytes per second, for events and for control messages each. Default: the link's bandwidth.
         bandwidth: Option<u64>,
@@ -349,31 +349,7 @@ impl Step {
             | Step::StallClient { client, .. }
             | Step::Expect { client, .. } => Some(client),
             Step::Publish { client, .. } => client.as_ref(),
-            Step::Settle { .. }
-            | Step::Wait { .. }
-            | Step::UnsubscribeAll
-            | Step::ConnectAll
-            | Step::Replay { .. }
-            | Step::Traffic(_)
-            | Step::Later { .. }
-            | Step::Cut { .. }
-            | Step::Heal { .. }
-            | Step::HealAll
-            | Step::DialAgain { .. }
-            | Step::Slow { .. }
-            | Step::Stall { .. }
-            | Step::Flap { .. }
-            | Step::Partition { .. }
-            | Step::Crash { .. }
-            | Step::Restart { .. }
-            | Step::RestartAll
-            | Step::FillDisk { .. }
-            | Step::FailDisk { .. }
-            | Step::Lie { .. }
-            | Step::Chaos(_)
-            | Step::ExpectInUse { .. }
-            | Step::CheckFresh
-            | Step::CheckEmpty => None,
+            _ => None,
         }
     }
 
@@ -409,28 +385,8 @@ fn yes() -> bool {
     true
 }
 
-fn one() -> u64 {
-    1
-}
-
 fn is_one(number: &u64) -> bool {
     *number == 1
-}
-
-fn is_none(number: &usize) -> bool {
-    *number == 0
-}
-
-fn is_false(is: &bool) -> bool {
-    !is
-}
-
-fn is_best_effort(mode: &Mode) -> bool {
-    *mode == Mode::BestEffort
-}
-
-fn is_zero(number: &u64) -> bool {
-    *number == 0
 }
 
 /// The default capacity of a stalled client's queue.

@@ -44,7 +44,7 @@ pub enum StepExt {
         /// The event as a line of JSON. Default: a random event.
         event: Option<String>,
         /// The number of events. Default: 1.
-        #[serde(default = "one")]
+        #[serde(default = "crate::one")]
         count: u16,
     },
     /// Starts a replay: a subscription that also delivers earlier durable events. It resumes after a reconnect.
@@ -163,10 +163,6 @@ pub enum Damage {
     SegmentMissing,
     /// An older segment is corrupt. The broker starts normally and finds the damage when it reads the segment.
     SegmentCorrupt,
-}
-
-fn one() -> u16 {
-    1
 }
 
 impl StepExt {

@@ -1,5 +1,6 @@
 //! Network topologies: the brokers and the links between them.
 
+use super::error::ensure;
 use crate::{LinkPlan, Random, ScenarioError};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
@@ -70,15 +71,7 @@ const MOST_LINKS: usize = 1_000_000;
 impl Topology {
     /// A network of a given shape with generated names.
     pub fn new(shape: Shape, brokers: usize) -> Topology {
-        Topology {
-            shape,
-            brokers,
-            names: Vec::new(),
-            degree: default_degree(),
-            branching: default_branching(),
-            links: Vec::new(),
-            places: BTreeMap::new(),
-        }
+        Topology { shape, brokers, degree: default_degree(), branching: default_branching(), ..Topology::default() }
     }
 
     /// The names of the brokers, in order.
@@ -98,12 +91,10 @@ impl Topology {
             return Err(ScenarioError::Names { names: self.names.len(), brokers });
         }
         let mut seen = BTreeSet::new();
-        for name in &self.names {
-            if !seen.insert(name) {
-                return Err(ScenarioError::NameTwice { name: name.clone() });
-            }
+        match self.names.iter().find(|name| !seen.insert(*name)) {
+            Some(name) => Err(ScenarioError::NameTwice { name: name.clone() }),
+            None => Ok(self.names.clone()),
         }
-        Ok(self.names.clone())
     }
 
     /// The distinct links, as pairs of indices into [`Topology::names`].
@@ -116,15 +107,15 @@ impl Topology {
         self.check_links(brokers)?;
         let mut edges = Edges::default();
         match self.shape {
-            Shape::Line => (1..brokers).for_each(|to| edges.add(to - 1, to)),
-            Shape::Ring => (1..=brokers).for_each(|to| edges.add(to - 1, to % brokers)),
-            Shape::Star => (1..brokers).for_each(|to| edges.add(0, to)),
-            Shape::Tree => (1..brokers).for_each(|to| edges.add((to - 1) / self.branching.max(1), to)),
-            Shape::Clique => (0..brokers).for_each(|from| (0..from).for_each(|to| edges.add(to, from))),
+            Shape::Line => edges.extend((1..brokers).map(|to| [to - 1, to])),
+            Shape::Ring => edges.extend((1..=brokers).map(|to| [to - 1, to % brokers])),
+            Shape::Star => edges.extend((1..brokers).map(|to| [0, to])),
+            Shape::Tree => edges.extend((1..brokers).map(|to| [(to - 1) / self.branching.max(1), to])),
+            Shape::Clique => edges.extend((0..brokers).flat_map(|from| (0..from).map(move |to| [to, from]))),
             Shape::Random => self.add_random(brokers, random, &mut edges),
             Shape::Links => {}
         }
-        named.into_iter().for_each(|([from, to], _)| edges.add(from, to));
+        edges.extend(named.into_iter().map(|(ends, _)| ends));
         Ok(edges.list)
     }
 
@@ -168,26 +159,21 @@ impl Topology {
     fn check_links(&self, brokers: usize) -> Result<(), ScenarioError> {
         let links = match self.shape {
             Shape::Clique => brokers * (brokers - 1) / 2,
-            Shape::Random if !self.degree.is_finite() => {
-                return Err(ScenarioError::value("topology.degree must be a number"));
+            Shape::Random => {
+                ensure(self.degree.is_finite(), "topology.degree must be a number")?;
+                (brokers as f64 * self.degree / 2.0).min((brokers * brokers) as f64 / 2.0) as usize
             }
-            Shape::Random => (brokers as f64 * self.degree / 2.0).min((brokers * brokers) as f64 / 2.0) as usize,
             Shape::Line | Shape::Ring | Shape::Star | Shape::Tree | Shape::Links => 0,
         };
-        match links > MOST_LINKS {
-            true => Err(ScenarioError::value(format!("the topology has {links} links, but the limit is {MOST_LINKS}"))),
-            false => Ok(()),
-        }
+        ensure(links <= MOST_LINKS, format!("the topology has {links} links, but the limit is {MOST_LINKS}"))
     }
 
     fn add_random(&self, brokers: usize, random: &mut Random, edges: &mut Edges) {
-        for to in 1..brokers {
-            edges.add(random.random_range(0..to), to);
-        }
+        edges.extend((1..brokers).map(|to| [random.random_range(0..to), to]));
         let possible = brokers * (brokers - 1) / 2;
         let wanted = ((brokers as f64 * self.degree / 2.0).round() as usize).min(possible);
         while edges.list.len() < wanted {
-            edges.add(random.random_range(0..brokers), random.random_range(0..brokers));
+            edges.extend([[random.random_range(0..brokers), random.random_range(0..brokers)]]);
         }
     }
 }
@@ -200,11 +186,9 @@ struct Edges {
 }
 
 impl Edges {
-    fn add(&mut self, from: usize, to: usize) {
-        let pair = [from.min(to), from.max(to)];
-        if from != to && self.seen.insert(pair) {
-            self.list.push(pair);
-        }
+    fn extend(&mut self, links: impl IntoIterator<Item = [usize; 2]>) {
+        let pairs = links.into_iter().map(|[from, to]| [from.min(to), from.max(to)]);
+        self.list.extend(pairs.filter(|pair| pair[0] != pair[1] && self.seen.insert(*pair)));
     }
 }
 

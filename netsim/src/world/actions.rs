@@ -1,6 +1,5 @@
 //! Runs a scenario's actions on a world, immediately or after a delay.
 
-use crate::world::Happening;
 use crate::{Action, Order, World};
 use std::time::Duration;
 
@@ -11,8 +10,14 @@ const DOWN: Duration = Duration::from_millis(500);
 const ANSWER: Duration = Duration::from_secs(60);
 
 impl World {
-    /// Runs one action of a step.
-    pub(crate) fn play(&mut self, step: usize, action: Action) {
+    /// Runs the actions of a step.
+    pub(crate) fn play(&mut self, step: usize, actions: impl IntoIterator<Item = Action>) {
+        for action in actions {
+            self.play_one(step, action);
+        }
+    }
+
+    fn play_one(&mut self, step: usize, action: Action) {
         match action {
             Action::Come { name, broker } => _ = self.add_client(&name, broker),
             Action::Settle(within) => self.settle_at(step, within),

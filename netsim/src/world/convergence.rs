@@ -1,14 +1,15 @@
 //! Advances virtual time: to a deadline, to a reply, or until the network has converged and can be judged.
 
+use super::clients::Client;
 use crate::oracle::Truth;
 use crate::oracle::loss::Log;
 use crate::oracle::paths::Graph;
 use crate::oracle::reliable::Home;
 use crate::world::Host;
 use crate::world::network::Network;
-use crate::{Count, Settle, Ticket, World};
+use crate::{Ticket, World};
 use enroute_broker::{BrokerId, Time};
-use std::collections::BTreeSet;
+
 use std::time::Duration;
 
 /// A link's backlog is reported as the cause of a timeout only if it exceeds this.
@@ -192,19 +193,17 @@ impl World {
     /// Judges the reliable and durable publications. For remote events, leaves guarantee delivery only to durable
     /// subscriptions.
     fn judge_promises(&mut self) {
-        let homes = self.clients.iter().enumerate().filter(|(_, client)| !self.net.is_leaf(client.host));
-        let homes: Vec<Home> = homes
-            .filter_map(|(number, client)| {
-                let (host, connection) = (client.host, client.session?.0);
-                Some(Home { client: number, host, broker: self.hosts[host].id, connection })
-            })
-            .collect();
+        let home = |(client, state): (usize, &Client)| {
+            let host = Some(state.host).filter(|&host| !self.net.is_leaf(host))?;
+            Some(Home { client, host, broker: self.hosts[host].id, connection: state.session?.0 })
+        };
+        let homes: Vec<Home> = self.clients.iter().enumerate().filter_map(home).collect();
         let parts = self.net.whole_graph().parts();
         let joins = |source: usize, home: usize| parts[source] == parts[home];
         let logs: Vec<Log<'_>> =
             self.hosts.iter().enumerate().map(|(number, host)| host.log(self.net.is_leaf(number))).collect();
         self.oracle.judge_promises(&homes, joins, &logs);
-        let times = (self.now, self.settings.config.stream_age / 2);
-        self.oracle.gathered.judge(&self.oracle.promises, joins, &logs, times, &mut self.oracle.book);
+        let delay = self.settings.config.stream_age / 2;
+        self.oracle.gathered.judge(&self.oracle.promises, joins, &logs, self.now, delay, &mut self.oracle.book);
     }
 }

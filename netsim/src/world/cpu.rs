@@ -1,5 +1,6 @@
 //! The CPU model, in which events queue for a broker's processor.
 
+use crate::scenario::error::ensure;
 use crate::{ScenarioError, World};
 use enroute_broker::Time;
 use serde::{Deserialize, Serialize};
@@ -36,10 +37,8 @@ impl Capacity {
     /// [`ScenarioError::Value`].
     pub(crate) fn check(&self) -> Result<(), ScenarioError> {
         let times = [self.event_ns, self.byte_ns, self.copy_ns, self.slower];
-        match times.iter().chain(self.brokers.values()).all(|number| (0.0..=1e12).contains(number)) {
-            true => Ok(()),
-            false => Err(ScenarioError::value("capacity: all values must be between 0 and 1e12")),
-        }
+        let is_valid = times.iter().chain(self.brokers.values()).all(|number| (0.0..=1e12).contains(number));
+        ensure(is_valid, "capacity: all values must be between 0 and 1e12")
     }
 
     fn slower(&self, broker: &str) -> f64 {

@@ -1,5 +1,7 @@
 //! Executes the brokers' outputs, as the daemon's driver does.
 
+use crate::oracle::durable::Attempt;
+use crate::oracle::reliable::Recipient;
 use crate::oracle::replays::REPLAY;
 
 use crate::world::Happening;
@@ -67,7 +69,8 @@ impl World {
                     if let Some(published) = self.metrics.clock.delivered(number, &delivery, at) {
                         self.metrics.incidents.delivered(published, at);
                     }
-                    self.oracle.delivered((number, client, self.net.is_leaf(host)), &delivery, self.now);
+                    let to = Recipient { client: number, connection: client.0, on_leaf: self.net.is_leaf(host) };
+                    self.oracle.delivered(to, &delivery, self.now);
                     if let Some(workload) = &mut self.workload {
                         workload.delivered(delivery.id, host);
                     }
@@ -82,7 +85,7 @@ impl World {
             Output::DeliverDurably { client, at, delivery, tries, .. } => {
                 match delivery.subscriptions.first().filter(|name| self.oracle.sharing.is_group(name)) {
                     Some(group) => self.on_share(client, &group.clone(), at, &delivery),
-                    None => self.on_durable_delivery(client, (at, tries), &delivery),
+                    None => self.on_durable_delivery(client, Attempt { at, tries }, &delivery),
                 }
             }
             Output::Answer { client, to, event } => self.on_answer(client, to, event),
@@ -188,7 +191,7 @@ impl World {
         if self.net.edges[edge].uplink {
             self.oracle.hop_sent([host, to], side == 0, &frame, self.now);
         } else {
-            self.oracle.forwarded((host, self.hosts[host].id), to, &frame, self.now);
+            self.oracle.forwarded(self.hosts[host].id, [host, to], &frame, self.now);
         }
         if self.net.is_full(number, side, bytes, self.now) {
             // A full queue loses events without a fault, so the paths of this period are not checked.
@@ -235,16 +238,7 @@ impl World {
         if let CloseReason::Violation(what) = &reason {
             self.complain(format!("broker {} reports a protocol violation: {what}", self.hosts[host].name));
         }
-        let again = match reason {
-            CloseReason::Duplicate | CloseReason::Oneself => false,
-            CloseReason::Violation(_)
-            | CloseReason::IdClash { .. }
-            | CloseReason::OldIncarnation
-            | CloseReason::NoPath
-            | CloseReason::Cycle
-            | CloseReason::Moved
-            | CloseReason::Full { .. } => true,
-        };
+        let again = !matches!(reason, CloseReason::Duplicate | CloseReason::Oneself);
         if let Some(connection) = self.net.connections.get_mut(&number) {
             connection.ends[side].doubled = reason == CloseReason::Duplicate;
         }

@@ -220,16 +220,6 @@ impl World {
         self.progress = Some(progress);
     }
 
-    /// Starts recording the workload.
-    pub(crate) fn record_workload(&mut self) {
-        self.workload = Some(Workload::default());
-    }
-
-    /// A copy of the recorded workload.
-    pub(crate) fn take_workload(&self) -> Workload {
-        self.workload.clone().unwrap_or_default()
-    }
-
     /// Limits the number of simulation events. Exceeding the limit is a violation, because it suggests a message loop.
     pub fn set_most_happenings(&mut self, most: u64) {
         self.scheduler.limit = Some(most);
@@ -412,7 +402,11 @@ impl World {
             // Simulate an insertion thread that finishes the matcher's insertions in time, or never.
             match self.scheduler.scheduled % 7 {
                 0 | 1 => core.put_off_insertions(),
-                2 => core.take_insertions().into_iter().for_each(enroute_broker::Insertions::make),
+                2 => {
+                    if let Some(insertions) = core.take_insertions() {
+                        insertions.make();
+                    }
+                }
                 3 => drop(core.take_insertions()),
                 _ => {}
             }

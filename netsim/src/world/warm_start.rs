@@ -74,7 +74,9 @@ impl World {
         }
         self.net.count_links(self.now);
         for number in first..self.net.next_connection {
-            (0..2).for_each(|side| self.on_probe(number, side));
+            for side in 0..2 {
+                self.on_probe(number, side);
+            }
         }
         for leaf in self.net.leaves.clone() {
             self.start(leaf);
@@ -92,7 +94,9 @@ impl World {
         self.tell_at_once(0);
         if self.at_once.take().is_some() {
             let gather = self.settings.config.gather;
-            self.hosts.iter_mut().filter_map(|host| host.core.as_mut()).for_each(|broker| broker.gather_for(gather));
+            for broker in self.hosts.iter_mut().filter_map(|host| host.core.as_mut()) {
+                broker.gather_for(gather);
+            }
         }
     }
 
@@ -107,7 +111,9 @@ impl World {
                 let scope = Some((record.origin, record.version));
                 if std::mem::replace(&mut at_once.last_scope, scope) != scope {
                     let others: Vec<usize> = at_once.hosts.values().copied().filter(|&host| host != from).collect();
-                    others.into_iter().for_each(|host| at_once.add(host, message.clone()));
+                    for host in others {
+                        at_once.add(host, message.clone());
+                    }
                 }
             }
             Message::Routed(Letters(letters)) => {
@@ -133,10 +139,14 @@ impl World {
         while let Some(at_once) = self.at_once.as_mut().filter(|at_once| at_once.count > 0) {
             at_once.count = 0;
             for (host, words) in std::mem::take(&mut at_once.words) {
-                words.into_iter().for_each(|message| self.tell_word(host, message));
+                for message in words {
+                    self.tell_word(host, message);
+                }
             }
         }
-        self.at_once.iter_mut().for_each(|at_once| at_once.telling = false);
+        if let Some(at_once) = &mut self.at_once {
+            at_once.telling = false;
+        }
     }
 
     fn tell_word(&mut self, host: usize, message: Message) {
@@ -158,7 +168,11 @@ impl World {
         let share = brokers.len().div_ceil(processors).max(1);
         std::thread::scope(|scope| {
             for brokers in brokers.chunks_mut(share) {
-                scope.spawn(|| brokers.iter_mut().for_each(|broker| broker.know_settled(members)));
+                scope.spawn(|| {
+                    for broker in brokers {
+                        broker.know_settled(members);
+                    }
+                });
             }
         });
     }

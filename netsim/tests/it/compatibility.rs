@@ -1,17 +1,13 @@
 //! Scenarios and command lines of version 0.1.0 keep working. `testdata/promised*` may only grow.
 
-use enroute_netsim::{Run, Scenario};
-use std::path::Path;
+use crate::run_file;
 use std::process::Command;
 
 #[test]
 fn scenarios_run() {
     for name in ["promised.toml", "promised-clone.toml"] {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(name);
-        let scenario = Scenario::read(&path).unwrap_or_else(|error| panic!("{name}: {error}"));
-        let seed = scenario.seed;
-        let report = Run::new(scenario, seed).and_then(Run::run).unwrap_or_else(|error| panic!("{name}: {error}"));
-        assert!(report.is_good() && report.total.received > 0, "{name}: {report}");
+        let report = run_file("testdata", name);
+        assert!(report.total.received > 0, "{name}: {report}");
     }
 }
 

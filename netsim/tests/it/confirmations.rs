@@ -1,14 +1,10 @@
 //! An event that is published after a subscription's confirmation is never missed.
 
-use crate::{ANSWER, assert_good, filter, network, settle};
+use crate::{ANSWER, assert_good, filter, network, numbered, settle};
 use enroute_broker::Reply;
-use enroute_filter::Event;
+
 use enroute_netsim::{LinkSettings, Shape};
 use std::time::Duration;
-
-fn numbered(number: i64) -> Event {
-    Event::builder().attribute("n", number).build().expect("a small event")
-}
 
 #[test]
 fn subscribe_then_publish_at_once_at_the_other_end() {

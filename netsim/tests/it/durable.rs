@@ -1,116 +1,45 @@
 //! Logs with limited retention.
 
-use enroute_netsim::{Run, Scenario};
+use crate::run_clean;
 
 const NETWORK: &str = r#"
     topology = { shape = "line", brokers = 3 }
     log_parts = 2
     times = { stream_age_ms = 2_000 }
-
-    [[leaf]]
-    name = "shed"
-    uplinks = ["b02"]
-
-    [[client]]
-    name = "meter"
-    broker = "b00"
-
-    [[client]]
-    name = "display"
-    broker = "b02"
-    subscribe = { high = "level > 5" }
-
-    [[client]]
-    name = "archive"
-    broker = "b02"
-
-    [[client]]
-    name = "copy"
-    broker = "shed"
-
-    [[client]]
-    name = "worker"
-    broker = "b02"
-
-    [[step]]
-    do = "subscribe-durably"
-    client = "archive"
-    name = "levels"
-    filter = "level > 5"
-
-    [[step]]
-    do = "subscribe-durably"
-    client = "copy"
-    name = "levels"
-    filter = "level > 5"
-
-    [[step]]
-    do = "subscribe-durably"
-    client = "worker"
-    name = "work"
-    filter = "level > 5"
-    shared = true
-
-    [[step]]
-    do = "settle"
-
-    [[step]]
-    do = "publish"
-    client = "meter"
-    event = '{"level": 6}'
-    mode = "durable"
-
-    [[step]]
-    do = "settle"
-
-    [[step]]
-    do = "disconnect"
-    client = "worker"
-
-    [[step]]
-    do = "cut"
-    link = ["b01", "b02"]
-
-    [[step]]
-    do = "publish"
-    client = "meter"
-    event = '{"level": 7}'
-    mode = "durable"
-    count = 100
-    gap_us = 50_000
-
-    [[step]]
-    do = "heal-all"
-
-    [[step]]
-    do = "settle"
-
-    [[step]]
-    do = "connect"
-    client = "worker"
-
-    [[step]]
-    do = "settle"
+    leaf = [{ name = "shed", uplinks = ["b02"] }]
+    client = [
+        { name = "meter", broker = "b00" },
+        { name = "display", broker = "b02", subscribe = { high = "level > 5" } },
+        { name = "archive", broker = "b02" },
+        { name = "copy", broker = "shed" },
+        { name = "worker", broker = "b02" },
+    ]
+    step = [
+        { do = "subscribe-durably", client = "archive", name = "levels", filter = "level > 5" },
+        { do = "subscribe-durably", client = "copy", name = "levels", filter = "level > 5" },
+        { do = "subscribe-durably", client = "worker", name = "work", filter = "level > 5", shared = true },
+        { do = "settle" },
+        { do = "publish", client = "meter", event = '{"level": 6}', mode = "durable" },
+        { do = "settle" },
+        { do = "disconnect", client = "worker" },
+        { do = "cut", link = ["b01", "b02"] },
+        { do = "publish", client = "meter", event = '{"level": 7}', mode = "durable", count = 100, gap_us = 50_000 },
+        { do = "heal-all" },
+        { do = "settle" },
+        { do = "connect", client = "worker" },
+        { do = "settle" },
+    ]
 "#;
 
 /// Events without a subscriber, so that no delivery follows the gap.
 const UNWANTED: &str = r#"
-    do = "publish"
-    client = "meter"
-    event = '{"level": 1}'
-    mode = "durable"
-    count = 40
-    gap_us = 50_000
-
-    [[step]]
-    do = "heal-all""#;
+    { do = "publish", client = "meter", event = '{"level": 1}', mode = "durable", count = 40, gap_us = 50_000 },
+    { do = "heal-all" }"#;
 
 #[test]
 fn who_wants_more_than_a_log_has_kept_is_told_of_the_gap() {
-    for text in [NETWORK, &NETWORK.replace(r#"do = "heal-all""#, UNWANTED)] {
-        let scenario = Scenario::parse(text).expect("a scenario");
-        let report = Run::new(scenario, 1).and_then(Run::run).expect("a good scenario");
-        assert!(report.is_good(), "{report}");
+    for text in [NETWORK, &NETWORK.replace(r#"{ do = "heal-all" }"#, UNWANTED)] {
+        let report = run_clean(text, 1);
         for client in &report.clients[1..] {
             let verdict = client.verdict;
             assert!(verdict.received > 0 && verdict.lost_and_told > 0, "{report}");

@@ -1,5 +1,6 @@
 //! Random schedules, and the faults that they are made of.
 
+use crate::run_clean;
 use enroute_netsim::{Explore, Report, Run, Scenario, schedule};
 
 fn explore(seeds: u64, first_seed: u64, brokers: usize) -> enroute_netsim::Explored {
@@ -37,10 +38,7 @@ fn run(text: &str) -> Report {
                    [[client]]\nname = 'near'\nbroker = 'b00'\n\
                    [[client]]\nname = 'far'\nbroker = 'b02'\nsubscribe = { all = 'a IS NOT NULL' }\n\
                    [[step]]\ndo = 'publish'\nclient = 'near'\nevent = '{\"a\": 1}'\n[[step]]\ndo = 'settle'\n";
-    let scenario = Scenario::parse(&format!("{network}{text}")).expect("a scenario");
-    let report = Run::new(scenario, 1).and_then(Run::run).expect("a good scenario");
-    assert!(report.is_good(), "{report}");
-    report
+    run_clean(&format!("{network}{text}"), 1)
 }
 
 fn steps(lines: &[&str]) -> String {
@@ -59,20 +57,8 @@ fn a_slow_link_brings_all_late_until_it_is_healed() {
     let slow = "'slow'\nlink = ['b00', 'b01']\nevents_us = 300_000";
     let heal = "'heal'\nlink = ['b00', 'b01']";
     let soon = "'wait'\nms = 200";
-    run(&steps(&[
-        slow,
-        PUBLISH,
-        soon,
-        &expect(1),
-        SETTLE,
-        &expect(11),
-        heal,
-        PUBLISH,
-        soon,
-        &expect(11),
-        SETTLE,
-        &expect(21),
-    ]));
+    let while_slow = steps(&[slow, PUBLISH, soon, &expect(1), SETTLE, &expect(11)]);
+    run(&(while_slow + &steps(&[heal, PUBLISH, soon, &expect(11), SETTLE, &expect(21)])));
 }
 
 #[test]

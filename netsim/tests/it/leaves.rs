@@ -1,14 +1,10 @@
 //! Leaves give the same guarantees as core brokers, when converged and during failovers.
 
-use crate::{ANSWER, calm, filter, network_with_leaves, settle, stormy};
+use crate::{ANSWER, calm, filter, network_with_leaves, numbered, settle, stormy};
 use enroute_broker::Reply;
-use enroute_filter::Event;
+
 use enroute_netsim::{Chaos, Leaves, LinkSettings, Shape, World, seeded};
 use std::time::Duration;
-
-fn numbered(number: i64) -> Event {
-    Event::builder().attribute("n", number).build().expect("a small event")
-}
 
 /// A ring of core brokers, and leaves in one of several arrangements.
 fn world(seed: u64) -> World {
@@ -24,13 +20,17 @@ fn world(seed: u64) -> World {
 
 #[test]
 fn without_faults_all_comes_once_and_no_byte_goes_for_nothing() {
-    (0..12).for_each(|seed| calm(world(seed), seed));
+    for seed in 0..12 {
+        calm(world(seed), seed);
+    }
 }
 
 #[test]
 fn with_faults_nothing_comes_twice_and_losses_are_explained() {
     let chaos = Chaos { actions: 500, gap_us: 60_000, cut: 8, heal: 10, ..Chaos::default() };
-    (100..112).for_each(|seed| stormy(world(seed), seed, &chaos));
+    for seed in 100..112 {
+        stormy(world(seed), seed, &chaos);
+    }
 }
 
 /// Subscribes, and publishes at another broker as soon as the subscription is confirmed.

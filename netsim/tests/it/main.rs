@@ -18,8 +18,14 @@ mod spoofing;
 mod warm_start;
 
 use enroute_broker::Config;
-use enroute_filter::Filter;
-use enroute_netsim::{Chaos, Dial, LinkSettings, Settings, Shape, Topology, Traffic, World, seeded};
+use enroute_filter::{Event, Filter};
+use enroute_netsim::{
+    Chaos, Dial, LinkSettings, Report, Run, Scenario, Settings, Shape, Topology, Traffic, World, seeded,
+};
+use std::cell::RefCell;
+use std::io::Write;
+use std::path::Path;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// This exceeds the longest retry delay.
@@ -132,4 +138,59 @@ fn stormy(mut world: World, seed: u64, chaos: &Chaos) {
 
 fn filter(text: &str) -> Filter {
     Filter::parse(text).expect("a good filter")
+}
+
+/// An event with the attribute `n`.
+fn numbered(number: i64) -> Event {
+    Event::builder().attribute("n", number).build().expect("a small event")
+}
+
+/// Runs the text of a scenario.
+fn run_text(text: &str, seed: u64) -> Report {
+    let report = Scenario::parse(text).and_then(|scenario| Run::new(scenario, seed)?.run());
+    report.unwrap_or_else(|error| panic!("{error}\n{text}"))
+}
+
+/// Runs the text of a scenario that must have no violation.
+fn run_clean(text: &str, seed: u64) -> Report {
+    let report = run_text(text, seed);
+    assert!(report.is_good(), "{report}");
+    report
+}
+
+/// Reads a scenario from a directory of this package.
+fn read_scenario(folder: &str, name: &str) -> Scenario {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder).join(name);
+    Scenario::read(&path).unwrap_or_else(|error| panic!("{name}: {error}"))
+}
+
+/// Runs a scenario file with its own seed. It must have no violation.
+fn run_file(folder: &str, name: &str) -> Report {
+    let scenario = read_scenario(folder, name);
+    let seed = scenario.seed;
+    let report = Run::new(scenario, seed).and_then(Run::run).unwrap_or_else(|error| panic!("{name}: {error}"));
+    assert!(report.is_good(), "{name}: {report}");
+    report
+}
+
+/// Finishes a run, and returns its report and its trace.
+fn run_traced(mut run: Run) -> (Report, Vec<u8>) {
+    let kept = Kept::default();
+    run.world_mut().set_trace(Box::new(kept.clone()));
+    (run.run().expect("a valid scenario"), kept.0.take())
+}
+
+/// A trace buffer that can be read after the world has taken ownership of it.
+#[derive(Clone, Default)]
+struct Kept(Rc<RefCell<Vec<u8>>>);
+
+impl Write for Kept {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.borrow_mut().extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
 }

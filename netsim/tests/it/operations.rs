@@ -1,6 +1,7 @@
 //! Scripted operations: restores, damaged logs, retention, producers, replays and filter changes.
 
-use enroute_netsim::{Report, Run, Scenario};
+use crate::run_clean;
+use enroute_netsim::Report;
 
 /// Runs steps after `meter` has published 25 durable events, which `display` and `archive` have received.
 fn run(steps: &str) -> Report {
@@ -28,10 +29,7 @@ fn run(steps: &str) -> Report {
         publish(25),
         publish(1),
     );
-    let scenario = Scenario::parse(&text).unwrap_or_else(|error| panic!("{error}"));
-    let report = Run::new(scenario, 1).and_then(Run::run).expect("a valid scenario");
-    assert!(report.is_good(), "{report}");
-    report
+    run_clean(&text, 1)
 }
 
 fn publish(count: u32) -> String {
@@ -156,8 +154,8 @@ fn events_that_a_clone_has_hidden_are_covered_by_a_gap() {
             { do = "settle" },
             { do = "publish", client = "original", event = '{"n": 3}', mode = "durable", count = 2 },
         ]"#;
-    let report = Run::new(Scenario::parse(text).expect("a scenario"), 1).and_then(Run::run).expect("valid");
-    assert!(report.is_good() && outcome(&report, "reader") == (2, 3), "{report}");
+    let report = run_clean(text, 1);
+    assert!(outcome(&report, "reader") == (2, 3), "{report}");
 }
 
 #[test]
@@ -173,8 +171,8 @@ fn a_corrupt_segment_at_a_leaf_hides_no_earlier_events() {
             { do = "settle" },
             { do = "subscribe-since", client = "analyst", filter = "n > 0", since_ms = 3_600_000 },
         ]"#;
-    let report = Run::new(Scenario::parse(text).expect("a scenario"), 0).and_then(Run::run).expect("valid");
-    assert!(report.is_good() && outcome(&report, "analyst") == (25, 10), "{report}");
+    let report = run_clean(text, 0);
+    assert!(outcome(&report, "analyst") == (25, 10), "{report}");
 }
 
 /// The fresh-build check once read the scope of a broker without publishers, `nobody`, as a filter.
@@ -195,6 +193,5 @@ fn a_source_that_crashed_before_storing_its_only_event_equals_a_fresh_build() {
             { do = "settle" },
             { do = "check-fresh" },
         ]"#;
-    let report = Run::new(Scenario::parse(text).expect("a scenario"), 400_092).and_then(Run::run).expect("valid");
-    assert!(report.is_good(), "{report}");
+    run_clean(text, 400_092);
 }

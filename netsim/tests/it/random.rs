@@ -24,13 +24,17 @@ fn world(seed: u64) -> World {
 
 #[test]
 fn without_faults_all_comes_once_over_the_shortest_paths() {
-    (0..12).for_each(|seed| calm(world(seed), seed));
+    for seed in 0..12 {
+        calm(world(seed), seed);
+    }
 }
 
 #[test]
 fn with_faults_nothing_comes_twice_and_losses_are_explained() {
     let chaos = Chaos { actions: 500, gap_us: 60_000, ..Chaos::default() };
-    (100..112).for_each(|seed| stormy(world(seed), seed, &chaos));
+    for seed in 100..112 {
+        stormy(world(seed), seed, &chaos);
+    }
 }
 
 #[test]

@@ -1,19 +1,16 @@
 //! Reports count every event, even if a scenario ends early, runs long or overloads its links.
 
+use crate::run_text;
 use enroute_netsim::{Report, Run, Scenario};
-
-fn run(text: &str) -> Report {
-    let scenario = Scenario::parse(text).unwrap_or_else(|error| panic!("{error}\n{text}"));
-    Run::new(scenario, 1).and_then(Run::run).unwrap_or_else(|error| panic!("{error}\n{text}"))
-}
 
 /// Runs steps in a network where `s` at broker `b` subscribes to the events of `p` at broker `a`.
 fn two(network: &str, steps: &str) -> Report {
-    run(&format!(
+    let text = format!(
         "{network}
         client = [{{ name = 'p', broker = 'a' }}, {{ name = 's', broker = 'b', subscribe = {{ x = 'x = 1' }} }}]
         step = [{steps}]"
-    ))
+    );
+    run_text(&text, 1)
 }
 
 const PAIR: &str = "topology = { names = ['a', 'b'], links = [['a', 'b']] }";
@@ -116,7 +113,7 @@ fn faults_come_at_their_moment_and_say_what_they_cost() {
 
 #[test]
 fn populations_publish_and_want_topics() {
-    let report = run("
+    let text = "
         topology = { shape = 'line', brokers = 4 }
         step = [{ do = 'settle' }, { do = 'traffic', seconds = 10, rate = [[0, 0], [10, 40]], by = 'sensor' }]
         [[population]]
@@ -127,7 +124,8 @@ fn populations_publish_and_want_topics() {
         [[population]]
         name = 'sensor'
         clients = 3
-        topics = { count = 100 }");
+        topics = { count = 100 }";
+    let report = run_text(text, 1);
     assert!(report.is_good() && (150..250).contains(&report.publications), "{report}");
     let at = |broker: &str| {
         report.clients.iter().filter(|line| line.broker == broker && line.client.starts_with("reader")).count()

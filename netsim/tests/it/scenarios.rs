@@ -1,23 +1,8 @@
 //! The included scenarios, and determinism.
 
-use enroute_netsim::{Report, Run, Scenario};
-use std::cell::RefCell;
-use std::io::Write;
+use crate::{read_scenario, run_file, run_traced};
+use enroute_netsim::{Run, Scenario};
 use std::path::Path;
-use std::rc::Rc;
-
-fn scenario(name: &str) -> Scenario {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios").join(name);
-    Scenario::read(&path).unwrap_or_else(|error| panic!("{error}"))
-}
-
-fn report(name: &str) -> Report {
-    let scenario = scenario(name);
-    let seed = scenario.seed;
-    let report = Run::new(scenario, seed).and_then(Run::run).unwrap_or_else(|error| panic!("{name}: {error}"));
-    assert!(report.is_good(), "{report}");
-    report
-}
 
 #[test]
 fn all_ready_scenarios_are_good() {
@@ -30,14 +15,14 @@ fn all_ready_scenarios_are_good() {
     assert!(names.len() >= 7, "{names:?}");
     // January has its own test, and the large scenarios are in a subdirectory.
     for name in names.iter().filter(|name| name.ends_with(".toml") && *name != "january.toml") {
-        let report = report(name);
+        let report = run_file("scenarios", name);
         assert!(report.total.received > 0 && !report.settles.is_empty(), "{report}");
     }
 }
 
 #[test]
 fn january_gives_every_subscriber_its_own() {
-    let report = report("january.toml");
+    let report = run_file("scenarios", "january.toml");
     let received: Vec<u64> =
         report.clients.iter().map(|line| line.verdict.received).filter(|&count| count > 0).collect();
     assert_eq!(received, [31, 113, 521, 151, 5_144, 132]);
@@ -46,34 +31,14 @@ fn january_gives_every_subscriber_its_own() {
     assert_eq!(report.links.iter().map(|line| line.tally.useless).sum::<u64>(), 0);
 }
 
-/// A trace buffer that can be read after the world has taken ownership of it.
-#[derive(Clone, Default)]
-struct Kept(Rc<RefCell<Vec<u8>>>);
-
-impl Write for Kept {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.borrow_mut().extend_from_slice(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
 fn traced(seed: u64) -> (String, Vec<u8>) {
-    let mut scenario = scenario("ring-with-chords.toml");
+    let mut scenario = read_scenario("scenarios", "ring-with-chords.toml");
     let chaos = "do = 'chaos'\nactions = 200\n";
     let more =
         format!("topology = {{ brokers = 1 }}\n[[step]]\n{chaos}\n[[step]]\ndo = 'heal-all'\n[[step]]\ndo = 'settle'");
     scenario.steps.extend(Scenario::parse(&more).expect("good steps").steps);
-    let mut run = Run::new(scenario, seed).expect("a good scenario");
-    let kept = Kept::default();
-    run.world_mut().set_trace(Box::new(kept.clone()));
-    let report = run.run().expect("a good scenario");
-    let json = serde_json::to_string(&report).expect("plain data");
-    let trace = kept.0.borrow().clone();
-    (json, trace)
+    let (report, trace) = run_traced(Run::new(scenario, seed).expect("a good scenario"));
+    (serde_json::to_string(&report).expect("plain data"), trace)
 }
 
 #[test]

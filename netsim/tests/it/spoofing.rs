@@ -1,7 +1,7 @@
 //! Spoofed messages have no lasting effect, whichever broker receives them first.
 
-use crate::{filter, finish, network, publish_in_turn, settle};
-use enroute_netsim::{LinkSettings, Run, Scenario, Shape};
+use crate::{filter, finish, network, publish_in_turn, run_clean, settle};
+use enroute_netsim::{LinkSettings, Shape};
 use std::time::Duration;
 
 /// One day in milliseconds, by which clocks may differ.
@@ -40,8 +40,8 @@ fn where_everything_is_signed_a_liar_changes_nothing() {
          [[step]]\ndo = 'settle'\n{}",
         steps.concat()
     );
-    let report = Run::new(Scenario::parse(&text).expect("a scenario"), 1).and_then(Run::run).expect("it runs");
-    assert!(report.is_good() && report.total.lost() == 0 && report.total.received > 50, "{report}");
+    let report = run_clean(&text, 1);
+    assert!(report.total.lost() == 0 && report.total.received > 50, "{report}");
 }
 
 #[test]
@@ -61,8 +61,8 @@ fn who_does_not_keep_to_its_bound_gets_and_gives_its_part_only() {
         publish("reliable"),
         publish("durable"),
     );
-    let report = Run::new(Scenario::parse(&text).expect("a scenario"), 1).and_then(Run::run).expect("it runs");
-    assert!(report.is_good() && report.total.lost() == 0, "{report}");
+    let report = run_clean(&text, 1);
+    assert!(report.total.lost() == 0, "{report}");
     let received: Vec<u64> = report.clients.iter().map(|client| client.verdict.received).collect();
     let honest = received[0];
     assert!(honest > 240 && received[2] > 60 && received[2] < honest / 2, "{received:?}");

@@ -41,43 +41,31 @@ fn main() -> ExitCode {
             Ok(code) => return code,
             Err(failure) => Err(failure),
         },
-        Command::Run { file, seed, json, trace, html, csv } => run(file, seed, trace, [html, csv]).map(|report| {
-            print(&report, json);
-            report.is_good()
-        }),
+        Command::Run { file, seed, json, trace, html, csv } => {
+            run(file, seed, trace, html, csv).map(|it| print(&it, json, it.is_good()))
+        }
         Command::Import { file, delay_us, places, unit } => {
             import(&file, &Import { delay_us, places, unit }).map(|()| true)
         }
         Command::FailEach { file, brokers, seed, json, html } => {
-            fail_each(&file, (seed, brokers), html).map(|failures| {
-                print(&failures, json);
-                failures.is_good()
-            })
+            fail_each(&file, seed, brokers, html).map(|it| print(&it, json, it.is_good()))
         }
-        Command::Sweep { file, seeds, set, json } => sweep(&file, &Sweep { seeds, set }).map(|swept| {
-            print(&swept, json);
-            swept.is_good()
-        }),
-        Command::Diff { first, second, json } => diff(&first, &second).map(|difference| {
-            print(&difference, json);
-            difference.changes.is_empty()
-        }),
-        Command::Compare { file, seed, json } => compare(&file, seed).map(|comparison| {
-            print(&comparison, json);
-            comparison.complaints.is_empty()
-        }),
+        Command::Sweep { file, seeds, set, json } => {
+            sweep(&file, &Sweep { seeds, set }).map(|it| print(&it, json, it.is_good()))
+        }
+        Command::Diff { first, second, json } => {
+            diff(&first, &second).map(|it| print(&it, json, it.changes.is_empty()))
+        }
+        Command::Compare { file, seed, json } => {
+            compare(&file, seed).map(|it| print(&it, json, it.complaints.is_empty()))
+        }
         Command::Siena { sites, objects, events, parties, seed, json } => {
             let wide = WideArea { sites, objects, events, parties, seed };
-            progress(|told| wide.run(told)).map_err(Failure::Explore).map(|report| {
-                print(&report, json);
-                report.is_good()
-            })
+            progress(|told| wide.run(told)).map_err(Failure::Explore).map(|it| print(&it, json, it.is_good()))
         }
         Command::Explore { seeds, first_seed, brokers, failures, shrink_runs, out, json } => {
-            explore(&Explore { seeds, first_seed, brokers, failures, shrink_runs }, &out).map(|explored| {
-                print(&explored, json);
-                explored.is_good()
-            })
+            explore(&Explore { seeds, first_seed, brokers, failures, shrink_runs }, &out)
+                .map(|it| print(&it, json, it.is_good()))
         }
     };
     match done {
@@ -100,7 +88,8 @@ fn real(arguments: &[OsString]) -> Result<ExitCode, Failure> {
     }
 }
 
-fn print(report: &(impl Display + Serialize), json: bool) {
+/// Prints a report, and passes on whether it is good.
+fn print(report: &(impl Display + Serialize), json: bool, is_good: bool) -> bool {
     let text = if json {
         serde_json::to_string_pretty(report).expect("a report is plain data") + "\n"
     } else {
@@ -108,6 +97,7 @@ fn print(report: &(impl Display + Serialize), json: bool) {
     };
     // A reader that closes the pipe early is not an error.
     let _ = std::io::stdout().write_all(text.as_bytes());
+    is_good
 }
 
 fn compare(file: &Path, seed: Option<u64>) -> Result<Comparison, Failure> {
@@ -117,29 +107,31 @@ fn compare(file: &Path, seed: Option<u64>) -> Result<Comparison, Failure> {
     enroute_netsim::compare(scenario, seed).map_err(wrong)
 }
 
-/// Shows progress on a terminal, and erases it at the end.
-fn progress<T>(work: impl FnOnce(&(dyn Fn(usize, usize) + Sync)) -> T) -> T {
-    let is_terminal = std::io::stderr().is_terminal();
-    let done = work(&|done, all| {
-        if is_terminal {
-            eprint!("\r{done} of {all} runs\x1b[K");
-        }
-    });
-    if is_terminal {
-        eprint!("\r\x1b[K");
+/// Replaces the progress line, if standard error is a terminal. An empty text erases it.
+fn show_progress(text: impl Display) {
+    if std::io::stderr().is_terminal() {
+        eprint!("\r{text}\x1b[K");
     }
-    done
+}
+
+/// Shows the number of finished runs during an experiment.
+fn progress<T>(work: impl FnOnce(&(dyn Fn(usize, usize) + Sync)) -> T) -> T {
+    let result = work(&|done, all| show_progress(format_args!("{done} of {all} runs")));
+    show_progress("");
+    result
 }
 
 fn import(file: &Path, import: &Import) -> Result<(), Failure> {
     let imported = import.read(file).map_err(|error| Failure::Scenario { path: file.to_owned(), error })?;
     // The notes stay visible when the scenario is redirected to a file.
-    imported.notes.iter().for_each(|note| eprintln!("netsim: {note}"));
+    for note in &imported.notes {
+        eprintln!("netsim: {note}");
+    }
     let _ = std::io::stdout().write_all(imported.toml.as_bytes());
     Ok(())
 }
 
-fn fail_each(file: &Path, (seed, brokers): (Option<u64>, bool), html: Option<PathBuf>) -> Result<Failures, Failure> {
+fn fail_each(file: &Path, seed: Option<u64>, brokers: bool, html: Option<PathBuf>) -> Result<Failures, Failure> {
     let wrong = |error| Failure::Scenario { path: file.to_owned(), error };
     let scenario = Scenario::read(file).map_err(wrong)?;
     let seed = seed.unwrap_or(scenario.seed);
@@ -171,15 +163,8 @@ fn write(path: PathBuf, write: impl FnOnce(&Path) -> std::io::Result<()>) -> Res
 fn explore(explore: &Explore, out: &Path) -> Result<Explored, Failure> {
     // Fail before the exploration rather than after it.
     std::fs::create_dir_all(out).map_err(|error| Failure::Write { path: out.to_owned(), error })?;
-    let is_terminal = std::io::stderr().is_terminal();
-    let explored = explore.run(|done, failed| {
-        if is_terminal {
-            eprint!("\r{done} schedules, {failed} failed\x1b[K");
-        }
-    });
-    if is_terminal {
-        eprint!("\r\x1b[K");
-    }
+    let explored = explore.run(|done, failed| show_progress(format_args!("{done} schedules, {failed} failed")));
+    show_progress("");
     let explored = explored.map_err(Failure::Explore)?;
     for failed in &explored.failures {
         let path = out.join(format!("explore-{}.toml", failed.seed));
@@ -194,7 +179,8 @@ fn run(
     file: PathBuf,
     seed: Option<u64>,
     trace: Option<PathBuf>,
-    [html, csv]: [Option<PathBuf>; 2],
+    html: Option<PathBuf>,
+    csv: Option<PathBuf>,
 ) -> Result<Report, Failure> {
     let wrong = |error| Failure::Scenario { path: file.clone(), error };
     let scenario = Scenario::read(&file).map_err(wrong)?;
@@ -204,15 +190,11 @@ fn run(
         let file = File::create(&path).map_err(|error| Failure::Write { path, error })?;
         run.world_mut().set_trace(Box::new(BufWriter::new(file)));
     }
-    if std::io::stderr().is_terminal() {
-        run.world_mut().set_progress(Box::new(|time, publications| {
-            eprint!("\r{:.1} s of virtual time, {publications} publications\x1b[K", time.0 as f64 / 1e6);
-        }));
-    }
+    run.world_mut().set_progress(Box::new(|time, publications| {
+        show_progress(format_args!("{:.1} s of virtual time, {publications} publications", time.0 as f64 / 1e6));
+    }));
     let report = run.run();
-    if std::io::stderr().is_terminal() {
-        eprint!("\r\x1b[K");
-    }
+    show_progress("");
     let report = report.map_err(wrong)?;
     if let Some(path) = html {
         write(path, |path| std::fs::write(path, enroute_netsim::html::page(&report)))?;

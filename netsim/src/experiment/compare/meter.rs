@@ -6,8 +6,9 @@ use crate::oracle::paths::Graph;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The running totals of one scheme.
-pub(super) struct Meter<'a> {
-    graph: &'a Graph,
+#[derive(Default)]
+pub(super) struct Meter {
+    graph: Graph,
     /// A cache of the shortest distances from each source.
     distances: BTreeMap<usize, Vec<Option<u64>>>,
     deliveries: u64,
@@ -23,21 +24,18 @@ pub(super) struct Meter<'a> {
     lost: u64,
 }
 
-impl<'a> Meter<'a> {
-    pub(super) fn new(graph: &'a Graph) -> Meter<'a> {
-        Meter {
-            graph,
-            distances: BTreeMap::new(),
-            deliveries: 0,
-            crossings: 0,
-            bytes: 0,
-            useless_bytes: 0,
-            stretch: (0.0, 0),
-            links: BTreeMap::new(),
-            losses: Vec::new(),
-            expected: 0,
-            lost: 0,
+impl Meter {
+    pub(super) fn new(graph: &Graph) -> Meter {
+        Meter { graph: graph.clone(), ..Meter::default() }
+    }
+
+    /// A meter that has counted these events.
+    pub(super) fn of<'a>(graph: &Graph, trips: impl Iterator<Item = &'a Trip>) -> Meter {
+        let mut meter = Meter::new(graph);
+        for trip in trips {
+            meter.take(trip);
         }
+        meter
     }
 
     /// Counts one event's crossings. Only the first arrival at a broker can be useful, and all others are waste.

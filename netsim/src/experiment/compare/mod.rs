@@ -14,7 +14,7 @@ pub use wide_area::{Point, WideArea, WideAreaReport};
 
 use crate::experiment::compare::workload::{Asked, Workload};
 use crate::report::print::table;
-use crate::{Run, Scenario, ScenarioError, Settle};
+use crate::{Report, Run, Scenario, ScenarioError, Settle, World};
 use meter::Meter;
 use replay::Replay;
 use serde::Serialize;
@@ -81,21 +81,19 @@ pub struct Loss {
 /// # Errors
 /// If the scenario is invalid.
 pub fn compare(scenario: Scenario, seed: u64) -> Result<Comparison, ScenarioError> {
-    let mut run = Run::new(scenario, seed)?;
-    run.world_mut().record_workload();
-    let (report, world) = run.run_and_keep()?;
-    let Workload { asked, trips, .. } = world.take_workload();
+    let (report, world, Workload { asked, trips, .. }) = record(scenario, seed)?;
     let first = asked.iter().find_map(|asked| match asked {
         Asked::Links(links) => Some(links.graph.clone()),
         Asked::Subscribe { .. } | Asked::Unsubscribe { .. } | Asked::Publish { .. } | Asked::Settled { .. } => None,
     });
     let (graph, homes) = (first.unwrap_or_else(|| world.net.whole_graph()), world.clients.homes());
-    let mut own = Meter::new(&graph);
-    trips.values().for_each(|trip| own.take(trip));
+    let own = Meter::of(&graph, trips.values()).scheme("enroute", report.control_bytes());
     let mut replay = Replay::new(&homes, &graph);
-    asked.into_iter().for_each(|asked| replay.take(asked));
+    for asked in asked {
+        replay.take(asked);
+    }
     let tree_bytes = replay.control_bytes();
-    let control = report.control.values().map(|count| count.bytes).sum();
+
     let losses = report.settles.iter().map(|&Settle { step, expected, lost, .. }| Loss { step, expected, lost });
     Ok(Comparison {
         name: report.name,
@@ -106,10 +104,19 @@ pub fn compare(scenario: Scenario, seed: u64) -> Result<Comparison, ScenarioErro
         schemes: [
             replay.flooding.scheme("flooding", 0),
             replay.tree.scheme("one shared tree, covering", tree_bytes),
-            Scheme { losses: losses.collect(), ..own.scheme("enroute", control) },
+            Scheme { losses: losses.collect(), ..own },
         ],
         complaints: report.complaints,
     })
+}
+
+/// Runs a scenario and records its workload.
+fn record(scenario: Scenario, seed: u64) -> Result<(Report, World, Workload), ScenarioError> {
+    let mut run = Run::new(scenario, seed)?;
+    run.world.workload = Some(Workload::default());
+    let (report, mut world) = run.run_and_keep()?;
+    let workload = world.workload.take().unwrap_or_default();
+    Ok((report, world, workload))
 }
 
 impl fmt::Display for Comparison {
@@ -180,16 +187,10 @@ mod tests {
             topology = { shape = 'ring', brokers = 7 }
             clients_per_broker = 1
             subscriptions_per_client = 2
-            [[step]]
-            do = 'settle'
-            [[step]]
-            do = 'publish'
-            count = 200
-            [[step]]
-            do = 'settle'
-            [[step]]
-            do = 'cut'
-            link = ['b00', 'b01']";
+            step = [
+                { do = 'settle' }, { do = 'publish', count = 200 },
+                { do = 'settle' }, { do = 'cut', link = ['b00', 'b01'] },
+            ]";
         let compared = compare(Scenario::parse(text).expect("a scenario"), 3).expect("a good scenario");
         let [flooding, tree, own] = &compared.schemes;
         assert_eq!((compared.events, &compared.complaints[..]), (200, &[] as &[String]));

@@ -19,15 +19,15 @@ pub(super) struct Replay<'a> {
     links: Links,
     subscriptions: Subscriptions,
     siena: Siena,
-    pub(super) flooding: Meter<'a>,
-    pub(super) tree: Meter<'a>,
+    pub(super) flooding: Meter,
+    pub(super) tree: Meter,
     /// The number of published events.
     pub(super) events: usize,
 }
 
 impl<'a> Replay<'a> {
     /// Starts a replay with all links intact.
-    pub(super) fn new(homes: &'a [usize], graph: &'a Graph) -> Replay<'a> {
+    pub(super) fn new(homes: &'a [usize], graph: &Graph) -> Replay<'a> {
         Replay {
             homes,
             links: Links::whole(graph.clone()),
@@ -62,7 +62,10 @@ impl<'a> Replay<'a> {
                 self.siena = self.siena.mended(&links.graph, self.subscriptions.iter());
                 self.links = links;
             }
-            Asked::Settled { step } => [&mut self.flooding, &mut self.tree].into_iter().for_each(|it| it.settled(step)),
+            Asked::Settled { step } => {
+                self.flooding.settled(step);
+                self.tree.settled(step);
+            }
         }
     }
 

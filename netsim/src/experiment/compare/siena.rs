@@ -65,7 +65,9 @@ impl Siena {
     /// Rebuilds the tree over other links with the current subscriptions, at no cost.
     pub(super) fn mended<'a>(&self, graph: &Graph, wanted: impl Iterator<Item = (usize, &'a Filter)>) -> Siena {
         let mut mended = Siena::new(graph);
-        wanted.for_each(|(broker, filter)| mended.replace(broker, Some(filter), None));
+        for (broker, filter) in wanted {
+            mended.replace(broker, Some(filter), None);
+        }
         Siena { control_bytes: self.control_bytes, ..mended }
     }
 
@@ -104,8 +106,12 @@ impl Siena {
             for neighbour in neighbours.into_iter().filter(|&neighbour| neighbour as u64 != source) {
                 let Some(told) = self.nodes[broker].told.get_mut(&neighbour) else { continue };
                 let mut roots = RootDifference::default();
-                change.added.iter().for_each(|added| roots.apply(told.insert(source, added)));
-                change.removed.iter().for_each(|removed| roots.apply(told.remove(source, removed)));
+                for added in &change.added {
+                    roots.apply(told.insert(source, added));
+                }
+                for removed in &change.removed {
+                    roots.apply(told.remove(source, removed));
+                }
                 let roots = roots.into_change();
                 if !roots.is_empty() {
                     self.control_bytes += message_bytes(&roots);

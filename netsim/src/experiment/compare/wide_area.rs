@@ -10,15 +10,16 @@
 //!
 //! Enroute runs the real broker code, and all its control messages count.
 
-use super::Scheme;
 use super::meter::Meter;
 use super::replay::{Subscriptions, plain_frame};
 use super::siena::{Siena, message_bytes};
+use super::{Scheme, record};
 use crate::experiment::compare::workload::{Asked, Links, Trip, Workload};
 use crate::experiment::in_parallel;
 use crate::oracle::paths::Graph;
 use crate::report::print::table;
-use crate::{ClientPlan, Run, Scenario, ScenarioError, Shape, Step, Topology, seeded};
+use crate::scenario::error::ensure;
+use crate::{ClientPlan, Scenario, ScenarioError, Shape, Step, Topology, seeded};
 use enroute_broker::Mode;
 use enroute_covering::RootChange;
 use enroute_filter::{Event, Filter};
@@ -74,14 +75,10 @@ impl WideArea {
     pub fn run(&self, progress: impl Fn(usize, usize) + Sync) -> Result<WideAreaReport, ScenarioError> {
         let most = self.parties.iter().copied().max().unwrap_or(0);
         let events = self.events.saturating_mul(self.objects as u64);
-        if !(1..=MOST).contains(&self.objects) || most > MOST || events > MOST as u64 {
-            return Err(ScenarioError::value(format!(
-                "the numbers of objects, parties and events must be between 1 and {MOST}"
-            )));
-        }
+        let is_valid = (1..=MOST).contains(&self.objects) && most <= MOST && events <= MOST as u64;
+        ensure(is_valid, format!("the numbers of objects, parties and events must be between 1 and {MOST}"))?;
         Topology::new(Shape::Random, self.sites).names()?;
-        let all = self.parties.len();
-        let points = in_parallel(all, |number| self.point(self.parties[number]), |done| progress(done, all));
+        let points = in_parallel(self.parties.len(), |number| self.point(self.parties[number]), progress);
         let points = points.into_iter().collect::<Result<Vec<Point>, ScenarioError>>()?;
         Ok(WideAreaReport { network: [self.sites as u64, self.objects as u64, self.events], points })
     }
@@ -118,20 +115,11 @@ impl WideArea {
     }
 
     fn point(&self, parties: usize) -> Result<Point, ScenarioError> {
-        let mut run = Run::new(self.scenario(parties)?, self.seed)?;
-        run.world_mut().record_workload();
-        let (report, world) = run.run_and_keep()?;
-        let Workload { asked, trips, .. } = world.take_workload();
+        let (report, world, Workload { asked, trips, .. }) = record(self.scenario(parties)?, self.seed)?;
         let (graph, homes) = (world.net.whole_graph(), world.clients.homes());
-        let mut own = Meter::new(&graph);
-        trips.values().for_each(|trip| own.take(trip));
-        let control = report.control.values().map(|count| count.bytes).sum();
+        let own = Meter::of(&graph, trips.values()).scheme("enroute", report.control_bytes());
         let [centralised, hierarchical, peers] = Theirs::new(&graph, &homes).take(asked);
-        Ok(Point {
-            parties,
-            schemes: [centralised, hierarchical, peers, own.scheme("enroute", control)],
-            complaints: report.complaints,
-        })
+        Ok(Point { parties, schemes: [centralised, hierarchical, peers, own], complaints: report.complaints })
     }
 }
 
@@ -144,13 +132,13 @@ struct Theirs<'a> {
     subscriptions: Subscriptions,
     hierarchy: Siena,
     peers: Siena,
-    meters: [Meter<'a>; 3],
+    meters: [Meter; 3],
     /// The bytes of the subscriptions that were sent to the central server.
     central_bytes: u64,
 }
 
 impl<'a> Theirs<'a> {
-    fn new(graph: &'a Graph, homes: &'a [usize]) -> Theirs<'a> {
+    fn new(graph: &Graph, homes: &'a [usize]) -> Theirs<'a> {
         Theirs {
             homes,
             links: Links::whole(graph.clone()),
@@ -171,13 +159,12 @@ impl<'a> Theirs<'a> {
                 Asked::Unsubscribe { .. } | Asked::Links(_) | Asked::Settled { .. } => {}
             }
         }
-        let control = [self.central_bytes, self.hierarchy.control_bytes(), self.peers.control_bytes()];
-        let names = ["centralised", "hierarchical", "peer-to-peer"];
-        let mut schemes = self.meters.into_iter().zip(names).zip(control);
-        std::array::from_fn(|_| {
-            let ((meter, name), control) = schemes.next().expect("three schemes have three meters");
-            meter.scheme(name, control)
-        })
+        let [centralised, hierarchical, peers] = self.meters;
+        [
+            centralised.scheme("centralised", self.central_bytes),
+            hierarchical.scheme("hierarchical", self.hierarchy.control_bytes()),
+            peers.scheme("peer-to-peer", self.peers.control_bytes()),
+        ]
     }
 
     fn subscribe(&mut self, client: usize, name: Arc<str>, filter: Filter) {
@@ -198,15 +185,13 @@ impl<'a> Theirs<'a> {
             let mut down = self.up(home);
             down.reverse();
             let down = down.into_iter().map(|[from, to]| ([to, from], bytes));
-            (0..clients).for_each(|_| central.crossings.extend(down.clone()));
+            central.crossings.extend((0..clients).flat_map(|_| down.clone()));
             central.arrive(home, &wanted);
         }
-        let trips = [
-            central,
-            self.hierarchy.publish(origin, event, &wanted, bytes, &self.links),
-            self.peers.publish(origin, event, &wanted, bytes, &self.links),
-        ];
-        self.meters.iter_mut().zip(&trips).for_each(|(meter, trip)| meter.take(trip));
+        let [centralised, hierarchical, peers] = &mut self.meters;
+        centralised.take(&central);
+        hierarchical.take(&self.hierarchy.publish(origin, event, &wanted, bytes, &self.links));
+        peers.take(&self.peers.publish(origin, event, &wanted, bytes, &self.links));
     }
 
     /// The links from a site to the root.

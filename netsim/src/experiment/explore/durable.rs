@@ -1,7 +1,7 @@
 //! Durable subscriptions and disk faults in schedules.
 
-use super::schedule::Draft;
-use crate::Step;
+use super::schedule::{Draft, broker_of};
+use crate::{Step, pick};
 use rand::RngExt;
 
 /// The names of exclusive subscriptions, which the clients of a broker take over from each other.
@@ -16,7 +16,7 @@ impl Draft {
             return;
         }
         let client = self.clients[self.tasks.random_range(0..self.clients.len())].clone();
-        let broker = client.rsplit_once('-').map(|(home, _)| home.to_owned()).unwrap_or_default();
+        let broker = broker_of(&client);
         let place = (broker.clone(), SHARED);
         if !self.gathering.contains_key(&place) || self.tasks.random_ratio(1, 16) {
             let filter = self.wanted_in_parts.filter().to_string();
@@ -28,7 +28,7 @@ impl Draft {
         match self.tasks.random_range(0..8) {
             0 if self.storminess > 0 => {
                 self.wait(ms);
-                self.steps.extend([Step::Crash { broker: broker.clone() }, Step::Restart { broker }]);
+                self.bounce(broker, 0);
             }
             1 | 2 => {
                 self.wait(ms);
@@ -53,11 +53,11 @@ impl Draft {
         for _ in 0..self.disks.random_range(0..4) {
             let ms = self.disks.random_range(0..64);
             self.wait(ms);
-            if let Some(client) = self.one(&self.publishers.clone()) {
+            if let Some(client) = pick(&mut self.random, &self.publishers) {
                 self.publish(client);
             }
         }
-        self.steps.extend([Step::Crash { broker: broker.clone() }, Step::Restart { broker }]);
+        self.bounce(broker, 0);
     }
 
     /// Makes every client look up durable subscriptions at other brokers.
@@ -74,13 +74,9 @@ impl Draft {
         if self.durable == 0 || !self.durables.random_ratio(1, 8) {
             return;
         }
-        let home = |client: &str| client.rsplit_once('-').map(|(home, _)| home.to_owned());
-        if self.clients.is_empty() {
-            return;
-        }
-        let client = self.clients[self.durables.random_range(0..self.clients.len())].clone();
+        let Some(client) = pick(&mut self.durables, &self.clients) else { return };
         let name = NAMES[self.durables.random_range(0..NAMES.len())];
-        let place = (home(&client).unwrap_or_default(), name);
+        let place = (broker_of(&client), name);
         let broker = place.0.clone();
         let step = match (self.durables.random_range(0..20), self.gathering.get(&place)) {
             (0, Some(_)) => Step::Forget { client, name: name.into() },
@@ -99,7 +95,7 @@ impl Draft {
             // Crash while the change is being stored, or just afterwards.
             let ms = self.durables.random_range(0..8);
             self.wait(ms);
-            self.steps.extend([Step::Crash { broker: broker.clone() }, Step::Restart { broker }]);
+            self.bounce(broker, 0);
         }
     }
 }

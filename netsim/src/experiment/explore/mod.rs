@@ -10,15 +10,15 @@ mod shrink;
 
 pub use schedule::schedule;
 
+use super::in_parallel_while;
 use crate::{Report, Run, Scenario, ScenarioError, Verdict};
 use serde::Serialize;
 use std::any::Any;
 use std::cell::Cell;
 use std::fmt;
-use std::num::NonZero;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, Once};
+use std::sync::Once;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The limit on simulation events per broker. It is far above any schedule's need, so it only catches message loops.
 const MOST_HAPPENINGS: u64 = 50_000;
@@ -92,6 +92,7 @@ pub struct Failed {
 }
 
 /// The result of one run.
+#[derive(Default)]
 struct Outcome {
     seed: u64,
     publications: u64,
@@ -126,27 +127,15 @@ impl Explore {
 
     /// Runs the seeds, and returns their outcomes in order.
     fn outcomes(&self, progress: impl Fn(u64, usize) + Sync) -> Vec<Outcome> {
-        let next = AtomicU64::new(0);
-        let (done, failed) = (AtomicU64::new(0), AtomicUsize::new(0));
-        let outcomes = Mutex::new(Vec::new());
-        let work = || {
-            // Seeds start in order, so all seeds before a failing one are complete at the end.
-            while failed.load(Ordering::Relaxed) < self.failures {
-                let number = next.fetch_add(1, Ordering::Relaxed);
-                if number >= self.seeds {
-                    break;
-                }
-                let outcome = explore(self.first_seed.wrapping_add(number), self.brokers);
-                failed.fetch_add(usize::from(outcome.complaint.is_some()), Ordering::Relaxed);
-                outcomes.lock().expect("no thread panics while it holds the lock").push((number, outcome));
-                progress(done.fetch_add(1, Ordering::Relaxed) + 1, failed.load(Ordering::Relaxed));
-            }
+        let failed = AtomicUsize::new(0);
+        // Seeds start in order, so all seeds before a failing one are complete at the end.
+        let is_needed = |number| (number as u64) < self.seeds && failed.load(Ordering::Relaxed) < self.failures;
+        let work = |number| {
+            let outcome = explore(self.first_seed.wrapping_add(number as u64), self.brokers);
+            failed.fetch_add(usize::from(outcome.complaint.is_some()), Ordering::Relaxed);
+            outcome
         };
-        let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
-        std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
-        let mut outcomes = outcomes.into_inner().expect("no thread panics while it holds the lock");
-        outcomes.sort_by_key(|&(number, _)| number);
-        outcomes.into_iter().map(|(_, outcome)| outcome).collect()
+        in_parallel_while(is_needed, work, |done| progress(done as u64, failed.load(Ordering::Relaxed)))
     }
 
     fn cut_down(&self, scenario: Scenario, complaint: String) -> Failed {
@@ -202,22 +191,18 @@ fn complaints(scenario: &Scenario) -> Vec<String> {
 
 fn explore(seed: u64, brokers: usize) -> Outcome {
     let report = schedule(seed, brokers).map_err(|error| error.to_string()).and_then(|scenario| run(&scenario));
-    let none = Outcome { seed, publications: 0, total: Verdict::default(), virtual_time_us: 0, complaint: None };
     match report {
-        Err(complaint) => Outcome { complaint: Some(complaint), ..none },
-        Ok(report) => Outcome {
-            publications: report.publications as u64,
-            total: report.total,
-            virtual_time_us: report.virtual_time_us,
-            complaint: match report.complaints.into_iter().next() {
-                Some(complaint) => Some(complaint),
-                None if report.total.duplicates + report.total.missed + report.total.wrong > 0 => {
-                    Some(format!("{:?}", report.total))
-                }
-                None => None,
-            },
-            ..none
-        },
+        Err(complaint) => Outcome { seed, complaint: Some(complaint), ..Outcome::default() },
+        Ok(report) => {
+            let Report { publications, total, virtual_time_us, .. } = report;
+            Outcome {
+                seed,
+                publications: publications as u64,
+                total,
+                virtual_time_us,
+                complaint: report.first_violation(),
+            }
+        }
     }
 }
 

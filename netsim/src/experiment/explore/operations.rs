@@ -1,8 +1,8 @@
 //! Operations in schedules: producers, replays, administration, retention, backups, restores, damaged logs and clock
 //! steps.
 
-use super::schedule::Draft;
-use crate::{Damage, Random, Step, StepExt, Traffic, seeded};
+use super::schedule::{Draft, broker_of};
+use crate::{Damage, Random, Step, StepExt, Traffic, pick, seeded};
 use enroute_broker::RetentionPolicy;
 use rand::RngExt;
 use std::collections::BTreeSet;
@@ -66,17 +66,9 @@ impl Operations {
         Operations { random, traffic, kinds, backed_up: BTreeSet::new() }
     }
 
-    fn pick<T: Clone>(&mut self, choices: &[T]) -> Option<T> {
-        (!choices.is_empty()).then(|| choices[self.random.random_range(0..choices.len())].clone())
-    }
-
     fn one_of<T: Copy, const N: usize>(&mut self, choices: [T; N]) -> T {
         choices[self.random.random_range(0..N)]
     }
-}
-
-fn broker_of(client: &str) -> String {
-    client.rsplit_once('-').map_or(client, |(broker, _)| broker).to_owned()
 }
 
 impl Draft {
@@ -86,9 +78,9 @@ impl Draft {
         if self.durable == 0 || !operations.random.random_ratio(operations.kinds.len() as u32, 100) {
             return;
         }
-        let kind = operations.pick(&operations.kinds.clone());
+        let kind = pick(&mut operations.random, &operations.kinds);
         // Only brokers with clients have anything in their logs.
-        let Some((kind, client)) = kind.zip(operations.pick(&self.clients)) else { return };
+        let Some((kind, client)) = kind.zip(pick(&mut operations.random, &self.clients)) else { return };
         let broker = broker_of(&client);
         match kind {
             Kind::Produce => self.produce(client),
@@ -162,7 +154,7 @@ impl Draft {
         let limit = |policy| StepExt::SetRetention { broker: broker.clone(), segments, age_ms: None, policy }.into();
         self.steps.push(limit(RetentionPolicy::Refuse));
         for _ in 0..self.operations.random.random_range(2..8) {
-            let Some(publisher) = self.operations.pick(&self.clients) else { break };
+            let Some(publisher) = pick(&mut self.operations.random, &self.clients) else { break };
             self.produce(publisher);
             self.produce(client.to_owned());
             let name = self.operations.one_of(["g", "h"]).to_owned();
@@ -176,7 +168,7 @@ impl Draft {
     fn change_filter(&mut self, client: String) {
         let broker = broker_of(&client);
         let existing: Vec<_> = self.gathering.iter().filter(|((home, _), _)| *home == broker).collect();
-        let Some(((_, name), current)) = self.operations.pick(&existing) else { return };
+        let Some(((_, name), current)) = pick(&mut self.operations.random, &existing) else { return };
         let drawn = self.operations.traffic.filter();
         let is_wider = self.operations.random.random_ratio(1, 3);
         let filter = Some(if is_wider { format!("({current}) OR ({drawn})") } else { drawn.to_string() });

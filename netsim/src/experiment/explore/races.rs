@@ -1,7 +1,7 @@
 //! Races: tightly timed sequences of actions that are harmless when they happen far apart.
 
-use super::schedule::{Draft, NAMES};
-use crate::Step;
+use super::schedule::{Draft, broker_of};
+use crate::{Step, pick};
 use rand::RngExt;
 
 impl Draft {
@@ -22,8 +22,7 @@ impl Draft {
     }
 
     fn clients_of(&self, broker: &str) -> Vec<String> {
-        let own = |client: &&String| client.rsplit_once('-').is_some_and(|(home, _)| home == broker);
-        self.clients.iter().filter(own).cloned().collect()
+        self.clients.iter().filter(|client| broker_of(client) == broker).cloned().collect()
     }
 
     /// A random broker with clients, optionally only from the core.
@@ -31,12 +30,16 @@ impl Draft {
         let brokers = if core_only { &self.brokers[..self.core] } else { &self.brokers[..] };
         let populated = brokers.iter().filter(|broker| !self.clients_of(broker).is_empty());
         let populated: Vec<String> = populated.cloned().collect();
-        self.one(&populated)
+        pick(&mut self.random, &populated)
     }
 
     fn core_broker(&mut self) -> Option<String> {
-        let core = self.brokers[..self.core].to_vec();
-        self.one(&core)
+        pick(&mut self.random, &self.brokers[..self.core])
+    }
+
+    fn core_link(&mut self) -> Option<[String; 2]> {
+        let links = self.core_links();
+        pick(&mut self.random, &links)
     }
 
     /// The links between core brokers.
@@ -48,25 +51,23 @@ impl Draft {
     /// Changes subscriptions `times` times, at most `most_ms` apart.
     fn churn(&mut self, clients: &[String], times: usize, most_ms: u64) {
         for _ in 0..times {
-            let Some(client) = self.one(clients) else { return };
-            let name = NAMES[self.random.random_range(0..NAMES.len())].to_owned();
+            let Some(client) = pick(&mut self.random, clients) else { return };
+            let name = self.name();
             if self.random.random_bool(0.7) {
                 let filter = Some(self.traffic.filter().to_string());
                 self.steps.push(Step::Subscribe { client, name, filter, wait: false });
             } else {
                 self.steps.push(Step::Unsubscribe { client, name });
             }
-            let ms = self.random.random_range(0..=most_ms);
-            self.wait(ms);
+            self.wait_up_to(most_ms);
         }
     }
 
     fn publish_some(&mut self, times: usize, most_ms: u64) {
         for _ in 0..times {
-            let Some(client) = self.one(&self.publishers.clone()) else { return };
+            let Some(client) = pick(&mut self.random, &self.publishers) else { return };
             self.publish(client);
-            let ms = self.random.random_range(0..=most_ms);
-            self.wait(ms);
+            self.wait_up_to(most_ms);
         }
     }
 
@@ -80,7 +81,7 @@ impl Draft {
 
     /// Makes both ends of a busy link dial again at the same time.
     fn dials_from_both_ends(&mut self) {
-        let Some(link) = self.one(&self.core_links()) else { return };
+        let Some(link) = self.core_link() else { return };
         self.publish_some(2, 1);
         let [from, to] = link.clone();
         self.steps.push(Step::DialAgain { link });
@@ -97,15 +98,14 @@ impl Draft {
         self.wait(self.narrowing_ms + 100);
         self.steps.extend(own.iter().map(|client| Step::Connect { client: client.clone() }));
         for _ in 0..self.random.random_range(6..12) {
-            let Some(client) = self.one(&own) else { return };
+            let Some(client) = pick(&mut self.random, &own) else { return };
             if self.random.random_bool(0.5) {
-                let name = NAMES[self.random.random_range(0..NAMES.len())].to_owned();
+                let name = self.name();
                 let filter = Some(self.traffic.filter().to_string());
                 self.steps.push(Step::Advertise { client: client.clone(), name, filter });
             }
             self.publish(client);
-            let ms = self.random.random_range(0..=12);
-            self.wait(ms);
+            self.wait_up_to(12);
         }
     }
 
@@ -121,7 +121,9 @@ impl Draft {
         for round in 0..rounds {
             if round == back {
                 self.steps.extend(own.iter().map(|client| Step::Connect { client: client.clone() }));
-                own.iter().for_each(|client| self.publish(client.clone()));
+                for client in &own {
+                    self.publish(client.clone());
+                }
             }
             self.churn(&others, 2, 3);
         }
@@ -133,11 +135,10 @@ impl Draft {
         let clients = self.clients.clone();
         self.churn(&clients, 5, 100);
         self.wait(self.grace_ms - 400);
-        let ms = self.random.random_range(0..=self.detection_ms + 300);
-        self.wait(ms);
+        self.wait_up_to(self.detection_ms + 300);
         self.steps.push(Step::HealAll);
         for _ in 0..3 {
-            if let Some(link) = self.one(&self.core_links()) {
+            if let Some(link) = self.core_link() {
                 self.steps.push(Step::Slow { link, control_us: 150_000, events_us: 0, bandwidth: None });
             }
         }
@@ -158,9 +159,7 @@ impl Draft {
         for _ in 0..self.random.random_range(1..4) {
             self.churn(&clients, 8, 2);
             let [down_ms, up_ms] = [[0, 1, 20], [50, 200, 600]].map(|spans| spans[self.random.random_range(0..3)]);
-            self.steps.push(Step::Crash { broker: broker.clone() });
-            self.wait(down_ms);
-            self.steps.push(Step::Restart { broker: broker.clone() });
+            self.bounce(broker.clone(), down_ms);
             self.wait(up_ms);
         }
         self.churn(&clients, 4, 100);
@@ -171,7 +170,7 @@ impl Draft {
     /// Fails a leaf over while its events are delayed on the way to the new parent.
     fn failover(&mut self) {
         let leaves = self.brokers[self.core..].to_vec();
-        let Some(leaf) = self.one(&leaves) else { return self.words_of_a_former_life() };
+        let Some(leaf) = pick(&mut self.random, &leaves) else { return self.words_of_a_former_life() };
         let mut uplinks: Vec<[String; 2]> = self.links.iter().filter(|link| link[0] == leaf).cloned().collect();
         if uplinks.len() < 2 {
             return self.edge_of_grace();
@@ -202,12 +201,10 @@ impl Draft {
     fn start_with_a_cut(&mut self) {
         let Some(broker) = self.populated(true) else { return };
         let clients = self.clients_of(&broker);
-        self.steps.push(Step::Crash { broker: broker.clone() });
         let spans = [0, 1, 2].map(|_| [0, 5, 30, 120, 400][self.random.random_range(0..5)]);
-        self.wait(spans[0]);
-        self.steps.push(Step::Restart { broker });
+        self.bounce(broker, spans[0]);
         self.wait(spans[1]);
-        let Some(link) = self.one(&self.core_links()) else { return };
+        let Some(link) = self.core_link() else { return };
         match self.random.random_bool(0.5) {
             true => self.steps.push(Step::Cut { link: link.clone() }),
             false => self.steps.push(Step::Stall { link: link.clone(), ms: 500 }),
@@ -227,12 +224,10 @@ impl Draft {
         self.steps.push(Step::Crash { broker: gone.clone() });
         self.wait(self.grace_ms - 300);
         if other != gone {
-            self.steps.push(Step::Crash { broker: other.clone() });
-            self.wait(5);
-            self.steps.push(Step::Restart { broker: other });
+            self.bounce(other, 5);
         }
         for _ in 0..4 {
-            if let Some(link) = self.one(&self.core_links()) {
+            if let Some(link) = self.core_link() {
                 self.steps.push(Step::Flap { link, times: 4, down_ms: 60, up_ms: 400 });
             }
         }

@@ -16,7 +16,9 @@ impl Draft {
     /// Adds a request from every publisher.
     pub(super) fn all_ask(&mut self) {
         if self.has_questions {
-            self.publishers.clone().into_iter().for_each(|client| self.ask_as(client));
+            for client in self.publishers.clone() {
+                self.ask_as(client);
+            }
         }
     }
 

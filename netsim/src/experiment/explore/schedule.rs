@@ -6,7 +6,7 @@
 use super::operations::Operations;
 use crate::{
     ClientPlan, Dial, LeafPlan, Leaves, LinkSettings, Random, Scenario, ScenarioError, Shape, Step, Times, Topology,
-    Traffic, seeded,
+    Traffic, pick, seeded,
 };
 use enroute_broker::Mode;
 use rand::RngExt;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
 /// The names that clients use. There are few, so that clients often replace and withdraw existing entries.
-pub(super) const NAMES: [&str; 4] = ["w", "x", "y", "z"];
+const NAMES: [&str; 4] = ["w", "x", "y", "z"];
 
 /// The number of actions in a schedule.
 const ACTIONS: usize = 250;
@@ -143,6 +143,11 @@ pub(super) struct Draft {
     pub(super) gathering: BTreeMap<(String, &'static str), String>,
 }
 
+/// The broker that a client is named after.
+pub(super) fn broker_of(client: &str) -> String {
+    client.rsplit_once('-').map_or(client, |(broker, _)| broker).to_owned()
+}
+
 impl Draft {
     fn new(seed: u64, mut random: Random, topology: &Topology, leaves: &[LeafPlan], detection_ms: u64) -> Draft {
         let mut links: Vec<[String; 2]> = topology.links.iter().map(|link| link.ends.clone()).collect();
@@ -195,21 +200,13 @@ impl Draft {
         }
     }
 
-    pub(super) fn one<T: Clone>(&mut self, of: &[T]) -> Option<T> {
-        (!of.is_empty()).then(|| of[self.random.random_range(0..of.len())].clone())
-    }
-
     fn clients(&mut self) -> Vec<ClientPlan> {
         let mut plans = Vec::new();
         for broker in self.brokers.clone() {
             for number in 0..self.random.random_range(0..=2) {
                 let name = format!("{broker}-{number}");
-                let mut plan = ClientPlan {
-                    name: name.clone(),
-                    broker: broker.clone(),
-                    subscribe: BTreeMap::new(),
-                    advertise: BTreeMap::new(),
-                };
+                let (subscribe, advertise) = Default::default();
+                let mut plan = ClientPlan { name: name.clone(), broker: broker.clone(), subscribe, advertise };
                 for name in &NAMES[..self.random.random_range(0..=3)] {
                     plan.subscribe.insert((*name).to_owned(), self.traffic.filter().to_string());
                 }
@@ -230,8 +227,7 @@ impl Draft {
         self.settle();
         let gap_ms = [3, 20, 60, 200][self.random.random_range(0..4)];
         for _ in 0..ACTIONS {
-            let ms = self.random.random_range(0..=gap_ms);
-            self.wait(ms);
+            self.wait_up_to(gap_ms);
             self.act();
         }
         self.steps.extend([Step::HealAll, Step::RestartAll, Step::ConnectAll]);
@@ -272,6 +268,23 @@ impl Draft {
         }
     }
 
+    pub(super) fn wait_up_to(&mut self, max_ms: u64) {
+        let ms = self.random.random_range(0..=max_ms);
+        self.wait(ms);
+    }
+
+    /// Crashes a broker and restarts it after a downtime.
+    pub(super) fn bounce(&mut self, broker: String, down_ms: u64) {
+        self.steps.push(Step::Crash { broker: broker.clone() });
+        self.wait(down_ms);
+        self.steps.push(Step::Restart { broker });
+    }
+
+    /// A random name for a subscription or an advertisement.
+    pub(super) fn name(&mut self) -> String {
+        NAMES[self.random.random_range(0..NAMES.len())].to_owned()
+    }
+
     pub(super) fn publish(&mut self, client: String) {
         let event = Some(self.traffic.event().to_json());
         let reliable = self.reliable > 0 && self.modes.random_range(0..100) < self.reliable;
@@ -299,11 +312,11 @@ impl Draft {
         if self.random.random_range(0..100 + faults) >= 100 {
             return self.fault();
         }
-        let Some(client) = self.one(&self.clients.clone()) else { return };
-        let name = NAMES[self.random.random_range(0..NAMES.len())].to_owned();
+        let Some(client) = pick(&mut self.random, &self.clients) else { return };
+        let name = self.name();
         match self.random.random_range(0..100) {
             0..60 => {
-                if let Some(client) = self.one(&self.publishers.clone()) {
+                if let Some(client) = pick(&mut self.random, &self.publishers) {
                     self.publish(client);
                 }
             }
@@ -339,7 +352,7 @@ impl Draft {
     }
 
     fn dial_again(&mut self) {
-        if let Some(mut link) = self.one(&self.links.clone()) {
+        if let Some(mut link) = pick(&mut self.random, &self.links) {
             if self.random.random_bool(0.5) {
                 link.reverse();
             }
@@ -348,7 +361,8 @@ impl Draft {
     }
 
     fn fault(&mut self) {
-        let (Some(link), Some(broker)) = (self.one(&self.links.clone()), self.one(&self.brokers.clone())) else {
+        let (Some(link), Some(broker)) = (pick(&mut self.random, &self.links), pick(&mut self.random, &self.brokers))
+        else {
             return;
         };
         match self.random.random_range(0..100) {
@@ -358,9 +372,7 @@ impl Draft {
             50..58 => self.restart_something(broker),
             58..66 => {
                 let ms = [0, 5, 100, 1_000][self.random.random_range(0..4)];
-                self.steps.push(Step::Crash { broker: broker.clone() });
-                self.wait(ms);
-                self.steps.push(Step::Restart { broker });
+                self.bounce(broker, ms);
             }
             66..76 => {
                 let delay = [0, 5_000, 50_000, 150_000];
@@ -389,7 +401,7 @@ impl Draft {
         });
         let touched: Vec<[String; 2]> = touched.collect();
         let recent = &touched[touched.len().saturating_sub(10)..];
-        let link = self.one(recent).unwrap_or(other);
+        let link = pick(&mut self.random, recent).unwrap_or(other);
         self.steps.push(Step::Heal { link });
     }
 
@@ -401,7 +413,7 @@ impl Draft {
         });
         let crashed: Vec<String> = crashed.collect();
         let recent = &crashed[crashed.len().saturating_sub(4)..];
-        let broker = self.one(recent).unwrap_or(other);
+        let broker = pick(&mut self.random, recent).unwrap_or(other);
         self.steps.push(Step::Restart { broker });
     }
 

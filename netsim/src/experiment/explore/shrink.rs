@@ -2,7 +2,6 @@
 
 use crate::{Scenario, Step};
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 /// Shrinks a scenario as long as `fails` holds for the remainder, in at most `tries` runs.
 ///
@@ -92,12 +91,8 @@ fn steps(scenario: &Scenario) -> Vec<usize> {
 }
 
 fn without_steps(scenario: &Scenario, places: &[usize]) -> Scenario {
-    let mut smaller = scenario.clone();
-    let mut place = 0;
-    smaller.steps.retain(|_| {
-        place += 1;
-        !places.contains(&(place - 1))
-    });
+    let kept = scenario.steps.iter().enumerate().filter(|(place, _)| !places.contains(place));
+    let mut smaller = Scenario { steps: kept.map(|(_, step)| step.clone()).collect(), ..scenario.clone() };
     merge_waits(&mut smaller.steps);
     smaller
 }
@@ -107,8 +102,8 @@ fn merge_waits(steps: &mut Vec<Step>) {
     let mut merged: Vec<Step> = Vec::with_capacity(steps.len());
     for step in steps.drain(..) {
         if let (Some(Step::Wait { ms, us }), Step::Wait { ms: more_ms, us: more_us }) = (merged.last_mut(), &step) {
-            let micros = Duration::from_millis(*ms + more_ms) + Duration::from_micros(*us + more_us);
-            (*ms, *us) = (micros.as_millis() as u64, u64::from(micros.subsec_micros() % 1_000));
+            let total_us = (*ms + more_ms) * 1_000 + *us + more_us;
+            (*ms, *us) = (total_us / 1_000, total_us % 1_000);
         } else {
             merged.push(step);
         }
@@ -158,7 +153,9 @@ fn without_brokers(scenario: &Scenario, names: &[String]) -> Scenario {
     });
     for step in &mut smaller.steps {
         if let Step::Partition { groups } = step {
-            groups.iter_mut().for_each(|group| group.retain(|name| !gone.contains(name)));
+            for group in groups {
+                group.retain(|name| !gone.contains(name));
+            }
         }
     }
     let clients = smaller.clients.iter().filter(|client| gone.contains(&client.broker));

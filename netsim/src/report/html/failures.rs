@@ -29,27 +29,14 @@ pub fn page(failures: &Failures) -> String {
     let longest = |of: fn(&Failure) -> u64| failures.failures.iter().map(of).max().unwrap_or(0);
     let outage = failures.failures.iter().filter(|failure| failure.cut_off.is_empty());
     let outage = outage.map(|failure| failure.outage_us).max().unwrap_or(0);
-    tiles(
-        &mut page,
-        &[
-            ("failures that partition the network", parting.to_string(), format!("of {runs}")),
-            (
-                "longest outage without a partition",
-                format!("{} ms", milliseconds(outage)),
-                "until traffic is rerouted".into(),
-            ),
-            (
-                "p99 latency without a failure",
-                format!("{} ms", milliseconds(whole.delays.p99_us)),
-                "from publisher to client".into(),
-            ),
-            (
-                "worst p99 latency",
-                format!("{} ms", milliseconds(longest(|it| it.delays.p99_us))),
-                "with one failure".into(),
-            ),
-        ],
-    );
+    let ms = |microseconds| format!("{} ms", milliseconds(microseconds));
+    let figures = [
+        ("failures that partition the network", parting.to_string(), format!("of {runs}")),
+        ("longest outage without a partition", ms(outage), "until traffic is rerouted".into()),
+        ("p99 latency without a failure", ms(whole.delays.p99_us), "from publisher to client".into()),
+        ("worst p99 latency", ms(longest(|it| it.delays.p99_us)), "with one failure".into()),
+    ];
+    tiles(&mut page, &figures);
     let wrong: Vec<String> = failures.failures.iter().flat_map(|failure| &failure.complaints).cloned().collect();
     list(&mut page, "wrong", &wrong);
     heading(
@@ -91,11 +78,7 @@ fn table(page: &mut String, failures: &Failures) {
         let _ = writeln!(page, "<tr>{cells}</tr>");
     }
     page.push_str("</table>\n");
-    if failures.failures.len() > MOST_LINES {
-        let _ = writeln!(
-            page,
-            "<p class=\"note\">and {} more (use --json to list them)</p>",
-            failures.failures.len() - MOST_LINES
-        );
+    if let more @ 1.. = failures.failures.len().saturating_sub(MOST_LINES) {
+        let _ = writeln!(page, "<p class=\"note\">and {more} more (use --json to list them)</p>");
     }
 }

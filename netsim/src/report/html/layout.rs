@@ -53,7 +53,7 @@ fn free(neighbours: &[Vec<usize>]) -> Vec<Point> {
     let mut random = crate::seeded(1, "layout");
     for point in &mut points {
         // The leaves of one broker coincide unless noise separates them.
-        point.iter_mut().for_each(|it| *it += random.random_range(-0.01..0.01));
+        *point = point.map(|it| it + random.random_range(-0.01..0.01));
     }
     if neighbours.len() <= MOST_REFINED {
         refine(neighbours, &mut points);
@@ -68,7 +68,7 @@ fn outline(neighbours: &[Vec<usize>]) -> Vec<Point> {
     for _ in 0..PIVOTS.min(brokers) {
         let pivot = (0..brokers).max_by(|&a, &b| nearest[a].total_cmp(&nearest[b]).then(b.cmp(&a))).unwrap_or(0);
         let hops = hops(neighbours, pivot);
-        nearest.iter_mut().zip(&hops).for_each(|(near, hops)| *near = near.min(*hops));
+        nearest = nearest.iter().zip(&hops).map(|(near, hops)| near.min(*hops)).collect();
         columns.push(hops.iter().map(|hops| hops * hops).collect::<Vec<f64>>());
     }
     // Double centring turns squared distances into inner products.
@@ -83,8 +83,8 @@ fn outline(neighbours: &[Vec<usize>]) -> Vec<Point> {
         .collect();
     let first = direction(&rows, None);
     let second = direction(&rows, Some(&first));
-    let along = |row: &Vec<f64>, axis: &[f64]| row.iter().zip(axis).map(|(a, b)| a * b).sum::<f64>();
-    rows.iter().map(|row| [along(row, &first), along(row, &second)]).collect()
+
+    rows.iter().map(|row| [dot(row, &first), dot(row, &second)]).collect()
 }
 
 /// The principal direction of the rows by power iteration, optionally orthogonal to another one.
@@ -94,17 +94,26 @@ fn direction(rows: &[Vec<f64>], other: Option<&[f64]>) -> Vec<f64> {
     for _ in 0..50 {
         let mut next = vec![0.0; width];
         for row in rows {
-            let along = row.iter().zip(&axis).map(|(a, b)| a * b).sum::<f64>();
-            next.iter_mut().zip(row).for_each(|(sum, value)| *sum += along * value);
+            add_scaled(&mut next, dot(row, &axis), row);
         }
         if let Some(other) = other {
-            let shared = next.iter().zip(other).map(|(a, b)| a * b).sum::<f64>();
-            next.iter_mut().zip(other).for_each(|(value, other)| *value -= shared * other);
+            let shared = dot(&next, other);
+            add_scaled(&mut next, -shared, other);
         }
-        let length = next.iter().map(|value| value * value).sum::<f64>().sqrt().max(1e-12);
+        let length = dot(&next, &next).sqrt().max(1e-12);
         axis = next.into_iter().map(|value| value / length).collect();
     }
     axis
+}
+
+fn dot(a: &[f64], b: &[f64]) -> f64 {
+    a.iter().zip(b).map(|(a, b)| a * b).sum()
+}
+
+fn add_scaled(sums: &mut [f64], factor: f64, values: &[f64]) {
+    for (sum, value) in sums.iter_mut().zip(values) {
+        *sum += factor * value;
+    }
 }
 
 /// The hop count to each broker. Unreachable brokers count as slightly farther than the farthest one.
@@ -133,29 +142,28 @@ fn refine(neighbours: &[Vec<usize>], points: &mut [Point]) {
             let mut push = |other: Point, strength: &dyn Fn(f64) -> f64| {
                 let way = [before[broker][0] - other[0], before[broker][1] - other[1]];
                 let distance = way[0].hypot(way[1]).max(1e-4);
-                (0..2).for_each(|axis| force[axis] += way[axis] / distance * strength(distance));
+                force = [0, 1].map(|axis| force[axis] + way[axis] / distance * strength(distance));
             };
-            before.iter().enumerate().filter(|(other, _)| *other != broker).for_each(|(_, &other)| {
+            for (_, &other) in before.iter().enumerate().filter(|(other, _)| *other != broker) {
                 push(other, &|distance| near * near / distance);
-            });
-            neighbours[broker].iter().for_each(|&other| push(before[other], &|distance| -distance * distance / near));
+            }
+            for &other in &neighbours[broker] {
+                push(before[other], &|distance| -distance * distance / near);
+            }
             let length = force[0].hypot(force[1]).max(1e-12);
-            (0..2).for_each(|axis| point[axis] += force[axis] / length * length.min(most));
+            *point = [0, 1].map(|axis| point[axis] + force[axis] / length * length.min(most));
         }
     }
 }
 
 /// Scales points uniformly into the unit square.
-fn fit(mut points: Vec<Point>) -> Vec<Point> {
+fn fit(points: Vec<Point>) -> Vec<Point> {
     let bound =
         |axis: usize, pick: fn(f64, f64) -> f64| points.iter().map(|point| point[axis]).reduce(pick).unwrap_or(0.0);
     let low = [bound(0, f64::min), bound(1, f64::min)];
     let size = [bound(0, f64::max) - low[0], bound(1, f64::max) - low[1]];
     let scale = size[0].max(size[1]).max(1e-9);
-    for point in &mut points {
-        (0..2).for_each(|axis| point[axis] = (point[axis] - low[axis]) / scale);
-    }
-    points
+    points.iter().map(|point| [0, 1].map(|axis| (point[axis] - low[axis]) / scale)).collect()
 }
 
 #[cfg(test)]

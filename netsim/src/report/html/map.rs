@@ -1,8 +1,8 @@
 //! The map of the network.
 
 use super::escape;
-use crate::report::html::layout::layout;
-use crate::{LinkLine, Point, Report};
+use crate::report::html::layout::{Point, layout};
+use crate::{LinkLine, Report};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -30,9 +30,11 @@ pub(super) fn drawing(page: &mut String, report: &Report, weigh: &dyn Fn(&LinkLi
     });
     let points = spread(layout(places.len(), &links, &known.collect()));
     let mut degrees = vec![0; places.len()];
-    links.iter().flatten().for_each(|&end| degrees[end] += 1);
+    for &end in links.iter().flatten() {
+        degrees[end] += 1;
+    }
     let _ = write!(page, "<svg viewBox=\"0 0 {} {}\">", SIZE[0], SIZE[1]);
-    draw_links(page, report, (&links, &points), weigh);
+    draw_links(page, report, &links, &points, weigh);
     let radius = (9.0 - (places.len() as f64).ln()).clamp(1.5, 6.0);
     let mut names: Vec<(&str, usize)> = places.into_iter().collect();
     for &(name, place) in &names {
@@ -52,7 +54,8 @@ pub(super) fn drawing(page: &mut String, report: &Report, weigh: &dyn Fn(&LinkLi
 fn draw_links(
     page: &mut String,
     report: &Report,
-    (links, points): (&[[usize; 2]], &[Point]),
+    links: &[[usize; 2]],
+    points: &[Point],
     weigh: &dyn Fn(&LinkLine) -> (f64, String),
 ) {
     let weights: Vec<(f64, String)> = report.links.iter().map(weigh).collect();
@@ -64,17 +67,12 @@ fn draw_links(
     for link in order {
         let ([a, b], (weight, told)) = (links[link], &weights[link]);
         let share = (weight / most).clamp(0.0, 1.0).sqrt();
+        let ([x1, y1], [x2, y2], colour, width) = (points[a], points[b], colour(share), thin * (1.0 + 3.5 * share));
         let title = escape(&format!("{}: {told}", report.links[link].ends.join(" - ")));
         let _ = write!(
             page,
-            "<line class=\"link\" x1=\"{:.1}\" y1=\"{:.1}\" x2=\"{:.1}\" y2=\"{:.1}\" stroke=\"{}\" stroke-width=\"{:.1}\">\
-             <title>{title}</title></line>",
-            points[a][0],
-            points[a][1],
-            points[b][0],
-            points[b][1],
-            colour(share),
-            thin * (1.0 + 3.5 * share)
+            "<line class=\"link\" x1=\"{x1:.1}\" y1=\"{y1:.1}\" x2=\"{x2:.1}\" y2=\"{y2:.1}\" \
+             stroke=\"{colour}\" stroke-width=\"{width:.1}\"><title>{title}</title></line>"
         );
     }
 }

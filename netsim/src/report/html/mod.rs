@@ -147,12 +147,8 @@ fn stretch(page: &mut String, report: &Report) {
     let note = format!("The cost of each event's path to each interested broker. {comparison}.");
     heading(page, "Path stretch", &note);
     let label = |percent: u64| format!("{}.{:02} times the shortest", percent / 100, percent % 100);
-    bars(
-        page,
-        report.stretch.iter().map(|(&percent, &paths)| Row::new(label(percent), vec![paths])).collect(),
-        30,
-        "paths",
-    );
+    let rows = report.stretch.iter().map(|(&percent, &paths)| Row::new(label(percent), vec![paths]));
+    bars(page, rows.collect(), 30, "paths");
 }
 
 fn control(page: &mut String, report: &Report) {
@@ -209,14 +205,7 @@ mod tests {
             topology = { names = ['<i>', 'b', 'c', 'd'], shape = 'ring' }
             clients_per_broker = 1
             subscriptions_per_client = 1
-            [[step]]
-            do = 'settle'
-            [[step]]
-            do = 'publish'
-            count = 50
-            gap_us = 10000
-            [[step]]
-            do = 'settle'";
+            step = [{ do = 'settle' }, { do = 'publish', count = 50, gap_us = 10000 }, { do = 'settle' }]";
         let scenario = Scenario::parse(text).expect("a scenario");
         let run = Run::new(scenario.clone(), 1).expect("a good scenario");
         let page = page(&run.run().expect("a good scenario"));

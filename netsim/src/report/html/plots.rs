@@ -180,7 +180,9 @@ fn steps(page: &mut String, report: &Report, at: &dyn Fn(f64) -> f64, bottom: f6
 pub(super) fn delays(page: &mut String, report: &Report) {
     let column = |delay: u64| (((delay.max(1)) as f64).ln() / 1.25_f64.ln()).floor() as i64;
     let mut columns = std::collections::BTreeMap::<i64, u64>::new();
-    report.delay_counts.iter().for_each(|(&delay, &count)| *columns.entry(column(delay)).or_default() += count);
+    for (&delay, &count) in &report.delay_counts {
+        *columns.entry(column(delay)).or_default() += count;
+    }
     let (Some((&first, _)), Some((&last, _))) = (columns.first_key_value(), columns.last_key_value()) else {
         return page.push_str("<p>No latencies were measured.</p>\n");
     };

@@ -68,7 +68,7 @@ impl World {
             return;
         }
         self.clients[client].taking.wishes.insert(place.1.clone(), Some((filter.clone(), false)));
-        self.oracle.gathered.adopt((&place, self.net.is_leaf(place.0)), client, &filter);
+        self.oracle.gathered.adopt(&place, self.net.is_leaf(place.0), client, &filter);
         let sources = self.oracle.replays.known_sources(place.0);
         let (start, options) = (StartPosition::Start, DurableOptions::default());
         let about = About::Created { place, filter: filter.clone(), client, sources };

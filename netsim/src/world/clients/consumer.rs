@@ -2,7 +2,7 @@
 //!
 //! After a reconnect, a client attaches again and repeats the deletions that it could not complete.
 
-use crate::oracle::durable::Place;
+use crate::oracle::durable::{Attempt, Place};
 use crate::oracle::shared::InHand;
 use crate::world::clients::Answer;
 use crate::{Ticket, World};
@@ -85,7 +85,7 @@ impl World {
         let session = self.clients[client].session?;
         self.clients[client].taking.came.remove(name);
         let is_unchanged = self.oracle.gathered.confirmed_filter(&place) == Some(&filter);
-        self.oracle.gathered.take((&place, self.net.is_leaf(place.0)), (client, session.0), &filter, shares);
+        self.oracle.gathered.take(&place, self.net.is_leaf(place.0), client, session.0, &filter, shares);
         let shared = shares.then_some(Portion { at_once: AT_ONCE, within: None });
         let (name, answer) = (place.1.clone(), Answer::Durable(About::Force(place, filter.clone())));
         let key = self.clients[client].taking.keys.get(&name).filter(|_| shares).cloned();
@@ -130,7 +130,9 @@ impl World {
     pub fn forget_all(&mut self) {
         let standing = self.oracle.gathered.standing();
         let standing: Vec<(usize, Arc<str>)> = standing.map(|((_, name), client, _)| (client, name.clone())).collect();
-        standing.into_iter().for_each(|(client, name)| _ = self.forget(client, &name));
+        for (client, name) in standing {
+            self.forget(client, &name);
+        }
     }
 
     /// Looks up the home of a durable subscription among the other brokers.
@@ -185,7 +187,7 @@ impl World {
     }
 
     /// Handles a delivery from a durable subscription.
-    pub(crate) fn on_durable_delivery(&mut self, session: ClientId, (at, tries): (Position, u8), delivery: &Delivery) {
+    pub(crate) fn on_durable_delivery(&mut self, session: ClientId, attempt: Attempt, delivery: &Delivery) {
         let Some(client) = self.clients.of(session) else {
             return self.complain(format!("a durable event was delivered to the closed connection {session:?}"));
         };
@@ -195,12 +197,12 @@ impl World {
             if self.hosts[place.0].disk.has_failed() && !self.oracle.gathered.is_taken_by(&place, session.0) {
                 continue;
             }
-            self.oracle.gathered_for(&place, session, (at, tries), delivery);
+            self.oracle.gathered_for(&place, session, attempt, delivery);
             if self.oracle.gathered.tasks(&place).is_some() {
-                self.check_key_order(client, &place, at, delivery);
-                self.on_task(client, session, &place, (at, tries));
+                self.check_key_order(client, &place, attempt.at, delivery);
+                self.on_task(client, session, &place, attempt);
             } else {
-                self.clients[client].taking.came.entry(name.clone()).or_default().push(at);
+                self.clients[client].taking.came.entry(name.clone()).or_default().push(attempt.at);
             }
         }
     }
@@ -219,10 +221,10 @@ impl World {
         let moment = self.oracle.book.moment();
         match (about, reply) {
             (About::Force(place, filter), Reply::InForce { .. } | Reply::Partial { .. }) => {
-                self.oracle.gathered.answered(place, (session.0, filter), moment);
+                self.oracle.gathered.answered(place, session.0, filter, moment);
             }
             (About::Changed(place, filter, changes), Reply::InForce { .. } | Reply::Partial { .. }) => {
-                self.oracle.gathered.filter_is_active(place, (filter, *changes), moment);
+                self.oracle.gathered.filter_is_active(place, filter, *changes, moment);
             }
             (About::Created { place, filter, client, sources }, Reply::InForce { .. } | Reply::Partial { .. }) => {
                 self.oracle.gathered.starts_with_oldest(place, filter, sources, moment);

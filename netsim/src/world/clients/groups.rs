@@ -55,8 +55,9 @@ impl World {
     /// Removes all clients from all groups.
     pub fn leave_all(&mut self) {
         for client in 0..self.clients.len() {
-            let groups: Vec<Arc<str>> = self.clients[client].memberships.wishes.keys().cloned().collect();
-            groups.iter().for_each(|group| _ = self.leave(client, group));
+            for group in self.clients[client].memberships.wishes.clone().keys() {
+                self.leave(client, group);
+            }
         }
     }
 
@@ -70,8 +71,9 @@ impl World {
     /// Ends the memberships of a client whose connection has ended.
     pub(crate) fn stop_sharing(&mut self, client: usize) {
         self.clients[client].memberships.in_hand.clear();
-        let groups: Vec<Arc<str>> = self.clients[client].memberships.wishes.keys().cloned().collect();
-        groups.into_iter().for_each(|group| self.oracle.sharing.leave(&(client, group)));
+        for group in self.clients[client].memberships.wishes.keys() {
+            self.oracle.sharing.leave(&(client, group.clone()));
+        }
     }
 
     /// Handles a delivery to a member, which acknowledges it a few milliseconds later.

@@ -295,7 +295,9 @@ impl World {
 
     /// Reconnects all disconnected clients.
     pub fn connect_all(&mut self) {
-        (0..self.clients.len()).for_each(|client| self.connect(client));
+        for client in 0..self.clients.len() {
+            self.connect(client);
+        }
     }
 
     /// Makes a client stop reading for a while. Its queue holds `queue` deliveries and then drops the oldest.
@@ -380,11 +382,11 @@ impl World {
         self.oracle.book.tick();
         let calm = self.oracle.calm && self.net.reaches_core(host);
         let (number, event) = match purpose {
-            Purpose::Event(mode @ (Mode::Reliable | Mode::Durable)) => {
-                self.oracle.publish_with_promise((client, host, mode), self.now, event)
+            Purpose::Event(Mode::Reliable) => self.oracle.publish_with_promise(client, host, false, self.now, event),
+            Purpose::Event(Mode::Durable) | Purpose::Numbered(_) => {
+                self.oracle.publish_with_promise(client, host, true, self.now, event)
             }
-            Purpose::Numbered(_) => self.oracle.publish_with_promise((client, host, Mode::Durable), self.now, event),
-            _ => self.oracle.publish(client, host, self.now, (calm, self.tops()), event),
+            _ => self.oracle.publish(client, host, self.now, calm, self.tops(), event),
         };
         if matches!(purpose, Purpose::Request(_)) {
             self.oracle.questions.ask(number, session);

@@ -122,7 +122,7 @@ impl World {
     pub(crate) fn note_append(&mut self, host: usize, at: Position, entry: &[u8]) {
         for &client in &self.hosts[host].producers {
             let producer = &mut self.clients[client].producer;
-            let is_stored = |number| self.oracle.promises.get(number).is_some_and(|it| stores(entry, it.event()));
+            let is_stored = |number| self.oracle.promises.get(number).is_some_and(|it| stores(entry, &it.event));
             if let Some((_, &sequence)) = producer.in_flight.iter().find(|(number, _)| is_stored(**number)) {
                 producer.appended.insert(at, sequence);
             }

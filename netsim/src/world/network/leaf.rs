@@ -1,7 +1,7 @@
 //! Leaf brokers: the dialling of uplinks, the true tree of parents, and the checks of offline buffers.
 
 use crate::world::Happening;
-use crate::world::network::link::{Connection, Standing};
+
 use crate::{Random, World};
 use enroute_broker::{BrokerId, EventId, Time};
 use rand::RngExt;
@@ -25,18 +25,14 @@ pub struct Leaves {
     /// The number of leaves. They are called `l00`, `l01` and so on.
     pub count: usize,
     /// The number of levels. The first level connects to the core, and each other level to the one above it.
-    #[serde(default = "one")]
+    #[serde(default = "crate::one")]
     pub depth: usize,
     /// The number of uplinks per leaf, if there are enough candidates.
-    #[serde(default = "one")]
+    #[serde(default = "crate::one")]
     pub uplinks: usize,
     /// Whether any broker may be an uplink regardless of its level, so that leaves may be each other's uplinks.
     #[serde(default)]
     pub anywhere: bool,
-}
-
-fn one() -> usize {
-    1
 }
 
 impl Leaves {
@@ -163,7 +159,7 @@ impl World {
         let before = std::mem::replace(&mut self.hosts[host].waiting, waiting);
         let mut gone: Vec<EventId> = before.difference(&self.hosts[host].waiting).copied().collect();
         for &id in &gone {
-            self.oracle.wait_ended(id, self.now);
+            self.oracle.left_buffer(id, self.now);
         }
         // Requests are not buffered.
         gone.retain(|id| !id.is_request());

@@ -352,18 +352,9 @@ impl World {
         let waiting = std::mem::take(&mut self.hosts[host].waiting);
         self.hosts[host].disk.crash();
         self.hosts[host].untried.clear();
-        self.oracle.crashed((host, self.hosts[host].id), &waiting, self.now);
-        if self.net.is_leaf(host) {
-            self.oracle.gathered.crash_of_leaf(host);
-        }
-        let own: Vec<(u64, usize)> = self
-            .net
-            .connections
-            .iter()
-            .flat_map(|(&number, connection)| [(number, 0, connection), (number, 1, connection)])
-            .filter(|&(_, side, connection)| self.net.edges[connection.edge].hosts[side] == host)
-            .map(|(number, side, _)| (number, side))
-            .collect();
+        self.oracle.crashed(host, self.hosts[host].id, &waiting, self.now);
+        self.oracle.gathered.crash(host, self.net.is_leaf(host));
+        let own = self.net.ends_of(host);
         let numbers: BTreeSet<u64> = own.iter().map(|&(number, _)| number).collect();
         for (number, side) in own {
             self.lose(number, side);

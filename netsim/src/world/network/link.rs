@@ -5,6 +5,7 @@
 //! connection loses data. Everything in flight is then lost, except for the events that the sender's driver had not
 //! started to send.
 
+use crate::scenario::error::ensure;
 use crate::scenario::link_plan::LONGEST_DELAY;
 use crate::scenario::units::{rate, whole};
 use crate::world::network::impairments::Rules;
@@ -52,7 +53,7 @@ pub struct LinkSettings {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "whole")]
     pub queue: Option<u64>,
     /// The packet loss rate, from 0 to 0.5. Each retransmission takes a round trip and delays everything after it.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "crate::is_default")]
     pub loss: f64,
     /// Links with their own properties, or in addition to the topology.
     #[serde(skip_serializing_if = "Vec::is_empty", with = "crate::scenario::link_plan")]
@@ -85,18 +86,10 @@ impl Default for LinkSettings {
 impl LinkSettings {
     /// Validates the defaults. Individual links are validated with the topology.
     pub(crate) fn check(&self) -> Result<(), ScenarioError> {
-        if self.delay_us.iter().any(|&delay| delay >= LONGEST_DELAY) {
-            return Err(ScenarioError::value("links.delay_us must be below 60000000 (one minute)"));
-        }
-        match (0.0..=0.5).contains(&self.loss) {
-            true => Ok(()),
-            false => Err(ScenarioError::value("links.loss must be between 0 and 0.5")),
-        }
+        let longest = self.delay_us[0].max(self.delay_us[1]);
+        ensure(longest < LONGEST_DELAY, "links.delay_us must be below 60000000 (one minute)")?;
+        ensure((0.0..=0.5).contains(&self.loss), "links.loss must be between 0 and 0.5")
     }
-}
-
-fn is_zero(number: &f64) -> bool {
-    *number == 0.0
 }
 
 /// The default limit in bytes of a link's event queue.

@@ -58,20 +58,12 @@ impl Network {
 
     /// Whether a leaf has an open or opening connection to an uplink.
     fn has_uplink(&self, host: usize) -> bool {
-        self.connections.values().any(|connection| {
-            let edge = &self.edges[connection.edge];
-            let standing = connection.ends[0].standing;
-            edge.uplink && edge.hosts[0] == host && matches!(standing, Standing::Opening | Standing::Up)
-        })
+        self.uplinks_of(host).any(|it| matches!(it.ends[0].standing, Standing::Opening | Standing::Up))
     }
 
     /// Whether a leaf has no connection to an uplink. It must then buffer all its events and drop none.
     fn is_cut_off(&self, host: usize) -> bool {
-        self.is_leaf(host)
-            && !self.connections.values().any(|connection| {
-                let edge = &self.edges[connection.edge];
-                edge.uplink && edge.hosts[0] == host && connection.ends[0].standing == Standing::Up
-            })
+        self.is_leaf(host) && !self.uplinks_of(host).any(|it| it.ends[0].standing == Standing::Up)
     }
 
     /// A leaf's parent, if both ends use their connection.
@@ -79,11 +71,18 @@ impl Network {
         if !self.is_leaf(host) {
             return None;
         }
-        let hangs = |connection: &&Connection| {
-            let edge = &self.edges[connection.edge];
-            edge.uplink && edge.hosts[0] == host && connection.carries()
-        };
-        self.connections.values().find(hangs).map(|connection| self.edges[connection.edge].hosts[1])
+        self.uplinks_of(host).find(|it| it.carries()).map(|connection| self.edges[connection.edge].hosts[1])
+    }
+
+    /// The connection numbers and sides at which a broker is an end.
+    fn ends_of(&self, host: usize) -> Vec<(u64, usize)> {
+        let ends = self.connections.iter().flat_map(|(&number, it)| [0, 1].map(|side| (number, side, it.edge)));
+        ends.filter(|&(_, side, edge)| self.edges[edge].hosts[side] == host).map(|it| (it.0, it.1)).collect()
+    }
+
+    /// A leaf's connections to its uplinks.
+    fn uplinks_of(&self, host: usize) -> impl Iterator<Item = &Connection> {
+        self.connections.values().filter(move |it| self.edges[it.edge].uplink && self.edges[it.edge].hosts[0] == host)
     }
 
     /// A broker followed by its ancestors.

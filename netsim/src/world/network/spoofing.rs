@@ -23,16 +23,16 @@ impl World {
             self.oracle.forged = true;
         }
         self.trace(liar, &"lies");
-        let is_open = |number: u64, side: usize, world: &World| {
-            let connection = &world.net.connections[&number];
-            let edge = &world.net.edges[connection.edge];
-            edge.hosts[side] == liar && !edge.uplink && connection.ends[side].standing == Standing::Up
-        };
-        let ends = self.net.connections.keys().flat_map(|&number| [(number, 0), (number, 1)]);
-        let links: Vec<_> = ends.filter(|&(number, side)| is_open(number, side, self)).collect();
+        let mut links = self.net.ends_of(liar);
+        links.retain(|(number, side)| {
+            let connection = &self.net.connections[number];
+            !self.net.edges[connection.edge].uplink && connection.ends[*side].standing == Standing::Up
+        });
         let lies: Vec<Message> = self.false_records(liar, of).into_iter().chain(self.false_letters(liar, of)).collect();
         for (number, side) in links {
-            lies.iter().for_each(|lie| self.send(liar, Connection::link(number, side), lie.clone()));
+            for lie in &lies {
+                self.send(liar, Connection::link(number, side), lie.clone());
+            }
         }
     }
 

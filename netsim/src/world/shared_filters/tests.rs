@@ -103,7 +103,9 @@ fn each_of_those_that_share_holds_what_it_would_hold_alone() {
             let (place, plain) = &mut brokers[number];
             compare(place, plain, &mut random);
         }
-        brokers.iter_mut().for_each(|(place, plain)| compare(place, plain, &mut random));
+        for (place, plain) in &mut brokers {
+            compare(place, plain, &mut random);
+        }
         drop(brokers);
         let index = shared.index();
         assert!(index.matcher.is_empty() && index.filter_numbers.is_empty() && index.set_numbers.is_empty());

@@ -115,7 +115,7 @@ impl World {
         for subscription in self.status(host).map(|status| status.durable.subscriptions).unwrap_or_default() {
             let Ok(filter) = read_filter(&subscription.filter) else { continue };
             let place = (host, subscription.name.into());
-            self.oracle.gathered.adopt((&place, self.net.is_leaf(host)), operator, &filter);
+            self.oracle.gathered.adopt(&place, self.net.is_leaf(host), operator, &filter);
             if !self.clients.iter().any(|client| client.host == host && client.taking.wishes.contains_key(&place.1)) {
                 self.clients[operator].taking.wishes.insert(place.1, None);
             }
