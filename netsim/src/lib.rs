@@ -53,7 +53,7 @@ pub use experiment::compare::{Comparison, Loss, Point, Scheme, WideArea, WideAre
 pub use experiment::explore::{Explore, Explored, Failed, schedule};
 pub use experiment::fail_each::{Failure, Failures, fail_each};
 pub use experiment::sweep::{Mean, Sweep, Swept, SweptLine};
-pub use oracle::history as book;
+pub use oracle::history;
 pub use oracle::history::Verdict;
 pub use report::diff::{Change, Difference, diff};
 pub use report::incidents::Incident;
@@ -86,6 +86,13 @@ pub use world::restrictions::Bounds;
 pub use world::{Settings, World};
 
 use rand::{RngExt, SeedableRng};
+
+/// Old name of [`history`].
+pub mod book {
+    /// Old name of [`History`](crate::history::History).
+    pub use crate::history::History as Book;
+    pub use crate::history::{Audience, Copies, Subscription, Verdict, number_of, numbered};
+}
 
 /// The random generator of a simulation.
 pub type Random = rand_chacha::ChaCha8Rng;

@@ -11,24 +11,24 @@ use tokio::task::JoinHandle;
 
 /// The oracle, shared between the tasks of a run.
 #[derive(Clone, Default)]
-pub(crate) struct Books(Arc<Mutex<Oracle>>);
+pub(crate) struct SharedOracle(Arc<Mutex<Oracle>>);
 
-impl Books {
+impl SharedOracle {
     /// Advances the oracle's logical clock and gives access to the oracle.
     pub(crate) fn with<T>(&self, note: impl FnOnce(&mut Oracle) -> T) -> T {
         let mut oracle = self.0.lock();
-        oracle.book.tick();
+        oracle.history.tick();
         note(&mut oracle)
     }
 
     /// Records a violation.
     pub(crate) fn complain(&self, complaint: String) {
-        self.with(|oracle| oracle.book.complain(complaint));
+        self.with(|oracle| oracle.history.complain(complaint));
     }
 }
 
 /// A scenario's client, across all its connections.
-pub(crate) struct Person {
+pub(crate) struct TestClient {
     pub(crate) name: String,
     /// The index of its broker.
     pub(crate) home: usize,
@@ -55,7 +55,7 @@ impl Session {
     /// Connects a client and spawns a task that reports its deliveries to the oracle.
     pub(crate) async fn open(
         address: Multiaddr,
-        books: Books,
+        oracle: SharedOracle,
         index: usize,
         session: u64,
     ) -> Result<Session, ClientError> {
@@ -67,7 +67,7 @@ impl Session {
             let (client, received) = (client.clone(), Arc::clone(&received));
             async move {
                 while let Some(delivery) = client.next().await {
-                    books.with(|oracle| oracle.delivered(index, session, &delivery.event, &delivery.subscriptions));
+                    oracle.with(|oracle| oracle.delivered(index, session, &delivery.event, &delivery.subscriptions));
                     received.fetch_add(1, Ordering::Release);
                 }
             }

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_goes_by_its_own_clock() {
+    fn a_process_uses_its_own_clock() {
         let folder = std::env::temp_dir().join(format!("enroute-clock-{}", std::process::id()));
         let clock = Clock::library(&folder).and_then(|library| Clock::new(&library, &folder)).expect("a C compiler");
         clock.set(i64::MIN).expect("written");

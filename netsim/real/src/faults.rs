@@ -24,7 +24,7 @@ impl Run {
         let targets = Targets {
             brokers: (0..self.network.brokers()).map(name).collect(),
             links: self.network.links().map(|ends| ends.map(name)).collect(),
-            clients: self.people.iter().map(|person| person.name.clone()).collect(),
+            clients: self.clients.iter().map(|person| person.name.clone()).collect(),
         };
         let seeds = (self.seed..).zip(std::mem::take(&mut self.acts));
         let drawn = seeds.flat_map(|(seed, act)| match act {
@@ -55,7 +55,7 @@ impl Run {
                 let broker = names.broker(&broker)?;
                 self.network.silence_clients(broker);
                 for client in self.clients_of(broker) {
-                    if let Some(session) = &mut self.people[client].session {
+                    if let Some(session) = &mut self.clients[client].session {
                         session.silenced = true;
                     }
                 }
@@ -70,28 +70,28 @@ impl Run {
     }
 
     /// Drops a session whose connection has ended. Its remaining deliveries are still recorded.
-    pub(crate) fn lose(&mut self, client: usize) {
-        if let Some(session) = self.people[client].session.take() {
-            self.books.with(|oracle| oracle.book.session_ends(client));
-            self.asked.spawn(session.end());
+    pub(crate) fn drop_session(&mut self, client: usize) {
+        if let Some(session) = self.clients[client].session.take() {
+            self.oracle.with(|oracle| oracle.history.session_ends(client));
+            self.pending.spawn(session.end());
         }
     }
 
     /// Restarts brokers that have exited, which is a violation, and reconnects clients that have lost their connection.
-    pub(crate) async fn revive(&mut self) -> Result<(), RealError> {
+    pub(crate) async fn recover(&mut self) -> Result<(), RealError> {
         for (broker, status) in self.network.ended()? {
-            self.books.complain(format!("{} exited unexpectedly: {status}", self.network.name(broker)));
+            self.oracle.complain(format!("{} exited unexpectedly: {status}", self.network.name(broker)));
             self.crash(broker).await?;
             self.restart(broker).await?;
         }
-        for client in 0..self.people.len() {
-            let person = &self.people[client];
+        for client in 0..self.clients.len() {
+            let person = &self.clients[client];
             let over = person.session.as_ref().is_some_and(|session| session.is_over());
             if over && self.network.serves(person.home) {
-                if self.books.with(|oracle| oracle.is_calm()) {
-                    self.books.complain(format!("{} was disconnected without a fault", person.name));
+                if self.oracle.with(|oracle| oracle.is_calm()) {
+                    self.oracle.complain(format!("{} was disconnected without a fault", person.name));
                 }
-                self.lose(client);
+                self.drop_session(client);
                 self.connect(client).await;
             }
         }
@@ -99,11 +99,11 @@ impl Run {
     }
 
     /// Describes the first broker whose last status disagrees with its clients about which connections are alive.
-    pub(crate) fn mistaken(&self) -> Option<String> {
+    pub(crate) fn stale_connection(&self) -> Option<String> {
         self.statuses.iter().find_map(|(&home, status)| {
-            let people = status.clients.iter().filter(|client| client.software != MONITOR);
-            let served: BTreeSet<&str> = people.map(|client| client.peer_id.as_str()).collect();
-            let sessions = || self.people.iter().filter(|it| it.home == home).filter_map(|it| it.session.as_ref());
+            let clients = status.clients.iter().filter(|client| client.software != MONITOR);
+            let served: BTreeSet<&str> = clients.map(|client| client.peer_id.as_str()).collect();
+            let sessions = || self.clients.iter().filter(|it| it.home == home).filter_map(|it| it.session.as_ref());
             let connected: BTreeSet<&str> = sessions().map(|session| session.peer_id.as_str()).collect();
             let is_wrong = served != connected || sessions().any(|session| session.silenced);
             is_wrong.then(|| format!("{} or one of its clients still holds a dead connection", self.network.name(home)))

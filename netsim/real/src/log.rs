@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 /// The pipe's capacity. It is small, so that a stalled reader soon blocks the broker's writes.
 #[cfg(target_os = "linux")]
-const ROOM: usize = 4096;
+const PIPE_BYTES: usize = 4096;
 
 /// The behaviour of a log's reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
@@ -37,9 +37,9 @@ impl Log {
     pub(crate) fn keep(pipe: ChildStderr, path: &Path) -> io::Result<Log> {
         let file = File::options().create(true).append(true).open(path)?;
         #[cfg(target_os = "linux")]
-        rustix::pipe::fcntl_setpipe_size(&pipe, ROOM)?;
-        let (reader, orders) = watch::channel(Reader::Reads);
-        Ok(Log { path: path.to_owned(), reader, reading: tokio::spawn(copy(pipe, file, orders)) })
+        rustix::pipe::fcntl_setpipe_size(&pipe, PIPE_BYTES)?;
+        let (reader, control) = watch::channel(Reader::Reads);
+        Ok(Log { path: path.to_owned(), reader, reading: tokio::spawn(copy(pipe, file, control)) })
     }
 
     pub(crate) fn reader(&self, reader: Reader) {
@@ -54,15 +54,15 @@ impl Log {
     }
 }
 
-async fn copy(mut pipe: ChildStderr, mut file: File, mut orders: watch::Receiver<Reader>) {
+async fn copy(mut pipe: ChildStderr, mut file: File, mut control: watch::Receiver<Reader>) {
     let mut buffer = [0; 4096];
     loop {
-        let reader = *orders.borrow_and_update();
+        let reader = *control.borrow_and_update();
         let told = match reader {
             Reader::Goes => return,
-            Reader::Stalls => orders.changed().await,
+            Reader::Stalls => control.changed().await,
             Reader::Reads => tokio::select! {
-                told = orders.changed() => told,
+                told = control.changed() => told,
                 length = pipe.read(&mut buffer) => match length {
                     Ok(length @ 1..) if file.write_all(&buffer[..length]).is_ok() => Ok(()),
                     _ => return,

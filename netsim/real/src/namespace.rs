@@ -8,11 +8,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::process::Command;
 
 /// The most namespaces per run. One octet of the address numbers them.
-const MOST: usize = 250;
+const MAX_NAMESPACES: usize = 250;
 
 /// The addresses of a broker. Dropping this deletes its namespace.
 #[derive(Debug)]
-pub(crate) struct Space {
+pub(crate) struct Namespace {
     /// The address on which the broker listens.
     pub(crate) inside: IpAddr,
     /// The address of the proxies that the broker dials.
@@ -20,18 +20,18 @@ pub(crate) struct Space {
     namespace: Option<String>,
 }
 
-impl Space {
+impl Namespace {
     /// The shared loopback interface.
-    pub(crate) fn loopback() -> Space {
+    pub(crate) fn loopback() -> Namespace {
         let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        Space { inside: here, outside: here, namespace: None }
+        Namespace { inside: here, outside: here, namespace: None }
     }
 
     /// Creates the namespace of a broker, with private addresses that differ between runs.
-    pub(crate) fn namespace(number: usize) -> io::Result<Space> {
+    pub(crate) fn create(number: usize) -> io::Result<Namespace> {
         let process = std::process::id();
-        if number >= MOST {
-            return Err(io::Error::other(format!("more than {MOST} namespaces")));
+        if number >= MAX_NAMESPACES {
+            return Err(io::Error::other(format!("more than {MAX_NAMESPACES} namespaces")));
         }
         let [_, .., run] = (process % 64).to_be_bytes();
         let address = |last| Ipv4Addr::new(10, 128 + run, number as u8, last);
@@ -40,7 +40,7 @@ impl Space {
         // An interface name has at most 15 characters.
         let (near, far) = (format!("e{process:x}n{number}"), format!("e{process:x}f{number}"));
         ip(&["netns", "add", &name])?;
-        let space = Space { inside: inside.into(), outside: outside.into(), namespace: Some(name.clone()) };
+        let space = Namespace { inside: inside.into(), outside: outside.into(), namespace: Some(name.clone()) };
         ip(&["link", "add", &near, "type", "veth", "peer", "name", &far, "netns", &name])?;
         ip(&["addr", "add", &format!("{outside}/30"), "dev", &near])?;
         ip(&["link", "set", &near, "up"])?;
@@ -57,7 +57,7 @@ impl Space {
     }
 }
 
-impl Drop for Space {
+impl Drop for Namespace {
     fn drop(&mut self) {
         if let Some(name) = &self.namespace {
             // The interface disappears with the namespace's last process. A failure cannot be handled here.

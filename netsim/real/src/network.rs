@@ -3,10 +3,10 @@
 use crate::RealError;
 use crate::clock::Clock;
 use crate::log::Reader;
-use crate::namespace::Space;
-use crate::process::{Plan, Process, multiaddress};
+use crate::namespace::Namespace;
+use crate::process::{Process, ProcessConfig, multiaddress};
 use crate::proxy::{Proxy, Wire};
-use crate::status::{Traffic, View, counts, within_reach};
+use crate::status::{StatusView, Traffic, counts, reachable_from};
 use enroute_client::{Multiaddr, NodeStatus};
 use enroute_netsim::Dial;
 use futures::future::join_all;
@@ -18,9 +18,9 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 /// The interval between status polls while the network converges.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout of a status request. A broker that is killed or stopped meanwhile never replies.
-const STATUS: Duration = Duration::from_secs(10);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The configuration of a [`Network`].
 #[derive(Clone, Debug)]
@@ -45,14 +45,14 @@ pub struct Plans {
 
 /// A broker, which may be down.
 struct Broker {
-    plan: Plan,
+    plan: ProcessConfig,
     process: Option<Process>,
     /// Declared after the process, so that it is dropped later.
-    _space: Space,
+    _space: Namespace,
     /// The broker's id. It is empty until the first start.
     id: String,
     /// The number of starts.
-    lives: u64,
+    starts: u64,
     /// Whether the process is stopped with SIGSTOP.
     frozen: bool,
     /// The proxy for clients, which allows their connections to be silenced.
@@ -93,7 +93,7 @@ impl Network {
     /// # Errors
     /// [`RealError::Io`].
     pub async fn new(plans: Plans) -> Result<Network, RealError> {
-        let space = |number| if plans.namespaces { Space::namespace(number) } else { Ok(Space::loopback()) };
+        let space = |number| if plans.namespaces { Namespace::create(number) } else { Ok(Namespace::loopback()) };
         let spaces = (0..plans.brokers.len()).map(space).collect::<Result<Vec<_>, _>>()?;
         let mut peers = vec![Vec::new(); plans.brokers.len()];
         let mut links = Vec::new();
@@ -116,7 +116,7 @@ impl Network {
         }
         let mut brokers = Vec::new();
         for (((name, peers), space), queue) in plans.brokers.into_iter().zip(peers).zip(spaces).zip(queues) {
-            let plan = Plan {
+            let plan = ProcessConfig {
                 folder: plans.folder.join(&name),
                 name,
                 host: space.inside,
@@ -128,9 +128,9 @@ impl Network {
                 clock: None,
                 disk_full: false,
             };
-            let front = Proxy::start(Space::loopback().outside, Wire::default()).await?;
+            let front = Proxy::start(Namespace::loopback().outside, Wire::default()).await?;
             let id = String::new();
-            brokers.push(Broker { plan, process: None, _space: space, id, lives: 0, frozen: false, front });
+            brokers.push(Broker { plan, process: None, _space: space, id, starts: 0, frozen: false, front });
         }
         let (dead, traffic) = (BTreeSet::new(), Traffic::default());
         Ok(Network { program: plans.program, brokers, links, dead, traffic })
@@ -146,7 +146,7 @@ impl Network {
             return Ok(());
         }
         let process = Process::start(&self.program, &it.plan).await?;
-        (it.id, it.lives) = (process.id.clone(), it.lives + 1);
+        (it.id, it.starts) = (process.id.clone(), it.starts + 1);
         for link in &self.links {
             for (side, proxy) in link.proxies.iter().enumerate() {
                 if link.ends[1 - side] == broker {
@@ -212,7 +212,7 @@ impl Network {
             let others = ends.iter().filter(|&&end| end != place && ends.contains(&place));
             let ids: Vec<&str> = others.map(|&end| self.brokers[end].id.as_str()).collect();
             let dead = status.broker.links.iter().filter(|link| ids.contains(&link.neighbour.as_str()));
-            self.dead.extend(dead.map(|link| ((place, self.brokers[place].lives), link.link)));
+            self.dead.extend(dead.map(|link| ((place, self.brokers[place].starts), link.link)));
         }
         self.links[link].apply(Proxy::silence);
     }
@@ -342,14 +342,14 @@ impl Network {
         let awake = self.brokers.iter().enumerate().filter(|(_, it)| !it.frozen);
         let running = awake.filter_map(|(place, it)| Some((place, it.process.as_ref()?)));
         let asking = running.map(|(place, process)| async move {
-            let status = timeout(STATUS, process.monitor.status()).await;
+            let status = timeout(STATUS_TIMEOUT, process.monitor.status()).await;
             Some((place, status.ok()?.ok()?))
         });
         let statuses: BTreeMap<usize, NodeStatus> = join_all(asking).await.into_iter().flatten().collect();
         let places: BTreeMap<&str, usize> =
             self.brokers.iter().enumerate().map(|(place, it)| (it.id.as_str(), place)).collect();
         for (&place, status) in &statuses {
-            self.traffic.note((place, self.brokers[place].lives), status, &places);
+            self.traffic.note((place, self.brokers[place].starts), status, &places);
         }
         statuses
     }
@@ -359,27 +359,27 @@ impl Network {
         let running = self.brokers.iter().enumerate().filter(|&(place, _)| self.serves(place));
         let names: BTreeMap<usize, (&str, &str)> =
             running.map(|(place, it)| (place, (it.plan.name.as_str(), it.id.as_str()))).collect();
-        let view = View { names, links: self.whole(), statuses };
-        view.unsettled().or_else(|| statuses.iter().find_map(|(&place, status)| self.holds_dead(place, status)))
+        let view = StatusView { names, links: self.intact_links(), statuses };
+        view.unsettled().or_else(|| statuses.iter().find_map(|(&place, status)| self.stale_link(place, status)))
     }
 
     /// Describes a silenced link that a broker has not yet noticed.
-    fn holds_dead(&self, place: usize, status: &NodeStatus) -> Option<String> {
+    fn stale_link(&self, place: usize, status: &NodeStatus) -> Option<String> {
         let it = &self.brokers[place];
-        let dead = status.broker.links.iter().find(|link| self.dead.contains(&((place, it.lives), link.link)));
+        let dead = status.broker.links.iter().find(|link| self.dead.contains(&((place, it.starts), link.link)));
         dead.map(|link| format!("{} holds a dead link to {}", it.plan.name, link.neighbour))
     }
 
     /// The intact links between responsive brokers, in both directions.
-    fn whole(&self) -> BTreeSet<[usize; 2]> {
-        let whole = |&link: &&Link| !link.cut && link.ends.iter().all(|&end| self.serves(end));
-        self.links.iter().filter(whole).flat_map(|link| [link.ends, [link.ends[1], link.ends[0]]]).collect()
+    fn intact_links(&self) -> BTreeSet<[usize; 2]> {
+        let intact_links = |&link: &&Link| !link.cut && link.ends.iter().all(|&end| self.serves(end));
+        self.links.iter().filter(intact_links).flat_map(|link| [link.ends, [link.ends[1], link.ends[0]]]).collect()
     }
 
     /// The connected component of each broker.
     pub(crate) fn parts(&self) -> Vec<usize> {
-        let links = self.whole();
-        let part = |broker| within_reach(&links, broker).first().copied().unwrap_or(broker);
+        let links = self.intact_links();
+        let part = |broker| reachable_from(&links, broker).first().copied().unwrap_or(broker);
         (0..self.brokers.len()).map(part).collect()
     }
 
@@ -390,7 +390,7 @@ impl Network {
     /// [`RealError::Unsettled`] with the condition that was not met.
     pub async fn settle(&mut self, within: Duration) -> Result<(Duration, BTreeMap<usize, NodeStatus>), RealError> {
         let start = Instant::now();
-        let mut ticks = interval(LOOK);
+        let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut before: Option<(Duration, Vec<u64>)> = None;
         loop {

@@ -1,7 +1,7 @@
 //! The oracle for real brokers, which decides which events must, may and must not reach each client.
 //!
 //! The simulator's oracle sees every copy on every link. This one sees only the clients' requests and deliveries. Both
-//! record them in a [`Book`]. Here, an event counts as in flight until the network next converges.
+//! record them in a [`History`]. Here, an event counts as in flight until the network next converges.
 //!
 //! A required event that does not arrive is **lost** if a fault explains it, and **missed** otherwise. A fault explains
 //! it if there was no path between the two brokers at publication, if the network had not yet converged after the last
@@ -12,7 +12,7 @@
 
 use enroute_client::Mode;
 use enroute_filter::Event;
-use enroute_netsim::book::{Audience, Book, Copies, number_of, numbered};
+use enroute_netsim::history::{Audience, Copies, History, number_of, numbered};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ struct Publication {
 /// The deliveries that are expected of real brokers.
 #[derive(Debug, Default)]
 pub(crate) struct Oracle {
-    pub(crate) book: Book,
+    pub(crate) history: History,
     calm: bool,
     /// The connected component of each broker.
     parts: Arc<[usize]>,
@@ -66,7 +66,7 @@ impl Oracle {
 
     pub(crate) fn add_client(&mut self, home: usize) {
         self.homes.push(home);
-        self.book.add_client();
+        self.history.add_client();
     }
 
     /// Records a publication. Returns its number, and the event with that number as its payload.
@@ -81,7 +81,7 @@ impl Oracle {
             parts: Arc::clone(&self.parts),
             mode,
             killed: false,
-            asked: self.book.moment(),
+            asked: self.history.moment(),
             outcome: Outcome::Open,
             copies: Copies::default(),
         };
@@ -107,24 +107,24 @@ impl Oracle {
     pub(crate) fn delivered(&mut self, client: usize, session: u64, event: &Event, given: &[Arc<str>]) {
         let Some(number) = number_of(event) else {
             let complaint = format!("client {client} received an event that was never published: {event:?}");
-            return self.book.complain(complaint);
+            return self.history.complain(complaint);
         };
         let Some(publication) = self.publications.get_mut(&number) else {
-            self.book.verdict_mut(client).wrong += 1;
+            self.history.verdict_mut(client).wrong += 1;
             let complaint = format!("client {client} received publication {number} after the network converged");
-            return self.book.complain(complaint);
+            return self.history.complain(complaint);
         };
         publication.copies.add(client, session);
         let same = publication.event.as_bytes() == event.as_bytes();
-        let matching = self.book.matching(client, &publication.event);
+        let matching = self.history.matching(client, &publication.event);
         let names: BTreeSet<Arc<str>> = matching.map(|subscription| Arc::clone(&subscription.name)).collect();
         let fits = given.iter().all(|name| names.contains(name));
         if !fits || given.is_empty() || !given.is_sorted() {
             let complaint = format!("client {client} received publication {number} for {given:?} instead of {names:?}");
-            self.book.complain(complaint);
+            self.history.complain(complaint);
         }
         if !same {
-            self.book.complain(format!("client {client} received publication {number} with changed content"));
+            self.history.complain(format!("client {client} received publication {number} with changed content"));
         }
     }
 
@@ -157,18 +157,18 @@ impl Oracle {
     pub(crate) fn judge(&mut self) {
         for (number, publication) in std::mem::take(&mut self.publications) {
             let audience = self.audience(&publication);
-            for client in 0..self.book.clients() {
-                if self.book.judge(client, number, &audience, &publication.copies) {
+            for client in 0..self.history.clients() {
+                if self.history.judge(client, number, &audience, &publication.copies) {
                     self.explain(number, &publication, client);
                 }
             }
         }
         self.calm = true;
-        self.book.close();
+        self.history.close();
     }
 
     fn audience(&mut self, publication: &Publication) -> Audience {
-        let audience = self.book.audience(&publication.event, [publication.asked, self.book.moment()]);
+        let audience = self.history.audience(&publication.event, [publication.asked, self.history.moment()]);
         match publication.outcome {
             Outcome::Refused => Audience::default(),
             Outcome::Open => {
@@ -181,17 +181,17 @@ impl Oracle {
 
     /// Classifies the absence of a required event.
     fn explain(&mut self, number: usize, publication: &Publication, client: usize) {
-        let verdict = self.book.verdict_mut(client);
+        let verdict = self.history.verdict_mut(client);
         let joined = self.parts[publication.host] == self.parts[self.homes[client]];
         if publication.mode == Mode::Reliable && joined && !publication.killed {
             verdict.missed += 1;
-            self.book.complain(format!("client {client} missed reliable publication {number}"));
+            self.history.complain(format!("client {client} missed reliable publication {number}"));
         } else if publication.parts[publication.host] != publication.parts[self.homes[client]] {
             verdict.lost_without_path += 1;
         } else if publication.calm {
             verdict.missed += 1;
             let outcome = publication.outcome;
-            self.book.complain(format!("client {client} missed publication {number}, which is {outcome:?}"));
+            self.history.complain(format!("client {client} missed publication {number}, which is {outcome:?}"));
         } else if publication.outcome == (Outcome::Published { complete: false }) {
             verdict.lost_incomplete += 1;
         } else {
@@ -207,7 +207,7 @@ mod tests {
 
     /// Advances the logical clock for the next call.
     fn then(oracle: &mut Oracle) -> &mut Oracle {
-        oracle.book.tick();
+        oracle.history.tick();
         oracle
     }
 
@@ -218,8 +218,8 @@ mod tests {
         then(&mut oracle).disturb(vec![0, 0]);
         oracle.add_client(0);
         oracle.add_client(1);
-        let number = then(&mut oracle).book.subscribe(1, "s".into(), Filter::parse("a = 1").expect("a filter"));
-        then(&mut oracle).book.answer(number, true);
+        let number = then(&mut oracle).history.subscribe(1, "s".into(), Filter::parse("a = 1").expect("a filter"));
+        then(&mut oracle).history.answer(number, true);
         then(&mut oracle).judge();
         oracle
     }
@@ -240,39 +240,43 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_once_is_right_and_all_else_is_told() {
+    fn duplicates_and_misses_are_violations() {
         let mut oracle = settled();
         publish(&mut oracle, true, 1);
         then(&mut oracle).judge();
-        assert_eq!((oracle.book.verdicts()[1].expected, oracle.book.verdicts()[1].received), (1, 1));
-        assert_eq!(oracle.book.complaints(), [""; 0]);
+        assert_eq!((oracle.history.verdicts()[1].expected, oracle.history.verdicts()[1].received), (1, 1));
+        assert_eq!(oracle.history.complaints(), [""; 0]);
         publish(&mut oracle, true, 2);
         publish(&mut oracle, true, 0);
         then(&mut oracle).judge();
         assert_eq!(
-            (oracle.book.verdicts()[1].duplicates, oracle.book.verdicts()[1].missed, oracle.book.complaints().len()),
+            (
+                oracle.history.verdicts()[1].duplicates,
+                oracle.history.verdicts()[1].missed,
+                oracle.history.complaints().len()
+            ),
             (1, 1, 2)
         );
     }
 
     #[test]
-    fn faults_excuse_what_they_may_have_cost_until_the_network_has_settled() {
+    fn faults_excuse_losses_until_the_network_converges() {
         let mut oracle = settled();
         publish(&mut oracle, true, 0);
         then(&mut oracle).disturb(vec![0, 0]);
         publish(&mut oracle, true, 0);
         publish(&mut oracle, false, 0);
         then(&mut oracle).judge();
-        let verdict = oracle.book.verdicts()[1];
+        let verdict = oracle.history.verdicts()[1];
         assert_eq!((verdict.lost_with_link, verdict.lost_incomplete, verdict.missed), (2, 1, 0));
         publish(&mut oracle, true, 0);
         then(&mut oracle).judge();
-        assert_eq!(oracle.book.verdicts()[1].missed, 1);
+        assert_eq!(oracle.history.verdicts()[1].missed, 1);
         then(&mut oracle).disturb(vec![0, 1]);
         then(&mut oracle).judge();
         publish(&mut oracle, true, 0);
         then(&mut oracle).judge();
-        assert_eq!((oracle.book.verdicts()[1].lost_without_path, oracle.book.verdicts()[1].missed), (1, 1));
+        assert_eq!((oracle.history.verdicts()[1].lost_without_path, oracle.history.verdicts()[1].missed), (1, 1));
     }
 
     #[test]
@@ -280,15 +284,15 @@ mod tests {
         let mut oracle = settled();
         publish(&mut oracle, true, 1);
         publish(&mut oracle, true, 0);
-        then(&mut oracle).book.withdraw(1, "s");
-        then(&mut oracle).book.withdrawn(1, "s");
+        then(&mut oracle).history.withdraw(1, "s");
+        then(&mut oracle).history.withdrawn(1, "s");
         publish(&mut oracle, true, 1);
         then(&mut oracle).judge();
-        let verdict = oracle.book.verdicts()[1];
+        let verdict = oracle.history.verdicts()[1];
         assert_eq!((verdict.expected, verdict.optional, verdict.wrong), (0, 1, 1));
-        then(&mut oracle).book.subscribe(1, "s".into(), Filter::parse("a = 1").expect("a filter"));
+        then(&mut oracle).history.subscribe(1, "s".into(), Filter::parse("a = 1").expect("a filter"));
         publish(&mut oracle, true, 0);
         then(&mut oracle).judge();
-        assert_eq!((oracle.book.verdicts()[1].expected, oracle.book.verdicts()[1].missed), (0, 0));
+        assert_eq!((oracle.history.verdicts()[1].expected, oracle.history.verdicts()[1].missed), (0, 0));
     }
 }

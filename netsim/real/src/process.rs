@@ -15,17 +15,17 @@ use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
 /// The time limit for a broker's start.
-const START: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Makes the file size limit act like a full disk: writes fail, and the process survives.
-const AS_A_DISK: &str = "trap '' XFSZ";
+const IGNORE_XFSZ: &str = "trap '' XFSZ";
 
 /// The software name that distinguishes the monitor from other clients in a broker's status.
 pub(crate) const MONITOR: &str = "monitor";
 
 /// The settings with which a broker is started and restarted.
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct ProcessConfig {
     pub(crate) name: String,
     /// The directory with its data, configuration and log.
     pub(crate) folder: PathBuf,
@@ -61,7 +61,7 @@ pub(crate) struct Process {
 
 impl Process {
     /// Starts a broker and waits until it serves clients.
-    pub(crate) async fn start(program: &Path, plan: &Plan) -> Result<Process, RealError> {
+    pub(crate) async fn start(program: &Path, plan: &ProcessConfig) -> Result<Process, RealError> {
         let failed = |reason: String| RealError::Start { broker: plan.name.clone(), reason };
         let config = plan.folder.join("enroute.toml");
         std::fs::create_dir_all(&plan.folder)
@@ -69,7 +69,7 @@ impl Process {
             .map_err(|error| failed(error.to_string()))?;
         let limit = if plan.disk_full { "; ulimit -S -f 0" } else { "" };
         let mut command = Command::new("sh");
-        command.arg("-c").arg(format!("{AS_A_DISK}{limit}; exec \"$@\"")).arg("sh").args(&plan.within).arg(program);
+        command.arg("-c").arg(format!("{IGNORE_XFSZ}{limit}; exec \"$@\"")).arg("sh").args(&plan.within).arg(program);
         command.arg("run").arg("--config").arg(&config).env_remove("ENROUTE_BROKER");
         if let Some(clock) = &plan.clock {
             command.envs(clock.environment());
@@ -80,7 +80,7 @@ impl Process {
             child.stdout.take().zip(child.stderr.take()).ok_or_else(|| failed("no output".into()))?;
         let log = Log::keep(stderr, &plan.folder.join("log")).map_err(|error| failed(error.to_string()))?;
         let mut stdout = BufReader::new(stdout);
-        let greeting = timeout(START, greeting(&mut stdout)).await.ok().flatten();
+        let greeting = timeout(START_TIMEOUT, greeting(&mut stdout)).await.ok().flatten();
         let Some((id, address)) = greeting else {
             // The log is complete only after the process has exited.
             let _ = child.kill().await;
@@ -136,7 +136,7 @@ impl Process {
     }
 }
 
-impl Plan {
+impl ProcessConfig {
     /// The text of the configuration file.
     fn config(&self) -> String {
         let peers = self.peers.iter().map(|&peer| toml::Value::from(multiaddress(peer).to_string()));
@@ -202,8 +202,8 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_says_what_the_plan_says() {
-        let plan = Plan {
+    fn the_configuration_file_has_all_settings() {
+        let plan = ProcessConfig {
             name: "b".into(),
             folder: "/tmp/b".into(),
             host: "127.0.0.1".parse().expect("an address"),

@@ -16,10 +16,10 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until};
 
 /// The size of one read.
-const CHUNK: usize = 16 << 10;
+const CHUNK_BYTES: usize = 16 << 10;
 
 /// The most chunks in flight in one direction, which is 1 MiB in total.
-const CHUNKS: usize = 64;
+const MAX_CHUNKS: usize = 64;
 
 /// The properties of a proxied link, in each direction.
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,7 +38,7 @@ pub struct Wire {
 
 /// The state that controls a proxy's connections.
 #[derive(Clone, Copy, Debug)]
-struct Orders {
+struct ProxyState {
     /// The address of the far end, once it is known.
     target: Option<SocketAddr>,
     cut: bool,
@@ -55,7 +55,7 @@ struct Orders {
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
-    orders: watch::Sender<Orders>,
+    control: watch::Sender<ProxyState>,
     struck: Arc<AtomicUsize>,
     accepting: AbortHandle,
 }
@@ -68,11 +68,11 @@ impl Proxy {
     pub async fn start(host: IpAddr, wire: Wire) -> io::Result<Proxy> {
         let listener = TcpListener::bind((host, 0)).await?;
         let address = listener.local_addr()?;
-        let orders = Orders { target: None, cut: false, resets: 0, silences: 0, stalled_until: None, wire };
-        let (orders, watching) = watch::channel(orders);
+        let control = ProxyState { target: None, cut: false, resets: 0, silences: 0, stalled_until: None, wire };
+        let (control, watching) = watch::channel(control);
         let struck = Arc::default();
         let accepting = tokio::spawn(accept(listener, watching, Arc::clone(&struck))).abort_handle();
-        Ok(Proxy { address, orders, struck, accepting })
+        Ok(Proxy { address, control, struck, accepting })
     }
 
     /// The listening address.
@@ -82,33 +82,33 @@ impl Proxy {
 
     /// Sets the destination of new connections.
     pub fn lead_to(&self, target: SocketAddr) {
-        self.orders.send_modify(|orders| orders.target = Some(target));
+        self.control.send_modify(|control| control.target = Some(target));
     }
 
     /// Closes all connections and refuses new ones until [`Proxy::heal`].
     pub fn cut(&self) {
-        self.orders.send_modify(|orders| orders.cut = true);
+        self.control.send_modify(|control| control.cut = true);
     }
 
     /// Accepts connections again.
     pub fn heal(&self) {
-        self.orders.send_modify(|orders| orders.cut = false);
+        self.control.send_modify(|control| control.cut = false);
     }
 
     /// Resets both sides of all connections, which discards the data in flight.
     pub fn reset(&self) {
-        self.orders.send_modify(|orders| orders.resets += 1);
+        self.control.send_modify(|control| control.resets += 1);
     }
 
     /// Blocks current and new connections for a while. No data is lost, and neither end is notified.
     pub fn stall(&self, time: Duration) {
-        self.orders.send_modify(|orders| orders.stalled_until = Some(Instant::now() + time));
+        self.control.send_modify(|control| control.stalled_until = Some(Instant::now() + time));
     }
 
     /// Drops all traffic of the current connections, as a router does that has lost their state. Neither end is
     /// notified, even when the other one closes. New connections work.
     pub fn silence(&self) {
-        self.orders.send_modify(|orders| orders.silences += 1);
+        self.control.send_modify(|control| control.silences += 1);
     }
 
     /// The number of connections that have been reset.
@@ -123,34 +123,39 @@ impl Drop for Proxy {
     }
 }
 
-async fn accept(listener: TcpListener, orders: watch::Receiver<Orders>, struck: Arc<AtomicUsize>) {
+async fn accept(listener: TcpListener, control: watch::Receiver<ProxyState>, struck: Arc<AtomicUsize>) {
     loop {
         // The process may have too many open files. The dialler retries, and so does this loop.
         let Ok((near, _)) = listener.accept().await else {
             tokio::task::yield_now().await;
             continue;
         };
-        let Orders { target, cut, .. } = *orders.borrow();
+        let ProxyState { target, cut, .. } = *control.borrow();
         if let Some(target) = target.filter(|_| !cut) {
-            tokio::spawn(join(near, target, orders.clone(), Arc::clone(&struck)));
+            tokio::spawn(join(near, target, control.clone(), Arc::clone(&struck)));
         }
     }
 }
 
 /// Forwards one connection until one of its ends or a fault closes it.
-async fn join(mut near: TcpStream, target: SocketAddr, mut orders: watch::Receiver<Orders>, struck: Arc<AtomicUsize>) {
-    let before = *orders.borrow_and_update();
+async fn join(
+    mut near: TcpStream,
+    target: SocketAddr,
+    mut control: watch::Receiver<ProxyState>,
+    struck: Arc<AtomicUsize>,
+) {
+    let before = *control.borrow_and_update();
     let Ok(mut far) = TcpStream::connect(target).await else { return };
     // Nagle's algorithm would add delays. If the option cannot be set, the connection has already failed.
     let _ = near.set_nodelay(true).and_then(|()| far.set_nodelay(true));
     let over = {
-        let (there, back) = (orders.clone(), orders.clone());
+        let (there, back) = (control.clone(), control.clone());
         let (near_read, near_write) = near.split();
         let (far_read, far_write) = far.split();
-        let changed = |now: &Orders| now.cut || now.resets != before.resets || now.silences != before.silences;
+        let changed = |now: &ProxyState| now.cut || now.resets != before.resets || now.silences != before.silences;
         tokio::select! {
             _ = async { tokio::join!(pump(near_read, far_write, there), pump(far_read, near_write, back)) } => None,
-            over = orders.wait_for(changed) => over.ok().map(|orders| *orders),
+            over = control.wait_for(changed) => over.ok().map(|control| *control),
         }
     };
     match over {
@@ -159,26 +164,26 @@ async fn join(mut near: TcpStream, target: SocketAddr, mut orders: watch::Receiv
             let _ = near.set_zero_linger().and_then(|()| far.set_zero_linger());
         }
         Some(now) if now.silences != before.silences => tokio::select! {
-            _ = async { tokio::join!(swallow(&mut near), swallow(&mut far)) } => {}
+            _ = async { tokio::join!(discard(&mut near), discard(&mut far)) } => {}
             // The proxy was dropped.
-            _ = orders.wait_for(|_| false) => {}
+            _ = control.wait_for(|_| false) => {}
         },
         Some(_) | None => {}
     }
 }
 
 /// Discards all data until the sender closes the connection.
-async fn swallow(stream: &mut TcpStream) {
-    let mut buffer = vec![0; CHUNK];
+async fn discard(stream: &mut TcpStream) {
+    let mut buffer = vec![0; CHUNK_BYTES];
     while let Ok(1..) = stream.read(&mut buffer).await {}
 }
 
 /// Copies one direction of a connection, including its shutdown.
-async fn pump(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, orders: watch::Receiver<Orders>) -> io::Result<()> {
-    let wire = orders.borrow().wire;
-    let (sender, mut chunks) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS);
+async fn pump(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, control: watch::Receiver<ProxyState>) -> io::Result<()> {
+    let wire = control.borrow().wire;
+    let (sender, mut chunks) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_CHUNKS);
     let reading = async move {
-        let mut buffer = vec![0; CHUNK];
+        let mut buffer = vec![0; CHUNK_BYTES];
         let mut random = seeded(wire.seed, "loss");
         // A read error is forwarded as a normal shutdown.
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
@@ -194,7 +199,7 @@ async fn pump(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, orders: watch::Rece
             if !wire.delay.is_zero() || wire.bandwidth.is_some() {
                 sleep_until(due.max(free)).await;
             }
-            while let Some(until) = stalled(&orders) {
+            while let Some(until) = stalled(&control) {
                 sleep_until(until).await;
             }
             to.write_all(&bytes).await?;
@@ -208,8 +213,8 @@ async fn pump(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, orders: watch::Rece
 }
 
 /// The end of the current stall, if there is one.
-fn stalled(orders: &watch::Receiver<Orders>) -> Option<Instant> {
-    orders.borrow().stalled_until.filter(|&until| until > Instant::now())
+fn stalled(control: &watch::Receiver<ProxyState>) -> Option<Instant> {
+    control.borrow().stalled_until.filter(|&until| until > Instant::now())
 }
 
 #[cfg(test)]
@@ -237,7 +242,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_come_later_in_their_order() {
+    async fn bytes_are_delayed_and_stay_in_order() {
         let delay = Duration::from_millis(20);
         let (_proxy, _listener, mut near, mut far) =
             through(Wire { delay, bandwidth: Some(1 << 20), ..Wire::default() }).await;
@@ -249,7 +254,7 @@ mod tests {
         timeout(DEADLINE, far.read_to_end(&mut received)).await.expect("in time").expect("to its end");
         assert_eq!(received, sent);
         // Only a lower bound holds on a busy machine. The last chunk is sent before its transmission time has passed.
-        let least = delay + Duration::from_secs_f64((sent.len() - CHUNK) as f64 / f64::from(1 << 20));
+        let least = delay + Duration::from_secs_f64((sent.len() - CHUNK_BYTES) as f64 / f64::from(1 << 20));
         assert!(start.elapsed() >= least, "{:?} < {least:?}", start.elapsed());
     }
 
@@ -269,7 +274,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reset_is_one_for_both_sides() {
+    async fn a_reset_reaches_both_sides() {
         let (proxy, _listener, mut near, mut far) = through(Wire::default()).await;
         proxy.reset();
         for side in [&mut near, &mut far] {
@@ -280,7 +285,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn silence_is_told_to_nobody_and_new_connections_work() {
+    async fn silence_notifies_neither_end_and_new_connections_work() {
         let (proxy, listener, mut near, mut far) = through(Wire::default()).await;
         proxy.silence();
         let mut new = TcpStream::connect(proxy.address()).await.expect("it listens");
@@ -294,7 +299,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_stalled_comes_later() {
+    async fn stalled_bytes_arrive_later() {
         let (proxy, _listener, mut near, mut far) = through(Wire::default()).await;
         let (start, stall) = (Instant::now(), Duration::from_millis(50));
         proxy.stall(stall);

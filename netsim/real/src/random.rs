@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_gives_one_list_in_which_all_kinds_have_their_turn() {
+    fn a_seed_gives_one_schedule_with_every_kind_of_fault() {
         let names = |kind: &str| (0..4).map(|number| format!("{kind}{number}")).collect::<Vec<_>>();
         let targets = Targets { brokers: names("b"), links: vec![["b0".into(), "b1".into()]], clients: names("c") };
         let plan = RandomFaults { rounds: 5, faults: 2, ..RandomFaults::default() };

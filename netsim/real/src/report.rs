@@ -24,7 +24,7 @@ impl Run {
             ..TableLine::default()
         });
         let (links, tables) = (links.collect(), tables.collect());
-        self.books.with(|oracle| Report {
+        self.oracle.with(|oracle| Report {
             real: true,
             name: self.scenario.name.clone(),
             seed: self.seed,
@@ -34,20 +34,20 @@ impl Run {
             refused: oracle.refused,
             unanswered: oracle.unanswered,
             partial: oracle.partial,
-            total: oracle.book.total(),
-            clients: self.client_lines(&names, oracle.book.verdicts()),
+            total: oracle.history.total(),
+            clients: self.client_lines(&names, oracle.history.verdicts()),
             links,
             events,
             control: [("all kinds", control)].into(),
             tables,
             settles: self.settles.clone(),
-            complaints: oracle.book.complaints().to_vec(),
+            complaints: oracle.history.complaints().to_vec(),
             ..Report::default()
         })
     }
 
     fn client_lines(&self, names: &[&str], verdicts: &[Verdict]) -> Vec<ClientLine> {
-        let lines = self.people.iter().zip(verdicts).map(|(person, &verdict)| {
+        let lines = self.clients.iter().zip(verdicts).map(|(person, &verdict)| {
             let clients = self.statuses.get(&person.home).map(|status| status.clients.as_slice()).unwrap_or_default();
             let peer_id = person.session.as_ref().map(|session| &session.peer_id);
             let dropped = clients.iter().find(|client| Some(&client.peer_id) == peer_id).map_or(0, |it| it.dropped);

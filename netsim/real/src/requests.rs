@@ -1,6 +1,6 @@
 //! The clients' requests to their brokers, and the recording of the replies.
 
-use crate::client::Books;
+use crate::client::SharedOracle;
 use crate::run::Run;
 use enroute_client::{Client, ClientError, Mode, Subscribed};
 use enroute_filter::{Event, Filter};
@@ -11,25 +11,25 @@ impl Run {
     async fn ask(&mut self, request: impl Future<Output = ()> + Send + 'static) {
         let mut request = Box::pin(request);
         if futures::poll!(&mut request).is_pending() {
-            self.asked.spawn(request);
+            self.pending.spawn(request);
         }
     }
 
     /// The session of a client, if it is connected.
     fn session(&self, client: usize) -> Option<Client> {
-        self.people[client].session.as_ref().map(|session| session.client.clone())
+        self.clients[client].session.as_ref().map(|session| session.client.clone())
     }
 
     pub(crate) async fn subscribe(&mut self, client: usize, name: &str, filter: Filter) {
-        self.people[client].subscriptions.insert(name.to_owned(), filter.clone());
+        self.clients[client].subscriptions.insert(name.to_owned(), filter.clone());
         let Some(session) = self.session(client) else { return };
-        let number = self.books.with(|oracle| oracle.book.subscribe(client, name.into(), filter.clone()));
-        let (books, name) = (self.books.clone(), name.to_owned());
+        let number = self.oracle.with(|oracle| oracle.history.subscribe(client, name.into(), filter.clone()));
+        let (oracle, name) = (self.oracle.clone(), name.to_owned());
         self.ask(async move {
-            match books.answer("subscription", &name, session.subscribe(&name, filter).await) {
-                Some(Subscribed::InForce { .. }) => books.with(|oracle| oracle.book.answer(number, true)),
-                Some(Subscribed::Partial { .. }) => books.with(|oracle| {
-                    oracle.book.answer(number, false);
+            match oracle.answer("subscription", &name, session.subscribe(&name, filter).await) {
+                Some(Subscribed::InForce { .. }) => oracle.with(|oracle| oracle.history.answer(number, true)),
+                Some(Subscribed::Partial { .. }) => oracle.with(|oracle| {
+                    oracle.history.answer(number, false);
                     oracle.partial += 1;
                 }),
                 None => {}
@@ -39,63 +39,63 @@ impl Run {
     }
 
     pub(crate) async fn unsubscribe(&mut self, client: usize, name: &str) {
-        let known = self.people[client].subscriptions.remove(name).is_some();
+        let known = self.clients[client].subscriptions.remove(name).is_some();
         let Some(session) = self.session(client).filter(|_| known) else { return };
-        self.books.with(|oracle| oracle.book.withdraw(client, name));
-        let (books, name) = (self.books.clone(), name.to_owned());
+        self.oracle.with(|oracle| oracle.history.withdraw(client, name));
+        let (oracle, name) = (self.oracle.clone(), name.to_owned());
         self.ask(async move {
-            if let Some(()) = books.answer("withdrawal", &name, session.unsubscribe(&name).await) {
-                books.with(|oracle| oracle.book.withdrawn(client, &name));
+            if let Some(()) = oracle.answer("withdrawal", &name, session.unsubscribe(&name).await) {
+                oracle.with(|oracle| oracle.history.withdrawn(client, &name));
             }
         })
         .await;
     }
 
     pub(crate) async fn advertise(&mut self, client: usize, name: &str, filter: Filter) {
-        self.people[client].advertisements.insert(name.to_owned(), filter.clone());
+        self.clients[client].advertisements.insert(name.to_owned(), filter.clone());
         let Some(session) = self.session(client) else { return };
-        let (books, name) = (self.books.clone(), name.to_owned());
+        let (oracle, name) = (self.oracle.clone(), name.to_owned());
         self.ask(async move {
-            books.answer("advertisement", &name, session.advertise(&name, filter).await);
+            oracle.answer("advertisement", &name, session.advertise(&name, filter).await);
         })
         .await;
     }
 
     pub(crate) async fn unadvertise(&mut self, client: usize, name: &str) {
-        let known = self.people[client].advertisements.remove(name).is_some();
+        let known = self.clients[client].advertisements.remove(name).is_some();
         let Some(session) = self.session(client).filter(|_| known) else { return };
-        let (books, name) = (self.books.clone(), name.to_owned());
+        let (oracle, name) = (self.oracle.clone(), name.to_owned());
         self.ask(async move {
-            books.answer("withdrawal of advertisement", &name, session.unadvertise(&name).await);
+            oracle.answer("withdrawal of advertisement", &name, session.unadvertise(&name).await);
         })
         .await;
     }
 
     /// Publishes an event, if the client is connected.
     pub(crate) async fn publish(&mut self, client: usize, mode: Mode, event: &Event) {
-        let person = &self.people[client];
+        let person = &self.clients[client];
         let Some(session) = &person.session else { return };
-        let (number, event) = self.books.with(|oracle| oracle.publish(client, mode, event));
+        let (number, event) = self.oracle.with(|oracle| oracle.publish(client, mode, event));
         let advertised = &person.advertisements;
         let allowed = advertised.is_empty() || advertised.values().any(|filter| filter.matches(&event));
         // This waits only while too many receipts are outstanding.
         let Ok(publication) = session.client.publish_as_nowait(mode, event).await else { return };
-        let books = self.books.clone();
-        self.asked.spawn(async move {
+        let oracle = self.oracle.clone();
+        self.pending.spawn(async move {
             let answer = publication.await;
-            books.with(|oracle| match answer {
+            oracle.with(|oracle| match answer {
                 Ok(receipt) if allowed => oracle.answered(number, receipt.complete),
                 Err(ClientError::Refused(_)) if !allowed => oracle.refused(number),
                 Err(ClientError::Disconnected { .. }) => {}
-                other => oracle.book.complain(format!("an unexpected reply to publication {number}: {other:?}")),
+                other => oracle.history.complain(format!("an unexpected reply to publication {number}: {other:?}")),
             });
         });
         // Reap the requests that have completed.
-        while self.asked.try_join_next().is_some() {}
+        while self.pending.try_join_next().is_some() {}
     }
 }
 
-impl Books {
+impl SharedOracle {
     /// Unwraps a reply. Returns `None` after a disconnect, and also records a violation after a refusal.
     fn answer<T>(&self, what: &str, name: &str, answer: Result<T, ClientError>) -> Option<T> {
         match answer {

@@ -1,13 +1,13 @@
 //! Runs a scenario with real brokers.
 
 use crate::RealError;
-use crate::client::{Books, Person, Session};
+use crate::client::{Session, SharedOracle, TestClient};
 use crate::faults::needs_clocks;
 use crate::network::{Network, Plans};
 use crate::oracle::Oracle;
 use crate::setup::{script, wires};
 use crate::trial::{Act, Trial};
-use crate::unsupported::only_virtual;
+use crate::unsupported::simulator_only;
 use enroute_client::NodeStatus;
 use enroute_netsim::{Action, Scenario, Script, Settle};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep_until, timeout_at};
 
 /// The timeout for replies, far above every timeout of a broker.
-const ANSWER: Duration = Duration::from_secs(60);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The settings of a run that are not part of the scenario.
 #[derive(Clone, Debug)]
@@ -39,10 +39,10 @@ pub(crate) struct Run {
     pub(crate) scenario: Scenario,
     pub(crate) seed: u64,
     pub(crate) network: Network,
-    pub(crate) people: Vec<Person>,
-    pub(crate) books: Books,
+    pub(crate) clients: Vec<TestClient>,
+    pub(crate) oracle: SharedOracle,
     /// The requests that await a reply.
-    pub(crate) asked: JoinSet<()>,
+    pub(crate) pending: JoinSet<()>,
     pub(crate) settles: Vec<Settle>,
     pub(crate) started: Instant,
     /// The time of the next action. It does not depend on how long the previous one took.
@@ -51,7 +51,7 @@ pub(crate) struct Run {
     pub(crate) statuses: BTreeMap<usize, NodeStatus>,
     pub(crate) acts: Vec<Act>,
     /// A file with the time of each step, for comparison with the brokers' logs.
-    diary: File,
+    timeline: File,
 }
 
 impl Run {
@@ -77,15 +77,15 @@ impl Run {
             scenario,
             seed,
             network,
-            people: Vec::new(),
-            books: Books::default(),
-            asked: JoinSet::new(),
+            clients: Vec::new(),
+            oracle: SharedOracle::default(),
+            pending: JoinSet::new(),
             settles: Vec::new(),
             started: Instant::now(),
             due: Instant::now(),
             statuses: BTreeMap::new(),
             acts,
-            diary: File::create(folder.join("steps"))?,
+            timeline: File::create(folder.join("steps"))?,
         };
         run.network.start_all().await?;
         run.disturb();
@@ -99,8 +99,8 @@ impl Run {
         }
         for (number, act) in self.drawn().into_iter().enumerate() {
             let done = serde_json::to_string(&act).unwrap_or_default();
-            writeln!(self.diary, "{:9.3} s  {number} {done}", self.started.elapsed().as_secs_f64())?;
-            self.revive().await?;
+            writeln!(self.timeline, "{:9.3} s  {number} {done}", self.started.elapsed().as_secs_f64())?;
+            self.recover().await?;
             self.due = Instant::now();
             match act {
                 Act::Step(step) => {
@@ -111,7 +111,7 @@ impl Run {
                 Act::Fault(fault) => self.fault(fault, &script.names).await?,
             }
         }
-        self.answers(Instant::now() + ANSWER).await;
+        self.answers(Instant::now() + REPLY_TIMEOUT).await;
         self.statuses = self.network.look().await;
         Ok(())
     }
@@ -119,35 +119,35 @@ impl Run {
     /// Adds and connects a client.
     async fn add_client(&mut self, name: String, home: usize) {
         let (subscriptions, advertisements) = (BTreeMap::new(), BTreeMap::new());
-        self.people.push(Person { name, home, session: None, sessions: 0, subscriptions, advertisements });
-        self.books.with(|oracle| oracle.add_client(home));
-        self.connect(self.people.len() - 1).await;
+        self.clients.push(TestClient { name, home, session: None, sessions: 0, subscriptions, advertisements });
+        self.oracle.with(|oracle| oracle.add_client(home));
+        self.connect(self.clients.len() - 1).await;
     }
 
     /// Connects a disconnected client if its broker is up, and restores its advertisements and subscriptions.
     pub(crate) async fn connect(&mut self, client: usize) {
-        let person = &mut self.people[client];
+        let person = &mut self.clients[client];
         let Some(address) = self.network.front(person.home).filter(|_| person.session.is_none()) else { return };
         person.sessions += 1;
-        match Session::open(address, self.books.clone(), client, person.sessions).await {
+        match Session::open(address, self.oracle.clone(), client, person.sessions).await {
             Ok(session) => person.session = Some(session),
             Err(error) => {
                 let complaint = format!("{} cannot connect: {error}", person.name);
-                return self.books.complain(complaint);
+                return self.oracle.complain(complaint);
             }
         }
-        for (name, filter) in self.people[client].advertisements.clone() {
+        for (name, filter) in self.clients[client].advertisements.clone() {
             self.advertise(client, &name, filter).await;
         }
-        for (name, filter) in self.people[client].subscriptions.clone() {
+        for (name, filter) in self.clients[client].subscriptions.clone() {
             self.subscribe(client, &name, filter).await;
         }
     }
 
     /// Ends a client's connection.
     async fn disconnect(&mut self, client: usize) {
-        if let Some(session) = self.people[client].session.take() {
-            self.books.with(|oracle| oracle.book.session_ends(client));
+        if let Some(session) = self.clients[client].session.take() {
+            self.oracle.with(|oracle| oracle.history.session_ends(client));
             session.end().await;
         }
     }
@@ -155,7 +155,7 @@ impl Run {
     /// Reports a change of brokers or links to the oracle.
     pub(crate) fn disturb(&self) {
         let parts = self.network.parts();
-        self.books.with(|oracle| oracle.disturb(parts));
+        self.oracle.with(|oracle| oracle.disturb(parts));
     }
 
     async fn play(&mut self, step: usize, action: Action) -> Result<(), RealError> {
@@ -171,13 +171,13 @@ impl Run {
             Action::Subscribe { client, name, filter, wait } => {
                 self.subscribe(client, &name, filter).await;
                 if wait {
-                    self.answers(Instant::now() + ANSWER).await;
+                    self.answers(Instant::now() + REPLY_TIMEOUT).await;
                 }
             }
             Action::Unsubscribe { client, name } => self.unsubscribe(client, &name).await,
             Action::UnsubscribeAll => {
-                for client in 0..self.people.len() {
-                    for name in self.people[client].subscriptions.clone().into_keys() {
+                for client in 0..self.clients.len() {
+                    for name in self.clients[client].subscriptions.clone().into_keys() {
                         self.unsubscribe(client, &name).await;
                     }
                 }
@@ -204,9 +204,9 @@ impl Run {
             Action::Crash(broker) => self.crash(broker).await?,
             Action::Restart(broker) => self.restart(broker).await?,
             Action::Expect { client, received } => {
-                let verdict = self.books.with(|oracle| oracle.book.verdicts()[client]);
+                let verdict = self.oracle.with(|oracle| oracle.history.verdicts()[client]);
                 if let Some(wrong) = verdict.differs(received) {
-                    self.books.complain(format!("{} {wrong}", self.people[client].name));
+                    self.oracle.complain(format!("{} {wrong}", self.clients[client].name));
                 }
             }
             // Such scenarios are refused before anything starts.
@@ -218,24 +218,25 @@ impl Run {
     async fn settle(&mut self, step: usize, within: Duration) -> Result<(), RealError> {
         let (start, deadline) = (Instant::now(), Instant::now() + within);
         loop {
-            self.revive().await?;
+            self.recover().await?;
             let answered = self.answers(deadline).await;
             let begin = start.elapsed();
             let (took, statuses) = match self.network.settle(deadline.saturating_duration_since(Instant::now())).await {
                 Ok(settled) => settled,
-                Err(error) => break self.books.complain(format!("step {step}: {error}")),
+                Err(error) => break self.oracle.complain(format!("step {step}: {error}")),
             };
             self.statuses = statuses;
-            match self.mistaken() {
-                Some(why) if Instant::now() > deadline => break self.books.complain(format!("step {step}: {why}")),
+            match self.stale_connection() {
+                Some(why) if Instant::now() > deadline => break self.oracle.complain(format!("step {step}: {why}")),
                 // A client that finds its connection dead reconnects, so the network must converge again.
                 Some(_) => continue,
                 None => {}
             }
             if answered && self.deliveries(deadline).await {
-                self.books.with(Oracle::judge);
+                self.oracle.with(Oracle::judge);
             }
-            let ([_, control], total) = (self.network.traffic().sums(), self.books.with(|oracle| oracle.book.total()));
+            let ([_, control], total) =
+                (self.network.traffic().sums(), self.oracle.with(|oracle| oracle.history.total()));
             self.settles.push(Settle::since(&self.settles, step, begin + took, control, total));
             break;
         }
@@ -244,15 +245,15 @@ impl Run {
 
     /// Waits for all replies. A timeout is a violation.
     async fn answers(&mut self, deadline: Instant) -> bool {
-        while let Ok(answer) = timeout_at(deadline, self.asked.join_next()).await {
+        while let Ok(answer) = timeout_at(deadline, self.pending.join_next()).await {
             match answer {
                 None => return true,
                 Some(Ok(())) => {}
-                Some(Err(error)) => self.books.complain(format!("a request has failed: {error}")),
+                Some(Err(error)) => self.oracle.complain(format!("a request has failed: {error}")),
             }
         }
-        let open = self.asked.len();
-        self.books.complain(format!("{open} requests timed out"));
+        let open = self.pending.len();
+        self.oracle.complain(format!("{open} requests timed out"));
         false
     }
 
@@ -260,7 +261,7 @@ impl Run {
     async fn deliveries(&mut self, deadline: Instant) -> bool {
         let mut ticks = interval(Duration::from_millis(5));
         loop {
-            let late = self.people.iter().find_map(|person| {
+            let late = self.clients.iter().find_map(|person| {
                 let session = person.session.as_ref()?;
                 let clients = &self.statuses.get(&person.home)?.clients;
                 let sent = clients.iter().find(|it| it.peer_id == session.peer_id)?.delivered;
@@ -269,7 +270,7 @@ impl Run {
             });
             let Some(late) = late else { return true };
             if Instant::now() > deadline {
-                self.books.complain(late);
+                self.oracle.complain(late);
                 return false;
             }
             ticks.tick().await;
@@ -288,16 +289,16 @@ impl Run {
     }
 
     pub(crate) fn clients_of(&self, broker: usize) -> Vec<usize> {
-        (0..self.people.len()).filter(|&client| self.people[client].home == broker).collect()
+        (0..self.clients.len()).filter(|&client| self.clients[client].home == broker).collect()
     }
 
     pub(crate) async fn crash(&mut self, broker: usize) -> Result<(), RealError> {
         self.network.look().await;
         self.network.kill(broker).await?;
-        self.books.with(|oracle| oracle.kill(broker));
+        self.oracle.with(|oracle| oracle.kill(broker));
         self.disturb();
         for client in self.clients_of(broker) {
-            self.lose(client);
+            self.drop_session(client);
         }
         Ok(())
     }
@@ -321,14 +322,14 @@ impl Run {
 /// If the scenario needs the simulator, or a broker fails to start. Violations are not errors; the report lists them.
 pub async fn run(trial: impl Into<Trial>, settings: Settings) -> Result<enroute_netsim::Report, RealError> {
     let trial = trial.into();
-    if let Some(what) = only_virtual(&trial) {
+    if let Some(what) = simulator_only(&trial) {
         return Err(RealError::OnlyVirtual { what });
     }
     let script = script(&trial, settings.seed)?;
     let mut run = Run::start(trial, settings).await?;
     run.steps(script).await?;
     let report = run.report();
-    for client in 0..run.people.len() {
+    for client in 0..run.clients.len() {
         run.disconnect(client).await;
     }
     Ok(report)

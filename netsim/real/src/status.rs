@@ -5,7 +5,7 @@ use enroute_netsim::{Count, LinkTally};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The true topology, and the status of the running brokers.
-pub(crate) struct View<'a> {
+pub(crate) struct StatusView<'a> {
     /// The names and ids of the running brokers, by index.
     pub(crate) names: BTreeMap<usize, (&'a str, &'a str)>,
     /// The intact links between running brokers, in both directions.
@@ -13,7 +13,7 @@ pub(crate) struct View<'a> {
     pub(crate) statuses: &'a BTreeMap<usize, NodeStatus>,
 }
 
-impl View<'_> {
+impl StatusView<'_> {
     /// Describes the first unmet condition of convergence. Every broker must have its links, know the reachable brokers
     /// and hold the filters that they have announced to it. Nothing may be queued or in flight.
     pub(crate) fn unsettled(&self) -> Option<String> {
@@ -39,9 +39,9 @@ impl View<'_> {
         }
         let reached: BTreeSet<&str> =
             broker.brokers.iter().filter(|it| it.reachable).map(|it| it.id.as_str()).collect();
-        let within_reach = within_reach(&self.links, place);
-        if reached != within_reach.iter().map(|it| self.names[it].1).collect() {
-            return Some(format!("reaches {} brokers instead of {}", reached.len(), within_reach.len()));
+        let reachable_from = reachable_from(&self.links, place);
+        if reached != reachable_from.iter().map(|it| self.names[it].1).collect() {
+            return Some(format!("reaches {} brokers instead of {}", reached.len(), reachable_from.len()));
         }
         // A broker without publishers receives no announcements.
         if !broker.complete && broker.scope != enroute_client::NO_PUBLISHERS {
@@ -58,7 +58,7 @@ impl View<'_> {
         if let Some((what, count)) = waiting.into_iter().find(|&(_, count)| count > 0) {
             return Some(format!("{count} {what} are pending"));
         }
-        within_reach.iter().find_map(|&other| self.differs(place, other))
+        reachable_from.iter().find_map(|&other| self.differs(place, other))
     }
 
     /// Describes the announcements or messages that one broker has sent and the other lacks.
@@ -81,7 +81,7 @@ impl View<'_> {
 }
 
 /// The brokers that are reachable from one, including itself. `links` must contain both directions.
-pub(crate) fn within_reach(links: &BTreeSet<[usize; 2]>, place: usize) -> BTreeSet<usize> {
+pub(crate) fn reachable_from(links: &BTreeSet<[usize; 2]>, place: usize) -> BTreeSet<usize> {
     let mut reached = BTreeSet::from([place]);
     let mut next = vec![place];
     while let Some(from) = next.pop() {
@@ -172,11 +172,11 @@ mod tests {
 
     fn unsettled(statuses: &BTreeMap<usize, NodeStatus>, links: &[[usize; 2]]) -> Option<String> {
         let names = [(0, ("first", "a")), (1, ("second", "b"))].into();
-        View { names, links: links.iter().copied().collect(), statuses }.unsettled()
+        StatusView { names, links: links.iter().copied().collect(), statuses }.unsettled()
     }
 
     #[test]
-    fn a_settled_network_is_one_in_which_everybody_agrees() {
+    fn convergence_needs_all_statuses_to_agree() {
         let both = [[0, 1], [1, 0]];
         assert_eq!(unsettled(&statuses(), &both), None);
         let changed = |change: fn(&mut BTreeMap<usize, NodeStatus>)| {

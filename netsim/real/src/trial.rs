@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_stand_among_steps() {
+    fn faults_are_parsed_among_steps() {
         let text = "seed = 3\ntopology = { shape = 'line', brokers = 2 }\n[[step]]\ndo = 'settle'\n[[step]]\ndo = 'log'\nbroker = 'b0'\nreader = 'goes'\n";
         let trial = Trial::parse(text).expect("a scenario");
         let fault = Fault::Log { broker: "b0".into(), reader: Reader::Goes };

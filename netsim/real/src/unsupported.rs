@@ -6,7 +6,7 @@ use enroute_netsim::{Action, Scenario, Times};
 use std::collections::BTreeMap;
 
 /// Names the first feature of a scenario that real brokers do not support, if there is one.
-pub(crate) fn only_virtual(trial: &Trial) -> Option<String> {
+pub(crate) fn simulator_only(trial: &Trial) -> Option<String> {
     let Trial { scenario, acts } = trial;
     let leaves = scenario.leaves.is_some() || !scenario.leaf_plans.is_empty();
     let times = Times { keep_alive_ms: scenario.times.keep_alive_ms, ..Times::default() };
@@ -51,10 +51,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_done_is_named() {
+    fn unsupported_features_are_named() {
         let refused = |more: &str| {
             let text = format!("topology = {{ shape = 'line', brokers = 2 }}\n{more}");
-            only_virtual(&Trial::parse(&text).expect("a scenario"))
+            simulator_only(&Trial::parse(&text).expect("a scenario"))
         };
         assert_eq!(refused("times = { keep_alive_ms = 200 }\n[[step]]\ndo = 'settle'"), None);
         assert_eq!(refused("times = { grace_ms = 9 }\nstep = []").as_deref(), Some("times other than keep_alive_ms"));

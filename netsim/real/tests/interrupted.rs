@@ -7,7 +7,7 @@ use std::process::Command;
 const SCENARIO: &str = "[topology]\nshape = \"line\"\nbrokers = 2\n[[step]]\ndo = \"settle\"\n";
 
 #[test]
-fn a_run_that_is_told_to_end_takes_its_folder_with_it() {
+fn an_interrupted_run_removes_its_directory() {
     for signal in ["INT", "TERM"] {
         let folder = std::env::temp_dir().join(format!("netsim-real-test-{}-{signal}", std::process::id()));
         let (broker, scenario) = (folder.join("broker"), folder.join("scenario.toml"));

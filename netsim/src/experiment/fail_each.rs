@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_network_in_parts_is_parted_only_by_its_bridges() {
+    fn only_bridges_split_a_component() {
         let links = [[0, 1], [1, 2], [2, 0], [3, 4]];
         let whole = parts(5, links.into_iter());
         let off = |without: usize| {

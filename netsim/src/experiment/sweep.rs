@@ -87,7 +87,7 @@ fn busiest(report: &Report) -> u64 {
 type Field = (String, Vec<toml::Value>);
 
 /// The limit on runs per sweep.
-const MOST_RUNS: usize = 1_000_000;
+const MAX_RUNS: usize = 1_000_000;
 
 impl Sweep {
     /// Runs every combination with every seed, on all CPU cores.
@@ -103,7 +103,7 @@ impl Sweep {
         let combinations: usize = fields.iter().map(|(_, values)| values.len()).product();
         let seeds = usize::try_from(self.seeds.max(1)).unwrap_or(usize::MAX);
         let runs = combinations.saturating_mul(seeds);
-        ensure(runs <= MOST_RUNS, format!("the sweep exceeds the limit of {MOST_RUNS} runs"))?;
+        ensure(runs <= MAX_RUNS, format!("the sweep exceeds the limit of {MAX_RUNS} runs"))?;
         let mut scenarios = Vec::new();
         for number in 0..combinations {
             let set = chosen(&fields, number);
@@ -211,7 +211,7 @@ fn put(table: &mut toml::Table, name: &str, value: &toml::Value) -> Result<(), S
 }
 
 /// The 95 % quantiles of Student's t distribution, by degrees of freedom from 1.
-const STUDENT: [f64; 30] = [
+const STUDENT_T_95: [f64; 30] = [
     12.706, 4.303, 3.182, 2.776, 2.571, 2.447, 2.365, 2.306, 2.262, 2.228, 2.201, 2.179, 2.160, 2.145, 2.131, 2.120,
     2.110, 2.101, 2.093, 2.086, 2.080, 2.074, 2.069, 2.064, 2.060, 2.056, 2.052, 2.048, 2.045, 2.042,
 ];
@@ -221,7 +221,7 @@ impl Mean {
         let count = values.len() as f64;
         let mean = values.iter().sum::<f64>() / count;
         let variance = values.iter().map(|value| (value - mean).powi(2)).sum::<f64>() / (count - 1.0).max(1.0);
-        let student = values.len().checked_sub(2).map(|freedom| STUDENT.get(freedom).copied().unwrap_or(1.96));
+        let student = values.len().checked_sub(2).map(|freedom| STUDENT_T_95.get(freedom).copied().unwrap_or(1.96));
         Mean { what, mean, within: student.map(|student| student * (variance / count).sqrt()) }
     }
 }
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn all_values_meet_all_others() {
+    fn every_combination_is_generated() {
         let fields = ["a=1,2", "b=3,4,5"].map(|text| field(text).expect("a field"));
         let all: Vec<String> = (0..6).map(|number| format!("{:?}", chosen(&fields, number))).collect();
         assert_eq!(all.iter().collect::<std::collections::BTreeSet<_>>().len(), 6);

@@ -1,6 +1,6 @@
 //! Edge lists with one link per line: CSV with or without a header, and other separators.
 
-use super::parsed::{Found, number, plain};
+use super::parsed::{Parsed, number, plain};
 use super::rocketfuel;
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ const TO: [&str; 12] =
     ["target", "to", "dst", "b", "node2", "nodeb", "v", "end", "destination", "targetnode", "end2", "site2"];
 
 /// Reads a list of links.
-pub(super) fn read(text: &str) -> Result<Found, String> {
+pub(super) fn read(text: &str) -> Result<Parsed, String> {
     let lines: Vec<&str> =
         text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with(['#', '%'])).collect();
     let Some(&first) = lines.first() else { return Err("the file is empty".into()) };
@@ -23,7 +23,7 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
         Some(separator) => separated(&lines.join("\n"), separator)?,
         None => lines.iter().map(|line| words(line)).collect(),
     };
-    let mut found = Found::default();
+    let mut parsed = Parsed::default();
     let head: Vec<String> = rows[0].iter().map(|name| plain(name)).collect();
     let column = |names: &[&str]| head.iter().position(|name| names.contains(&name.as_str()));
     let columns = column(&FROM).zip(column(&TO)).filter(|(from, to)| from != to);
@@ -32,7 +32,7 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
     let third = |row: &Vec<String>| row.get(2).is_some_and(|cell| number(cell).is_some());
     let headless = columns.is_none() && (third(&rows[0]) || !rows.iter().any(third));
     if headless && rows.iter().any(third) {
-        found.note("the file has no header, so the third column is read as the delay in milliseconds");
+        parsed.note("the file has no header, so the third column is read as the delay in milliseconds");
     }
     for (line, row) in rows.iter().enumerate().skip(usize::from(!headless)) {
         let end = |column: usize| row.get(column).map(|name| name.trim()).filter(|name| !name.is_empty());
@@ -47,19 +47,19 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
             true => BTreeMap::new(),
             false => head.iter().cloned().zip(row.iter().cloned()).collect(),
         };
-        found.link([from, to], attributes);
+        parsed.link([from, to], attributes);
     }
-    Ok(found)
+    Ok(parsed)
 }
 
-fn rocketfuel(lines: &[&str]) -> Result<Found, String> {
-    let mut found = Found::default();
-    found.note("the numbers are read as latencies in milliseconds; do not import a file of Rocketfuel weights");
+fn rocketfuel(lines: &[&str]) -> Result<Parsed, String> {
+    let mut parsed = Parsed::default();
+    parsed.note("the numbers are read as latencies in milliseconds; do not import a file of Rocketfuel weights");
     for line in lines {
         let ([from, to], delay) = rocketfuel::link(line).ok_or_else(|| format!("invalid link: {line}"))?;
-        found.link([&from, &to], BTreeMap::from([("delayms".to_owned(), delay)]));
+        parsed.link([&from, &to], BTreeMap::from([("delayms".to_owned(), delay)]));
     }
-    Ok(found)
+    Ok(parsed)
 }
 
 fn separated(text: &str, separator: u8) -> Result<Vec<Vec<String>>, String> {

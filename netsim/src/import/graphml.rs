@@ -1,16 +1,16 @@
 //! XML formats: GraphML (Topology Zoo, NetworkX, yEd) and SNDlib.
 
-use super::parsed::{Found, plain};
+use super::parsed::{Parsed, plain};
 use roxmltree::{Document, Node, ParsingOptions};
 use std::collections::BTreeMap;
 
 /// The most XML nodes. A larger network could not be simulated.
-const MOST_NODES: u32 = 10_000_000;
+const MAX_XML_NODES: u32 = 10_000_000;
 
 /// Reads GraphML or SNDlib XML.
-pub(super) fn read(text: &str) -> Result<Found, String> {
+pub(super) fn read(text: &str) -> Result<Parsed, String> {
     // Real files declare a document type. The parser limits its entity expansion.
-    let options = ParsingOptions { allow_dtd: true, nodes_limit: MOST_NODES, ..ParsingOptions::default() };
+    let options = ParsingOptions { allow_dtd: true, nodes_limit: MAX_XML_NODES, ..ParsingOptions::default() };
     let document = Document::parse_with_options(text, options).map_err(|error| format!("invalid XML: {error}"))?;
     let root = document.root_element();
     match root.tag_name().name() {
@@ -29,8 +29,8 @@ fn text(of: Node<'_, '_>) -> String {
     of.descendants().filter(Node::is_text).filter_map(|node| node.text()).collect::<String>().trim().to_owned()
 }
 
-fn graphml(root: Node<'_, '_>) -> Found {
-    let mut found = Found::default();
+fn graphml(root: Node<'_, '_>) -> Parsed {
+    let mut parsed = Parsed::default();
     let key = |key: Node<'_, '_>| {
         let name = key.attribute("attr.name").or_else(|| key.attribute("yfiles.type"));
         Some((key.attribute("id")?.to_owned(), plain(name?)))
@@ -45,7 +45,7 @@ fn graphml(root: Node<'_, '_>) -> Found {
             "graph" => {
                 let said = data(element);
                 let name = said.get("network").or(said.get("label")).or(said.get("name")).cloned();
-                found.name = if found.name.is_empty() { name.unwrap_or_default() } else { found.name };
+                parsed.name = if parsed.name.is_empty() { name.unwrap_or_default() } else { parsed.name };
             }
             "node" => {
                 let Some(id) = element.attribute("id") else { continue };
@@ -54,22 +54,22 @@ fn graphml(root: Node<'_, '_>) -> Found {
                 let drawn =
                     attributes.remove("nodegraphics").map(|text| text.split_whitespace().collect::<Vec<_>>().join(" "));
                 let label = attributes.get("label").or(attributes.get("name")).cloned().or(drawn);
-                let node = found.node(id);
+                let node = parsed.node(id);
                 (node.label, node.attributes) = (label, attributes);
             }
             "edge" => {
                 if let (Some(from), Some(to)) = (element.attribute("source"), element.attribute("target")) {
-                    found.link([from, to], data(element));
+                    parsed.link([from, to], data(element));
                 }
             }
             _ => {}
         }
     }
-    found
+    parsed
 }
 
-fn sndlib(root: Node<'_, '_>) -> Found {
-    let mut found = Found::default();
+fn sndlib(root: Node<'_, '_>) -> Parsed {
+    let mut parsed = Parsed::default();
     let inner = |of: Node<'_, '_>, name: &str| of.descendants().find(|it| it.tag_name().name() == name).map(text);
     for element in root.descendants() {
         let name = element.tag_name().name();
@@ -78,7 +78,7 @@ fn sndlib(root: Node<'_, '_>) -> Found {
                 let nodes = element.parent().and_then(|nodes| nodes.attribute("coordinatesType"));
                 let geographical = nodes.is_none_or(|kind| kind == "geographical");
                 let place = inner(element, "y").zip(inner(element, "x")).filter(|_| geographical);
-                let node = found.node(id);
+                let node = parsed.node(id);
                 if let Some((latitude, longitude)) = place {
                     node.attributes = [("latitude".to_owned(), latitude), ("longitude".to_owned(), longitude)].into();
                 }
@@ -86,11 +86,11 @@ fn sndlib(root: Node<'_, '_>) -> Found {
             ("link", Some(_)) => {
                 if let (Some(from), Some(to)) = (inner(element, "source"), inner(element, "target")) {
                     let capacity = inner(element, "capacity").map(|capacity| ("capacity".to_owned(), capacity));
-                    found.link([&from, &to], capacity.into_iter().collect());
+                    parsed.link([&from, &to], capacity.into_iter().collect());
                 }
             }
             _ => {}
         }
     }
-    found
+    parsed
 }

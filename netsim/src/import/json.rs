@@ -1,21 +1,21 @@
 //! NetworkX JSON in the node-link and adjacency formats, which other tools also write.
 
-use super::parsed::{Found, plain};
+use super::parsed::{Parsed, plain};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Reads either format.
-pub(super) fn read(text: &str) -> Result<Found, String> {
+pub(super) fn read(text: &str) -> Result<Parsed, String> {
     let value: Value = serde_json::from_str(&without_nan(text)).map_err(|error| format!("invalid JSON: {error}"))?;
     let list = |name: &str| value.get(name).and_then(Value::as_array);
-    let mut found = Found::default();
+    let mut parsed = Parsed::default();
     let nodes = list("nodes").ok_or("expected NetworkX JSON with a \"nodes\" list")?;
     let ids: Vec<String> = nodes.iter().enumerate().map(|(place, node)| id(node, place)).collect();
     let known: BTreeSet<&String> = ids.iter().collect();
     for (id, node) in ids.iter().zip(nodes) {
         let attributes = node.as_object().map(attributes).unwrap_or_default();
         let label = attributes.get("label").or(attributes.get("name")).cloned();
-        let node = found.node(id);
+        let node = parsed.node(id);
         (node.label, node.attributes) = (label, attributes);
     }
     let end_id = |end: &Value| {
@@ -28,21 +28,21 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
     if let Some(links) = list("links").or_else(|| list("edges")) {
         for link in links {
             let ends = link.get("source").zip(link.get("target")).ok_or("a link lacks \"source\" or \"target\"")?;
-            found.link([&end_id(ends.0), &end_id(ends.1)], link.as_object().map(attributes).unwrap_or_default());
+            parsed.link([&end_id(ends.0), &end_id(ends.1)], link.as_object().map(attributes).unwrap_or_default());
         }
     } else if let Some(adjacency) = list("adjacency") {
         for (id, links) in ids.iter().zip(adjacency) {
             for link in links.as_array().into_iter().flatten() {
                 let end = link.get("id").ok_or("a neighbour in \"adjacency\" lacks its \"id\"")?;
-                found.link([id, &end_id(end)], link.as_object().map(attributes).unwrap_or_default());
+                parsed.link([id, &end_id(end)], link.as_object().map(attributes).unwrap_or_default());
             }
         }
     } else {
         return Err("expected NetworkX JSON with a \"links\", \"edges\" or \"adjacency\" list".into());
     }
     let graph = value.get("graph").and_then(Value::as_object).map(attributes).unwrap_or_default();
-    found.name = graph.get("name").or(graph.get("network")).or(graph.get("label")).cloned().unwrap_or_default();
-    Ok(found)
+    parsed.name = graph.get("name").or(graph.get("network")).or(graph.get("label")).cloned().unwrap_or_default();
+    Ok(parsed)
 }
 
 fn id(node: &Value, place: usize) -> String {

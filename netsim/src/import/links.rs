@@ -1,14 +1,14 @@
 //! Derives delays and capacities from link attributes.
 
 use super::Import;
-use super::parsed::{Found, Link, first, number};
-use crate::scenario::units::bytes_a_second;
+use super::parsed::{Link, Parsed, first, number};
+use crate::scenario::units::parse_rate;
 
 /// The delay of one kilometre of fibre, in microseconds.
-const GLASS: f64 = 4.9;
+const FIBRE_US_PER_KM: f64 = 4.9;
 
 /// The longest distance on Earth, in kilometres.
-const LONGEST: f64 = 20_040.0;
+const MAX_DISTANCE_KM: f64 = 20_040.0;
 
 /// Parses a number and applies the first unit that matches its text or the attribute's name.
 fn with_unit(name: &str, text: &str, units: &[(&str, f64)], otherwise: f64) -> Option<f64> {
@@ -33,7 +33,7 @@ pub(super) fn delay(link: &Link) -> Option<f64> {
 }
 
 /// The stated length of each link in kilometres. If one exceeds the longest distance on Earth, all are read as metres.
-pub(super) fn lengths(found: &mut Found) -> Vec<Option<f64>> {
+pub(super) fn lengths(parsed: &mut Parsed) -> Vec<Option<f64>> {
     let units = [("km", 1.0), ("miles", 1.609), ("mi", 1.609), ("m", 1e-3)];
     let length = |link: &Link| {
         link.attributes.iter().find_map(|(name, text)| {
@@ -41,21 +41,21 @@ pub(super) fn lengths(found: &mut Found) -> Vec<Option<f64>> {
             is_length.then(|| with_unit(name, text, &units, 1.0))?
         })
     };
-    let lengths: Vec<Option<f64>> = found.links.iter().map(length).collect();
-    if lengths.iter().flatten().all(|&length| length <= LONGEST) {
+    let lengths: Vec<Option<f64>> = parsed.links.iter().map(length).collect();
+    if lengths.iter().flatten().all(|&length| length <= MAX_DISTANCE_KM) {
         return lengths;
     }
-    found.note("link lengths are read as metres, because they are too large to be kilometres");
+    parsed.note("link lengths are read as metres, because they are too large to be kilometres");
     lengths.into_iter().map(|length| length.map(|length| length / 1e3)).collect()
 }
 
 /// The delay of a length of fibre, in microseconds.
 pub(super) fn delay_of(kilometres: f64) -> f64 {
-    kilometres * GLASS
+    kilometres * FIBRE_US_PER_KM
 }
 
 /// The stated capacity of each link, in bytes per second.
-pub(super) fn capacities(found: &mut Found, import: &Import) -> Vec<Option<u64>> {
+pub(super) fn capacities(parsed: &mut Parsed, import: &Import) -> Vec<Option<u64>> {
     let mut unread = 0;
     let mut capacity = |link: &Link| {
         let said = |name: &str| first(&link.attributes, &[name]);
@@ -64,7 +64,7 @@ pub(super) fn capacities(found: &mut Found, import: &Import) -> Vec<Option<u64>>
         }
         if let Some(rate) = said("linkspeed").zip(said("linkspeedunits")).map(|(speed, unit)| format!("{speed} {unit}"))
         {
-            return bytes_a_second(&rate);
+            return parse_rate(&rate);
         }
         for (name, text) in &link.attributes {
             let is_rate = ["bandwidth", "capacity", "speed", "linkspeed", "linklabel", "bw", "rate"];
@@ -73,7 +73,7 @@ pub(super) fn capacities(found: &mut Found, import: &Import) -> Vec<Option<u64>>
             }
             let unit = ["gbps", "mbps", "kbps", "bps"].into_iter().find(|unit| name.ends_with(unit));
             let unit = unit.or(import.unit.as_deref()).map(|unit| format!("{text} {unit}"));
-            if let Some(rate) = bytes_a_second(text).or_else(|| bytes_a_second(&unit?)) {
+            if let Some(rate) = parse_rate(text).or_else(|| parse_rate(&unit?)) {
                 return Some(rate);
             }
             match number(text) {
@@ -85,9 +85,9 @@ pub(super) fn capacities(found: &mut Found, import: &Import) -> Vec<Option<u64>>
         }
         None
     };
-    let capacities = found.links.iter().map(&mut capacity).collect();
+    let capacities = parsed.links.iter().map(&mut capacity).collect();
     if unread > 0 {
-        found.note(format!("ignored the capacity of {unread} links because it has no unit; set one with --unit"));
+        parsed.note(format!("ignored the capacity of {unread} links because it has no unit; set one with --unit"));
     }
     capacities
 }

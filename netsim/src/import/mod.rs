@@ -15,7 +15,7 @@ mod sndlib;
 
 use crate::ScenarioError;
 use crate::scenario::parse::decode;
-use parsed::Found;
+use parsed::Parsed;
 use std::path::{Path, PathBuf};
 
 /// The options that supply data which a file lacks.
@@ -50,16 +50,16 @@ impl Import {
             // Decode the file as Latin-1.
             Err(_) => (bytes.iter().map(|&byte| char::from(byte)).collect(), true),
         };
-        let mut found = parse(&text).map_err(ScenarioError::value)?;
+        let mut parsed = parse(&text).map_err(ScenarioError::value)?;
         if is_latin {
-            found.note("the file is not UTF-8 and was read as Latin-1");
+            parsed.note("the file is not UTF-8 and was read as Latin-1");
         }
         let file = path.file_stem().unwrap_or_default().to_string_lossy();
-        convert::scenario(found, &file, self)
+        convert::scenario(parsed, &file, self)
     }
 }
 
-fn parse(text: &str) -> Result<Found, String> {
+fn parse(text: &str) -> Result<Parsed, String> {
     let text = text.trim_start_matches('\u{feff}').trim();
     let first = text.lines().find(|line| !line.trim().is_empty() && !line.starts_with('#')).unwrap_or_default().trim();
     match first.chars().next() {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// The nodes and links of a file.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Found {
+pub(super) struct Parsed {
     /// The network's name.
     pub(super) name: String,
     /// The nodes by id.
@@ -54,7 +54,7 @@ pub(super) fn number(text: &str) -> Option<f64> {
     read.ok().filter(|number| number.is_finite())
 }
 
-impl Found {
+impl Parsed {
     /// Adds a note for the user.
     pub(super) fn note(&mut self, note: impl Into<String>) {
         self.notes.push(note.into());

@@ -1,6 +1,6 @@
 //! Broker coordinates, from attributes, from a list or from country codes.
 
-use super::parsed::{Found, Node, first, number};
+use super::parsed::{Node, Parsed, first, number};
 use crate::{ScenarioError, read_text};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,14 +12,14 @@ pub(super) type Place = [f64; 2];
 const CAPITALS: &str = include_str!("capitals.csv");
 
 /// The Earth's radius in kilometres.
-const RADIUS: f64 = 6_371.0;
+const EARTH_RADIUS_KM: f64 = 6_371.0;
 
 /// The great-circle distance in kilometres.
 pub(super) fn distance([north, east]: Place, [other_north, other_east]: Place) -> f64 {
     let [a, b] = [north.to_radians(), other_north.to_radians()];
     let turn = (other_east - east).to_radians();
     let haversine = ((b - a) / 2.0).sin().powi(2) + a.cos() * b.cos() * (turn / 2.0).sin().powi(2);
-    2.0 * RADIUS * haversine.sqrt().min(1.0).asin()
+    2.0 * EARTH_RADIUS_KM * haversine.sqrt().min(1.0).asin()
 }
 
 /// Validates coordinates. Files often use 0, 0 for an unknown location.
@@ -34,27 +34,27 @@ fn own(node: &Node) -> Option<Place> {
 }
 
 /// The coordinates of the nodes, by id.
-pub(super) fn places(found: &mut Found, list: Option<&Path>) -> Result<BTreeMap<String, Place>, ScenarioError> {
+pub(super) fn places(parsed: &mut Parsed, list: Option<&Path>) -> Result<BTreeMap<String, Place>, ScenarioError> {
     let listed = list.map(read).transpose()?.unwrap_or_default();
-    let label = |id: &String| found.nodes[id].label.clone().unwrap_or_else(|| id.clone());
+    let label = |id: &String| parsed.nodes[id].label.clone().unwrap_or_else(|| id.clone());
     let in_list = |id: &String| listed.get(&label(id)).or(listed.get(id)).copied();
     let mut places: BTreeMap<String, Place> =
-        found.nodes.iter().filter_map(|(id, node)| Some((id.clone(), in_list(id).or(own(node))?))).collect();
+        parsed.nodes.iter().filter_map(|(id, node)| Some((id.clone(), in_list(id).or(own(node))?))).collect();
     if places.is_empty() {
         let capitals = table(CAPITALS).unwrap_or_default();
         let country = |id: &String| Some((id.clone(), *capitals.get(&label(id))?));
-        let countries: BTreeMap<String, Place> = found.nodes.keys().filter_map(country).collect();
+        let countries: BTreeMap<String, Place> = parsed.nodes.keys().filter_map(country).collect();
         // Two letters may mean something else, but rarely in most of the names.
-        if countries.len() * 3 >= found.nodes.len() * 2 {
+        if countries.len() * 3 >= parsed.nodes.len() * 2 {
             places = countries;
             let note = "the brokers have country codes and no coordinates, so they are placed in the capitals";
-            found.notes.push(note.into());
+            parsed.notes.push(note.into());
         }
     }
-    let without: Vec<String> = found.nodes.keys().filter(|id| !places.contains_key(*id)).map(label).collect();
+    let without: Vec<String> = parsed.nodes.keys().filter(|id| !places.contains_key(*id)).map(label).collect();
     if !places.is_empty() && !without.is_empty() {
         let some = without.iter().take(5).map(String::as_str).collect::<Vec<_>>().join(", ");
-        found.note(format!("{} brokers have no coordinates ({some}); supply them with --places", without.len()));
+        parsed.note(format!("{} brokers have no coordinates ({some}); supply them with --places", without.len()));
     }
     Ok(places)
 }
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_capitals_are_somewhere() {
+    fn all_capitals_have_coordinates() {
         let capitals = table(CAPITALS).expect("a good table");
         assert_eq!(capitals.len(), CAPITALS.lines().count());
         let between = distance(capitals["DE"], capitals["FR"]);

@@ -1,6 +1,6 @@
 //! Rocketfuel maps: one link per line with its latency or weight, or `.cch` files with one router per line.
 
-use super::parsed::Found;
+use super::parsed::Parsed;
 use std::collections::BTreeMap;
 
 /// Whether a text is a `.cch` file: lines such as `1 @Sydney,+Australia + bb (2) &1 -> <2> <3> {-9} =r1 r0`.
@@ -14,20 +14,20 @@ pub(super) fn is_routers(text: &str) -> bool {
 }
 
 /// Reads a `.cch` file. External routers, which have negative numbers, are omitted.
-pub(super) fn routers(text: &str) -> Found {
-    let mut found = Found::default();
+pub(super) fn routers(text: &str) -> Parsed {
+    let mut parsed = Parsed::default();
     for line in text.lines() {
         let mut words = line.split_whitespace();
         let Some(id) = words.next().filter(|id| id.parse::<u64>().is_ok()) else { continue };
         for word in words {
             if let Some(place) = word.strip_prefix('@') {
-                found.node(id).label = Some(format!("{} {id}", readable(place)));
+                parsed.node(id).label = Some(format!("{} {id}", readable(place)));
             } else if let Some(other) = word.strip_prefix('<').and_then(|word| word.strip_suffix('>')) {
-                found.link([id, other], BTreeMap::new());
+                parsed.link([id, other], BTreeMap::new());
             }
         }
     }
-    found
+    parsed
 }
 
 /// Converts `Townsville,+Australia4282` to `Townsville, Australia 4282`.

@@ -1,6 +1,6 @@
 //! SNDlib's native format, which has sections in parentheses and one entry per line.
 
-use super::parsed::Found;
+use super::parsed::Parsed;
 use std::collections::BTreeMap;
 
 /// Whether a text is in this format.
@@ -9,11 +9,11 @@ pub(super) fn is_one(text: &str) -> bool {
 }
 
 /// Reads `NODES ( … )` and `LINKS ( … )`.
-pub(super) fn read(text: &str) -> Result<Found, String> {
-    let mut found = Found::default();
+pub(super) fn read(text: &str) -> Result<Parsed, String> {
+    let mut parsed = Parsed::default();
     for words in section(text, "NODES").ok_or("the NODES section is missing")? {
         let [name, rest @ ..] = &words[..] else { continue };
-        let node = found.node(name);
+        let node = parsed.node(name);
         if let [longitude, latitude, ..] = rest {
             let place = [("latitude", latitude), ("longitude", longitude)];
             node.attributes = place.map(|(name, value)| (name.to_owned(), (*value).to_owned())).into();
@@ -21,10 +21,10 @@ pub(super) fn read(text: &str) -> Result<Found, String> {
     }
     for words in section(text, "LINKS").ok_or("the LINKS section is missing")? {
         if let [_, from, to, installed, ..] = &words[..] {
-            found.link([from, to], BTreeMap::from([("capacity".to_owned(), (*installed).to_owned())]));
+            parsed.link([from, to], BTreeMap::from([("capacity".to_owned(), (*installed).to_owned())]));
         }
     }
-    Ok(found)
+    Ok(parsed)
 }
 
 /// The words of each line of a section, without parentheses and comments.

@@ -57,7 +57,7 @@ fn the_topology_zoo_gives_names_distances_and_capacities() {
 }
 
 #[test]
-fn files_as_people_save_them_say_the_same() {
+fn encodings_and_line_endings_do_not_matter() {
     let clean = import(GRAPHML).0;
     let marked = [b"\xef\xbb\xbf", GRAPHML.replace('\n', "\r\n").as_bytes()].concat();
     assert_eq!(import_with(&marked, &Import::default()).expect("a network").0, clean);
@@ -70,7 +70,7 @@ fn files_as_people_save_them_say_the_same() {
 }
 
 #[test]
-fn countries_are_where_their_capitals_are() {
+fn country_codes_are_placed_at_their_capitals() {
     let (scenario, notes) = import("from,to\nDE,FR\nFR,ES\nES,X1\n");
     assert_eq!(links(&scenario), ["DE-FR 4267", "ES-FR 5196", "ES-X1 5196"]);
     assert!(notes.contains("capitals") && scenario.topology.places.len() == 3, "{notes}");
@@ -128,7 +128,7 @@ fn networkx_writes_json_in_several_ways() {
 }
 
 #[test]
-fn what_is_no_network_is_refused_with_the_cure() {
+fn invalid_files_are_refused_with_a_hint() {
     for (text, words) in [
         ("", "empty"),
         ("<html></html>", "<graphml>"),

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The location of an event's copy for one destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Location {
     /// It is in flight between two brokers.
     OnLink,
     /// It is in a broker that is not its destination.
@@ -19,15 +19,15 @@ pub(crate) enum Place {
 
 /// The locations of all copies.
 #[derive(Debug, Default)]
-pub(crate) struct Custody {
-    places: BTreeMap<(EventId, BrokerId), Place>,
+pub(crate) struct CopyTracker {
+    places: BTreeMap<(EventId, BrokerId), Location>,
     /// The events that a broker has received from a leaf or a parent.
     come_up: BTreeSet<(EventId, BrokerId)>,
     /// The events that a parent has sent to a leaf.
     gone_down: BTreeSet<(EventId, [usize; 2])>,
 }
 
-impl Custody {
+impl CopyTracker {
     /// Records that a broker forwards a frame.
     ///
     /// # Errors
@@ -39,11 +39,11 @@ impl Custody {
             result = Err(format!("event {} has the invalid destination list {:?}", frame.id, frame.destinations));
         }
         for &destination in &frame.destinations {
-            let place = self.places.insert((frame.id, destination), Place::OnLink);
+            let place = self.places.insert((frame.id, destination), Location::OnLink);
             let has = match place {
-                Some(Place::At(broker)) => broker == from,
+                Some(Location::At(broker)) => broker == from,
                 None => frame.id.origin == from || self.come_up.contains(&(frame.id, from)),
-                Some(Place::OnLink | Place::Arrived | Place::Lost) => false,
+                Some(Location::OnLink | Location::Arrived | Location::Lost) => false,
             };
             if !has {
                 let id = frame.id;
@@ -57,13 +57,13 @@ impl Custody {
     /// Records the arrival of a frame.
     pub(crate) fn arrived(&mut self, at: BrokerId, frame: &EventFrame) {
         for &destination in &frame.destinations {
-            let place = if destination == at { Place::Arrived } else { Place::At(at) };
+            let place = if destination == at { Location::Arrived } else { Location::At(at) };
             self.places.insert((frame.id, destination), place);
         }
     }
 
     /// Moves the copies for all destinations of a frame.
-    pub(crate) fn set(&mut self, frame: &EventFrame, place: Place) {
+    pub(crate) fn set(&mut self, frame: &EventFrame, place: Location) {
         for &destination in &frame.destinations {
             self.places.insert((frame.id, destination), place);
         }
@@ -74,8 +74,8 @@ impl Custody {
         self.gone_down.retain(|&(_, [parent, _])| parent != host);
         let mut events = Vec::new();
         for (&(event, _), place) in &mut self.places {
-            if *place == Place::At(broker) {
-                *place = Place::Lost;
+            if *place == Location::At(broker) {
+                *place = Location::Lost;
                 events.push(event);
             }
         }
@@ -94,7 +94,7 @@ impl Custody {
     }
 
     /// Records an arrival over a link between a leaf and its parent.
-    pub(crate) fn hop_arrived(&mut self, frame: &EventFrame) {
+    pub(crate) fn leaf_link_arrived(&mut self, frame: &EventFrame) {
         self.come_up.extend(frame.destinations.iter().map(|&at| (frame.id, at)));
     }
 
@@ -102,14 +102,14 @@ impl Custody {
     pub(crate) fn held(&self) -> BTreeMap<BrokerId, u64> {
         let mut held = BTreeMap::new();
         for place in self.places.values() {
-            if let Place::At(broker) = place {
+            if let Location::At(broker) = place {
                 *held.entry(*broker).or_default() += 1;
             }
         }
         held
     }
 
-    pub(crate) fn place(&self, event: EventId, destination: BrokerId) -> Option<Place> {
+    pub(crate) fn place(&self, event: EventId, destination: BrokerId) -> Option<Location> {
         self.places.get(&(event, destination)).copied()
     }
 }

@@ -6,13 +6,13 @@
 //! consumer receives events in log order, and those of one publisher and guarantee in publication order. An event that
 //! had reached the broker before the network last converged without the subscription must not be delivered.
 //!
-//! A change of the filter releases only the events that the new filter does not match. The module [`loss`](crate::oracle::loss) has
-//! the rule for events that a log has lost.
+//! A change of the filter releases only the events that the new filter does not match. The module
+//! [`loss`](crate::oracle::loss) has the rule for events that a log has lost.
 
-use crate::oracle::history::Book;
+use crate::oracle::history::History;
 use crate::oracle::loss::{Cause, Log};
-use crate::oracle::reliable::{Promised, Promises};
-use crate::oracle::shared::Tasks;
+use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
+use crate::oracle::shared::SharedDeliveries;
 use enroute_broker::{Gap, Position, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The index of a broker, and the name of a durable subscription there.
-pub(crate) type Place = (usize, Arc<str>);
+pub(crate) type DurableId = (usize, Arc<str>);
 
 /// One delivery from a durable subscription.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +33,7 @@ pub(crate) struct Attempt {
 
 /// The oracle's model of a durable subscription.
 #[derive(Clone, Debug)]
-struct Gathering {
+struct Subscription {
     filter: Filter,
     /// The client that attached last.
     client: usize,
@@ -42,44 +42,44 @@ struct Gathering {
     /// Its previous filters, oldest first, each with the moment at which it became active.
     earlier_filters: Vec<(Filter, Option<u64>)>,
     /// The log position of each delivered publication, by number.
-    came: BTreeMap<usize, Position>,
+    delivered: BTreeMap<usize, Position>,
     /// The stored acknowledgements, each with the moment of its reply.
     acknowledged: Vec<(Position, u64)>,
     /// The publications that are no longer owed: they were purged, or acknowledged before the log lost its tail.
     finished: BTreeSet<usize>,
     /// The last requested acknowledgement. If the broker crashed before its reply, it may or may not be stored.
-    perhaps: Position,
+    requested_ack: Position,
     /// The publications that the client's verdict counts.
     judged: BTreeSet<usize>,
     /// The consumers by connection. There is at most one unless the subscription is shared.
-    takers: BTreeMap<u64, Taken>,
+    consumers: BTreeMap<u64, ConsumerState>,
     /// The state of each event, if the subscription is shared.
-    tasks: Option<Tasks>,
+    shared: Option<SharedDeliveries>,
     /// The gaps that were reported to its consumers.
     gaps: Vec<Gap>,
     /// If it starts with the oldest event: the moment of its creation, and the sources that its broker knew.
-    backfill: Option<Settled>,
+    backfill: Option<Cutoff>,
     /// Whether the oracle may not know all of its earlier deliveries, because a restore has brought it back.
     is_adopted: bool,
     /// Whether it has been confirmed with any filter.
     is_placed: bool,
     is_on_leaf: bool,
     /// Events from before this point predate the subscription.
-    before: Settled,
+    before: Cutoff,
 }
 
 /// A moment of convergence, and the sources whose events had arrived by then. It is not the latest one, because a
 /// broker learns only periodically of the events that do not match.
 #[derive(Clone, Debug, Default)]
-struct Settled {
+struct Cutoff {
     moment: u64,
     sources: BTreeSet<usize>,
 }
 
 /// The deliveries to one consumer.
 #[derive(Clone, Debug, Default)]
-struct Taken {
-    came: BTreeSet<usize>,
+struct ConsumerState {
+    delivered: BTreeSet<usize>,
     last: Position,
     /// The last publication of each publisher, with durable events tracked separately.
     last_of: BTreeMap<(usize, bool), usize>,
@@ -87,23 +87,23 @@ struct Taken {
 
 /// The models of all durable subscriptions.
 #[derive(Debug, Default)]
-pub(crate) struct Gathered {
-    places: BTreeMap<Place, Gathering>,
+pub(crate) struct DurableOracle {
+    subscriptions: BTreeMap<DurableId, Subscription>,
     /// The cutoff for new subscriptions at each broker, as of the last convergence.
-    settled: BTreeMap<usize, Settled>,
+    settled: BTreeMap<usize, Cutoff>,
     /// The time and moment of a recent convergence. `long_ago` is the moment of an earlier one that is old enough as a
     /// cutoff.
-    lately: (Time, u64),
+    recent: (Time, u64),
     long_ago: u64,
     /// The subscriptions with a pending deletion. They may survive if their broker crashes before the reply.
-    ending: BTreeSet<Place>,
+    ending: BTreeSet<DurableId>,
 }
 
-impl Gathered {
+impl DurableOracle {
     /// Records that a client attaches to a subscription, which is created if needed.
-    pub(crate) fn take(
+    pub(crate) fn attach(
         &mut self,
-        place: &Place,
+        place: &DurableId,
         is_on_leaf: bool,
         client: usize,
         connection: u64,
@@ -111,54 +111,54 @@ impl Gathered {
         shares: bool,
     ) {
         let before = self.settled.get(&place.0).filter(|_| !self.ending.contains(place));
-        let new = || Gathering::new(filter, client, is_on_leaf, before.cloned().unwrap_or_default());
-        let gathering = self.places.entry(place.clone()).or_insert_with(new);
-        gathering.set_filter(filter);
-        if shares && gathering.tasks.is_none() {
-            gathering.tasks = Some(Tasks::default());
-            if let Some(tasks) = gathering.tasks.as_mut().filter(|_| gathering.is_adopted) {
-                tasks.crash();
+        let new = || Subscription::new(filter, client, is_on_leaf, before.cloned().unwrap_or_default());
+        let subscription = self.subscriptions.entry(place.clone()).or_insert_with(new);
+        subscription.set_filter(filter);
+        if shares && subscription.shared.is_none() {
+            subscription.shared = Some(SharedDeliveries::default());
+            if let Some(shared) = subscription.shared.as_mut().filter(|_| subscription.is_adopted) {
+                shared.crash();
             }
         }
-        gathering.client = client;
+        subscription.client = client;
         if !shares {
-            gathering.takers.clear();
+            subscription.consumers.clear();
         }
-        gathering.session_ends(connection);
-        gathering.takers.insert(connection, Taken::default());
+        subscription.session_ends(connection);
+        subscription.consumers.insert(connection, ConsumerState::default());
     }
 
     /// Records the confirmation of an attachment, unless another consumer has changed the filter meanwhile.
-    pub(crate) fn answered(&mut self, place: &Place, connection: u64, filter: &Filter, moment: u64) {
-        let is_meant = |it: &&mut Gathering| it.is_taken_by(connection) && it.filter == *filter;
-        let gathering = self.places.get_mut(place).filter(is_meant);
-        if let Some(gathering) = gathering {
-            gathering.answered.get_or_insert(moment);
-            gathering.is_placed = true;
+    pub(crate) fn answered(&mut self, place: &DurableId, connection: u64, filter: &Filter, moment: u64) {
+        let is_meant = |it: &&mut Subscription| it.has_consumer(connection) && it.filter == *filter;
+        let subscription = self.subscriptions.get_mut(place).filter(is_meant);
+        if let Some(subscription) = subscription {
+            subscription.answered.get_or_insert(moment);
+            subscription.is_placed = true;
         }
     }
 
     /// Whether a connection is a consumer of a subscription.
-    pub(crate) fn is_taken_by(&self, place: &Place, connection: u64) -> bool {
-        self.places.get(place).is_some_and(|it| it.is_taken_by(connection))
+    pub(crate) fn has_consumer(&self, place: &DurableId, connection: u64) -> bool {
+        self.subscriptions.get(place).is_some_and(|it| it.has_consumer(connection))
     }
 
     /// Detaches a closed connection from all subscriptions.
     pub(crate) fn session_ends(&mut self, connection: u64) {
-        for it in self.places.values_mut() {
+        for it in self.subscriptions.values_mut() {
             it.session_ends(connection);
         }
     }
 
     /// The state of a subscription's events, if it is shared.
-    pub(crate) fn tasks(&mut self, place: &Place) -> Option<&mut Tasks> {
-        self.places.get_mut(place)?.tasks.as_mut()
+    pub(crate) fn shared(&mut self, place: &DurableId) -> Option<&mut SharedDeliveries> {
+        self.subscriptions.get_mut(place)?.shared.as_mut()
     }
 
     /// Records a gap notification for all subscriptions of a connection.
     pub(crate) fn gap(&mut self, connection: u64, gap: Gap) {
-        let taken = self.places.values_mut().filter(|it| it.is_taken_by(connection));
-        for it in taken {
+        let consumer = self.subscriptions.values_mut().filter(|it| it.has_consumer(connection));
+        for it in consumer {
             it.gaps.push(gap);
         }
     }
@@ -170,191 +170,193 @@ impl Gathered {
         for settled in self.settled.values_mut() {
             settled.sources.remove(&host);
         }
-        for ((home, _), gathering) in &mut self.places {
+        for ((home, _), subscription) in &mut self.subscriptions {
             // A restarted broker underestimates the age of its earlier events.
-            gathering.before.sources.remove(&host);
-            if *home == host && (is_leaf || !gathering.is_placed) {
+            subscription.before.sources.remove(&host);
+            if *home == host && (is_leaf || !subscription.is_placed) {
                 // A restarted leaf recognises only the earlier events that matched its subscriptions.
-                gathering.before = Settled::default();
+                subscription.before = Cutoff::default();
             }
-            if let Some(tasks) = gathering.tasks.as_mut().filter(|_| *home == host) {
-                tasks.crash();
+            if let Some(shared) = subscription.shared.as_mut().filter(|_| *home == host) {
+                shared.crash();
             }
         }
     }
 
     /// Notes that a broker has lost everything that it stored from a moment on. `stored` is the new end of its log.
     pub(crate) fn roll_back(&mut self, host: usize, moment: u64, stored: Position) {
-        self.places.retain(|(home, _), it| *home != host || it.answered.is_some_and(|answered| answered < moment));
-        for (_, gathering) in self.places.iter_mut().filter(|((home, _), _)| *home == host) {
-            gathering.roll_back(moment, stored);
+        self.subscriptions
+            .retain(|(home, _), it| *home != host || it.answered.is_some_and(|answered| answered < moment));
+        for (_, subscription) in self.subscriptions.iter_mut().filter(|((home, _), _)| *home == host) {
+            subscription.roll_back(moment, stored);
         }
     }
 
     /// Registers a subscription that a restored broker has, unless it is known.
-    pub(crate) fn adopt(&mut self, place: &Place, is_on_leaf: bool, client: usize, filter: &Filter) {
-        let new = || Gathering { is_adopted: true, ..Gathering::new(filter, client, is_on_leaf, Settled::default()) };
-        self.places.entry(place.clone()).or_insert_with(new);
+    pub(crate) fn adopt(&mut self, place: &DurableId, is_on_leaf: bool, client: usize, filter: &Filter) {
+        let new =
+            || Subscription { is_adopted: true, ..Subscription::new(filter, client, is_on_leaf, Cutoff::default()) };
+        self.subscriptions.entry(place.clone()).or_insert_with(new);
     }
 
     /// Notes that a subscription which starts with the oldest event has been created.
     pub(crate) fn starts_with_oldest(
         &mut self,
-        place: &Place,
+        place: &DurableId,
         filter: &Filter,
         sources: &BTreeSet<usize>,
         moment: u64,
     ) {
-        let is_unchanged = |it: &&mut Gathering| it.filter == *filter && it.earlier_filters.is_empty();
-        if let Some(gathering) = self.places.get_mut(place).filter(is_unchanged) {
-            gathering.answered.get_or_insert(moment);
-            gathering.backfill = Some(Settled { moment, sources: sources.clone() });
+        let is_unchanged = |it: &&mut Subscription| it.filter == *filter && it.earlier_filters.is_empty();
+        if let Some(subscription) = self.subscriptions.get_mut(place).filter(is_unchanged) {
+            subscription.answered.get_or_insert(moment);
+            subscription.backfill = Some(Cutoff { moment, sources: sources.clone() });
         }
     }
 
     /// Releases a subscription from all events that have been published so far.
-    pub(crate) fn purge(&mut self, place: &Place, promises: &Promises) {
-        if let Some(gathering) = self.places.get_mut(place) {
-            gathering.finished.extend(promises.numbers());
-            if let Some(tasks) = &mut gathering.tasks {
-                tasks.release_keys();
+    pub(crate) fn purge(&mut self, place: &DurableId, reliable: &ReliableOracle) {
+        if let Some(subscription) = self.subscriptions.get_mut(place) {
+            subscription.finished.extend(reliable.numbers());
+            if let Some(shared) = &mut subscription.shared {
+                shared.release_keys();
             }
         }
     }
 
     /// Notes that retention may have discarded events that are in flight at a broker.
     pub(crate) fn release_keys(&mut self, host: usize) {
-        let local = self.places.iter_mut().filter(|((home, _), _)| *home == host);
-        for tasks in local.filter_map(|(_, gathering)| gathering.tasks.as_mut()) {
-            tasks.release_keys();
+        let local = self.subscriptions.iter_mut().filter(|((home, _), _)| *home == host);
+        for shared in local.filter_map(|(_, subscription)| subscription.shared.as_mut()) {
+            shared.release_keys();
         }
     }
 
     /// The filter of a subscription, if its broker has confirmed it.
-    pub(crate) fn confirmed_filter(&self, place: &Place) -> Option<&Filter> {
-        self.places.get(place).filter(|it| it.answered.is_some()).map(|it| &it.filter)
+    pub(crate) fn confirmed_filter(&self, place: &DurableId) -> Option<&Filter> {
+        self.subscriptions.get(place).filter(|it| it.answered.is_some()).map(|it| &it.filter)
     }
 
     /// A waiting event that a new filter would discard: it is in the broker's log, and no consumer has acknowledged it.
     pub(crate) fn discarded_by(
         &self,
-        place: &Place,
+        place: &DurableId,
         filter: &Filter,
-        promises: &Promises,
+        reliable: &ReliableOracle,
         log: Log<'_>,
     ) -> Option<usize> {
-        let gathering = self.places.get(place)?;
-        let is_acknowledged = |number| match (&gathering.tasks, gathering.came.get(&number)) {
-            _ if gathering.finished.contains(&number) => true,
-            (Some(tasks), Some(at)) => tasks.is_done(*at),
-            (None, Some(at)) => *at <= gathering.perhaps,
+        let subscription = self.subscriptions.get(place)?;
+        let is_acknowledged = |number| match (&subscription.shared, subscription.delivered.get(&number)) {
+            _ if subscription.finished.contains(&number) => true,
+            (Some(shared), Some(at)) => shared.is_done(*at),
+            (None, Some(at)) => *at <= subscription.requested_ack,
             (_, None) => false,
         };
-        let is_discarded = |(number, event): &(usize, &Promised)| {
-            let is_waiting = gathering.is_owed(event) && !is_acknowledged(*number) && log.has(&event.event);
-            is_waiting && !filter.matches(&event.event) && !log.reports(event, false, &gathering.gaps)
+        let is_discarded = |(number, event): &(usize, &ReliableEvent)| {
+            let is_waiting = subscription.is_owed(event) && !is_acknowledged(*number) && log.has(&event.event);
+            is_waiting && !filter.matches(&event.event) && !log.reports(event, false, &subscription.gaps)
         };
-        promises.acknowledged().find(is_discarded).map(|(number, _)| number)
+        reliable.acknowledged().find(is_discarded).map(|(number, _)| number)
     }
 
     /// Notes that a broker has accepted a new filter.
-    pub(crate) fn change_filter(&mut self, place: &Place, filter: &Filter) {
-        if let Some(gathering) = self.places.get_mut(place) {
-            gathering.set_filter(filter);
+    pub(crate) fn change_filter(&mut self, place: &DurableId, filter: &Filter) {
+        if let Some(subscription) = self.subscriptions.get_mut(place) {
+            subscription.set_filter(filter);
         }
     }
 
     /// Notes that a changed filter is active, unless a later change has replaced it.
-    pub(crate) fn filter_is_active(&mut self, place: &Place, filter: &Filter, changes: usize, moment: u64) {
-        let is_current = |it: &&mut Gathering| it.filter == *filter && it.earlier_filters.len() == changes;
-        if let Some(gathering) = self.places.get_mut(place).filter(is_current) {
-            gathering.answered.get_or_insert(moment);
+    pub(crate) fn filter_is_active(&mut self, place: &DurableId, filter: &Filter, changes: usize, moment: u64) {
+        let is_current = |it: &&mut Subscription| it.filter == *filter && it.earlier_filters.len() == changes;
+        if let Some(subscription) = self.subscriptions.get_mut(place).filter(is_current) {
+            subscription.answered.get_or_insert(moment);
         }
     }
 
     /// The number of times that a subscription's filter has changed.
-    pub(crate) fn filter_changes(&self, place: &Place) -> usize {
-        self.places.get(place).map_or(0, |it| it.earlier_filters.len())
+    pub(crate) fn filter_changes(&self, place: &DurableId) -> usize {
+        self.subscriptions.get(place).map_or(0, |it| it.earlier_filters.len())
     }
 
     /// Records the request for a cumulative acknowledgement.
-    pub(crate) fn acknowledge(&mut self, place: &Place, upto: Position) {
-        if let Some(it) = self.places.get_mut(place) {
-            it.perhaps = it.perhaps.max(upto);
+    pub(crate) fn acknowledge(&mut self, place: &DurableId, upto: Position) {
+        if let Some(it) = self.subscriptions.get_mut(place) {
+            it.requested_ack = it.requested_ack.max(upto);
         }
     }
 
     /// Records that a cumulative acknowledgement is stored.
-    pub(crate) fn acknowledged(&mut self, place: &Place, upto: Position, moment: u64) {
-        if let Some(gathering) = self.places.get_mut(place).filter(|it| it.acknowledged_upto() < upto) {
-            gathering.acknowledged.push((upto, moment));
+    pub(crate) fn acknowledged(&mut self, place: &DurableId, upto: Position, moment: u64) {
+        if let Some(subscription) = self.subscriptions.get_mut(place).filter(|it| it.acknowledged_upto() < upto) {
+            subscription.acknowledged.push((upto, moment));
         }
     }
 
     /// Records the request to delete a subscription.
-    pub(crate) fn forget(&mut self, place: &Place) {
-        self.places.remove(place);
+    pub(crate) fn forget(&mut self, place: &DurableId) {
+        self.subscriptions.remove(place);
         self.ending.insert(place.clone());
     }
 
     /// Records that a deletion is stored.
-    pub(crate) fn forgotten(&mut self, place: &Place) {
+    pub(crate) fn forgotten(&mut self, place: &DurableId) {
         self.ending.remove(place);
     }
 
     /// The existing subscriptions, each with its last client and its filter.
-    pub(crate) fn standing(&self) -> impl Iterator<Item = (&Place, usize, &Filter)> {
-        self.places.iter().map(|(place, it)| (place, it.client, &it.filter))
+    pub(crate) fn subscriptions(&self) -> impl Iterator<Item = (&DurableId, usize, &Filter)> {
+        self.subscriptions.iter().map(|(place, it)| (place, it.client, &it.filter))
     }
 
     /// The brokers with a subscription that matches an event.
     pub(crate) fn homes(&self, event: &Event) -> impl Iterator<Item = usize> {
-        self.places.iter().filter(|(_, it)| it.filter.matches(event)).map(|((host, _), _)| *host)
+        self.subscriptions.iter().filter(|(_, it)| it.filter.matches(event)).map(|((host, _), _)| *host)
     }
 
     /// Records and checks the delivery of an event from a position in the broker's log.
     pub(crate) fn delivered(
         &mut self,
-        place: &Place,
+        place: &DurableId,
         connection: u64,
         number: usize,
-        promised: Option<&Promised>,
+        promised: Option<&ReliableEvent>,
         Attempt { at, tries }: Attempt,
-        book: &mut Book,
+        history: &mut History,
     ) {
         let (host, name) = place;
         let mut complain =
-            |what: &str| book.complain(format!("publication {number} {what} for {name} at broker {host}"));
-        let Some(gathering) = self.places.get_mut(place).filter(|it| it.is_taken_by(connection)) else {
+            |what: &str| history.complain(format!("publication {number} {what} for {name} at broker {host}"));
+        let Some(subscription) = self.subscriptions.get_mut(place).filter(|it| it.has_consumer(connection)) else {
             return complain("was delivered to a detached consumer");
         };
-        if at <= gathering.acknowledged_upto() {
+        if at <= subscription.acknowledged_upto() {
             complain("was redelivered after its acknowledgement");
         }
-        let before = gathering.came.insert(number, at).filter(|before| *before != at);
+        let before = subscription.delivered.insert(number, at).filter(|before| *before != at);
         // Leaves give no guarantee for reliable events that are not durable. A restarted leaf also does not know which
         // best-effort events it had received.
-        let in_one_life = before.is_none_or(|before| before.incarnation == at.incarnation);
-        let is_promised = !gathering.is_on_leaf || promised.map_or(in_one_life, |it| it.is_durable);
-        if before.is_some() && is_promised {
+        let in_one_incarnation = before.is_none_or(|before| before.incarnation == at.incarnation);
+        let is_guaranteed = !subscription.is_on_leaf || promised.map_or(in_one_incarnation, |it| it.is_durable);
+        if before.is_some() && is_guaranteed {
             complain("was stored twice");
         }
-        let Some(taken) = gathering.takers.get_mut(&connection) else { return };
-        match &mut gathering.tasks {
-            Some(tasks) => tasks.give(at, connection, tries).unwrap_or_else(&mut complain),
-            None if !taken.came.insert(number) && is_promised || at <= taken.last => {
+        let Some(consumer) = subscription.consumers.get_mut(&connection) else { return };
+        match &mut subscription.shared {
+            Some(shared) => shared.deliver(at, connection, tries).unwrap_or_else(&mut complain),
+            None if !consumer.delivered.insert(number) && is_guaranteed || at <= consumer.last => {
                 complain("was delivered out of log order")
             }
             None => {}
         }
-        taken.last = at;
+        consumer.last = at;
         if let Some(promised) = promised {
-            let is_old = promised.is_durable && promised.is_older(gathering.before.moment);
-            if is_old && gathering.before.sources.contains(&promised.host) {
+            let is_old = promised.is_durable && promised.is_older(subscription.before.moment);
+            if is_old && subscription.before.sources.contains(&promised.host) {
                 complain("predates the subscription but was delivered");
             }
-            let last = taken.last_of.insert(promised.order(), number);
-            if last.is_some_and(|last| last > number) && is_promised && gathering.tasks.is_none() {
+            let last = consumer.last_of.insert(promised.order(), number);
+            if last.is_some_and(|last| last > number) && is_guaranteed && subscription.shared.is_none() {
                 complain("was delivered out of its publisher's order");
             }
         }
@@ -363,47 +365,47 @@ impl Gathered {
     /// Judges the subscriptions of a converged network. `joins` says whether there is a path between two brokers.
     pub(crate) fn judge(
         &mut self,
-        promises: &Promises,
+        reliable: &ReliableOracle,
         joins: impl Fn(usize, usize) -> bool,
         logs: &[Log<'_>],
         now: Time,
-        told_within: Duration,
-        book: &mut Book,
+        min_cutoff_age: Duration,
+        history: &mut History,
     ) {
-        let (at, moment) = self.lately;
-        if now.since(at) > told_within {
-            (self.lately, self.long_ago) = ((now, book.moment()), moment);
+        let (at, moment) = self.recent;
+        if now.since(at) > min_cutoff_age {
+            (self.recent, self.long_ago) = ((now, history.moment()), moment);
         }
-        let sources = promises.durable_sources();
+        let sources = reliable.durable_sources();
         for host in (0..logs.len()).filter(|_| !sources.is_empty()) {
             let sources = sources.iter().copied().filter(|&source| joins(source, host)).collect();
-            self.settled.insert(host, Settled { moment: self.long_ago, sources });
+            self.settled.insert(host, Cutoff { moment: self.long_ago, sources });
         }
-        for ((host, name), gathering) in &mut self.places {
-            if gathering.takers.is_empty() {
+        for ((host, name), subscription) in &mut self.subscriptions {
+            if subscription.consumers.is_empty() {
                 continue;
             }
-            let client = gathering.client;
-            let must = promises.acknowledged().filter(|(_, it)| gathering.is_owed(it) && joins(it.host, *host));
-            let must: BTreeMap<usize, &Promised> = must.collect();
+            let client = subscription.client;
+            let must = reliable.acknowledged().filter(|(_, it)| subscription.is_owed(it) && joins(it.host, *host));
+            let must: BTreeMap<usize, &ReliableEvent> = must.collect();
             for (&number, promised) in &must {
-                if gathering.has_done(number) {
+                if subscription.has_done(number) {
                     continue;
                 }
-                let verdict = book.verdict_mut(client);
-                if gathering.is_excused(promised, *host, logs, promises) {
-                    let is_new = gathering.judged.insert(number);
+                let verdict = history.verdict_mut(client);
+                if subscription.is_excused(promised, *host, logs, reliable) {
+                    let is_new = subscription.judged.insert(number);
                     verdict.expected += u64::from(is_new);
                     verdict.lost_and_told += u64::from(is_new);
                 } else {
                     verdict.missed += 1;
-                    book.complain(format!(
+                    history.complain(format!(
                         "durable publication {number} was not delivered or reported for {name} at broker {host}"
                     ));
                 }
             }
-            for &number in gathering.came.keys().filter(|&&number| gathering.judged.insert(number)) {
-                let verdict = book.verdict_mut(client);
+            for &number in subscription.delivered.keys().filter(|&&number| subscription.judged.insert(number)) {
+                let verdict = history.verdict_mut(client);
                 verdict.expected += u64::from(must.contains_key(&number));
                 verdict.received += u64::from(must.contains_key(&number));
                 verdict.optional += u64::from(!must.contains_key(&number));
@@ -412,20 +414,20 @@ impl Gathered {
     }
 }
 
-impl Gathering {
-    fn new(filter: &Filter, client: usize, is_on_leaf: bool, before: Settled) -> Gathering {
-        Gathering {
+impl Subscription {
+    fn new(filter: &Filter, client: usize, is_on_leaf: bool, before: Cutoff) -> Subscription {
+        Subscription {
             filter: filter.clone(),
             client,
             answered: None,
             earlier_filters: Vec::new(),
-            came: BTreeMap::new(),
+            delivered: BTreeMap::new(),
             acknowledged: Vec::new(),
             finished: BTreeSet::new(),
-            perhaps: Position::default(),
+            requested_ack: Position::default(),
             judged: BTreeSet::new(),
-            takers: BTreeMap::new(),
-            tasks: None,
+            consumers: BTreeMap::new(),
+            shared: None,
             gaps: Vec::new(),
             backfill: None,
             is_adopted: false,
@@ -447,44 +449,44 @@ impl Gathering {
 
     /// Forgets what its broker stored from a moment on. `stored` is the new end of the log.
     fn roll_back(&mut self, moment: u64, stored: Position) {
-        let finished: Vec<usize> = self.came.keys().copied().filter(|&number| self.has_done(number)).collect();
+        let finished: Vec<usize> = self.delivered.keys().copied().filter(|&number| self.has_done(number)).collect();
         self.finished.extend(finished);
-        self.came.retain(|_, at| *at <= stored);
+        self.delivered.retain(|_, at| *at <= stored);
         self.acknowledged.retain(|(_, replied)| *replied < moment);
-        self.perhaps = self.acknowledged_upto();
-        self.before = Settled::default();
-        if let Some(tasks) = &mut self.tasks {
-            tasks.roll_back(moment);
+        self.requested_ack = self.acknowledged_upto();
+        self.before = Cutoff::default();
+        if let Some(shared) = &mut self.shared {
+            shared.roll_back(moment);
         }
     }
 
-    fn is_taken_by(&self, connection: u64) -> bool {
-        self.takers.contains_key(&connection)
+    fn has_consumer(&self, connection: u64) -> bool {
+        self.consumers.contains_key(&connection)
     }
 
     fn session_ends(&mut self, connection: u64) {
-        self.takers.remove(&connection);
-        if let Some(tasks) = &mut self.tasks {
-            tasks.end(connection);
+        self.consumers.remove(&connection);
+        if let Some(shared) = &mut self.shared {
+            shared.end(connection);
         }
     }
 
     /// Whether a publication has reached the current consumer or has been acknowledged.
     fn has_done(&self, number: usize) -> bool {
-        let at = self.came.get(&number);
-        match &self.tasks {
+        let at = self.delivered.get(&number);
+        match &self.shared {
             _ if self.finished.contains(&number) => true,
-            Some(tasks) => at.is_some_and(|at| tasks.is_done(*at)),
+            Some(shared) => at.is_some_and(|at| shared.is_done(*at)),
             None => {
-                self.takers.values().any(|taken| taken.came.contains(&number))
-                    || at.is_some_and(|at| *at <= self.perhaps)
+                self.consumers.values().any(|consumer| consumer.delivered.contains(&number))
+                    || at.is_some_and(|at| *at <= self.requested_ack)
             }
         }
     }
 
     /// Whether an event must be delivered: it was published while the subscription was active, and it has matched every
     /// filter since then.
-    fn is_owed(&self, event: &Promised) -> bool {
+    fn is_owed(&self, event: &ReliableEvent) -> bool {
         let earlier = self.earlier_filters.iter().rev().map(|(filter, answered)| (filter, *answered));
         let filters = std::iter::once((&self.filter, self.answered)).chain(earlier);
         for (filter, answered) in filters {
@@ -499,7 +501,7 @@ impl Gathering {
     }
 
     /// Whether the loss of an event by its source or by the subscription's own broker is reported, or undetectable.
-    fn is_excused(&self, event: &Promised, home: usize, logs: &[Log<'_>], promises: &Promises) -> bool {
+    fn is_excused(&self, event: &ReliableEvent, home: usize, logs: &[Log<'_>], reliable: &ReliableOracle) -> bool {
         let source = &logs[event.host];
         // A backfill starts with the oldest event that is retained, and does not wait for an unreachable source.
         let is_backfilled = self.backfill.as_ref().is_some_and(|backfill| event.is_older(backfill.moment));
@@ -508,9 +510,9 @@ impl Gathering {
         }
         if event.host == home {
             return source.lost(event) != Some(Cause::Released)
-                && source.excuse(event, &self.gaps, promises, |_| false).is_some();
+                && source.excuse(event, &self.gaps, reliable, |_| false).is_some();
         }
-        source.excuse(event, &self.gaps, promises, |number| self.came.contains_key(&number)).is_some()
+        source.excuse(event, &self.gaps, reliable, |number| self.delivered.contains_key(&number)).is_some()
             || logs[home].reports(event, source.lost(event).is_some(), &self.gaps)
     }
 }

@@ -1,8 +1,7 @@
 //! Compares a network with a freshly built one that has the same links and subscriptions.
 
-use crate::oracle::routes::NOBODY;
 use crate::{Settings, World, read_filter};
-use enroute_broker::{Counters, DurableSubscriptionStatus, ReliableStatus, Status};
+use enroute_broker::{Counters, DurableSubscriptionStatus, NO_PUBLISHERS, ReliableStatus, Status};
 use enroute_filter::Event;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -20,7 +19,7 @@ impl World {
         let mut fresh = self.fresh();
         // Copy the scopes first, or different filters might represent the same scope.
         let sources = self.keep_scopes(&mut fresh);
-        self.ask_for_the_same(&mut fresh);
+        self.repeat_requests(&mut fresh);
         if let Err(unsettled) = fresh.settle(Duration::from_secs(6), Duration::from_secs(600)) {
             return self.complain(format!("the freshly built network does not converge: {unsettled}"));
         }
@@ -46,7 +45,7 @@ impl World {
     /// A broker with durable events never narrows its scope, so an extra client advertises that scope in the fresh
     /// build. Returns these brokers.
     fn keep_scopes(&mut self, fresh: &mut World) -> BTreeSet<usize> {
-        let mut sources = self.oracle.promises.durable_sources();
+        let mut sources = self.oracle.reliable.durable_sources();
         // A broker that has lost the tail of its log cannot know whether it had durable events.
         sources.extend((0..self.hosts.len()).filter(|&host| self.hosts[host].disk.log.has_lost_tail()));
         for &host in &sources {
@@ -54,7 +53,7 @@ impl World {
             let client = fresh.add_client("scope", host);
             if scope == ANYTHING {
                 fresh.publish(client, &Event::builder().build().expect("nothing is within all limits"));
-            } else if scope != NOBODY
+            } else if scope != NO_PUBLISHERS
                 && let Ok(filter) = read_filter(&scope)
             {
                 fresh.advertise(client, "scope", filter);
@@ -93,7 +92,7 @@ impl World {
     }
 
     /// Repeats the clients' subscriptions and advertisements in the fresh build.
-    fn ask_for_the_same(&self, fresh: &mut World) {
+    fn repeat_requests(&self, fresh: &mut World) {
         for (number, client) in self.clients.iter().enumerate() {
             if client.publishes_anything {
                 fresh.publish(number, &Event::builder().build().expect("nothing is within all limits"));
@@ -106,14 +105,14 @@ impl World {
             }
         }
         for (number, client) in self.clients.iter().enumerate() {
-            for (name, (filter, by)) in &client.memberships.wishes {
+            for (name, (filter, by)) in &client.memberships.wanted {
                 fresh.join(number, name, filter.clone(), by.as_deref());
             }
         }
         for (client, filter) in self.oracle.replays.active() {
             fresh.subscribe_since(client, filter.clone(), Duration::ZERO);
         }
-        for ((_, name), client, filter) in self.oracle.gathered.standing() {
+        for ((_, name), client, filter) in self.oracle.durable.subscriptions() {
             fresh.subscribe_durably(client, name, filter.clone(), false);
         }
     }
@@ -122,14 +121,14 @@ impl World {
 /// Removes the fields that differ between equivalent networks: incarnations, counters, link ids and events.
 fn plain(mut status: Status) -> Status {
     status.incarnation = 0;
-    status.complete |= status.scope == NOBODY;
+    status.complete |= status.scope == NO_PUBLISHERS;
     status.counters = Counters::default();
     // If several roots cover a filter, the choice depends on the order of insertion.
     status.roots.clear();
     status.reliable = ReliableStatus::default();
-    status.scope = in_one_form(&status.scope);
+    status.scope = canonical_scope(&status.scope);
     for broker in &mut status.brokers {
-        broker.scope = in_one_form(&broker.scope);
+        broker.scope = canonical_scope(&broker.scope);
     }
     for it in &mut status.durable.subscriptions {
         let (name, filter) = (std::mem::take(&mut it.name), std::mem::take(&mut it.filter));
@@ -144,7 +143,7 @@ fn plain(mut status: Status) -> Status {
         (link.link, link.control_sent, link.control_received, link.events_sent, link.events_received) = (0, 0, 0, 0, 0);
     }
     for leaf in &mut status.leaves {
-        leaf.scope = in_one_form(&leaf.scope);
+        leaf.scope = canonical_scope(&leaf.scope);
         (leaf.link, leaf.control_sent, leaf.control_received, leaf.events_sent, leaf.events_received) = (0, 0, 0, 0, 0);
     }
     status.leaves.sort_by(|a, b| a.id.cmp(&b.id));
@@ -158,7 +157,7 @@ fn plain(mut status: Status) -> Status {
 }
 
 /// The canonical text of a scope.
-fn in_one_form(scope: &str) -> String {
+fn canonical_scope(scope: &str) -> String {
     read_filter(scope).map_or(scope.to_owned(), |filter| filter.to_string())
 }
 

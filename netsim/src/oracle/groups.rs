@@ -1,7 +1,7 @@
 //! The oracle for queue groups. A group receives each event at most once despite faults, and exactly once in a
 //! converged network.
 
-use crate::oracle::history::Book;
+use crate::oracle::history::History;
 use enroute_filter::{Event, Filter};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ struct Membership {
 
 /// The members and deliveries of all groups.
 #[derive(Debug, Default)]
-pub(crate) struct Sharing {
+pub(crate) struct GroupOracle {
     members: BTreeMap<Member, Membership>,
     /// All filters that members have had.
     wanted: BTreeMap<Member, Vec<Filter>>,
@@ -27,7 +27,7 @@ pub(crate) struct Sharing {
     came: BTreeMap<(usize, Arc<str>), usize>,
 }
 
-impl Sharing {
+impl GroupOracle {
     /// Whether a name is that of a group.
     pub(crate) fn is_group(&self, name: &str) -> bool {
         self.wanted.keys().any(|(_, group)| **group == *name)
@@ -49,25 +49,25 @@ impl Sharing {
     }
 
     /// Records and checks a delivery to a member.
-    pub(crate) fn delivered(&mut self, member: &Member, number: usize, event: &Event, book: &mut Book) {
+    pub(crate) fn delivered(&mut self, member: &Member, number: usize, event: &Event, history: &mut History) {
         let (client, group) = member;
         if let Some(other) = self.came.insert((number, group.clone()), *client) {
-            book.verdict_mut(*client).duplicates += 1;
-            book.complain(format!(
+            history.verdict_mut(*client).duplicates += 1;
+            history.complain(format!(
                 "group {group} received publication {number} twice: client {other}, then client {client}"
             ));
         }
         let is_wanted = self.wanted.get(member).is_some_and(|all| all.iter().any(|filter| filter.matches(event)));
         if !is_wanted {
-            book.verdict_mut(*client).wrong += 1;
-            book.complain(format!(
+            history.verdict_mut(*client).wrong += 1;
+            history.complain(format!(
                 "client {client} of group {group} received publication {number} without a matching filter"
             ));
         }
     }
 
     /// Records that a member has left without processing a publication.
-    pub(crate) fn not_taken(&mut self, number: Option<usize>, group: &Arc<str>) {
+    pub(crate) fn released(&mut self, number: Option<usize>, group: &Arc<str>) {
         if let Some(number) = number {
             self.came.remove(&(number, group.clone()));
         }
@@ -86,13 +86,14 @@ impl Sharing {
         event: &Event,
         moment: u64,
         is_in_reach: impl Fn(usize) -> bool,
-        book: &mut Book,
+        history: &mut History,
     ) {
         for ((client, group), Membership { filter, answered }) in &self.members {
             let must = answered.is_some_and(|answered| answered < moment) && filter.matches(event);
             if must && is_in_reach(*client) && !self.came.contains_key(&(number, group.clone())) {
-                book.verdict_mut(*client).missed += 1;
-                book.complain(format!("group {group} missed publication {number}, which matches its member {client}"));
+                history.verdict_mut(*client).missed += 1;
+                history
+                    .complain(format!("group {group} missed publication {number}, which matches its member {client}"));
             }
         }
     }

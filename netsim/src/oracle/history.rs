@@ -1,6 +1,6 @@
 //! The history that every oracle keeps: the lifetime of each subscription, the deliveries and the violations.
 //!
-//! The history uses a logical clock, whose values are called moments. Its owner calls [`Book::tick`] for every
+//! The history uses a logical clock, whose values are called moments. Its owner calls [`History::tick`] for every
 //! occurrence, so no two share a moment. An event's lifetime lasts from its publication until its last moment, which
 //! the oracle determines.
 //!
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Further violations are not recorded.
-const MOST_COMPLAINTS: usize = 100;
+const MAX_VIOLATIONS: usize = 100;
 
 /// The delivery counts of one client, or of all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -126,9 +126,9 @@ pub fn number_of(event: &Event) -> Option<usize> {
 
 /// The subscriptions, delivery counts and violations of a run.
 #[derive(Debug, Default)]
-pub struct Book {
+pub struct History {
     moment: u64,
-    /// The subscriptions by number. Those that were withdrawn before the last [`Book::close`] are removed.
+    /// The subscriptions by number. Those that were withdrawn before the last [`History::close`] are removed.
     subscriptions: BTreeMap<u64, Subscription>,
     next_subscription: u64,
     /// The subscription numbers of each client.
@@ -139,7 +139,7 @@ pub struct Book {
     complaints: Vec<String>,
 }
 
-impl Book {
+impl History {
     /// Advances the logical clock.
     pub fn tick(&mut self) {
         self.moment += 1;
@@ -152,7 +152,7 @@ impl Book {
 
     /// Records a violation. Only the first hundred are kept.
     pub fn complain(&mut self, complaint: String) {
-        if self.complaints.len() < MOST_COMPLAINTS {
+        if self.complaints.len() < MAX_VIOLATIONS {
             self.complaints.push(complaint);
         }
     }
@@ -191,7 +191,7 @@ impl Book {
         total
     }
 
-    /// Records a subscription request, which replaces one of the same name. Returns the number for [`Book::answer`].
+    /// Records a subscription request, which replaces one of the same name. Returns the number for [`History::answer`].
     pub fn subscribe(&mut self, client: usize, name: Arc<str>, filter: Filter) -> u64 {
         self.withdraw(client, &name);
         self.withdrawn(client, &name);
@@ -228,7 +228,7 @@ impl Book {
     /// Records the request to withdraw a subscription.
     pub fn withdraw(&mut self, client: usize, name: &str) {
         let moment = self.moment;
-        self.change_standing(client, Some(name), |subscription| {
+        self.change_current(client, Some(name), |subscription| {
             subscription.withdrawal_asked.get_or_insert(moment);
         });
     }
@@ -236,7 +236,7 @@ impl Book {
     /// Records the confirmation of a withdrawal.
     pub fn withdrawn(&mut self, client: usize, name: &str) {
         let moment = self.moment;
-        self.change_standing(client, Some(name), |subscription| {
+        self.change_current(client, Some(name), |subscription| {
             subscription.withdrawn = subscription.withdrawal_asked.map(|_| moment);
         });
     }
@@ -244,26 +244,26 @@ impl Book {
     /// Records the end of a client's connection, which withdraws its subscriptions.
     pub fn session_ends(&mut self, client: usize) {
         let moment = self.moment;
-        self.change_standing(client, None, |subscription| {
+        self.change_current(client, None, |subscription| {
             subscription.withdrawal_asked.get_or_insert(moment);
             subscription.withdrawn = Some(moment);
         });
     }
 
     /// Changes a client's current subscriptions: those with a given name, or all.
-    fn change_standing(&mut self, client: usize, name: Option<&str>, change: impl Fn(&mut Subscription)) {
+    fn change_current(&mut self, client: usize, name: Option<&str>, change: impl Fn(&mut Subscription)) {
         for number in self.of_client.get(&client).into_iter().flatten() {
             let subscription = self.subscriptions.get_mut(number);
-            let standing = subscription.filter(|subscription| subscription.withdrawn.is_none());
+            let current = subscription.filter(|subscription| subscription.withdrawn.is_none());
             let named = |subscription: &&mut Subscription| name.is_none_or(|name| *subscription.name == *name);
-            if let Some(subscription) = standing.filter(named) {
+            if let Some(subscription) = current.filter(named) {
                 change(subscription);
             }
         }
     }
 
     /// A client's subscriptions that match an event, including those that were withdrawn since the last
-    /// [`Book::close`].
+    /// [`History::close`].
     pub fn matching(&self, client: usize, event: &Event) -> impl Iterator<Item = &Subscription> {
         let numbers = self.of_client.get(&client).into_iter().flatten();
         let subscriptions = numbers.filter_map(|number| self.subscriptions.get(number));
@@ -272,7 +272,7 @@ impl Book {
 
     /// The audience of an accepted event whose lifetime spans the given moments.
     ///
-    /// The cost is linear in the subscriptions that existed since the last [`Book::close`].
+    /// The cost is linear in the subscriptions that existed since the last [`History::close`].
     pub fn audience(&self, event: &Event, [asked, last]: [u64; 2]) -> Audience {
         let mut audience = Audience::default();
         for subscription in self.subscriptions.values() {

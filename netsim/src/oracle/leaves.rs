@@ -6,19 +6,19 @@ use enroute_broker::{EventFrame, EventId, Time, is_about_request, is_parcel};
 
 impl Oracle {
     /// Records that an event is sent from a leaf to its parent, or the other way.
-    pub(crate) fn hop_sent(&mut self, hop: [usize; 2], up: bool, frame: &EventFrame, now: Time) {
+    pub(crate) fn leaf_link_sent(&mut self, hop: [usize; 2], up: bool, frame: &EventFrame, now: Time) {
         if is_parcel(&frame.event) || is_about_request(frame.id) {
             return;
         }
         let Some(number) = self.number(frame.id, &frame.event) else {
-            return self.book.complain(format!("a broker forwarded event {}, which was never published", frame.id));
+            return self.history.complain(format!("a broker forwarded event {}, which was never published", frame.id));
         };
-        let is_durable = self.promises.get(number).is_some_and(|it| it.is_durable);
+        let is_durable = self.reliable.get(number).is_some_and(|it| it.is_durable);
         if !up
             && !is_durable
-            && let Err(complaint) = self.custody.goes_down(hop, frame)
+            && let Err(complaint) = self.copies.goes_down(hop, frame)
         {
-            self.book.complain(complaint);
+            self.history.complain(complaint);
         }
         if let Some(publication) = self.moved(number, now) {
             publication.crossings.push(hop);
@@ -26,8 +26,8 @@ impl Oracle {
     }
 
     /// Records an arrival over a link between a leaf and its parent.
-    pub(crate) fn hop_arrived(&mut self, at: usize, frame: &EventFrame, now: Time) {
-        self.custody.hop_arrived(frame);
+    pub(crate) fn leaf_link_arrived(&mut self, at: usize, frame: &EventFrame, now: Time) {
+        self.copies.leaf_link_arrived(frame);
         if let Some(publication) = self.touch(frame.id, now) {
             publication.visited.insert(at);
         }
@@ -47,7 +47,7 @@ impl Oracle {
 
     /// Records a loss on a link between a leaf and its parent. On the way up, it affects all brokers above. On the way
     /// down, it affects the leaves in `below`.
-    pub(crate) fn hop_lost(&mut self, up: bool, below: Vec<usize>, frame: &EventFrame, now: Time) {
+    pub(crate) fn leaf_link_lost(&mut self, up: bool, below: Vec<usize>, frame: &EventFrame, now: Time) {
         if let Some(publication) = self.touch(frame.id, now) {
             if up {
                 publication.lost_up = true;
@@ -58,7 +58,7 @@ impl Oracle {
     }
 
     /// Records that a broken uplink has returned an unsent event to the leaf, which will send it over the next one.
-    pub(crate) fn hop_returned(&mut self, from: usize, frame: &EventFrame, now: Time) {
+    pub(crate) fn leaf_link_returned(&mut self, from: usize, frame: &EventFrame, now: Time) {
         if let Some(publication) = self.touch(frame.id, now)
             && let Some(place) = publication.crossings.iter().rposition(|hop| hop[0] == from)
         {

@@ -2,20 +2,20 @@
 //! also checks that a link survives a double dial.
 
 use crate::World;
-use crate::world::network::link::Standing;
+use crate::world::network::link::EndState;
 use enroute_broker::{BrokerId, Counters, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// An upper bound on the queueing and transit time of a message, in addition to [`World::allowance`].
-const UNDER_WAY: Duration = Duration::from_secs(2);
+/// An upper bound on the queueing and transit time of a message, in addition to [`World::propagation_time`].
+const MAX_TRANSIT_TIME: Duration = Duration::from_secs(2);
 
 impl World {
     /// Whether a broker has been down long enough for all others to notice, plus the grace period.
-    fn is_long_gone(&self, broker: BrokerId) -> bool {
+    fn is_past_grace(&self, broker: BrokerId) -> bool {
         let Some(&since) = self.oracle.down.get(&broker) else { return false };
         let [low, high] = self.settings.link.detection_us;
-        let found_out = Duration::from_micros(low.max(high)) + self.net.allowance() + UNDER_WAY;
+        let found_out = Duration::from_micros(low.max(high)) + self.net.propagation_time() + MAX_TRANSIT_TIME;
         // After a partition heals, the two sides briefly believe each other's stale records, which restarts the grace
         // period.
         let since = since.max(self.net.stalled_until).max(self.net.healed_at);
@@ -26,7 +26,7 @@ impl World {
     /// Checks that no broker of a converged network keeps records or filters for a broker that has been down for longer
     /// than the grace period.
     pub(crate) fn check_forgotten(&mut self) {
-        let gone = self.oracle.down.keys().filter(|&&broker| self.is_long_gone(broker));
+        let gone = self.oracle.down.keys().filter(|&&broker| self.is_past_grace(broker));
         let gone: BTreeSet<String> = gone.map(BrokerId::to_string).collect();
         if gone.is_empty() {
             return;
@@ -52,13 +52,13 @@ impl World {
 
     /// Checks that every copy which is still in a broker of a converged network is counted as dropped.
     pub(crate) fn check_copies(&mut self) {
-        let held = self.oracle.custody.held();
+        let held = self.oracle.copies.held();
         for host in 0..self.hosts.len() {
             let machine = &mut self.hosts[host];
             let Some(core) = &mut machine.core else { continue };
             let Counters { lost_no_path, lost_hop_limit, lost_overflow, .. } = core.brief_status().counters;
             let counted = lost_no_path + lost_hop_limit + lost_overflow;
-            let given_up = counted - std::mem::replace(&mut machine.written_off, counted);
+            let given_up = counted - std::mem::replace(&mut machine.dropped_copies, counted);
             let held = held.get(&machine.id).copied().unwrap_or(0);
             if held > given_up && self.settings.clones.is_empty() {
                 let name = machine.name.clone();
@@ -70,7 +70,7 @@ impl World {
     }
 
     /// Checks that a request was confirmed as soon as no broker was pending, rather than at its timeout.
-    pub(crate) fn check_promptness(&mut self, what: &str, asked: Time, wait: Duration) {
+    pub(crate) fn check_prompt_reply(&mut self, what: &str, asked: Time, wait: Duration) {
         if self.now.since(asked) >= wait {
             self.complain(format!("{what} was confirmed only after the timeout of {wait:?}, with no broker pending"));
         }
@@ -78,10 +78,10 @@ impl World {
 
     /// Checks a broker whose connection was closed as a duplicate. If the other connection is intact, the broker must
     /// have it.
-    pub(crate) fn check_doubled(&mut self, edge: usize, side: usize) {
+    pub(crate) fn check_duplicate_close(&mut self, edge: usize, side: usize) {
         let [host, other] = [side, 1 - side].map(|side| self.net.edges[edge].hosts[side]);
         let mut whole = self.net.connections.values().filter(|it| it.edge == edge && it.broken.is_none());
-        let is_kept = whole.any(|connection| connection.ends[1 - side].standing == Standing::Up);
+        let is_kept = whole.any(|connection| connection.ends[1 - side].state == EndState::Up);
         let link = self.hosts[host].core.as_ref().and_then(|core| core.link_nonce(self.hosts[other].id));
         // A neighbour may refuse the new connection of a broker that has gone back to an earlier incarnation.
         let has_regressed = [host, other].iter().any(|&end| self.hosts[end].has_regressed);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_down_for_long_must_be_forgotten() {
+    fn a_broker_past_its_grace_period_must_be_forgotten() {
         let mut world = pair();
         world.run_for(Duration::from_secs(100));
         world.check_forgotten();
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_stays_must_have_been_given_up() {
+    fn a_stranded_copy_must_be_counted_as_dropped() {
         let mut world = pair();
         let id = EventId { origin: world.hosts[0].id, incarnation: 1, sequence: 1 };
         let destinations = [BrokerId(7)].into_iter().collect();
@@ -135,9 +135,9 @@ mod tests {
     }
 
     #[test]
-    fn nothing_happens_any_more_when_too_much_has() {
+    fn the_event_limit_stops_the_simulation() {
         let mut world = pair();
-        world.set_most_happenings(30);
+        world.set_max_events(30);
         for _ in 0..3 {
             world.run_for(Duration::from_secs(1));
             world.crash(0);

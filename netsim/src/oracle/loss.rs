@@ -18,12 +18,13 @@
 //! 2. A restore or a lost tail took the creation, or the last filter change, of a durable subscription with it. The
 //!    subscription's guarantee then starts again when a client attaches.
 //!
-//! A broker also cannot tell a long downtime from a wall clock that was set forward meanwhile, nor an old data directory
-//! from a clock that was set back:
+//! A broker also cannot tell a long downtime from a wall clock that was set forward meanwhile, nor an old data
+//! directory from a clock that was set back:
 //!
 //! 3. A replay by time need not deliver an event that is outside its window after adding the forward steps of its
 //!    source's clock. No wall clock excuses anything for a durable subscription.
-//! 4. A restored broker whose clock is behind could pick an incarnation that it has used before, and then give old ids to
+//! 4. A restored broker whose clock is behind could pick an incarnation that it has used before, and then give old ids
+//!    to
 //!    new events. The simulator lets it start below its earlier incarnations, but never with the same number. Such a
 //!    broker does not know the higher incarnations either, so their events count as lost by a plain restore.
 //!
@@ -31,7 +32,7 @@
 //! redelivery only if its acknowledgement was in the lost part of the log, and lets a producer resume after the last
 //! event that the log still has.
 
-use crate::oracle::reliable::{Promised, Promises};
+use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::world::storage::segments::Segments;
 use enroute_broker::{BrokerId, EventId, Gap, LogEntry, Position};
 use enroute_filter::Event;
@@ -109,7 +110,7 @@ pub(crate) fn covers(gap: &Gap, broker: BrokerId, at: Position) -> bool {
 
 impl Log<'_> {
     /// The reason why this log has lost a durable event that was published at its broker.
-    pub(crate) fn lost(&self, event: &Promised) -> Option<Cause> {
+    pub(crate) fn lost(&self, event: &ReliableEvent) -> Option<Cause> {
         self.losses.cause(event.id.filter(|_| event.is_durable)?.into())
     }
 
@@ -122,26 +123,26 @@ impl Log<'_> {
     /// The excuse for an event that was published at this log's broker. `received` takes a publication's number.
     pub(crate) fn excuse(
         &self,
-        event: &Promised,
+        event: &ReliableEvent,
         gaps: &[Gap],
-        promises: &Promises,
+        reliable: &ReliableOracle,
         received: impl Fn(usize) -> bool,
     ) -> Option<Excuse> {
         let cause = self.lost(event).or(self.has_clone.then_some(Cause::Detectable))?;
         if gaps.iter().any(|gap| event.is_in(gap)) {
             return Some(Excuse::Reported);
         }
-        let is_evidence = |(number, other): (usize, &Promised)| {
+        let is_evidence = |(number, other): (usize, &ReliableEvent)| {
             let is_earlier = other.id.map(Position::from) < event.id.map(Position::from);
             other.host == event.host && is_earlier && self.lost(other) == Some(cause) && received(number)
         };
-        let is_undetectable = matches!(cause, Cause::PlainRestore(_)) && !promises.acknowledged().any(is_evidence);
+        let is_undetectable = matches!(cause, Cause::PlainRestore(_)) && !reliable.acknowledged().any(is_evidence);
         is_undetectable.then_some(Excuse::Undetectable)
     }
 
     /// Whether a gap in this log excuses an event for one of the broker's own durable subscriptions. The gap must cover
     /// a lost entry with the event. If the source has lost the event, any lost entry may have been the record of that.
-    pub(crate) fn reports(&self, event: &Promised, is_lost_at_source: bool, gaps: &[Gap]) -> bool {
+    pub(crate) fn reports(&self, event: &ReliableEvent, is_lost_at_source: bool, gaps: &[Gap]) -> bool {
         self.losses.0.values().any(|(entry, cause)| {
             let is_relevant = is_lost_at_source || *cause != Cause::Released && stores(&entry.bytes, &event.event);
             is_relevant && gaps.iter().any(|gap| covers(gap, self.broker, entry.at))

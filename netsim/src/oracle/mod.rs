@@ -1,5 +1,5 @@
 //! The oracles, which check every delivery. This module judges best-effort events against the subscriptions in the
-//! [`Book`], and dispatches to the oracles of the other guarantees.
+//! [`History`], and dispatches to the oracles of the other guarantees.
 //!
 //! Every occurrence in the world has a moment on the logical clock. An event's lifetime lasts until the last moment at
 //! which one of its copies moved or left a broker's buffer, by being forwarded, discarded or lost in a crash.
@@ -32,16 +32,16 @@ mod routes;
 pub(crate) mod shared;
 
 use crate::Bounds;
-use crate::oracle::copies::{Custody, Place};
-use crate::oracle::durable::{Attempt, Gathered, Place as Gathering};
-use crate::oracle::groups::{Member, Sharing};
-use crate::oracle::history::{Audience, Book, Copies, number_of, numbered};
+use crate::oracle::copies::{CopyTracker, Location};
+use crate::oracle::durable::{Attempt, DurableId, DurableOracle};
+use crate::oracle::groups::{GroupOracle, Member};
+use crate::oracle::history::{Audience, Copies, History, number_of, numbered};
 use crate::oracle::loss::Log;
 use crate::oracle::paths::Paths;
-use crate::oracle::reliable::{Home, Promised, Promises, Recipient};
+use crate::oracle::reliable::{Home, Recipient, ReliableEvent, ReliableOracle};
 use crate::oracle::replays::Replays;
-use crate::oracle::requests::Questions;
-use crate::world::restrictions::may_go;
+use crate::oracle::requests::Requests;
+use crate::world::restrictions::is_permitted;
 use enroute_broker::{
     BrokerId, ClientId, Delivery, EventFrame, EventId, Receipt, Time, invites_to, is_about_request, is_parcel,
 };
@@ -85,12 +85,12 @@ struct Publication {
     /// The leaves below a link that lost a copy on its way down.
     lost_down: BTreeSet<usize>,
     /// The core ancestor of each leaf at publication.
-    tops: BTreeMap<usize, BrokerId>,
+    core_ancestors: BTreeMap<usize, BrokerId>,
 }
 
 /// The true state of the network, against which losses are judged.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Truth<'a> {
+pub(crate) struct GroundTruth<'a> {
     pub(crate) paths: &'a Paths,
     /// The broker of each client.
     pub(crate) homes: &'a [(usize, BrokerId)],
@@ -102,12 +102,12 @@ pub(crate) struct Truth<'a> {
     pub(crate) park: Duration,
 }
 
-impl Truth<'_> {
+impl GroundTruth<'_> {
     /// Whether the publisher's broker, and the broker that holds the copy, always had a path to the client's broker.
-    fn had_path(&self, publication: &Publication, home: usize, place: Option<Place>) -> bool {
+    fn had_path(&self, publication: &Publication, home: usize, place: Option<Location>) -> bool {
         let holder = match place {
-            Some(Place::At(broker)) => self.brokers.iter().position(|&known| known == broker),
-            Some(Place::OnLink | Place::Arrived | Place::Lost) | None => None,
+            Some(Location::At(broker)) => self.brokers.iter().position(|&known| known == broker),
+            Some(Location::OnLink | Location::Arrived | Location::Lost) | None => None,
         };
         let until = publication.last_at + self.park;
         self.paths.joined(publication.host, home, publication.asked_at, publication.last_at)
@@ -117,7 +117,7 @@ impl Truth<'_> {
 
 /// A publication in a converged network, whose link crossings are checked.
 #[derive(Clone, Debug)]
-pub(crate) struct Crossed {
+pub(crate) struct EventPath {
     pub(crate) number: usize,
     pub(crate) host: usize,
     /// The other brokers with clients that must receive it.
@@ -128,17 +128,17 @@ pub(crate) struct Crossed {
 /// The expected behaviour of the whole network.
 #[derive(Debug, Default)]
 pub(crate) struct Oracle {
-    pub(crate) book: Book,
+    pub(crate) history: History,
     bounds: Bounds,
     publications: BTreeMap<usize, Publication>,
     published: usize,
     numbers: BTreeMap<EventId, usize>,
-    custody: Custody,
-    pub(crate) promises: Promises,
-    pub(crate) gathered: Gathered,
+    copies: CopyTracker,
+    pub(crate) reliable: ReliableOracle,
+    pub(crate) durable: DurableOracle,
     pub(crate) replays: Replays,
-    pub(crate) sharing: Sharing,
-    pub(crate) questions: Questions,
+    pub(crate) groups: GroupOracle,
+    pub(crate) requests: Requests,
     pub(crate) refused: u64,
     pub(crate) unanswered: u64,
     pub(crate) flooding: u64,
@@ -166,14 +166,14 @@ impl Oracle {
         self.published
     }
 
-    /// Records and numbers a best-effort publication. `tops` has the core ancestor of each leaf.
+    /// Records and numbers a best-effort publication. `core_ancestors` has the core ancestor of each leaf.
     pub(crate) fn publish(
         &mut self,
         client: usize,
         host: usize,
         now: Time,
         calm: bool,
-        tops: BTreeMap<usize, BrokerId>,
+        core_ancestors: BTreeMap<usize, BrokerId>,
         event: &Event,
     ) -> (usize, Event) {
         let (number, event) = self.number_next(event);
@@ -183,9 +183,9 @@ impl Oracle {
             host,
             event: event.clone(),
             calm,
-            asked: self.book.moment(),
+            asked: self.history.moment(),
             asked_at: now,
-            last: self.book.moment(),
+            last: self.history.moment(),
             last_at: now,
             outcome: Outcome::Open,
             copies: Copies::default(),
@@ -194,7 +194,7 @@ impl Oracle {
             visited: BTreeSet::new(),
             lost_up: false,
             lost_down: BTreeSet::new(),
-            tops,
+            core_ancestors,
         };
         self.publications.insert(number, publication);
         (number, event)
@@ -207,7 +207,7 @@ impl Oracle {
     }
 
     /// Like [`Oracle::publish`], for a reliable or durable event.
-    pub(crate) fn publish_with_promise(
+    pub(crate) fn publish_reliably(
         &mut self,
         client: usize,
         host: usize,
@@ -216,15 +216,15 @@ impl Oracle {
         event: &Event,
     ) -> (usize, Event) {
         let (number, event) = self.number_next(event);
-        let (asked, answered) = (self.book.moment(), u64::MAX);
+        let (asked, answered) = (self.history.moment(), u64::MAX);
         let promised =
-            Promised { client, host, is_durable, event: event.clone(), asked, time: now, answered, id: None };
-        self.promises.publications.insert(number, promised);
+            ReliableEvent { client, host, is_durable, event: event.clone(), asked, time: now, answered, id: None };
+        self.reliable.publications.insert(number, promised);
         (number, event)
     }
 
     /// Records the number of copies that flooding would send for a publication.
-    pub(crate) fn would_flood(&mut self, number: usize, copies: u64) {
+    pub(crate) fn record_flooding(&mut self, number: usize, copies: u64) {
         if let Some(publication) = self.publications.get_mut(&number) {
             publication.flooding = copies;
         }
@@ -233,10 +233,10 @@ impl Oracle {
     pub(crate) fn answered(&mut self, number: usize, receipt: Receipt, now: Time) {
         let known = self.numbers.insert(receipt.id, number);
         if known.is_some_and(|known| known != number) {
-            self.book.complain(format!("the id {} was assigned to two publications", receipt.id));
+            self.history.complain(format!("the id {} was assigned to two publications", receipt.id));
         }
-        self.promises.answered(number, receipt.id, self.book.moment());
-        self.questions.name(receipt.id, number);
+        self.reliable.answered(number, receipt.id, self.history.moment());
+        self.requests.name(receipt.id, number);
         if let Some(publication) = self.moved(number, now) {
             publication.outcome = Outcome::Published(receipt);
         }
@@ -245,7 +245,7 @@ impl Oracle {
     /// Records that a broker has refused a publication.
     pub(crate) fn refused(&mut self, number: usize, now: Time) {
         self.refused += 1;
-        self.promises.refused(number);
+        self.reliable.refused(number);
         if let Some(publication) = self.moved(number, now) {
             publication.outcome = Outcome::Refused;
         }
@@ -253,7 +253,7 @@ impl Oracle {
 
     fn moved(&mut self, number: usize, now: Time) -> Option<&mut Publication> {
         let publication = self.publications.get_mut(&number)?;
-        publication.last = self.book.moment();
+        publication.last = self.history.moment();
         publication.last_at = now;
         Some(publication)
     }
@@ -274,14 +274,14 @@ impl Oracle {
         if is_about_request(frame.id) {
             return;
         }
-        if let Err(complaint) = self.custody.forwarded(broker, frame) {
-            self.book.complain(complaint);
+        if let Err(complaint) = self.copies.forwarded(broker, frame) {
+            self.history.complain(complaint);
         }
         if is_parcel(&frame.event) {
             return;
         }
         let Some(number) = self.number(frame.id, &frame.event) else {
-            return self.book.complain(format!("a broker forwarded event {}, which was never published", frame.id));
+            return self.history.complain(format!("a broker forwarded event {}, which was never published", frame.id));
         };
         if let Some(publication) = self.moved(number, now) {
             publication.crossings.push(hop);
@@ -293,9 +293,9 @@ impl Oracle {
         if is_about_request(frame.id) {
             return;
         }
-        self.custody.arrived(at, frame);
+        self.copies.arrived(at, frame);
         if let Some(stream) = invites_to(frame).filter(|_| frame.destinations.contains(&at)) {
-            self.promises.hear(at, stream);
+            self.reliable.hear(at, stream);
         }
         self.touch(frame.id, now);
     }
@@ -303,7 +303,7 @@ impl Oracle {
     /// Records that a copy was lost with a link.
     pub(crate) fn lost(&mut self, frame: &EventFrame, now: Time) {
         if !is_about_request(frame.id) {
-            self.custody.set(frame, Place::Lost);
+            self.copies.set(frame, Location::Lost);
             self.touch(frame.id, now);
         }
     }
@@ -311,7 +311,7 @@ impl Oracle {
     /// Records that a dead link has returned an unsent copy to its broker.
     pub(crate) fn returned(&mut self, to: BrokerId, frame: &EventFrame, now: Time) {
         if !is_about_request(frame.id) {
-            self.custody.set(frame, Place::At(to));
+            self.copies.set(frame, Location::At(to));
             self.touch(frame.id, now);
         }
     }
@@ -319,10 +319,10 @@ impl Oracle {
     /// Records a broker's crash, which loses its copies and the events that it buffered for its uplink.
     pub(crate) fn crashed(&mut self, host: usize, broker: BrokerId, waiting: &BTreeSet<EventId>, now: Time) {
         self.down.insert(broker, now);
-        self.promises.crash(broker);
+        self.reliable.crash(broker);
 
         self.replays.crash(host);
-        for id in self.custody.crashed(host, broker) {
+        for id in self.copies.crashed(host, broker) {
             self.touch(id, now);
         }
         for &id in waiting {
@@ -336,9 +336,9 @@ impl Oracle {
     }
 
     /// Judges the reliable and durable publications.
-    pub(crate) fn judge_promises(&mut self, homes: &[Home], joins: impl Fn(usize, usize) -> bool, logs: &[Log<'_>]) {
-        self.promises.judge(homes, &self.bounds, &joins, logs, &mut self.book);
-        self.replays.judge(&self.promises, &joins, logs, &mut self.book);
+    pub(crate) fn judge_reliable(&mut self, homes: &[Home], joins: impl Fn(usize, usize) -> bool, logs: &[Log<'_>]) {
+        self.reliable.judge(homes, &self.bounds, &joins, logs, &mut self.history);
+        self.replays.judge(&self.reliable, &joins, logs, &mut self.history);
     }
 
     /// Records and checks a delivery.
@@ -346,39 +346,47 @@ impl Oracle {
         let client = to.client;
         let Some(number) = self.number(delivery.id, &delivery.event) else {
             let complaint = format!("client {client} received event {}, which was never published", delivery.id);
-            return self.book.complain(complaint);
+            return self.history.complain(complaint);
         };
-        if self.promises.get(number).is_some() {
+        if self.reliable.get(number).is_some() {
             let names = &delivery.subscriptions;
-            return self.promises.delivered(to, number, now, names, &mut self.book);
+            return self.reliable.delivered(to, number, now, names, &mut self.history);
         }
         let Some(publication) = self.moved(number, now) else {
-            self.book.verdict_mut(client).wrong += 1;
+            self.history.verdict_mut(client).wrong += 1;
             let complaint = format!("client {client} received publication {number} after the network converged");
-            return self.book.complain(complaint);
+            return self.history.complain(complaint);
         };
         publication.copies.add(client, to.connection);
         if publication.event.as_bytes() != &delivery.event {
-            self.book.complain(format!("client {client} received publication {number} with changed content"));
+            self.history.complain(format!("client {client} received publication {number} with changed content"));
         }
         self.check_names(client, number, &delivery.subscriptions);
     }
 
     /// Records and checks a delivery from a durable subscription.
-    pub(crate) fn gathered_for(&mut self, place: &Gathering, client: ClientId, attempt: Attempt, delivery: &Delivery) {
+    pub(crate) fn delivered_durably(
+        &mut self,
+        place: &DurableId,
+        client: ClientId,
+        attempt: Attempt,
+        delivery: &Delivery,
+    ) {
         let Some(number) = self.number(delivery.id, &delivery.event) else {
-            return self.book.complain(format!("a consumer received event {}, which was never published", delivery.id));
+            return self
+                .history
+                .complain(format!("a consumer received event {}, which was never published", delivery.id));
         };
 
-        self.gathered.delivered(place, client.0, number, self.promises.get(number), attempt, &mut self.book);
+        self.durable.delivered(place, client.0, number, self.reliable.get(number), attempt, &mut self.history);
     }
 
     /// Records and checks a delivery to a group member.
-    pub(crate) fn shared_with(&mut self, member: &Member, delivery: &Delivery, event: &Event) -> Option<usize> {
+    pub(crate) fn delivered_to_group(&mut self, member: &Member, delivery: &Delivery, event: &Event) -> Option<usize> {
         let number = self.number(delivery.id, &delivery.event);
         match number {
-            Some(number) => self.sharing.delivered(member, number, event, &mut self.book),
-            None => self.book.complain(format!("a group received event {}, which was never published", delivery.id)),
+            Some(number) => self.groups.delivered(member, number, event, &mut self.history),
+            None => self.history.complain(format!("a group received event {}, which was never published", delivery.id)),
         }
         number
     }
@@ -388,7 +396,7 @@ impl Oracle {
         let Some(publication) = self.publications.get(&number) else { return };
         let mut must = BTreeSet::new();
         let mut may = BTreeSet::new();
-        for subscription in self.book.matching(client, &publication.event) {
+        for subscription in self.history.matching(client, &publication.event) {
             if subscription.withdrawn.is_none() {
                 may.insert(&subscription.name);
                 if subscription.withdrawal_asked.is_none() {
@@ -399,14 +407,14 @@ impl Oracle {
         let names: BTreeSet<_> = given.iter().collect();
         if !names.is_superset(&must) || !names.is_subset(&may) || !given.is_sorted() {
             let complaint = format!("client {client} received publication {number} for {names:?} instead of {must:?}");
-            self.book.complain(complaint);
+            self.history.complain(complaint);
         }
     }
 
     /// Records a change of the network, after which the pending publications no longer count as converged.
     pub(crate) fn disturb(&mut self) {
         (self.calm, self.settled) = (false, false);
-        self.book.tick();
+        self.history.tick();
         for publication in self.publications.values_mut() {
             publication.calm = false;
         }
@@ -415,13 +423,13 @@ impl Oracle {
     /// Judges and forgets all publications, which must no longer be in flight. Returns those of converged periods.
     ///
     /// The cost is proportional to publications x subscriptions since the last call.
-    pub(crate) fn judge(&mut self, truth: Truth<'_>) -> Vec<Crossed> {
+    pub(crate) fn judge(&mut self, truth: GroundTruth<'_>) -> Vec<EventPath> {
         let mut crossed = Vec::new();
         for publication in std::mem::take(&mut self.publications).into_values() {
             self.flooding += publication.flooding;
             let audience = self.audience(&publication, truth);
-            for client in 0..self.book.clients() {
-                if self.book.judge(client, publication.number, &audience, &publication.copies) {
+            for client in 0..self.history.clients() {
+                if self.history.judge(client, publication.number, &audience, &publication.copies) {
                     self.explain(&publication, client, truth);
                 }
             }
@@ -429,12 +437,12 @@ impl Oracle {
                 let Publication { number, ref event, asked, .. } = publication;
                 let joined = |client: usize| truth.had_path(&publication, truth.homes[client].0, None);
                 if matches!(publication.outcome, Outcome::Published(_)) {
-                    self.sharing.judge(number, event, asked, joined, &mut self.book);
+                    self.groups.judge(number, event, asked, joined, &mut self.history);
                     // A durable subscription's consumer may reply much later, and an unreachable responder has not
                     // reported at all.
-                    let is_gathered = self.storing_homes(&publication.event).next().is_some();
-                    if !is_gathered && (0..truth.homes.len()).all(joined) {
-                        self.questions.judge(publication.number, &mut self.book);
+                    let is_stored = self.storing_homes(&publication.event).next().is_some();
+                    if !is_stored && (0..truth.homes.len()).all(joined) {
+                        self.requests.judge(publication.number, &mut self.history);
                     }
                 }
                 // A restricted broker sends a forbidden event in vain, so its path is not checked.
@@ -444,37 +452,37 @@ impl Oracle {
                 }
             }
         }
-        self.book.close();
+        self.history.close();
         self.numbers.clear();
-        self.custody = Custody::default();
+        self.copies = CopyTracker::default();
         crossed
     }
 
     /// The brokers at which a durable subscription or a replay wants an event.
     fn storing_homes(&self, event: &Event) -> impl Iterator<Item = usize> {
-        self.gathered.homes(event).chain(self.replays.homes(event))
+        self.durable.homes(event).chain(self.replays.homes(event))
     }
 
-    fn crossed(&mut self, publication: Publication, must: &BTreeSet<usize>, truth: Truth<'_>) -> Crossed {
-        let Publication { number, host, outcome, crossings, event, tops, .. } = publication;
+    fn crossed(&mut self, publication: Publication, must: &BTreeSet<usize>, truth: GroundTruth<'_>) -> EventPath {
+        let Publication { number, host, outcome, crossings, event, core_ancestors, .. } = publication;
         if matches!(outcome, Outcome::Published(Receipt { complete: false, .. })) {
-            self.book.complain(format!("publication {number} has an incomplete receipt in a converged network"));
+            self.history.complain(format!("publication {number} has an incomplete receipt in a converged network"));
         }
-        let gathered = matches!(outcome, Outcome::Published(_)).then(|| self.storing_homes(&event));
+        let durable = matches!(outcome, Outcome::Published(_)).then(|| self.storing_homes(&event));
         // An event for a group travels up to the core, which assigns it to a member.
         let goes_up = matches!(outcome, Outcome::Published(_)) && truth.leaves.contains(&host);
-        let top = tops.get(&host).filter(|_| goes_up && self.sharing.wants(&event));
+        let top = core_ancestors.get(&host).filter(|_| goes_up && self.groups.wants(&event));
         let top = top.and_then(|top| truth.brokers.iter().position(|broker| broker == top));
-        let interested = must.iter().map(|&client| truth.homes[client].0).chain(gathered.into_iter().flatten());
+        let interested = must.iter().map(|&client| truth.homes[client].0).chain(durable.into_iter().flatten());
         let interested = interested.chain(top);
         let interested = interested.filter(|&home| home != host).collect();
-        Crossed { number, host, interested, crossings }
+        EventPath { number, host, interested, crossings }
     }
 
-    fn audience(&mut self, publication: &Publication, truth: Truth<'_>) -> Audience {
-        let mut audience = self.book.audience(&publication.event, [publication.asked, publication.last]);
+    fn audience(&mut self, publication: &Publication, truth: GroundTruth<'_>) -> Audience {
+        let mut audience = self.history.audience(&publication.event, [publication.asked, publication.last]);
         let may_get =
-            |client: &usize| may_go(&self.bounds, [publication.host, truth.homes[*client].0], &publication.event);
+            |client: &usize| is_permitted(&self.bounds, [publication.host, truth.homes[*client].0], &publication.event);
         audience.must.retain(may_get);
         audience.may.retain(may_get);
         match publication.outcome {
@@ -494,21 +502,21 @@ impl Oracle {
     }
 
     /// Classifies the absence of a required event.
-    fn explain(&mut self, publication: &Publication, client: usize, truth: Truth<'_>) {
+    fn explain(&mut self, publication: &Publication, client: usize, truth: GroundTruth<'_>) {
         let (home, broker) = truth.homes[client];
         let Outcome::Published(receipt) = publication.outcome else { return };
         let place = match truth.leaves.contains(&home) {
-            false => self.custody.place(receipt.id, broker),
-            true => publication.tops.get(&home).and_then(|&top| self.custody.place(receipt.id, top)),
+            false => self.copies.place(receipt.id, broker),
+            true => publication.core_ancestors.get(&home).and_then(|&top| self.copies.place(receipt.id, top)),
         };
         let was_here = home == publication.host
             || publication.visited.contains(&home)
-            || self.custody.place(receipt.id, broker) == Some(Place::Arrived);
+            || self.copies.place(receipt.id, broker) == Some(Location::Arrived);
         // A loss on the way up affects every broker that the event had not reached. A loss on the way down affects the
         // leaves below.
         let lost_below = publication.lost_up || publication.lost_down.contains(&home);
-        let verdict = self.book.verdict_mut(client);
-        if !was_here && (place == Some(Place::Lost) || lost_below) {
+        let verdict = self.history.verdict_mut(client);
+        if !was_here && (place == Some(Location::Lost) || lost_below) {
             verdict.lost_with_link += 1;
         } else if !was_here && !receipt.complete {
             verdict.lost_incomplete += 1;
@@ -518,7 +526,7 @@ impl Oracle {
             verdict.missed += 1;
             let (number, from) = (publication.number, publication.client);
             let (asked, last, id) = (publication.asked_at.0, publication.last_at.0, receipt.id);
-            self.book.complain(format!(
+            self.history.complain(format!(
                 "client {client} missed publication {number} of client {from}, event {id}: sent at {asked} us, last seen \
                  at {last} us, {} destinations; the copy for broker {broker} is {place:?}",
                 receipt.destinations

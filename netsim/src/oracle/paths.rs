@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_tree_goes_round_where_a_ring_would_not() {
+    fn a_shared_tree_takes_detours_on_a_ring() {
         let ring = [[0, 1], [1, 2], [2, 3], [3, 4], [4, 0]];
         let tree = Graph::new(5, ring.into_iter().map(|link| (link, 1))).shared_tree();
         assert_eq!(tree, [None, Some(0), Some(1), Some(4), Some(0)]);

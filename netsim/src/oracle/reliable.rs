@@ -6,15 +6,15 @@
 //! undetectable only if the source crashed or expired the event before the client's broker learnt of its stream, or if
 //! the source is a leaf that has restarted. Clients of leaves may receive less.
 //!
-//! Even that does not explain the loss of an acknowledged durable event. The module [`loss`](crate::oracle::loss) has the rule
-//! for events that a log has lost. A durable event without a receipt is optional.
+//! Even that does not explain the loss of an acknowledged durable event. The module [`loss`](crate::oracle::loss) has
+//! the rule for events that a log has lost. A durable event without a receipt is optional.
 //!
 //! While there is no path between the two brokers, an event is not yet missed, because it may arrive later.
 
 use crate::Bounds;
-use crate::oracle::history::Book;
+use crate::oracle::history::History;
 use crate::oracle::loss::{Log, covers};
-use crate::world::restrictions::may_go;
+use crate::world::restrictions::is_permitted;
 use enroute_broker::{BrokerId, EventId, Gap, Time};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,11 +23,11 @@ use std::time::Duration;
 
 /// The time for which a leaf recognises a duplicate. After its parent and the source have both restarted, it may
 /// receive a durable event again.
-const REMEMBERED_BY_LEAVES: Duration = Duration::from_secs(60);
+const LEAF_DEDUP_WINDOW: Duration = Duration::from_secs(60);
 
 /// A reliable or durable publication.
 #[derive(Clone, Debug)]
-pub(crate) struct Promised {
+pub(crate) struct ReliableEvent {
     pub(super) client: usize,
     /// The broker at which it was published.
     pub(super) host: usize,
@@ -42,7 +42,7 @@ pub(crate) struct Promised {
     pub(super) id: Option<EventId>,
 }
 
-impl Promised {
+impl ReliableEvent {
     pub(crate) fn was_acknowledged_by(&self, moment: u64) -> bool {
         self.answered < moment
     }
@@ -70,15 +70,15 @@ impl Promised {
 
 /// The reliable and durable publications and their deliveries. Client connections are identified by number.
 #[derive(Debug, Default)]
-pub(crate) struct Promises {
-    pub(super) publications: BTreeMap<usize, Promised>,
+pub(crate) struct ReliableOracle {
+    pub(super) publications: BTreeMap<usize, ReliableEvent>,
     /// The time of the first delivery of each publication, per connection.
-    came: BTreeMap<(u64, usize), Time>,
+    deliveries: BTreeMap<(u64, usize), Time>,
     /// The last publication per connection and publisher, with durable events tracked separately.
     last: BTreeMap<(u64, usize, bool), usize>,
     gaps: BTreeMap<u64, Vec<Gap>>,
     /// The streams that brokers have learnt of, as the source, its incarnation and the receiving broker.
-    heard: BTreeSet<(BrokerId, u64, BrokerId)>,
+    known_streams: BTreeSet<(BrokerId, u64, BrokerId)>,
     /// The pairs of client and publication whose verdict is final.
     judged: BTreeSet<(usize, usize)>,
 }
@@ -102,16 +102,16 @@ pub(crate) struct Recipient {
 
 /// The outcome of a publication for a client that must receive it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
-    Came,
-    Told,
+enum Outcome {
+    Delivered,
+    Reported,
     /// The client's broker has never heard of the stream.
-    Unknowable,
+    Undetectable,
     Missing,
 }
 
-impl Promises {
-    pub(crate) fn get(&self, number: usize) -> Option<&Promised> {
+impl ReliableOracle {
+    pub(crate) fn get(&self, number: usize) -> Option<&ReliableEvent> {
         self.publications.get(&number)
     }
 
@@ -121,7 +121,7 @@ impl Promises {
     }
 
     /// The durable publications that have a receipt.
-    pub(crate) fn acknowledged(&self) -> impl Iterator<Item = (usize, &Promised)> {
+    pub(crate) fn acknowledged(&self) -> impl Iterator<Item = (usize, &ReliableEvent)> {
         let acknowledged = self.publications.iter().filter(|(_, it)| it.is_durable && it.id.is_some());
         acknowledged.map(|(&number, it)| (number, it))
     }
@@ -144,15 +144,15 @@ impl Promises {
 
     /// Records that a broker learns of a stream. It ignores the stream if it knows a later incarnation of the source.
     pub(crate) fn hear(&mut self, at: BrokerId, (source, incarnation): (BrokerId, u64)) {
-        let later = self.heard.range((source, incarnation + 1, BrokerId(0))..);
+        let later = self.known_streams.range((source, incarnation + 1, BrokerId(0))..);
         if !later.take_while(|(origin, ..)| *origin == source).any(|(_, _, by)| *by == at) {
-            self.heard.insert((source, incarnation, at));
+            self.known_streams.insert((source, incarnation, at));
         }
     }
 
     /// Records a broker's crash, in which it forgets all streams.
     pub(crate) fn crash(&mut self, broker: BrokerId) {
-        self.heard.retain(|(_, _, at)| *at != broker);
+        self.known_streams.retain(|(_, _, at)| *at != broker);
     }
 
     /// Records a gap notification.
@@ -161,26 +161,33 @@ impl Promises {
     }
 
     /// Records and checks a delivery.
-    pub(crate) fn delivered(&mut self, to: Recipient, number: usize, now: Time, names: &[Arc<str>], book: &mut Book) {
+    pub(crate) fn delivered(
+        &mut self,
+        to: Recipient,
+        number: usize,
+        now: Time,
+        names: &[Arc<str>],
+        history: &mut History,
+    ) {
         let Some(publication) = self.publications.get(&number) else { return };
         let Recipient { client, connection, on_leaf } = to;
         let kind = publication.kind();
-        let is_new = !self.came.contains_key(&(connection, number));
-        let first = *self.came.entry((connection, number)).or_insert(now);
-        let is_forgotten = on_leaf && publication.is_durable && now.since(first) > REMEMBERED_BY_LEAVES;
+        let is_new = !self.deliveries.contains_key(&(connection, number));
+        let first = *self.deliveries.entry((connection, number)).or_insert(now);
+        let is_forgotten = on_leaf && publication.is_durable && now.since(first) > LEAF_DEDUP_WINDOW;
         if !is_new && !is_forgotten {
-            book.verdict_mut(client).duplicates += 1;
-            book.complain(format!("client {client} received {kind} publication {number} twice"));
+            history.verdict_mut(client).duplicates += 1;
+            history.complain(format!("client {client} received {kind} publication {number} twice"));
         }
         let last = self.last.insert((connection, publication.client, publication.is_durable), number);
         if let Some(last) = last.filter(|&last| last > number && !on_leaf) {
-            book.complain(format!("client {client} received {kind} publication {number} after {last}"));
+            history.complain(format!("client {client} received {kind} publication {number} after {last}"));
         }
-        let standing = book.matching(client, &publication.event).filter(|it| it.withdrawn.is_none());
-        let standing: BTreeSet<Arc<str>> = standing.map(|subscription| subscription.name.clone()).collect();
-        if names.is_empty() || !names.iter().all(|name| standing.contains(name)) {
-            book.complain(format!(
-                "client {client} received {kind} publication {number} for {names:?}, not {standing:?}"
+        let current = history.matching(client, &publication.event).filter(|it| it.withdrawn.is_none());
+        let current: BTreeSet<Arc<str>> = current.map(|subscription| subscription.name.clone()).collect();
+        if names.is_empty() || !names.iter().all(|name| current.contains(name)) {
+            history.complain(format!(
+                "client {client} received {kind} publication {number} for {names:?}, not {current:?}"
             ));
         }
     }
@@ -192,7 +199,7 @@ impl Promises {
         bounds: &Bounds,
         joins: impl Fn(usize, usize) -> bool,
         logs: &[Log<'_>],
-        book: &mut Book,
+        history: &mut History,
     ) {
         for (&number, publication) in &self.publications {
             let Some(id) = publication.id else { continue };
@@ -204,21 +211,21 @@ impl Promises {
                     it.withdrawal_asked.is_none() && it.answered.is_some_and(|answered| answered < publication.asked)
                 };
 
-                let may_get = may_go(bounds, [publication.host, home.host], &publication.event);
-                let must = may_get && book.matching(home.client, &publication.event).any(claims);
-                let fate = self.fate(home, number, publication, id, logs);
-                let verdict = book.verdict_mut(home.client);
+                let may_get = is_permitted(bounds, [publication.host, home.host], &publication.event);
+                let must = may_get && history.matching(home.client, &publication.event).any(claims);
+                let outcome = self.outcome(home, number, publication, id, logs);
+                let verdict = history.verdict_mut(home.client);
                 verdict.expected += u64::from(must);
-                match fate {
-                    Fate::Came if !may_get => verdict.wrong += 1,
-                    Fate::Came if must => verdict.received += 1,
-                    Fate::Came => verdict.optional += 1,
+                match outcome {
+                    Outcome::Delivered if !may_get => verdict.wrong += 1,
+                    Outcome::Delivered if must => verdict.received += 1,
+                    Outcome::Delivered => verdict.optional += 1,
                     _ if !must => {}
-                    Fate::Told | Fate::Unknowable => verdict.lost_and_told += 1,
-                    Fate::Missing => {
+                    Outcome::Reported | Outcome::Undetectable => verdict.lost_and_told += 1,
+                    Outcome::Missing => {
                         verdict.missed += 1;
                         let (client, kind) = (home.client, publication.kind());
-                        book.complain(format!("client {client} missed {kind} publication {number}, event {id}"));
+                        history.complain(format!("client {client} missed {kind} publication {number}, event {id}"));
                     }
                 }
                 self.judged.insert((home.client, number));
@@ -226,19 +233,27 @@ impl Promises {
         }
     }
 
-    fn fate(&self, home: &Home, number: usize, publication: &Promised, id: EventId, logs: &[Log<'_>]) -> Fate {
+    fn outcome(
+        &self,
+        home: &Home,
+        number: usize,
+        publication: &ReliableEvent,
+        id: EventId,
+        logs: &[Log<'_>],
+    ) -> Outcome {
         let gaps = self.gaps.get(&home.connection).map_or(&[][..], Vec::as_slice);
-        let (log, received) = (&logs[publication.host], |number| self.came.contains_key(&(home.connection, number)));
+        let (log, received) =
+            (&logs[publication.host], |number| self.deliveries.contains_key(&(home.connection, number)));
         if received(number) {
-            Fate::Came
+            Outcome::Delivered
         } else if publication.is_durable {
-            log.excuse(publication, gaps, self, received).map_or(Fate::Missing, |_| Fate::Told)
+            log.excuse(publication, gaps, self, received).map_or(Outcome::Missing, |_| Outcome::Reported)
         } else if gaps.iter().any(|gap| publication.is_in(gap)) {
-            Fate::Told
-        } else if log.has_ended(id) || !self.heard.contains(&(id.origin, id.incarnation, home.broker)) {
-            Fate::Unknowable
+            Outcome::Reported
+        } else if log.has_ended(id) || !self.known_streams.contains(&(id.origin, id.incarnation, home.broker)) {
+            Outcome::Undetectable
         } else {
-            Fate::Missing
+            Outcome::Missing
         }
     }
 }

@@ -1,15 +1,15 @@
 //! Replays, which are subscriptions that start in the past, and the oracle's rule for them.
 //!
-//! A replay delivers each acknowledged durable event that matches and is not older than its start, once and in the order
-//! of the event's source. It resumes after a reconnect without duplicates. When it reports that it has caught up, each
-//! earlier event from a source that its broker knows has been delivered or is covered by a gap, which may be the gap of
-//! an unreachable source. The module [`loss`](crate::oracle::loss) has the rule for events that a log has lost.
+//! A replay delivers each acknowledged durable event that matches and is not older than its start, once and in the
+//! order of the event's source. It resumes after a reconnect without duplicates. When it reports that it has caught up,
+//! each earlier event from a source that its broker knows has been delivered or is covered by a gap, which may be the
+//! gap of an unreachable source. The module [`loss`](crate::oracle::loss) has the rule for events that a log has lost.
 
 use crate::World;
-use crate::oracle::history::Book;
+use crate::oracle::history::History;
 use crate::oracle::loss::Log;
-use crate::oracle::reliable::{Promised, Promises};
-use crate::world::clients::Answer;
+use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
+use crate::world::clients::PendingRequest;
 use enroute_broker::{BrokerId, ClientId, Command, Delivery, EventId, Gap, Position, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,8 +18,8 @@ use std::time::Duration;
 /// The subscription name of a client's replay. Scenarios cannot mistake it for a durable subscription.
 pub(crate) const REPLAY: &str = "(replay)";
 
-/// Brokers share no clock, so the start of a replay is uncertain by the transit time of its request. An event this close
-/// to the start is optional, unless it was published after the replay was confirmed.
+/// Brokers share no clock, so the start of a replay is uncertain by the transit time of its request. An event this
+/// close to the start is optional, unless it was published after the replay was confirmed.
 const START_TOLERANCE: Duration = Duration::from_secs(10);
 
 /// The replay of one client, across its connections.
@@ -48,7 +48,7 @@ struct Replay {
 
 impl Replay {
     /// Whether an event matches and lies in the window, even by the clock of its source.
-    fn wants(&self, event: &Promised, clock_jumps: &[ClockJump]) -> bool {
+    fn wants(&self, event: &ReliableEvent, clock_jumps: &[ClockJump]) -> bool {
         let jumps = clock_jumps.iter().filter(|jump| jump.host == event.host && jump.at >= event.time);
         let is_live = self.confirmed.is_some_and(|moment| !event.is_older(moment));
         let tolerance = if is_live { Duration::ZERO } else { START_TOLERANCE };
@@ -120,20 +120,20 @@ impl Replays {
     /// Judges the replays of a settled network. `joins` says whether there is a path between two brokers.
     pub(crate) fn judge(
         &mut self,
-        promises: &Promises,
+        reliable: &ReliableOracle,
         joins: impl Fn(usize, usize) -> bool,
         logs: &[Log<'_>],
-        book: &mut Book,
+        history: &mut History,
     ) {
         // A broker that has lost all its events may have no stream that others could know.
-        let retained = promises.acknowledged().filter(|(_, event)| logs[event.host].lost(event).is_none());
+        let retained = reliable.acknowledged().filter(|(_, event)| logs[event.host].lost(event).is_none());
         let sources: BTreeSet<usize> = retained.map(|(_, event)| event.host).collect();
         for host in (0..logs.len()).filter(|_| !sources.is_empty()) {
             let reachable = sources.iter().filter(|&&source| joins(source, host));
             self.known_sources.entry(host).or_default().extend(reachable);
         }
         for (&client, replay) in self.by_client.iter_mut().filter(|(_, it)| it.requested.is_some()) {
-            for (number, event) in promises.acknowledged() {
+            for (number, event) in reliable.acknowledged() {
                 if !replay.wants(event, &self.clock_jumps)
                     || !joins(event.host, replay.host)
                     || !replay.judged.insert(number)
@@ -141,15 +141,15 @@ impl Replays {
                     continue;
                 }
                 let received = |number| replay.received.contains(&number);
-                let verdict = book.verdict_mut(client);
+                let verdict = history.verdict_mut(client);
                 verdict.expected += 1;
                 if received(number) {
                     verdict.received += 1;
-                } else if logs[event.host].excuse(event, &replay.gaps, promises, received).is_some() {
+                } else if logs[event.host].excuse(event, &replay.gaps, reliable, received).is_some() {
                     verdict.lost_and_told += 1;
                 } else {
                     verdict.missed += 1;
-                    book.complain(format!("the replay of client {client} missed durable publication {number}"));
+                    history.complain(format!("the replay of client {client} missed durable publication {number}"));
                 }
             }
         }
@@ -186,12 +186,11 @@ impl World {
         self.oracle.disturb();
         let Replays { by_client, known_sources, .. } = &mut self.oracle.replays;
         let Some(replay) = by_client.get_mut(&client) else { return };
-        replay.requested = Some(self.oracle.book.moment());
-        replay.earlier_gaps = replay.gaps.len();
+        replay.requested = Some(self.oracle.history.moment());
         replay.known_sources = known_sources.get(&replay.host).cloned().unwrap_or_default();
         let (since, after) = (replay.since + self.now.since(replay.placed), replay.last.values().copied().collect());
         let command = Command::Replay { name: REPLAY.into(), filter: replay.filter.clone(), since, after };
-        let answer = Answer::Replay { client, placed: replay.placed };
+        let answer = PendingRequest::Replay { client, placed: replay.placed };
         self.ask(client, answer, command);
     }
 
@@ -199,7 +198,7 @@ impl World {
     pub(crate) fn end_replay(&mut self, client: usize) {
         if self.oracle.replays.by_client.remove(&client).is_some() {
             self.oracle.disturb();
-            self.ask(client, Answer::Done, Command::Unsubscribe { name: REPLAY.into() });
+            self.ask(client, PendingRequest::Done, Command::Unsubscribe { name: REPLAY.into() });
         }
     }
 
@@ -211,11 +210,11 @@ impl World {
         };
         let acknowledge = move |world: &mut World| {
             if world.clients[client].session == Some(session) {
-                world.ask(client, Answer::Done, Command::Acknowledge { name: REPLAY.into(), upto: at });
+                world.ask(client, PendingRequest::Done, Command::Acknowledge { name: REPLAY.into(), upto: at });
             }
         };
         self.later(Duration::from_millis(1), Box::new(acknowledge));
-        let Some(event) = self.oracle.promises.get(number).filter(|event| event.is_durable) else { return };
+        let Some(event) = self.oracle.reliable.get(number).filter(|event| event.is_durable) else { return };
         let Some(replay) = self.oracle.replays.by_client.get_mut(&client) else { return };
         let previous = replay.last.insert(delivery.id.origin, delivery.id);
         // The positions of a source that has started below an earlier incarnation are not ordered.
@@ -253,8 +252,7 @@ impl World {
         let Some((client, replay)) = client.and_then(|it| Some((it, self.oracle.replays.by_client.get(&it)?))) else {
             return self.complain(format!("connection {} has caught up without a replay", session.0));
         };
-        let is_cut_off = replay.gaps[replay.earlier_gaps..].iter().any(|gap| self.reports_no_core(replay.host, gap));
-        let is_missing = |(number, event): &(usize, &Promised)| {
+        let is_missing = |(number, event): &(usize, &ReliableEvent)| {
             let is_due = event.was_acknowledged_by(replay.requested.unwrap_or(0))
                 && replay.wants(event, &self.oracle.replays.clock_jumps);
             let is_reported =
@@ -263,7 +261,7 @@ impl World {
             let is_available = replay.known_sources.contains(&event.host) && self.log(event.host).lost(event).is_none();
             is_due && is_available && !is_reported && !replay.received.contains(number)
         };
-        let missing = self.oracle.promises.acknowledged().find(is_missing).map(|(number, _)| number);
+        let missing = self.oracle.reliable.acknowledged().find(is_missing).map(|(number, _)| number);
         if let Some(number) = missing {
             self.complain(format!("a replay caught up without publication {number} or a gap for client {client}"));
         }

@@ -1,17 +1,14 @@
 //! The invariants of routes and tables in a converged network.
 
 use crate::World;
-use crate::oracle::Crossed;
+use crate::oracle::EventPath;
 use crate::oracle::paths::{Graph, links_in_tree};
 use crate::world::network::link::Connection;
-use enroute_broker::{BrokerId, LinkId, LinkStatus};
+use enroute_broker::{BrokerId, LinkId, LinkStatus, NO_PUBLISHERS};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The scope in the status of a broker without publishers.
-pub(crate) const NOBODY: &str = enroute_broker::NO_PUBLISHERS;
-
 /// The most paths to check. In a larger network, only the paths from an evenly spaced sample of brokers are checked.
-const PATHS: usize = 250_000;
+const MAX_CHECKED_PATHS: usize = 250_000;
 
 impl World {
     /// Checks that nothing is pending, that subscriptions are synchronised, and that every broker's routes match the
@@ -24,8 +21,8 @@ impl World {
             // A broker without publishers receives no announcements, so its view does not matter. A leaf without a path
             // to the core cannot know the remote subscriptions, and must report that.
             let (reaches_core, name) = (self.net.reaches_core(host), self.hosts[host].name.clone());
-            let incomplete = !status.complete && status.scope != NOBODY && reaches_core;
-            if status.complete && status.scope != NOBODY && !reaches_core {
+            let incomplete = !status.complete && status.scope != NO_PUBLISHERS && reaches_core;
+            if status.complete && status.scope != NO_PUBLISHERS && !reaches_core {
                 self.complain(format!("{name} reports synchronised subscriptions, but has no path to the core"));
             }
             if status.reliable.behind + status.reliable.asking > 0 {
@@ -43,7 +40,7 @@ impl World {
             }
         }
         let graph = self.net.graph();
-        let every = (self.hosts.len() * self.hosts.len()).div_ceil(PATHS).max(1);
+        let every = (self.hosts.len() * self.hosts.len()).div_ceil(MAX_CHECKED_PATHS).max(1);
         for host in (0..self.hosts.len()).step_by(every) {
             for complaint in self.check_routes(&graph, host) {
                 self.complain(complaint);
@@ -59,7 +56,7 @@ impl World {
             let Some(connection) = self.net.connections.get(&number) else { continue };
             let edge = &mut self.net.edges[connection.edge];
             if !edge.uplink && std::mem::replace(&mut edge.costs[side], link.cost) != link.cost {
-                self.links_change();
+                self.invalidate_links();
             }
         }
     }
@@ -70,10 +67,10 @@ impl World {
         let (distances, name) = (graph.distances(host), &self.hosts[host].name);
         let mut complaints = Vec::new();
         for (&id, &to) in self.oracle.indices.iter().filter(|&(_, &to)| to != host) {
-            let said = core.route_to(id).map(|(_, cost)| cost);
-            if distances[to] != said {
+            let reported = core.route_to(id).map(|(_, cost)| cost);
+            if distances[to] != reported {
                 let (truth, other) = (distances[to], &self.hosts[to].name);
-                complaints.push(format!("{name} has a route to {other} with cost {said:?} instead of {truth:?}"));
+                complaints.push(format!("{name} has a route to {other} with cost {reported:?} instead of {truth:?}"));
             }
         }
         let others = self.oracle.indices.values().copied().filter(|&to| to != host);
@@ -96,8 +93,8 @@ impl World {
     }
 
     /// Checks that each event of a converged period crossed exactly the union of the shortest paths to its subscribers.
-    pub(crate) fn check_crossings(&mut self, crossed: &[Crossed]) {
-        let graph = self.net.whole_graph();
+    pub(crate) fn check_crossings(&mut self, crossed: &[EventPath]) {
+        let graph = self.net.graph_with_leaves();
         let tree = graph.shared_tree();
         for event in crossed {
             for percent in stretches(&graph, event) {
@@ -195,7 +192,7 @@ fn path(brokers: usize, from: usize, to: usize, next_hop: impl Fn(usize, usize) 
 }
 
 /// The cost of an event's path to each interested broker, in percent of the shortest path.
-fn stretches(graph: &Graph, event: &Crossed) -> Vec<u64> {
+fn stretches(graph: &Graph, event: &EventPath) -> Vec<u64> {
     let mut costs = BTreeMap::from([(event.host, 0)]);
     for [from, to] in &event.crossings {
         if let (Some(&cost), Some(&link)) = (costs.get(from), graph.neighbours[*from].get(to)) {

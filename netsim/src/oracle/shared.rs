@@ -2,40 +2,40 @@
 //! after a nack or the loss of its consumer or broker, and then has a redelivery count.
 
 use crate::World;
-use crate::oracle::durable::{Attempt, Place};
-use crate::world::Happening;
-use crate::world::clients::Answer;
-use crate::world::clients::consumer::About;
+use crate::oracle::durable::{Attempt, DurableId};
+use crate::world::SimEvent;
+use crate::world::clients::PendingRequest;
+use crate::world::clients::consumer::DurableRequest;
 use enroute_broker::{ClientId, Command, Delivery, Position};
 use enroute_filter::{Event, Limits};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// A client's unacknowledged events of shared subscriptions.
-pub(crate) type InHand = VecDeque<(Place, Attempt)>;
+pub(crate) type InFlight = VecDeque<(DurableId, Attempt)>;
 
 /// One event in this many is nacked on its first two deliveries.
-const REFUSED: u64 = 8;
+const NACK_RATIO: u64 = 8;
 
 /// The state of an event of a shared durable subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum DeliveryState {
     /// It is in flight at this connection.
-    Held(u64),
+    InFlight(u64),
     /// It awaits redelivery.
     Free,
     /// Its acknowledgement has been sent.
-    Told,
+    AckSent,
     /// The broker confirmed at this moment that its acknowledgement is stored.
     Done(u64),
     /// The broker crashed before it confirmed the acknowledgement.
-    Perhaps,
+    AckUncertain,
 }
 
 /// The delivered events of a shared durable subscription, by position.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Tasks {
-    events: BTreeMap<Position, Standing>,
+pub(crate) struct SharedDeliveries {
+    events: BTreeMap<Position, DeliveryState>,
     /// Whether the broker has crashed since the subscription's creation. It then does not know which events it had
     /// delivered.
     has_crashed: bool,
@@ -43,23 +43,25 @@ pub(crate) struct Tasks {
     last_of_key: BTreeMap<String, Position>,
 }
 
-impl Tasks {
+impl SharedDeliveries {
     /// Checks a delivery with its redelivery count. The error describes the violation.
-    pub(crate) fn give(&mut self, at: Position, connection: u64, tries: u8) -> Result<(), &'static str> {
-        match self.events.insert(at, Standing::Held(connection)) {
-            Some(Standing::Held(_)) => Err("was in flight at two consumers"),
-            Some(Standing::Told | Standing::Done(_)) => Err("was redelivered after its acknowledgement"),
-            Some(Standing::Free | Standing::Perhaps) if tries == 0 => Err("was redelivered without a redelivery count"),
+    pub(crate) fn deliver(&mut self, at: Position, connection: u64, tries: u8) -> Result<(), &'static str> {
+        match self.events.insert(at, DeliveryState::InFlight(connection)) {
+            Some(DeliveryState::InFlight(_)) => Err("was in flight at two consumers"),
+            Some(DeliveryState::AckSent | DeliveryState::Done(_)) => Err("was redelivered after its acknowledgement"),
+            Some(DeliveryState::Free | DeliveryState::AckUncertain) if tries == 0 => {
+                Err("was redelivered without a redelivery count")
+            }
             None if tries > 0 && !self.has_crashed => Err("had a redelivery count on its first delivery"),
-            Some(Standing::Free | Standing::Perhaps) | None => Ok(()),
+            Some(DeliveryState::Free | DeliveryState::AckUncertain) | None => Ok(()),
         }
     }
 
     /// Checks that the events of one value of the ordering key are delivered in order, and one at a time.
-    fn give_in_order(&mut self, at: Position, value: String) -> Result<(), &'static str> {
+    fn check_key(&mut self, at: Position, value: String) -> Result<(), &'static str> {
         match self.last_of_key.insert(value, at).filter(|last| *last != at) {
             Some(last) if last > at => Err("after a later one"),
-            Some(last) if matches!(self.events.get(&last), Some(Standing::Held(_))) => {
+            Some(last) if matches!(self.events.get(&last), Some(DeliveryState::InFlight(_))) => {
                 Err("while another was in flight")
             }
             _ => Ok(()),
@@ -72,77 +74,80 @@ impl Tasks {
     }
 
     /// Moves all events whose state matches to a new state.
-    fn replace(&mut self, matches: impl Fn(Standing) -> bool, new: Standing) {
-        for standing in self.events.values_mut().filter(|it| matches(**it)) {
-            *standing = new;
+    fn replace(&mut self, matches: impl Fn(DeliveryState) -> bool, new: DeliveryState) {
+        for state in self.events.values_mut().filter(|it| matches(**it)) {
+            *state = new;
         }
     }
 
     /// Frees the events of a closed connection for other consumers.
     pub(crate) fn end(&mut self, connection: u64) {
-        self.replace(|it| it == Standing::Held(connection), Standing::Free);
+        self.replace(|it| it == DeliveryState::InFlight(connection), DeliveryState::Free);
     }
 
     /// Records the broker's crash.
     pub(crate) fn crash(&mut self) {
         self.has_crashed = true;
         self.last_of_key.clear();
-        self.replace(|it| it == Standing::Told, Standing::Perhaps);
+        self.replace(|it| it == DeliveryState::AckSent, DeliveryState::AckUncertain);
     }
 
     /// Notes that the broker has lost the acknowledgements that it stored from a moment on.
     pub(crate) fn roll_back(&mut self, moment: u64) {
         self.has_crashed = true;
-        self.replace(|it| matches!(it, Standing::Done(stored) if stored >= moment), Standing::Perhaps);
+        self.replace(|it| matches!(it, DeliveryState::Done(stored) if stored >= moment), DeliveryState::AckUncertain);
     }
 
     pub(crate) fn is_done(&self, at: Position) -> bool {
-        matches!(self.events.get(&at), Some(Standing::Told | Standing::Done(_) | Standing::Perhaps))
+        matches!(
+            self.events.get(&at),
+            Some(DeliveryState::AckSent | DeliveryState::Done(_) | DeliveryState::AckUncertain)
+        )
     }
 }
 
 impl World {
     /// Checks a delivery to a client that has asked for an ordering key.
-    pub(crate) fn check_key_order(&mut self, client: usize, place: &Place, at: Position, delivery: &Delivery) {
-        let Some(key) = self.clients[client].taking.keys.get(&place.1) else { return };
+    pub(crate) fn check_key_order(&mut self, client: usize, place: &DurableId, at: Position, delivery: &Delivery) {
+        let Some(key) = self.clients[client].consumer.keys.get(&place.1) else { return };
         let Ok(event) = Event::from_bytes(delivery.event.clone(), &Limits::default()) else { return };
         let Some(value) = event.get(key).map(|value| format!("{value:?}")) else { return };
-        if let Some(Err(fault)) = self.oracle.gathered.tasks(place).map(|tasks| tasks.give_in_order(at, value)) {
+        if let Some(Err(fault)) = self.oracle.durable.shared(place).map(|shared| shared.check_key(at, value)) {
             self.complain(format!("an ordering key's event was delivered {fault}: {} for {}", delivery.id, place.1));
         }
     }
 
     /// Queues an event at a consumer, which finishes it a few milliseconds later.
-    pub(crate) fn on_task(&mut self, client: usize, session: ClientId, place: &Place, attempt: Attempt) {
-        self.clients[client].taking.in_hand.push_back((place.clone(), attempt));
+    pub(crate) fn on_shared_delivery(&mut self, client: usize, session: ClientId, place: &DurableId, attempt: Attempt) {
+        self.clients[client].consumer.in_flight.push_back((place.clone(), attempt));
         let work = Duration::from_millis(1 + attempt.at.number % 32);
-        self.schedule(self.now + work, Happening::TaskDone { client, session });
+        self.schedule(self.now + work, SimEvent::ConsumerDone { client, session });
     }
 
     /// Acknowledges or nacks a consumer's oldest event.
-    pub(crate) fn on_task_done(&mut self, client: usize, session: ClientId) {
+    pub(crate) fn on_consumer_done(&mut self, client: usize, session: ClientId) {
         if self.clients[client].session != Some(session) {
             return;
         }
-        let Some((place, Attempt { at, tries })) = self.clients[client].taking.in_hand.pop_front() else { return };
+        let Some((place, Attempt { at, tries })) = self.clients[client].consumer.in_flight.pop_front() else { return };
         let name = place.1.clone();
-        let is_refused = at.number.is_multiple_of(REFUSED) && tries < 2;
-        let standing = if is_refused { Standing::Free } else { Standing::Told };
-        if let Some(tasks) = self.oracle.gathered.tasks(&place) {
-            tasks.events.insert(at, standing);
+        let is_refused = at.number.is_multiple_of(NACK_RATIO) && tries < 2;
+        let state = if is_refused { DeliveryState::Free } else { DeliveryState::AckSent };
+        if let Some(shared) = self.oracle.durable.shared(&place) {
+            shared.events.insert(at, state);
         }
         let (about, command) = match is_refused {
-            true => (About::Refused(place), Command::Refuse { name, at, reason: "too much to do".into() }),
-            false => (About::Done(place, at), Command::Acknowledge { name, upto: at }),
+            true => (DurableRequest::Refused(place), Command::Refuse { name, at, reason: "too much to do".into() }),
+            false => (DurableRequest::Done(place, at), Command::Acknowledge { name, upto: at }),
         };
-        self.ask(client, Answer::Durable(about), command);
+        self.ask(client, PendingRequest::Durable(about), command);
     }
 
     /// Records that an event's acknowledgement is stored.
-    pub(crate) fn on_task_stored(&mut self, place: &Place, at: Position) {
-        let moment = self.oracle.book.moment();
-        if let Some(tasks) = self.oracle.gathered.tasks(place).filter(|tasks| tasks.is_done(at)) {
-            tasks.events.insert(at, Standing::Done(moment));
+    pub(crate) fn on_shared_ack_stored(&mut self, place: &DurableId, at: Position) {
+        let moment = self.oracle.history.moment();
+        if let Some(shared) = self.oracle.durable.shared(place).filter(|shared| shared.is_done(at)) {
+            shared.events.insert(at, DeliveryState::Done(moment));
         }
     }
 }

@@ -27,7 +27,7 @@ pub struct Change {
 }
 
 /// The time series and histograms, whose individual entries are not worth comparing.
-const OVER_TIME: [&str; 4] = ["seconds", "load", "steps", "delay_counts"];
+const TIME_SERIES: [&str; 4] = ["seconds", "load", "steps", "delay_counts"];
 
 /// Compares two reports.
 pub fn diff(before: &Value, after: &Value) -> Difference {
@@ -51,7 +51,7 @@ fn flatten(value: &Value, name: String, into: &mut BTreeMap<String, Value>) {
     let inner = |more: &str| if name.is_empty() { more.to_owned() } else { format!("{name} {more}") };
     match value {
         Value::Object(fields) => {
-            let told = |(field, _): &(&String, &Value)| !OVER_TIME.contains(&field.as_str());
+            let told = |(field, _): &(&String, &Value)| !TIME_SERIES.contains(&field.as_str());
             for (field, value) in fields.iter().filter(told) {
                 flatten(value, inner(field), into);
             }
@@ -103,8 +103,8 @@ impl fmt::Display for Difference {
                 .iter()
                 .any(|list| change.what.starts_with(list))
         });
-        let left_out = single.len().saturating_sub(MOST_LINES);
-        let lines: Vec<Vec<String>> = whole.into_iter().chain(single.into_iter().take(MOST_LINES)).map(cells).collect();
+        let left_out = single.len().saturating_sub(MAX_ROWS);
+        let lines: Vec<Vec<String>> = whole.into_iter().chain(single.into_iter().take(MAX_ROWS)).map(cells).collect();
         if !lines.is_empty() {
             table(f, &["", "first", "second", "change"], &lines)?;
         }
@@ -116,7 +116,7 @@ impl fmt::Display for Difference {
 }
 
 /// The most changes of individual clients, links and brokers to print.
-const MOST_LINES: usize = 40;
+const MAX_ROWS: usize = 40;
 
 #[cfg(test)]
 mod tests {
@@ -124,7 +124,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn entries_are_compared_by_what_they_are_about() {
+    fn list_entries_are_matched_by_subject() {
         let before =
             json!({ "seed": 1, "links": [{ "ends": ["a", "b"], "bytes": 5 }, { "ends": ["b", "c"], "bytes": 7 }] });
         let after =

@@ -33,8 +33,8 @@ fn cells(values: &[&dyn ToString]) -> Vec<String> {
     values.iter().map(|value| value.to_string()).collect()
 }
 
-/// Prefixes an apostrophe to a cell that a spreadsheet would evaluate as a formula. Names come from scenarios and imported
-/// files. No number in a report is negative, so numbers are unaffected.
+/// Prefixes an apostrophe to a cell that a spreadsheet would evaluate as a formula. Names come from scenarios and
+/// imported files. No number in a report is negative, so numbers are unaffected.
 fn as_text(cell: String) -> String {
     let is_formula = cell.starts_with(['\t', '\r']) || cell.trim_start().starts_with(['=', '+', '-', '@']);
     if is_formula { format!("'{cell}") } else { cell }

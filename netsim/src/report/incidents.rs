@@ -4,7 +4,7 @@ use enroute_broker::Time;
 use serde::{Deserialize, Serialize};
 
 /// The most incidents to record. Later losses are attributed to the last one.
-const MOST: usize = 10_000;
+const MAX_INCIDENTS: usize = 10_000;
 
 /// A fault or a repair.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub(crate) struct Incidents {
 
 impl Incidents {
     pub(crate) fn add(&mut self, now: Time, what: impl FnOnce() -> String) {
-        if self.list.len() < MOST {
+        if self.list.len() < MAX_INCIDENTS {
             self.list.push(Incident { at_us: now.0, what: what(), ..Incident::default() });
         }
     }

@@ -29,7 +29,7 @@ impl Histogram {
     }
 
     /// The quantile at `share` / 1000.
-    fn thousandths(&self, share: u64) -> u64 {
+    fn quantile(&self, share: u64) -> u64 {
         let mut left = (self.count * share).div_ceil(1_000).max(1);
         for (&duration, &count) in &self.counts {
             match left.checked_sub(count) {
@@ -53,9 +53,9 @@ impl Histogram {
         Delays {
             deliveries: self.count,
             mean_us: self.sum / self.count,
-            p50_us: self.thousandths(500),
-            p90_us: self.thousandths(900),
-            p99_us: self.thousandths(990),
+            p50_us: self.quantile(500),
+            p90_us: self.quantile(900),
+            p99_us: self.quantile(990),
             max_us: self.max,
         }
     }
@@ -80,7 +80,7 @@ pub struct Delays {
 
 /// Measures delivery latencies from the recorded publication times.
 #[derive(Debug, Default)]
-pub(crate) struct Clock {
+pub(crate) struct LatencyTracker {
     /// The time of each publication that may still be in flight, by number.
     published: BTreeMap<usize, Time>,
     /// The same times by event id, for events that have been delivered.
@@ -90,7 +90,7 @@ pub(crate) struct Clock {
     pub(crate) clients: BTreeMap<usize, Histogram>,
 }
 
-impl Clock {
+impl LatencyTracker {
     /// Records the publication time of a numbered event.
     pub(crate) fn published(&mut self, event: &Event, now: Time) {
         if let Some(number) = number_of(event) {
@@ -104,7 +104,7 @@ impl Clock {
     }
 
     /// The number of publications that are not yet judged.
-    pub(crate) fn under_way(&self) -> usize {
+    pub(crate) fn in_flight(&self) -> usize {
         self.published.len()
     }
 

@@ -3,11 +3,11 @@
 use enroute_broker::Time;
 
 /// The limits on intervals per link. Long runs and networks with very many links get longer intervals.
-const MOST: usize = 60;
-const FEWEST: usize = 10;
+const MAX_INTERVALS: usize = 60;
+const MIN_INTERVALS: usize = 10;
 
 /// The limit on the intervals of all links together.
-const MOST_IN_ALL: usize = 200_000;
+const MAX_TOTAL_INTERVALS: usize = 200_000;
 
 /// The bytes per link, direction and interval.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub(crate) struct Load {
 
 impl Load {
     pub(crate) fn new(links: usize) -> Load {
-        let most = (MOST_IN_ALL / links.max(1)).clamp(FEWEST, MOST) as u64;
+        let most = (MAX_TOTAL_INTERVALS / links.max(1)).clamp(MIN_INTERVALS, MAX_INTERVALS) as u64;
         Load { span_us: 100_000, most, links: vec![Vec::new(); links] }
     }
 
@@ -64,7 +64,7 @@ mod tests {
         }
         load.add(1, 1, Time(0), 5);
         assert_eq!(load.span_us, 3_200_000);
-        assert!(load.links[0].is_empty() && load.links[1].len() <= MOST);
+        assert!(load.links[0].is_empty() && load.links[1].len() <= MAX_INTERVALS);
         assert_eq!(load.links[1][0], [40, 5]);
         assert_eq!(load.links[1].iter().map(|bytes| bytes[0]).sum::<u64>(), 1_000);
     }

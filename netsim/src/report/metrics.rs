@@ -1,7 +1,7 @@
 //! The measurements that a world takes while it runs.
 
 use super::incidents::Incidents;
-use super::latency::Clock;
+use super::latency::LatencyTracker;
 use super::load::Load;
 use crate::{Settle, Verdict};
 use enroute_broker::{LeafMessage, Message, Payload, RoutedBody, Time};
@@ -64,7 +64,7 @@ pub(crate) struct Metrics {
     /// The number of closed connections, by reason.
     pub(crate) closes: BTreeMap<String, u64>,
     pub(crate) load: Load,
-    pub(crate) clock: Clock,
+    pub(crate) latency: LatencyTracker,
     pub(crate) incidents: Incidents,
     /// The publications of converged periods, and their link crossings.
     pub(crate) calm_publications: u64,
@@ -81,7 +81,7 @@ pub(crate) struct Metrics {
 }
 
 /// The number of seconds for which traffic is recorded individually.
-const MOST_SECONDS: usize = 3_600;
+const MAX_SECONDS: usize = 3_600;
 
 impl Metrics {
     pub(crate) fn new(links: usize) -> Metrics {
@@ -103,10 +103,10 @@ impl Metrics {
 
     /// Attributes the missing publications of a period to its faults, and starts the next period.
     pub(crate) fn end_period(&mut self, missing: Vec<usize>) {
-        for published in missing.into_iter().filter_map(|number| self.clock.moment(number)) {
+        for published in missing.into_iter().filter_map(|number| self.latency.moment(number)) {
             self.incidents.lost(published);
         }
-        self.clock.forget();
+        self.latency.forget();
         self.incidents.settled();
     }
 
@@ -118,7 +118,7 @@ impl Metrics {
     /// Adds control and event bytes to the current second.
     fn at(&mut self, now: Time, bytes: [u64; 2]) {
         let second = (now.0 / 1_000_000) as usize;
-        if second < MOST_SECONDS {
+        if second < MAX_SECONDS {
             if self.seconds.len() <= second {
                 self.seconds.resize(second + 1, [0; 2]);
             }
@@ -137,7 +137,7 @@ fn kind(message: &Message) -> &'static str {
         Message::LinkState(_) => "link-state",
         Message::Scope(_) => "scope",
         Message::Routed(letters) => {
-            let mut kinds = letters.0.iter().map(|letter| kind_of_letter(&letter.body));
+            let mut kinds = letters.0.iter().map(|letter| kind_of_routed(&letter.body));
             let first = kinds.next().unwrap_or("letters");
             if kinds.all(|kind| kind == first) { first } else { "letters" }
         }
@@ -153,7 +153,7 @@ fn kind(message: &Message) -> &'static str {
     }
 }
 
-fn kind_of_letter(body: &RoutedBody) -> &'static str {
+fn kind_of_routed(body: &RoutedBody) -> &'static str {
     match body {
         RoutedBody::Data { payload: Payload::Interest(_), .. } => "interest",
         RoutedBody::Data { payload: Payload::Resync { .. }, .. } => "resync",

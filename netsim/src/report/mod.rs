@@ -177,7 +177,7 @@ impl Settle {
 }
 
 /// A longer queueing delay counts as overload, in microseconds.
-const LONG_US: u64 = 1_000_000;
+const OVERLOAD_THRESHOLD_US: u64 = 1_000_000;
 
 impl Report {
     /// Whether there was no missed, duplicate or unexpected delivery and no other violation.
@@ -188,12 +188,15 @@ impl Report {
     /// Describes the links and CPUs that could not keep up with their load.
     pub fn overloaded(&self) -> Vec<String> {
         let seconds = |us: u64| us as f64 / 1e6;
-        let links = self.links.iter().filter(|line| line.tally.dropped > 0 || line.tally.longest_wait_us > LONG_US);
+        let links = self
+            .links
+            .iter()
+            .filter(|line| line.tally.dropped > 0 || line.tally.longest_wait_us > OVERLOAD_THRESHOLD_US);
         let links = links.map(|LinkLine { ends: [from, to], tally, .. }| {
             let (wait, dropped) = (seconds(tally.longest_wait_us), tally.dropped);
             format!("link {from} - {to}: events were queued for up to {wait:.3} s; {dropped} were dropped")
         });
-        let brokers = self.tables.iter().filter(|line| line.longest_wait_us > LONG_US).map(|line| {
+        let brokers = self.tables.iter().filter(|line| line.longest_wait_us > OVERLOAD_THRESHOLD_US).map(|line| {
             format!("broker {}: events waited up to {:.3} s for the CPU", line.broker, seconds(line.longest_wait_us))
         });
         links.chain(brokers).collect()
@@ -219,7 +222,7 @@ impl Report {
             broker: broker(client.host),
             dropped: client.dropped,
             verdict: world.verdict(number),
-            delays: world.metrics.clock.clients.get(&number).map(|histogram| histogram.delays()).unwrap_or_default(),
+            delays: world.metrics.latency.clients.get(&number).map(|histogram| histogram.delays()).unwrap_or_default(),
         });
         let links =
             world.net.edges.iter().enumerate().filter(|(_, edge)| !edge.is_loop()).map(|(link, edge)| LinkLine {
@@ -229,7 +232,7 @@ impl Report {
                 tally: world.metrics.links[link],
                 load: std::mem::take(&mut load[link]),
             });
-        let thousandths = |degrees: f64| (degrees * 1e3).round() as i32;
+        let millidegrees = |degrees: f64| (degrees * 1e3).round() as i32;
         let places = scenario.topology.places.iter();
         Report {
             real: false,
@@ -240,14 +243,14 @@ impl Report {
             publications: world.oracle.publications(),
             refused: world.oracle.refused,
             unanswered: world.oracle.unanswered,
-            unjudged: world.metrics.clock.under_way(),
+            unjudged: world.metrics.latency.in_flight(),
             partial: world.metrics.partial,
             total: world.total(),
-            delays: world.metrics.clock.all.delays(),
-            delay_counts: world.metrics.clock.all.counts().clone(),
+            delays: world.metrics.latency.all.delays(),
+            delay_counts: world.metrics.latency.all.counts().clone(),
             incidents: world.metrics.incidents.list.clone(),
             steps,
-            places: places.map(|(name, place)| (name.clone(), place.map(thousandths))).collect(),
+            places: places.map(|(name, place)| (name.clone(), place.map(millidegrees))).collect(),
             clients: clients.collect(),
             links: links.collect(),
             load_span_us: world.metrics.load.span_us,
@@ -280,8 +283,8 @@ fn table_lines(world: &mut World) -> Vec<TableLine> {
             forest_roots: status.forest_roots,
             interest,
             announced,
-            busy_us: (world.hosts[host].processor.busy / 1e3) as u64,
-            longest_wait_us: (world.hosts[host].processor.longest_wait / 1e3) as u64,
+            busy_us: (world.hosts[host].cpu.busy / 1e3) as u64,
+            longest_wait_us: (world.hosts[host].cpu.longest_wait / 1e3) as u64,
         })
     };
     (0..brokers).filter_map(line).collect()

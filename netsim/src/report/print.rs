@@ -4,7 +4,7 @@ use crate::{Count, Delays, Incident, LinkLine, LinkTally, Report, Settle, TableL
 use std::fmt;
 
 /// The most rows per table. The JSON report has all.
-const MOST_LINES: usize = 40;
+const MAX_ROWS: usize = 40;
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -27,7 +27,7 @@ impl fmt::Display for Report {
         let overloaded = self.overloaded();
         if !overloaded.is_empty() {
             writeln!(f, "\noverloaded: {}", overloaded.len())?;
-            overloaded.iter().take(MOST_LINES).try_for_each(|line| writeln!(f, "  {line}"))?;
+            overloaded.iter().take(MAX_ROWS).try_for_each(|line| writeln!(f, "  {line}"))?;
         }
         // Duplicates and misses are violations even if no complaint describes them.
         writeln!(f, "\nviolations: {}", self.complaints.len().max(usize::from(!self.is_good())))?;
@@ -114,9 +114,9 @@ impl Report {
             [line.ends.join(" - ")].into_iter().chain(numbers).collect()
         };
         let mut links: Vec<&LinkLine> = self.links.iter().collect();
-        if links.len() > MOST_LINES {
+        if links.len() > MAX_ROWS {
             links.sort_by_key(|line| std::cmp::Reverse((line.tally.event_bytes, line.tally.control.bytes)));
-            writeln!(f, "  the {MOST_LINES} links with the most event traffic:")?;
+            writeln!(f, "  the {MAX_ROWS} links with the most event traffic:")?;
         }
         let mut lines: Vec<Vec<String>> = links.into_iter().map(cells).collect();
         shorten(&mut lines, head.len());
@@ -152,8 +152,8 @@ pub(crate) fn milliseconds(microseconds: u64) -> String {
 }
 
 fn shorten(lines: &mut Vec<Vec<String>>, columns: usize) {
-    if lines.len() > MOST_LINES {
-        lines.truncate(MOST_LINES);
+    if lines.len() > MAX_ROWS {
+        lines.truncate(MAX_ROWS);
         lines.push(vec!["…".to_owned(); columns]);
     }
 }

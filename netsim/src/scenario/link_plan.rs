@@ -1,7 +1,7 @@
 //! An individual link in a scenario.
 
 use crate::ScenarioError;
-use crate::scenario::units::{from_zero, rate, whole};
+use crate::scenario::units::{rate, round_non_negative, whole};
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
@@ -52,7 +52,7 @@ impl LinkPlan {
         let [from, to] = &self.ends;
         let wrong = |what: &str| Err(ScenarioError::Value { what: format!("link {from} - {to}: {what}") });
         match self {
-            LinkPlan { delay_us: Some(LONGEST_DELAY..), .. } => wrong("delay_us must be below 60000000 (one minute)"),
+            LinkPlan { delay_us: Some(MAX_DELAY_US..), .. } => wrong("delay_us must be below 60000000 (one minute)"),
             LinkPlan { bandwidth: Some(0), .. } => wrong("bandwidth must be above 0; omit it for an unlimited link"),
             LinkPlan { loss: Some(loss), .. } if !(0.0..=0.5).contains(loss) => wrong("loss must be between 0 and 0.5"),
             _ => Ok(()),
@@ -61,7 +61,7 @@ impl LinkPlan {
 }
 
 /// The limit on a link's delay in microseconds. Brokers would consider such a link dead long before a reply arrived.
-pub(crate) const LONGEST_DELAY: u64 = 60_000_000;
+pub(crate) const MAX_DELAY_US: u64 = 60_000_000;
 
 /// A link in any of its notations.
 struct Written(LinkPlan);
@@ -84,7 +84,7 @@ impl<'de> Visitor<'de> for Forms {
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<LinkPlan, A::Error> {
         let mut end = |place| list.next_element()?.ok_or_else(|| A::Error::invalid_length(place, &self));
         let ends = [end(0)?, end(1)?];
-        let delay_us = list.next_element::<f64>()?.map(from_zero).transpose()?.flatten();
+        let delay_us = list.next_element::<f64>()?.map(round_non_negative).transpose()?.flatten();
         match list.next_element::<IgnoredAny>()? {
             None => Ok(LinkPlan { delay_us, ..LinkPlan::from(ends) }),
             Some(_) => Err(A::Error::invalid_length(4, &self)),

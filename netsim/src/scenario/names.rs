@@ -1,6 +1,6 @@
 //! Resolves the names in a scenario to indices.
 
-use crate::scenario::setup::Person;
+use crate::scenario::setup::ClientSpec;
 use crate::{ScenarioError, Settings};
 use std::collections::BTreeMap;
 
@@ -13,14 +13,14 @@ pub struct Names {
 }
 
 impl Names {
-    pub(crate) fn of(settings: &Settings, people: &[Person]) -> Names {
+    pub(crate) fn of(settings: &Settings, people: &[ClientSpec]) -> Names {
         let mut links = BTreeMap::new();
         for (place, [a, b]) in settings.pairs().enumerate().filter(|(_, [a, b])| a != b) {
             links.entry([a.min(b), a.max(b)]).or_insert(place);
         }
         Names {
             brokers: settings.brokers.iter().cloned().zip(0..).collect(),
-            clients: people.iter().enumerate().rev().map(|(place, person)| (person.name.clone(), place)).collect(),
+            clients: people.iter().enumerate().rev().map(|(place, client)| (client.name.clone(), place)).collect(),
             links,
         }
     }

@@ -167,7 +167,7 @@ mod tests {
     use crate::read_filter;
 
     #[test]
-    fn a_file_of_another_editor_says_the_same() {
+    fn utf16_is_decoded_and_other_encodings_are_refused() {
         let path = std::env::temp_dir().join(format!("netsim-text-{}", std::process::id()));
         let read = |bytes: &[u8]| {
             std::fs::write(&path, bytes).expect("a file");

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The parameters of [`crate::Step::Replay`].
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Replay {
+pub(crate) struct Playback {
     pub(crate) file: PathBuf,
     pub(crate) by: String,
     pub(crate) clients: BTreeMap<String, String>,
@@ -22,7 +22,7 @@ pub(crate) struct Replay {
     pub(crate) speed: Option<f64>,
 }
 
-impl Replay {
+impl Playback {
     /// The events to publish in their order, with the time until the next one is due.
     ///
     /// # Errors
@@ -81,14 +81,14 @@ mod tests {
     use crate::read_event;
 
     #[test]
-    fn events_come_as_they_were_in_their_own_time() {
+    fn events_are_paced_by_their_timestamps() {
         let lines = [
             r#"{"at":"2013-01-01T06:00:02Z","n":3}"#,
             r#"{"at":"2013-01-01T06:00:00Z","n":1}"#,
             r#"{"at":1357020001,"n":2}"#,
         ];
         let events = lines.map(|line| read_event(line).expect("an event"));
-        let replay = Replay {
+        let replay = Playback {
             file: "f".into(),
             by: "x".into(),
             clients: BTreeMap::new(),
@@ -99,7 +99,7 @@ mod tests {
             time: Some("at".into()),
             speed: Some(10.0),
         };
-        let found = |replay: &Replay| -> Vec<(Option<i64>, u128)> {
+        let found = |replay: &Playback| -> Vec<(Option<i64>, u128)> {
             let number = |event: &Event| match event.get("n") {
                 Some(ValueRef::Int(number)) => Some(number),
                 _ => None,
@@ -108,9 +108,9 @@ mod tests {
             events.into_iter().map(|(event, until)| (number(event), until.as_millis())).collect()
         };
         assert_eq!(found(&replay), [(Some(1), 100), (Some(2), 100), (Some(3), 0)]);
-        assert_eq!(found(&Replay { skip: 1, ..replay.clone() }), [(Some(1), 100), (Some(2), 0)]);
-        assert_eq!(found(&Replay { time: None, gap_us: 5_000, ..replay.clone() })[0], (Some(3), 5));
-        let wrong = Replay { time: Some("n2".into()), ..replay }.events(&events).expect_err("no times").to_string();
+        assert_eq!(found(&Playback { skip: 1, ..replay.clone() }), [(Some(1), 100), (Some(2), 0)]);
+        assert_eq!(found(&Playback { time: None, gap_us: 5_000, ..replay.clone() })[0], (Some(3), 5));
+        let wrong = Playback { time: Some("n2".into()), ..replay }.events(&events).expect_err("no times").to_string();
         assert!(wrong.contains("line 1") && wrong.contains("n2"), "{wrong}");
     }
 }

@@ -1,7 +1,7 @@
 //! Populations: many clients at chosen brokers, with Zipf-distributed topics or with filters from a file.
 
 use super::error::ensure;
-use crate::scenario::setup::Person;
+use crate::scenario::setup::ClientSpec;
 use crate::{Random, Scenario, ScenarioError, Settings, read_filter, read_text, seeded};
 use enroute_filter::{Event, Filter};
 use rand::RngExt;
@@ -54,7 +54,7 @@ fn topic() -> String {
 }
 
 /// The limit on topics.
-const MOST_TOPICS: usize = 10_000_000;
+const MAX_TOPICS: usize = 10_000_000;
 
 /// A Zipf distribution over topics.
 #[derive(Clone, Debug)]
@@ -91,7 +91,7 @@ impl Zipf {
 
 impl Topics {
     fn check(&self) -> Result<(), ScenarioError> {
-        ensure((1..=MOST_TOPICS).contains(&self.count), "topics.count must be between 1 and 10000000")?;
+        ensure((1..=MAX_TOPICS).contains(&self.count), "topics.count must be between 1 and 10000000")?;
         ensure((0.0..=10.0).contains(&self.exponent), "topics.exponent must be between 0 and 10")?;
         ensure(self.wanted <= self.count.min(1_000), "topics.wanted must be at most `count`, and at most 1000")?;
         let event = Event::builder().attribute(&self.attribute, 1).build();
@@ -100,11 +100,11 @@ impl Topics {
 }
 
 /// The clients of a scenario's populations.
-pub(crate) fn people(scenario: &Scenario, settings: &Settings) -> Result<Vec<Person>, ScenarioError> {
+pub(crate) fn initial_clients(scenario: &Scenario, settings: &Settings) -> Result<Vec<ClientSpec>, ScenarioError> {
     let places: BTreeMap<&str, usize> = settings.brokers.iter().map(String::as_str).zip(0..).collect();
     let core = settings.brokers.iter().enumerate().filter(|(place, _)| !settings.uplinks.contains_key(place));
     let everywhere: Vec<(usize, f64)> = core.map(|(place, _)| (place, 1.0)).collect();
-    let mut people = Vec::new();
+    let mut initial_clients = Vec::new();
     let mut names = BTreeSet::new();
     for (number, population) in scenario.populations.iter().enumerate() {
         let at = |field: &'static str| move |error| scenario.lines.name(("population", number, field), error);
@@ -117,7 +117,7 @@ pub(crate) fn people(scenario: &Scenario, settings: &Settings) -> Result<Vec<Per
         let wanted = population.subscribe.as_deref().map(read_filter).transpose().map_err(at("subscribe"))?;
         let clients = if population.clients == 0 { lines.len() } else { population.clients };
         ensure(clients > 0, "clients must be at least 1").map_err(at("clients"))?;
-        ensure(clients <= super::setup::MOST_CLIENTS, "clients must be at most 2000000").map_err(at("clients"))?;
+        ensure(clients <= super::setup::MAX_CLIENTS, "clients must be at most 2000000").map_err(at("clients"))?;
         let zipf = population.topics.as_ref().map(Zipf::new);
         let mut random = seeded(settings.seed.wrapping_add(number as u64), "populations");
         let total: f64 = sites.iter().map(|site| site.1).sum();
@@ -128,15 +128,15 @@ pub(crate) fn people(scenario: &Scenario, settings: &Settings) -> Result<Vec<Per
                 wanted.iter().cloned().chain(line.map(|(_, filter)| filter.clone())).collect();
             let topics = zipf.iter().zip(&population.topics).flat_map(|(zipf, topics)| draw(zipf, topics, &mut random));
             subscribe.extend(topics);
-            people.push(Person {
+            initial_clients.push(ClientSpec {
                 name: format!("{}-{}", population.name, client + 1),
                 host: line.and_then(|(host, _)| *host).unwrap_or_else(|| site(&sites, share)),
                 subscribe: (1..).map(|number| format!("s{number}")).zip(subscribe).collect(),
-                ..Person::default()
+                ..ClientSpec::default()
             });
         }
     }
-    Ok(people)
+    Ok(initial_clients)
 }
 
 /// Draws filters for distinct topics, by popularity.

@@ -1,7 +1,7 @@
 //! The steps that publish.
 
 use super::error::ensure;
-use crate::scenario::playback::Replay;
+use crate::scenario::playback::Playback;
 use crate::{Action, Actions, ScenarioError, Script, Stream, read_event, read_events, seeded};
 use enroute_broker::Mode;
 use rand::RngExt;
@@ -9,7 +9,7 @@ use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 /// The limit on events per step.
-const MOST_EVENTS: u64 = 1_000_000_000;
+const MAX_EVENTS: u64 = 1_000_000_000;
 
 impl Script {
     pub(crate) fn publish(
@@ -21,7 +21,7 @@ impl Script {
         gap_us: u64,
     ) -> Result<Actions<'_>, ScenarioError> {
         let event = event.as_deref().map(read_event).transpose()?;
-        ensure(count <= MOST_EVENTS, format!("count must be at most {MOST_EVENTS}"))?;
+        ensure(count <= MAX_EVENTS, format!("count must be at most {MAX_EVENTS}"))?;
         if self.clients == 0 {
             return Err(ScenarioError::NoClients);
         }
@@ -33,7 +33,7 @@ impl Script {
         })))
     }
 
-    pub(crate) fn replay(&mut self, replay: Replay) -> Result<Actions<'_>, ScenarioError> {
+    pub(crate) fn replay(&mut self, replay: Playback) -> Result<Actions<'_>, ScenarioError> {
         let events = match self.files.entry(self.folder.join(&replay.file)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(file) => {

@@ -17,7 +17,7 @@ pub enum Rate {
 }
 
 /// The limit on events per step.
-const MOST_EVENTS: f64 = 1e9;
+const MAX_EVENTS: f64 = 1e9;
 
 impl Rate {
     /// Validates the rate for a duration.
@@ -27,14 +27,11 @@ impl Rate {
     pub(crate) fn check(&self, seconds: f64) -> Result<(), ScenarioError> {
         let points = self.pieces(seconds);
         let in_order = points.windows(2).all(|pair| pair[0][0] <= pair[1][0]);
-        let all = points.iter().flatten().all(|number| (0.0..=MOST_EVENTS).contains(number));
-        let is_valid = in_order && all && (0.0..=MOST_EVENTS).contains(&seconds);
+        let all = points.iter().flatten().all(|number| (0.0..=MAX_EVENTS).contains(number));
+        let is_valid = in_order && all && (0.0..=MAX_EVENTS).contains(&seconds);
         ensure(is_valid, "rate: the times must increase, and no number may be below 0")?;
         let events: f64 = points.windows(2).map(|pair| area(pair[0], pair[1])).sum();
-        ensure(
-            events <= MOST_EVENTS,
-            format!("the step publishes {events:.0} events, but the limit is {MOST_EVENTS:.0}"),
-        )
+        ensure(events <= MAX_EVENTS, format!("the step publishes {events:.0} events, but the limit is {MAX_EVENTS:.0}"))
     }
 
     /// The points, extended to cover the whole duration.
@@ -86,7 +83,7 @@ mod tests {
     use crate::seeded;
 
     #[test]
-    fn events_come_at_the_rate_of_the_moment() {
+    fn events_follow_the_current_rate() {
         let ramp = Rate::Points(vec![[0.0, 0.0], [10.0, 100.0], [10.0, 10.0], [20.0, 10.0]]);
         for random in [None, Some(seeded(1, "rates"))] {
             let moments: Vec<u64> = ramp.moments(20.0, random).collect();
@@ -102,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_that_cannot_be_are_refused() {
+    fn invalid_rates_are_refused() {
         assert!(Rate::Points(vec![[5.0, 1.0], [3.0, 1.0]]).check(9.0).is_err());
         assert!(Rate::Constant(-1.0).check(9.0).is_err() && Rate::Constant(f64::NAN).check(9.0).is_err());
         assert!(Rate::Constant(1e6).check(1e6).is_err() && Rate::Constant(5.0).check(60.0).is_ok());

@@ -1,6 +1,6 @@
 //! Runs a scenario.
 
-use crate::scenario::script::SETTLING;
+use crate::scenario::script::DEFAULT_SETTLE_TIMEOUT;
 use crate::scenario::setup::network;
 use crate::{Moment, Report, Scenario, ScenarioError, Script, World};
 
@@ -49,7 +49,7 @@ impl Run {
             false => world.start_all(),
         }
         world.play(0, script.begin());
-        world.go_on();
+        world.end_warm_start();
         let steps = std::mem::take(&mut scenario.steps);
         let (end, mut moments) = (steps.len(), Vec::new());
         for (number, step) in steps.into_iter().enumerate() {
@@ -58,7 +58,7 @@ impl Run {
         }
         if !world.is_judged() {
             moments.push(Moment { step: end, at_us: world.now().0, what: "end".into() });
-            world.settle_at(end, SETTLING);
+            world.settle_at(end, DEFAULT_SETTLE_TIMEOUT);
         }
         Ok((Report::of(&mut world, &scenario, seed, moments), world))
     }

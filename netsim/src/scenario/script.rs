@@ -1,9 +1,9 @@
 //! Expands a scenario's clients and steps to actions, for both simulated and real brokers.
 
 use super::error::ensure;
-use crate::scenario::playback::Replay;
+use crate::scenario::playback::Playback;
 use crate::scenario::population::Zipf;
-use crate::scenario::setup::{Person, network, people};
+use crate::scenario::setup::{ClientSpec, initial_clients, network};
 use crate::world::storage::backup::MAX_CLOCK_OFFSET_S;
 use crate::world::storage::retention::Retention;
 use crate::{
@@ -16,13 +16,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// The default time limit of a `settle` step.
-pub(crate) const SETTLING: Duration = Duration::from_secs(60);
+pub(crate) const DEFAULT_SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Longer than any simulation, and short enough to add to a virtual time.
 const MAX_REPLAY_AGE: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The names of the steps that `later` accepts.
-const LATER: &str = "cut, heal, heal-all, slow, stall, flap, partition, crash, restart, restart-all, fill-disk, fail-disk, \
+const DEFERRABLE_STEPS: &str = "cut, heal, heal-all, slow, stall, flap, partition, crash, restart, restart-all, fill-disk, fail-disk, \
                      dial-again, lie";
 
 /// The actions of a step, in order. Random values are drawn lazily.
@@ -34,7 +34,7 @@ pub struct Script {
     /// The indices of the named brokers, links and clients.
     pub names: Names,
     /// The initial clients that have not yet been added.
-    people: Vec<Person>,
+    initial_clients: Vec<ClientSpec>,
     pub(crate) clients: usize,
     links: usize,
     /// The brokers that `restart-all` starts.
@@ -60,13 +60,13 @@ impl Script {
     }
 
     pub(crate) fn over(scenario: &Scenario, settings: &Settings) -> Result<Script, ScenarioError> {
-        let people = people(scenario, settings)?;
+        let initial_clients = initial_clients(scenario, settings)?;
         let traffic = || Traffic::over(scenario.domain, seeded(settings.seed, "traffic"));
         let populations = scenario.populations.iter().map(|it| (it.name.clone(), it.topics.as_ref().map(Zipf::new)));
         let mut script = Script {
-            names: Names::of(settings, &people),
-            clients: people.len(),
-            people,
+            names: Names::of(settings, &initial_clients),
+            clients: initial_clients.len(),
+            initial_clients,
             links: settings.pairs().count(),
             starters: (0..settings.brokers.len()).filter(|broker| !settings.clones.contains_key(broker)).collect(),
             populations: populations.collect(),
@@ -86,9 +86,9 @@ impl Script {
 
     /// The actions that add the initial clients with their advertisements and subscriptions.
     pub fn begin(&mut self) -> Actions<'_> {
-        let people = std::mem::take(&mut self.people).into_iter().enumerate();
-        Box::new(people.flat_map(|(client, person)| {
-            let Person { name, host: broker, advertise, subscribe, random } = person;
+        let initial_clients = std::mem::take(&mut self.initial_clients).into_iter().enumerate();
+        Box::new(initial_clients.flat_map(|(client, person)| {
+            let ClientSpec { name, host: broker, advertise, subscribe, random } = person;
             let mut actions = vec![Action::Come { name, broker }];
             actions.extend(advertise.into_iter().map(|(name, filter)| Action::Advertise { client, name, filter }));
             let drawn = (1..=random).map(|number| (format!("s{number}"), self.traffic.filter()));
@@ -114,7 +114,9 @@ impl Script {
         let mut next = || brokers.next().unwrap_or(Ok(0));
         let (broker, other) = (next()?, next()?);
         let action = match step {
-            Step::Settle { within_ms } => Action::Settle(within_ms.map_or(SETTLING, Duration::from_millis)),
+            Step::Settle { within_ms } => {
+                Action::Settle(within_ms.map_or(DEFAULT_SETTLE_TIMEOUT, Duration::from_millis))
+            }
             Step::Wait { ms, us } => Action::Wait(Duration::from_millis(ms) + Duration::from_micros(us)),
             Step::Subscribe { name, filter, wait, .. } => {
                 Action::Subscribe { client, name, filter: self.filter(filter)?, wait }
@@ -123,16 +125,16 @@ impl Script {
             Step::UnsubscribeAll => Action::UnsubscribeAll,
             Step::SubscribeDurably { name, filter, shared, .. } => {
                 let filter = self.filter(filter)?;
-                only_virtual(move |world| world.subscribe_durably(client, &name, filter, shared))
+                simulator_only(move |world| world.subscribe_durably(client, &name, filter, shared))
             }
-            Step::Acknowledge { name, but, .. } => only_virtual(move |world| world.acknowledge(client, &name, but)),
-            Step::FindDurable { name, .. } => only_virtual(move |world| world.find_durable(client, &name)),
-            Step::Forget { name, .. } => only_virtual(move |world| world.forget(client, &name)),
+            Step::Acknowledge { name, but, .. } => simulator_only(move |world| world.acknowledge(client, &name, but)),
+            Step::FindDurable { name, .. } => simulator_only(move |world| world.find_durable(client, &name)),
+            Step::Forget { name, .. } => simulator_only(move |world| world.forget(client, &name)),
             Step::Join { group, filter, by, .. } => {
                 let filter = self.filter(filter)?;
-                only_virtual(move |world| world.join(client, &group, filter, by.as_deref()))
+                simulator_only(move |world| world.join(client, &group, filter, by.as_deref()))
             }
-            Step::Leave { group, .. } => only_virtual(move |world| world.leave(client, &group)),
+            Step::Leave { group, .. } => simulator_only(move |world| world.leave(client, &group)),
             Step::Advertise { name, filter, .. } => {
                 let filter = filter.map_or_else(|| Ok(self.traffic.broad_filter()), |text| read_filter(&text))?;
                 Action::Advertise { client, name, filter }
@@ -142,37 +144,37 @@ impl Script {
             Step::Connect { .. } => Action::Connect(client),
             Step::ConnectAll => return Ok(Box::new((0..self.clients).map(Action::Connect))),
             Step::StallClient { ms, queue, .. } => {
-                only_virtual(move |world| world.stall_client(client, Duration::from_millis(ms), queue))
+                simulator_only(move |world| world.stall_client(client, Duration::from_millis(ms), queue))
             }
             Step::Publish { client: name, event, mode, count, gap_us } => {
                 return self.publish(name.and(Some(client)), event, mode, count, gap_us);
             }
             Step::Request { event, .. } => {
                 let event = event.map_or_else(|| Ok(self.traffic.event()), |line| read_event(&line))?;
-                only_virtual(move |world| world.request(client, &event))
+                simulator_only(move |world| world.request(client, &event))
             }
             Step::Replay { file, by, clients, mode, gap_us, limit, skip, time, speed } => {
-                return self.replay(Replay { file, by, clients, mode, gap_us, limit, skip, time, speed });
+                return self.replay(Playback { file, by, clients, mode, gap_us, limit, skip, time, speed });
             }
             Step::Traffic(stream) => return self.stream(number, stream),
             Step::Later { after_ms, step } => {
-                let is_fault = LATER.split(", ").any(|name| name == step.name());
-                ensure(is_fault, format!("`later` accepts only faults and repairs: {LATER}"))?;
+                let is_fault = DEFERRABLE_STEPS.split(", ").any(|name| name == step.name());
+                ensure(is_fault, format!("`later` accepts only faults and repairs: {DEFERRABLE_STEPS}"))?;
                 let actions: Vec<Action> = self.read(number, *step)?.collect();
                 let order: Order = Box::new(move |world| world.play(number, actions));
-                only_virtual(move |world| world.later(Duration::from_millis(after_ms), order))
+                simulator_only(move |world| world.later(Duration::from_millis(after_ms), order))
             }
             Step::Cut { .. } => Action::Cut(link),
             Step::Heal { .. } => Action::Heal(link),
             Step::HealAll => return Ok(Box::new((0..self.links).map(Action::Heal))),
-            Step::DialAgain { .. } => only_virtual(move |world| world.dial_again_from(link, broker)),
+            Step::DialAgain { .. } => simulator_only(move |world| world.dial_again_from(link, broker)),
             Step::Slow { control_us, events_us, bandwidth, .. } => {
-                only_virtual(move |world| world.slow(link, [control_us, events_us], bandwidth))
+                simulator_only(move |world| world.slow(link, [control_us, events_us], bandwidth))
             }
             Step::Stall { ms, .. } => Action::Stall(link, Duration::from_millis(ms)),
             Step::Flap { times, down_ms, up_ms, .. } => {
                 let [down, up] = [down_ms, up_ms].map(Duration::from_millis);
-                only_virtual(move |world| world.flap(link, times, down, up))
+                simulator_only(move |world| world.flap(link, times, down, up))
             }
             Step::Partition { groups } => {
                 let group = |group: &Vec<String>| group.iter().map(|name| names.broker(name)).collect();
@@ -181,17 +183,19 @@ impl Script {
             Step::Crash { .. } => Action::Crash(broker),
             Step::Restart { .. } => Action::Restart(broker),
             Step::RestartAll => return Ok(Box::new(self.starters.iter().copied().map(Action::Restart))),
-            Step::FillDisk { ms, .. } => only_virtual(move |world| world.fill_disk(broker, Duration::from_millis(ms))),
-            Step::FailDisk { .. } => only_virtual(move |world| world.fail_disk(broker)),
-            Step::Lie { .. } => only_virtual(move |world| world.lie(broker, other)),
+            Step::FillDisk { ms, .. } => {
+                simulator_only(move |world| world.fill_disk(broker, Duration::from_millis(ms)))
+            }
+            Step::FailDisk { .. } => simulator_only(move |world| world.fail_disk(broker)),
+            Step::Lie { .. } => simulator_only(move |world| world.lie(broker, other)),
             Step::Chaos(chaos) => {
                 let seed = self.seed;
-                only_virtual(move |world| chaos.run(world, seed, number as u64))
+                simulator_only(move |world| chaos.run(world, seed, number as u64))
             }
             Step::Expect { received, .. } => Action::Expect { client, received },
-            Step::ExpectInUse { brokers } => only_virtual(move |world| world.expect_in_use(brokers)),
-            Step::CheckFresh => only_virtual(World::check_fresh),
-            Step::CheckEmpty => only_virtual(World::check_empty),
+            Step::ExpectInUse { brokers } => simulator_only(move |world| world.expect_in_use(brokers)),
+            Step::CheckFresh => simulator_only(World::check_fresh),
+            Step::CheckEmpty => simulator_only(World::check_empty),
         };
         Ok(Box::new(std::iter::once(action)))
     }
@@ -202,37 +206,37 @@ impl Script {
         Ok(match step {
             StepExt::Produce { event, count, .. } => {
                 let event = event.map_or_else(|| Ok(self.traffic.event()), |line| read_event(&line))?;
-                only_virtual(move |world| world.produce(client, event, count))
+                simulator_only(move |world| world.produce(client, event, count))
             }
             StepExt::SubscribeSince { filter, since_ms, .. } => {
                 let (filter, since) = (self.filter(filter)?, Duration::from_millis(since_ms).min(MAX_REPLAY_AGE));
-                only_virtual(move |world| world.subscribe_since(client, filter, since))
+                simulator_only(move |world| world.subscribe_since(client, filter, since))
             }
             StepExt::ChangeFilter { name, filter, .. } => {
                 let filter = self.filter(filter)?;
-                only_virtual(move |world| world.change_filter(client, &name, filter))
+                simulator_only(move |world| world.change_filter(client, &name, filter))
             }
-            StepExt::Purge { name, .. } => only_virtual(move |world| world.purge(client, &name)),
+            StepExt::Purge { name, .. } => simulator_only(move |world| world.purge(client, &name)),
             StepExt::CreateFromStart { name, filter, .. } => {
                 let filter = self.filter(filter)?;
-                only_virtual(move |world| world.create_from_start(client, &name, filter))
+                simulator_only(move |world| world.create_from_start(client, &name, filter))
             }
             StepExt::ConsumeByKey { name, filter, key, .. } => {
                 let filter = self.filter(filter)?;
-                only_virtual(move |world| world.consume_by_key(client, &name, filter, &key))
+                simulator_only(move |world| world.consume_by_key(client, &name, filter, &key))
             }
             StepExt::SetRetention { segments, age_ms, policy, .. } => {
                 let retention =
                     Retention { max_segments: segments, max_age: age_ms.map(Duration::from_millis), policy };
-                only_virtual(move |world| world.set_retention(broker, retention))
+                simulator_only(move |world| world.set_retention(broker, retention))
             }
-            StepExt::Backup { name, plain, .. } => only_virtual(move |world| world.backup(broker, name, plain)),
-            StepExt::Restore { name, .. } => only_virtual(move |world| world.restore(broker, &name)),
-            StepExt::DamageLog { damage, .. } => only_virtual(move |world| world.damage_log(broker, damage)),
+            StepExt::Backup { name, plain, .. } => simulator_only(move |world| world.backup(broker, name, plain)),
+            StepExt::Restore { name, .. } => simulator_only(move |world| world.restore(broker, &name)),
+            StepExt::DamageLog { damage, .. } => simulator_only(move |world| world.damage_log(broker, damage)),
             StepExt::SetClock { offset_s, .. } => {
                 let limit = MAX_CLOCK_OFFSET_S;
                 ensure(offset_s.unsigned_abs() <= limit, format!("offset_s must be between -{limit} and {limit}"))?;
-                only_virtual(move |world| world.set_clock(broker, offset_s))
+                simulator_only(move |world| world.set_clock(broker, offset_s))
             }
         })
     }
@@ -243,6 +247,6 @@ impl Script {
     }
 }
 
-fn only_virtual<T>(act: impl FnOnce(&mut World) -> T + Send + 'static) -> Action {
+fn simulator_only<T>(act: impl FnOnce(&mut World) -> T + Send + 'static) -> Action {
     Action::OnlyVirtual(Box::new(move |world| _ = act(world)))
 }

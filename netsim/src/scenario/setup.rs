@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The limit on clients, which protects the machine's memory.
-pub(crate) const MOST_CLIENTS: usize = 2_000_000;
+pub(crate) const MAX_CLIENTS: usize = 2_000_000;
 
 /// A client that exists from the start.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Person {
+pub(crate) struct ClientSpec {
     pub(crate) name: String,
     pub(crate) host: usize,
     pub(crate) advertise: Vec<(String, Filter)>,
@@ -33,7 +33,7 @@ pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, Scenar
     let mut uplinks = BTreeMap::new();
     if let Some(leaves) = &scenario.leaves {
         let core = brokers.len();
-        ensure(leaves.count <= MOST_CLIENTS, format!("leaves.count must be at most {MOST_CLIENTS}"))?;
+        ensure(leaves.count <= MAX_CLIENTS, format!("leaves.count must be at most {MAX_CLIENTS}"))?;
         uplinks.extend((core..).zip(leaves.uplinks(core, &mut seeded(seed, "leaves"))));
         brokers.extend(leaves.names());
     }
@@ -93,39 +93,39 @@ pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, Scenar
 }
 
 /// The initial clients, in the order in which they connect.
-pub(crate) fn people(scenario: &Scenario, settings: &Settings) -> Result<Vec<Person>, ScenarioError> {
+pub(crate) fn initial_clients(scenario: &Scenario, settings: &Settings) -> Result<Vec<ClientSpec>, ScenarioError> {
     let automatic = settings.brokers.len().saturating_mul(scenario.clients_per_broker);
     let random = automatic.saturating_mul(scenario.subscriptions_per_client.max(1));
-    if random > 100 * MOST_CLIENTS || automatic > MOST_CLIENTS {
+    if random > 100 * MAX_CLIENTS || automatic > MAX_CLIENTS {
         return Err(ScenarioError::value(format!(
-            "the limit is {MOST_CLIENTS} clients with {} subscriptions, but the scenario has {automatic} with {random}",
-            100 * MOST_CLIENTS
+            "the limit is {MAX_CLIENTS} clients with {} subscriptions, but the scenario has {automatic} with {random}",
+            100 * MAX_CLIENTS
         )));
     }
-    let mut people = named(scenario, settings)?;
+    let mut initial_clients = named(scenario, settings)?;
     let core: Vec<usize> = (0..settings.brokers.len()).filter(|host| !settings.uplinks.contains_key(host)).collect();
-    audiences(scenario, settings, &core, &mut people)?;
+    audiences(scenario, settings, &core, &mut initial_clients)?;
     for (host, broker) in settings.brokers.iter().enumerate() {
-        people.extend((1..=scenario.clients_per_broker).map(|number| Person {
+        initial_clients.extend((1..=scenario.clients_per_broker).map(|number| ClientSpec {
             name: format!("{broker}-{number}"),
             host,
             random: scenario.subscriptions_per_client,
-            ..Person::default()
+            ..ClientSpec::default()
         }));
     }
-    people.extend(population::people(scenario, settings)?);
+    initial_clients.extend(population::initial_clients(scenario, settings)?);
     let publishers = scenario.publishers.min(core.len());
-    people.extend((0..publishers).map(|number| {
+    initial_clients.extend((0..publishers).map(|number| {
         let host = core[number * core.len() / publishers];
         let name = format!("{}-publisher", settings.brokers[host]);
-        Person { name, host, advertise: vec![("anything".into(), Filter::always())], ..Person::default() }
+        ClientSpec { name, host, advertise: vec![("anything".into(), Filter::always())], ..ClientSpec::default() }
     }));
-    Ok(people)
+    Ok(initial_clients)
 }
 
-fn named(scenario: &Scenario, settings: &Settings) -> Result<Vec<Person>, ScenarioError> {
+fn named(scenario: &Scenario, settings: &Settings) -> Result<Vec<ClientSpec>, ScenarioError> {
     let places: BTreeMap<&String, usize> = settings.brokers.iter().zip(0..).collect();
-    let mut people: Vec<Person> = Vec::new();
+    let mut initial_clients: Vec<ClientSpec> = Vec::new();
     let mut names = BTreeMap::new();
     for (number, plan) in scenario.clients.iter().enumerate() {
         let at = |field: &'static str| move |error| scenario.lines.name(("client", number, field), error);
@@ -136,7 +136,7 @@ fn named(scenario: &Scenario, settings: &Settings) -> Result<Vec<Person>, Scenar
         let host = places.get(&plan.broker).copied().ok_or_else(unknown)?;
         let advertise = plan.advertise.iter().map(|(name, text)| Ok((name.clone(), read_filter(text)?)));
         let subscribe = plan.subscribe.iter().map(|(name, text)| Ok((name.clone(), read_filter(text)?)));
-        people.push(Person {
+        initial_clients.push(ClientSpec {
             name: plan.name.clone(),
             host,
             advertise: advertise.collect::<Result<_, _>>().map_err(at("advertise"))?,
@@ -144,7 +144,7 @@ fn named(scenario: &Scenario, settings: &Settings) -> Result<Vec<Person>, Scenar
             random: 0,
         });
     }
-    Ok(people)
+    Ok(initial_clients)
 }
 
 /// Adds the clients of the audiences, on random brokers.
@@ -152,7 +152,7 @@ fn audiences(
     scenario: &Scenario,
     settings: &Settings,
     core: &[usize],
-    people: &mut Vec<Person>,
+    initial_clients: &mut Vec<ClientSpec>,
 ) -> Result<(), ScenarioError> {
     let mut random = seeded(settings.seed, "audiences");
     for (number, audience) in scenario.audiences.iter().enumerate() {
@@ -163,7 +163,7 @@ fn audiences(
             let host = core.swap_remove(random.random_range(0..core.len()));
             let name = format!("{}-audience-{number}", settings.brokers[host]);
             let subscribe = vec![("audience".into(), wanted.clone())];
-            people.push(Person { name, host, subscribe, ..Person::default() });
+            initial_clients.push(ClientSpec { name, host, subscribe, ..ClientSpec::default() });
         }
     }
     Ok(())

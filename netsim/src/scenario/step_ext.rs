@@ -86,7 +86,8 @@ pub enum StepExt {
         /// The filter. Default: a random filter.
         filter: Option<String>,
     },
-    /// Attaches a client to a shared durable subscription with an ordering key. All its consumers must use the same key.
+    /// Attaches a client to a shared durable subscription with an ordering key. All its consumers must use the same
+    /// key.
     #[non_exhaustive]
     ConsumeByKey {
         /// The client.

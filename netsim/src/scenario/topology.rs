@@ -63,10 +63,10 @@ fn default_branching() -> usize {
 }
 
 /// The limit on brokers, which keeps run times reasonable.
-pub(crate) const MOST_BROKERS: usize = 10_000;
+pub(crate) const MAX_BROKERS: usize = 10_000;
 
 /// The limit on links, which protects the machine's memory.
-const MOST_LINKS: usize = 1_000_000;
+const MAX_LINKS: usize = 1_000_000;
 
 impl Topology {
     /// A network of a given shape with generated names.
@@ -80,8 +80,8 @@ impl Topology {
     /// If there are no brokers or too many, a name occurs twice, or `brokers` and `names` disagree.
     pub fn names(&self) -> Result<Vec<String>, ScenarioError> {
         let brokers = if self.brokers == 0 { self.names.len() } else { self.brokers };
-        if brokers == 0 || brokers > MOST_BROKERS {
-            return Err(ScenarioError::Brokers { brokers, limit: MOST_BROKERS });
+        if brokers == 0 || brokers > MAX_BROKERS {
+            return Err(ScenarioError::Brokers { brokers, limit: MAX_BROKERS });
         }
         if self.names.is_empty() {
             let width = (brokers - 1).to_string().len().max(2);
@@ -165,7 +165,7 @@ impl Topology {
             }
             Shape::Line | Shape::Ring | Shape::Star | Shape::Tree | Shape::Links => 0,
         };
-        ensure(links <= MOST_LINKS, format!("the topology has {links} links, but the limit is {MOST_LINKS}"))
+        ensure(links <= MAX_LINKS, format!("the topology has {links} links, but the limit is {MAX_LINKS}"))
     }
 
     fn add_random(&self, brokers: usize, random: &mut Random, edges: &mut Edges) {

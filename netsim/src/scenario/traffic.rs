@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn few_roots_stand_for_many_filters_unless_the_domain_is_wide() {
+    fn few_roots_cover_many_filters_unless_the_domain_is_wide() {
         let [narrow, wide] = [Domain::default(), domain(20, 1_000)].map(roots);
         assert!(narrow < 20 && wide > 50, "{narrow} and {wide} roots");
     }

@@ -41,7 +41,7 @@ impl<'de> Deserialize<'de> for Written {
 }
 
 /// Rounds a non-negative number to an integer.
-pub(crate) fn from_zero<E: Error>(number: f64) -> Result<Option<u64>, E> {
+pub(crate) fn round_non_negative<E: Error>(number: f64) -> Result<Option<u64>, E> {
     // A float represents integers exactly up to about this limit.
     match number.round() {
         rounded @ 0.0..=9e15 => Ok(Some(rounded as u64)),
@@ -52,7 +52,7 @@ pub(crate) fn from_zero<E: Error>(number: f64) -> Result<Option<u64>, E> {
 /// Reads an integer, which may be written as `4.1e3`.
 pub(crate) fn whole<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     match Written::deserialize(deserializer)? {
-        Written::Number(number) => from_zero(number),
+        Written::Number(number) => round_non_negative(number),
         Written::Text(text) => Err(D::Error::invalid_type(Unexpected::Str(&text), &"a number")),
     }
 }
@@ -60,8 +60,8 @@ pub(crate) fn whole<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option
 /// Reads bytes per second, or a string with a unit.
 pub(crate) fn rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     match Written::deserialize(deserializer)? {
-        Written::Number(number) => from_zero(number),
-        Written::Text(text) => match bytes_a_second(&text) {
+        Written::Number(number) => round_non_negative(number),
+        Written::Text(text) => match parse_rate(&text) {
             Some(rate) => Ok(Some(rate)),
             None => Err(D::Error::invalid_value(
                 Unexpected::Str(&text),
@@ -72,7 +72,7 @@ pub(crate) fn rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
 }
 
 /// Parses a rate such as `10 Gbit/s`, `155Mbps`, `2.5 Gb/s` or `40 MB/s` as bytes per second.
-pub(crate) fn bytes_a_second(text: &str) -> Option<u64> {
+pub(crate) fn parse_rate(text: &str) -> Option<u64> {
     let text = text.trim().trim_start_matches(['<', '>', '~', '=']).trim_start();
     let end = text.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(text.len());
     let (number, unit) = (text[..end].parse::<f64>().ok()?, text[end..].trim());
@@ -114,7 +114,7 @@ mod tests {
             ("10", None),
             ("10 parsecs", None),
         ] {
-            assert_eq!(bytes_a_second(text), rate, "{text}");
+            assert_eq!(parse_rate(text), rate, "{text}");
         }
     }
 }

@@ -3,11 +3,11 @@
 use crate::{Action, Order, World};
 use std::time::Duration;
 
-/// The downtime of a broker after [`World::crash_behind`].
-const DOWN: Duration = Duration::from_millis(500);
+/// The downtime of a broker after [`World::crash_after_output`].
+const CRASH_DOWNTIME: Duration = Duration::from_millis(500);
 
 /// The timeout for replies, far above every timeout of a broker.
-const ANSWER: Duration = Duration::from_secs(60);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl World {
     /// Runs the actions of a step.
@@ -24,7 +24,7 @@ impl World {
             Action::Wait(span) => self.run_for(span),
             Action::Subscribe { client, name, filter, wait } => {
                 let ticket = self.subscribe(client, &name, filter).filter(|_| wait);
-                if let Some(Err(unsettled)) = ticket.map(|ticket| self.await_answer(ticket, ANSWER)) {
+                if let Some(Err(unsettled)) = ticket.map(|ticket| self.await_answer(ticket, REPLY_TIMEOUT)) {
                     self.complain(format!("subscription {name}: {unsettled}"));
                 }
             }
@@ -72,12 +72,17 @@ impl World {
 
     /// Counts the outputs of all brokers, and crashes the broker that emits this one right after it. The broker
     /// restarts soon afterwards.
-    pub fn crash_behind(&mut self, number: u64) {
+    pub fn crash_after_output(&mut self, number: u64) {
         self.until_crash = Some(number);
     }
 
+    /// Old name of [`World::crash_after_output`].
+    pub fn crash_behind(&mut self, number: u64) {
+        self.crash_after_output(number);
+    }
+
     /// Counts a broker's output. Returns true if that has crashed it.
-    pub(crate) fn crashes_behind_this(&mut self, host: usize) -> bool {
+    pub(crate) fn count_down_to_crash(&mut self, host: usize) -> bool {
         let Some(left) = &mut self.until_crash else { return false };
         *left = left.saturating_sub(1);
         if *left > 0 {
@@ -89,7 +94,7 @@ impl World {
             world.start(host);
             world.connect_all();
         };
-        self.later(DOWN, Box::new(start));
+        self.later(CRASH_DOWNTIME, Box::new(start));
         true
     }
 }

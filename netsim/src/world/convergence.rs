@@ -1,7 +1,7 @@
 //! Advances virtual time: to a deadline, to a reply, or until the network has converged and can be judged.
 
 use super::clients::Client;
-use crate::oracle::Truth;
+use crate::oracle::GroundTruth;
 use crate::oracle::loss::Log;
 use crate::oracle::paths::Graph;
 use crate::oracle::reliable::Home;
@@ -13,13 +13,13 @@ use enroute_broker::{BrokerId, Time};
 use std::time::Duration;
 
 /// A link's backlog is reported as the cause of a timeout only if it exceeds this.
-const LONG: Duration = Duration::from_secs(1);
+const CONGESTION_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// A network has converged after this time without activity. It exceeds the longest retry delay.
-const QUIET: Duration = Duration::from_secs(6);
+const QUIET_PERIOD: Duration = Duration::from_secs(6);
 
 /// The extra time for a network that has missed its limit, so that all its events can still be judged.
-const PATIENCE: Duration = Duration::from_secs(10 * 60 * 60);
+const EXTENDED_SETTLE_TIMEOUT: Duration = Duration::from_secs(10 * 60 * 60);
 
 /// The reason why a world has not converged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -110,7 +110,7 @@ impl World {
         let deadline = start + bound;
         loop {
             let next = self.scheduler.next_time();
-            if !self.scheduler.has_work() && self.clients.open.is_empty() && !self.a_leaf_may_attach() {
+            if !self.scheduler.has_work() && self.clients.open.is_empty() && !self.can_leaf_attach() {
                 let quiet_at = self.scheduler.last_activity.max(start) + quiet;
                 if next.is_none_or(|next| next > quiet_at) {
                     self.now = self.now.max(quiet_at);
@@ -136,19 +136,19 @@ impl World {
             self.run_for(timeout);
         }
         let begin = self.now;
-        let settled = self.settle(QUIET, within).or_else(|unsettled| {
+        let settled = self.settle(QUIET_PERIOD, within).or_else(|unsettled| {
             self.complain(format!("step {step}: {unsettled}"));
             let late = self.now.since(begin);
-            self.settle(QUIET, PATIENCE).map(|took| late + took)
+            self.settle(QUIET_PERIOD, EXTENDED_SETTLE_TIMEOUT).map(|took| late + took)
         });
         let Ok(took) = settled else { return };
         self.note_settled(step);
-        self.metrics.record_settle(step, took, self.oracle.book.total());
+        self.metrics.record_settle(step, took, self.oracle.history.total());
     }
 
     /// Whether the network has converged and has had no request since.
     pub(crate) fn is_judged(&self) -> bool {
-        self.oracle.settled && self.metrics.clock.under_way() == 0
+        self.oracle.settled && self.metrics.latency.in_flight() == 0
     }
 
     /// Whether every round trip between brokers fits into the publish timeout. Otherwise, events may be lost without a
@@ -167,7 +167,8 @@ impl World {
             let whole = connection.broken.is_none();
             [0, 1].map(|side| ([hosts[side], hosts[1 - side]], connection.ends[side].backlog(self.now), whole))
         });
-        let longest = ends.filter(|&(_, wait, whole)| whole && wait > LONG).max_by_key(|&(_, wait, _)| wait);
+        let longest =
+            ends.filter(|&(_, wait, whole)| whole && wait > CONGESTION_THRESHOLD).max_by_key(|&(_, wait, _)| wait);
         let name = |host: usize| self.hosts[host].name.to_string();
         Unsettled::Busy { waited, congested: longest.map(|(hosts, wait, _)| (hosts.map(name), wait)) }
     }
@@ -176,14 +177,14 @@ impl World {
         let homes: Vec<_> = self.clients.iter().map(|client| (client.host, self.hosts[client.host].id)).collect();
         let brokers: Vec<BrokerId> = self.hosts.iter().map(|host| host.id).collect();
         self.check_copies();
-        self.judge_promises();
+        self.judge_reliable();
         self.check_producers();
         let park = self.settings.config.park;
         let Network { paths, leaves, .. } = &self.net;
-        let truth = Truth { paths, homes: &homes, brokers: &brokers, leaves, park };
+        let truth = GroundTruth { paths, homes: &homes, brokers: &brokers, leaves, park };
         let crossed = self.oracle.judge(truth);
         self.net.paths.forget();
-        self.metrics.end_period(self.oracle.book.take_missing());
+        self.metrics.end_period(self.oracle.history.take_missing());
         self.check_settled();
         self.check_leaves();
         self.check_forgotten();
@@ -192,18 +193,18 @@ impl World {
 
     /// Judges the reliable and durable publications. For remote events, leaves guarantee delivery only to durable
     /// subscriptions.
-    fn judge_promises(&mut self) {
+    fn judge_reliable(&mut self) {
         let home = |(client, state): (usize, &Client)| {
             let host = Some(state.host).filter(|&host| !self.net.is_leaf(host))?;
             Some(Home { client, host, broker: self.hosts[host].id, connection: state.session?.0 })
         };
         let homes: Vec<Home> = self.clients.iter().enumerate().filter_map(home).collect();
-        let parts = self.net.whole_graph().parts();
+        let parts = self.net.graph_with_leaves().parts();
         let joins = |source: usize, home: usize| parts[source] == parts[home];
         let logs: Vec<Log<'_>> =
             self.hosts.iter().enumerate().map(|(number, host)| host.log(self.net.is_leaf(number))).collect();
-        self.oracle.judge_promises(&homes, joins, &logs);
+        self.oracle.judge_reliable(&homes, joins, &logs);
         let delay = self.settings.config.stream_age / 2;
-        self.oracle.gathered.judge(&self.oracle.promises, joins, &logs, self.now, delay, &mut self.oracle.book);
+        self.oracle.durable.judge(&self.oracle.reliable, joins, &logs, self.now, delay, &mut self.oracle.history);
     }
 }

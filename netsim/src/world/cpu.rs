@@ -48,7 +48,7 @@ impl Capacity {
 
 /// The state of a broker's CPU. All times are in nanoseconds.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Processor {
+pub(crate) struct Cpu {
     /// The time at which its queued work is finished.
     free_at: f64,
     pub(crate) busy: f64,
@@ -58,27 +58,27 @@ pub(crate) struct Processor {
 
 impl World {
     /// Charges the cost of an incoming event.
-    pub(crate) fn take_in(&mut self, host: usize, bytes: usize) {
+    pub(crate) fn charge_input(&mut self, host: usize, bytes: usize) {
         let Some(capacity) = &self.settings.capacity else { return };
         let cost = capacity.event_ns + capacity.byte_ns * bytes as f64;
-        self.work_for(host, cost);
+        self.charge_cpu(host, cost);
     }
 
     /// Charges the cost of an outgoing copy, and returns the time at which the copy leaves.
-    pub(crate) fn hand_out(&mut self, host: usize) -> Time {
+    pub(crate) fn charge_output(&mut self, host: usize) -> Time {
         let Some(capacity) = &self.settings.capacity else { return self.now };
         let cost = capacity.copy_ns;
-        self.work_for(host, cost);
-        Time((self.hosts[host].processor.free_at / 1e3) as u64).max(self.now)
+        self.charge_cpu(host, cost);
+        Time((self.hosts[host].cpu.free_at / 1e3) as u64).max(self.now)
     }
 
-    fn work_for(&mut self, host: usize, cost: f64) {
+    fn charge_cpu(&mut self, host: usize, cost: f64) {
         let Some(capacity) = &self.settings.capacity else { return };
         let host = &mut self.hosts[host];
         let (cost, now) = (cost * capacity.slower(&host.name), self.now.0 as f64 * 1e3);
-        let processor = &mut host.processor;
-        processor.longest_wait = processor.longest_wait.max(processor.free_at - now);
-        processor.free_at = processor.free_at.max(now) + cost;
-        processor.busy += cost;
+        let cpu = &mut host.cpu;
+        cpu.longest_wait = cpu.longest_wait.max(cpu.free_at - now);
+        cpu.free_at = cpu.free_at.max(now) + cost;
+        cpu.busy += cost;
     }
 }

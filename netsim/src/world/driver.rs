@@ -4,9 +4,9 @@ use crate::oracle::durable::Attempt;
 use crate::oracle::reliable::Recipient;
 use crate::oracle::replays::REPLAY;
 
-use crate::world::Happening;
-use crate::world::network::link::{Channel, Connection, End, Passage, Standing, draw};
-use crate::world::storage::Work;
+use crate::world::SimEvent;
+use crate::world::network::link::{Channel, Connection, End, EndState, Transmission, draw};
+use crate::world::storage::DiskRequest;
 use crate::{Random, World};
 use enroute_broker::{
     ClientId, CloseReason, EventFrame, LeafMessage, LinkId, Message, Notice, Output, OutputExt, Time,
@@ -18,12 +18,12 @@ fn is_lease(message: &Message) -> bool {
     matches!(message, Message::Leaf(LeafMessage::Renew { .. } | LeafMessage::Lease { .. }))
 }
 
-fn is_sign_of_life(output: &Output) -> bool {
+fn is_lease_renewal(output: &Output) -> bool {
     matches!(output, Output::Send { message, .. } if is_lease(message))
 }
 
 /// The description of a message that is sent over a connection.
-struct Parcel {
+struct Outgoing {
     /// The connection, and the sending side.
     number: u64,
     side: usize,
@@ -36,11 +36,11 @@ struct Parcel {
 }
 
 /// The size of a packet.
-const PACKET: u64 = 1_400;
+const PACKET_BYTES: u64 = 1_400;
 
 /// Draws the number of retransmission rounds for a message at a packet loss rate.
 pub fn resent(random: &mut Random, loss: f64, bytes: u64) -> u64 {
-    let mut packets = if loss > 0.0 { bytes.div_ceil(PACKET) } else { 0 };
+    let mut packets = if loss > 0.0 { bytes.div_ceil(PACKET_BYTES) } else { 0 };
     let mut times = 0;
     while packets > 0 {
         packets = (0..packets).filter(|_| random.random_bool(loss)).count() as u64;
@@ -52,21 +52,21 @@ pub fn resent(random: &mut Random, loss: f64, bytes: u64) -> u64 {
 impl World {
     /// Executes one output of a broker.
     pub(crate) fn perform(&mut self, host: usize, output: Output) {
-        if !is_sign_of_life(&output) {
+        if !is_lease_renewal(&output) {
             self.scheduler.last_activity = self.now;
         }
         match output {
             Output::Send { link, message } => {
                 let message = self.signed(host, message);
-                if let Some(message) = self.take_word(host, message) {
+                if let Some(message) = self.intercept(host, message) {
                     self.send(host, link, message);
                 }
             }
             Output::Forward { link, frame } => self.forward(host, link, frame),
             Output::Deliver { client, delivery } => match self.clients.of(client) {
                 Some(number) => {
-                    let at = self.hand_out(host);
-                    if let Some(published) = self.metrics.clock.delivered(number, &delivery, at) {
+                    let at = self.charge_output(host);
+                    if let Some(published) = self.metrics.latency.delivered(number, &delivery, at) {
                         self.metrics.incidents.delivered(published, at);
                     }
                     let to = Recipient { client: number, connection: client.0, on_leaf: self.net.is_leaf(host) };
@@ -74,7 +74,7 @@ impl World {
                     if let Some(workload) = &mut self.workload {
                         workload.delivered(delivery.id, host);
                     }
-                    self.hear_question(client, &delivery);
+                    self.on_request_delivered(client, &delivery);
                     self.clients[number].read(delivery);
                 }
                 None => self.complain(format!("an event was delivered to the closed connection {client:?}")),
@@ -83,23 +83,25 @@ impl World {
                 self.on_replayed(client, at, &delivery);
             }
             Output::DeliverDurably { client, at, delivery, tries, .. } => {
-                match delivery.subscriptions.first().filter(|name| self.oracle.sharing.is_group(name)) {
-                    Some(group) => self.on_share(client, &group.clone(), at, &delivery),
+                match delivery.subscriptions.first().filter(|name| self.oracle.groups.is_group(name)) {
+                    Some(group) => self.on_group_delivery(client, &group.clone(), at, &delivery),
                     None => self.on_durable_delivery(client, Attempt { at, tries }, &delivery),
                 }
             }
-            Output::Answer { client, to, event } => self.on_answer(client, to, event),
+            Output::Answer { client, to, event } => self.on_response(client, to, event),
             Output::TakenOver { client, name } => self.on_taken_over(client, &name),
             Output::Append { at, entry } => {
                 self.note_append(host, at, &entry);
-                self.ask_disk(host, Work::Append { at, entry, moment: self.oracle.book.moment() });
+                self.submit_to_disk(host, DiskRequest::Append { at, entry, moment: self.oracle.history.moment() });
             }
-            Output::Checkpoint(checkpoint) => self.ask_disk(host, Work::Checkpoint(checkpoint)),
-            Output::Fetch { read, after, bytes } => self.ask_disk(host, Work::Fetch { read, after, bytes }),
+            Output::Checkpoint(checkpoint) => self.submit_to_disk(host, DiskRequest::Checkpoint(checkpoint)),
+            Output::Fetch { read, after, bytes } => {
+                self.submit_to_disk(host, DiskRequest::Fetch { read, after, bytes })
+            }
             Output::CaughtUp { client, .. } => self.on_caught_up(client),
             Output::Gap { client, gap } => {
-                self.oracle.promises.gap(client.0, gap);
-                self.oracle.gathered.gap(client.0, gap);
+                self.oracle.reliable.gap(client.0, gap);
+                self.oracle.durable.gap(client.0, gap);
                 let replaying = self.clients.of(client).filter(|&it| self.oracle.replays.has(it));
                 if let Some(replaying) = replaying {
                     self.oracle.replays.gap(replaying, gap);
@@ -115,11 +117,12 @@ impl World {
                 self.hosts[host].used_incarnations.insert(incarnation);
                 self.hosts[host].incarnation = self.hosts[host].incarnation.max(incarnation);
             }
-            Output::IdentityInUse if self.is_double(host) => {
+            Output::IdentityInUse if self.shares_identity(host) => {
                 self.oracle.in_use += 1;
                 self.crash(host);
             }
-            Output::Notice(Notice::Impersonated { .. }) if self.is_double(host) || self.hosts[host].has_regressed => {}
+            Output::Notice(Notice::Impersonated { .. })
+                if self.shares_identity(host) || self.hosts[host].has_regressed => {}
             Output::IdentityInUse | Output::Notice(Notice::Impersonated { .. } | Notice::Unreadable { .. })
                 if self.oracle.forged => {}
             Output::IdentityInUse => {
@@ -144,7 +147,7 @@ impl World {
     /// subscription keeps its own counts.
     fn check_gap_is_counted(&mut self, host: usize, session: ClientId) {
         let Some(core) = &mut self.hosts[host].core else { return };
-        let is_taken = |name: &str| self.oracle.gathered.is_taken_by(&(host, name.into()), session.0);
+        let is_taken = |name: &str| self.oracle.durable.has_consumer(&(host, name.into()), session.0);
         let is_counted = core.brief_status().counters.gaps > 0
             || core.status_ext().durable.iter().any(|it| it.gaps > 0 && is_taken(&it.name));
         if !is_counted {
@@ -153,7 +156,7 @@ impl World {
     }
 
     /// Whether another broker has the same identity.
-    fn is_double(&self, host: usize) -> bool {
+    fn shares_identity(&self, host: usize) -> bool {
         self.settings.clones.iter().any(|(&clone, &original)| clone == host || original == host)
     }
 
@@ -161,7 +164,7 @@ impl World {
     fn usable(&mut self, host: usize, link: LinkId) -> Option<(u64, usize)> {
         let (number, side) = Connection::of_link(link);
         let usable = self.net.connections.get(&number).is_some_and(|connection| {
-            self.net.edges[connection.edge].hosts[side] == host && connection.ends[side].standing == Standing::Up
+            self.net.edges[connection.edge].hosts[side] == host && connection.ends[side].state == EndState::Up
         });
         if !usable {
             self.complain(format!("broker {} uses link {}, which it does not have", self.hosts[host].name, link.0));
@@ -178,18 +181,18 @@ impl World {
         let bytes = enroute_wire::message_size(&message) as u64;
         self.metrics.count_control(self.now, self.net.connections[&number].edge, &message, bytes);
         let idle = is_lease(&message);
-        let parcel = Parcel { number, side, channel: Channel::Control, idle, bytes, leaves: self.now };
-        self.pass(parcel, |end, passage| end.control.send(message, passage));
+        let parcel = Outgoing { number, side, channel: Channel::Control, idle, bytes, leaves: self.now };
+        self.pass(parcel, |end, transmission| end.control.send(message, transmission));
     }
 
     fn forward(&mut self, host: usize, link: LinkId, frame: EventFrame) {
         let Some((number, side)) = self.usable(host, link) else { return };
         let bytes = enroute_wire::event_frame_size(&frame) as u64;
-        let leaves = self.hand_out(host);
+        let leaves = self.charge_output(host);
         let edge = self.net.connections[&number].edge;
         let to = self.net.edges[edge].hosts[1 - side];
         if self.net.edges[edge].uplink {
-            self.oracle.hop_sent([host, to], side == 0, &frame, self.now);
+            self.oracle.leaf_link_sent([host, to], side == 0, &frame, self.now);
         } else {
             self.oracle.forwarded(self.hosts[host].id, [host, to], &frame, self.now);
         }
@@ -202,33 +205,33 @@ impl World {
             return self.lose_event(edge, side, &frame);
         }
         self.metrics.count_event(self.now, edge, side, bytes);
-        let parcel = Parcel { number, side, channel: Channel::Events, idle: false, bytes, leaves };
-        self.pass(parcel, |end, passage| end.events.send(frame, passage));
+        let parcel = Outgoing { number, side, channel: Channel::Events, idle: false, bytes, leaves };
+        self.pass(parcel, |end, transmission| end.events.send(frame, transmission));
     }
 
     /// Queues a message on a connection and schedules its arrival.
-    fn pass(&mut self, parcel: Parcel, send: impl FnOnce(&mut End, Passage) -> Time) {
-        let Parcel { number, side, channel, idle, bytes, leaves } = parcel;
+    fn pass(&mut self, parcel: Outgoing, send: impl FnOnce(&mut End, Transmission) -> Time) {
+        let Outgoing { number, side, channel, idle, bytes, leaves } = parcel;
         let jitter = draw(&mut self.random, [0, self.settings.link.jitter_us]);
         let Some(connection) = self.net.connections.get_mut(&number) else { return };
         let edge = &self.net.edges[connection.edge];
         let again = resent(&mut self.random, edge.loss, bytes) * 2 * edge.delay;
-        let passage = Passage {
-            now: leaves.max(edge.rules.stalled_until),
+        let transmission = Transmission {
+            now: leaves.max(edge.impairments.stalled_until),
             bytes,
-            bandwidth: edge.rules.bandwidth.or(edge.bandwidth),
-            delay: edge.delay + jitter + again + edge.rules.delay_of(channel),
+            bandwidth: edge.impairments.bandwidth.or(edge.bandwidth),
+            delay: edge.delay + jitter + again + edge.impairments.delay_of(channel),
             not_before: connection.ends[1 - side].up_at,
         };
-        let waits = passage.now + connection.ends[side].backlog_of(channel, passage.now);
+        let waits = transmission.now + connection.ends[side].backlog_of(channel, transmission.now);
         self.metrics.load.add(connection.edge, side, waits, bytes);
         if channel == Channel::Events {
             let tally = &mut self.metrics.links[connection.edge];
             tally.longest_wait_us = tally.longest_wait_us.max(waits.since(self.now).as_micros() as u64);
         }
-        let arrival = send(&mut connection.ends[side], passage);
+        let arrival = send(&mut connection.ends[side], transmission);
         if connection.broken.is_none() {
-            self.schedule(arrival, Happening::Arrival { connection: number, side: 1 - side, channel, idle });
+            self.schedule(arrival, SimEvent::Arrival { connection: number, side: 1 - side, channel, idle });
         }
     }
 
@@ -240,7 +243,7 @@ impl World {
         }
         let again = !matches!(reason, CloseReason::Duplicate | CloseReason::Oneself);
         if let Some(connection) = self.net.connections.get_mut(&number) {
-            connection.ends[side].doubled = reason == CloseReason::Duplicate;
+            connection.ends[side].is_duplicate = reason == CloseReason::Duplicate;
         }
         self.close_end(number, side, again);
     }

@@ -20,12 +20,12 @@ use crate::oracle::Oracle;
 use crate::report::metrics::Metrics;
 use crate::{Bounds, Capacity, Count, Domain, LinkPlan, LinkSettings, Random, seeded};
 use clients::Clients;
-use clients::probes::Echoes;
-use cpu::Processor;
+use clients::probes::Probes;
+use cpu::Cpu;
 use enroute_broker::{Broker, BrokerId, Config, EventId, Input, InputExt, Output, OutputExt, Status, Time};
 use network::Network;
 use network::leaf::Uplinks;
-use network::link::{Channel, Connection, Standing, draw};
+use network::link::{Channel, Connection, EndState, draw};
 use scheduler::Scheduler;
 use shared_filters::SharedFilters;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,9 +36,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::Disk;
 use storage::backup::Backup;
-use warm_start::{AtOnce, MOST_WORDS};
+use warm_start::{Bypass, MAX_BYPASS_MESSAGES};
 
-pub(crate) use scheduler::Happening;
+pub(crate) use scheduler::SimEvent;
 
 /// The configuration of a world.
 #[derive(Clone, Debug, Default)]
@@ -79,7 +79,7 @@ pub(crate) struct Host {
     pub(crate) id: BrokerId,
     pub(crate) core: Option<Broker>,
     /// The number of starts. Events that were scheduled before the last start are ignored.
-    pub(crate) life: u64,
+    pub(crate) generation: u64,
     /// The largest incarnation that was ever stored.
     pub(crate) incarnation: u64,
     /// Every incarnation that it has had, including those that a restore has erased.
@@ -108,8 +108,8 @@ pub(crate) struct Host {
     /// The events that the broker buffers for its uplink.
     pub(crate) waiting: BTreeSet<EventId>,
     /// The copies that it had counted as dropped at the last convergence.
-    pub(crate) written_off: u64,
-    pub(crate) processor: Processor,
+    pub(crate) dropped_copies: u64,
+    pub(crate) cpu: Cpu,
     /// The time at which its timer fires.
     wake: Option<Time>,
 }
@@ -128,9 +128,9 @@ pub struct World {
     /// The shared store of remote filters, after a warm start. Without it, each broker has its own.
     shared: Option<SharedFilters>,
     /// The bypass for control messages during a warm start.
-    at_once: Option<AtOnce>,
+    bypass: Option<Bypass>,
     /// The probes for confirmed subscriptions, if they are enabled.
-    echoes: Option<Echoes>,
+    probes: Option<Probes>,
     /// The number of broker outputs until the next injected crash.
     until_crash: Option<u64>,
     /// The recording for comparisons, if it is enabled.
@@ -157,7 +157,7 @@ impl Host {
             peer_id: known_as.as_str().into(),
             id: BrokerId::of_peer(known_as),
             core: None,
-            life: 0,
+            generation: 0,
             incarnation: 0,
             used_incarnations: BTreeSet::new(),
             has_regressed: false,
@@ -173,8 +173,8 @@ impl Host {
             producers: BTreeSet::new(),
             uplinks: Uplinks::default(),
             waiting: BTreeSet::new(),
-            written_off: 0,
-            processor: Processor::default(),
+            dropped_copies: 0,
+            cpu: Cpu::default(),
             wake: None,
         }
     }
@@ -199,8 +199,8 @@ impl World {
             clients: Clients::default(),
             oracle: Oracle::new(settings.bounds.clone()),
             shared: None,
-            at_once: None,
-            echoes: None,
+            bypass: None,
+            probes: None,
             until_crash: None,
             workload: None,
             trace: None,
@@ -221,8 +221,13 @@ impl World {
     }
 
     /// Limits the number of simulation events. Exceeding the limit is a violation, because it suggests a message loop.
+    pub fn set_max_events(&mut self, limit: u64) {
+        self.scheduler.limit = Some(limit);
+    }
+
+    /// Old name of [`World::set_max_events`].
     pub fn set_most_happenings(&mut self, most: u64) {
-        self.scheduler.limit = Some(most);
+        self.set_max_events(most);
     }
 
     /// The virtual time.
@@ -267,7 +272,7 @@ impl World {
 
     /// The violations so far.
     pub fn complaints(&self) -> &[String] {
-        self.oracle.book.complaints()
+        self.oracle.history.complaints()
     }
 
     /// Control messages so far, by kind.
@@ -277,11 +282,11 @@ impl World {
 
     pub(crate) fn complain(&mut self, complaint: String) {
         let now = self.now.0;
-        self.oracle.book.complain(format!("at {now} us: {complaint}"));
+        self.oracle.history.complain(format!("at {now} us: {complaint}"));
     }
 
-    pub(crate) fn schedule(&mut self, at: Time, happening: Happening) {
-        self.scheduler.push(at.max(self.now), happening);
+    pub(crate) fn schedule(&mut self, at: Time, event: SimEvent) {
+        self.scheduler.push(at.max(self.now), event);
     }
 
     pub(crate) fn after(&mut self, range: [u64; 2]) -> Time {
@@ -293,33 +298,33 @@ impl World {
         if let Some(limit) = self.scheduler.stop_at_limit() {
             self.complain(format!("the simulation exceeded {limit} steps, which suggests a message loop"));
         }
-        let Some((at, number, happening)) = self.scheduler.pop() else { return false };
+        let Some((at, number, event)) = self.scheduler.pop() else { return false };
         self.now = at;
-        self.oracle.book.tick();
+        self.oracle.history.tick();
         if number % 4_096 == 0
             && let Some(progress) = &mut self.progress
         {
             progress(at, self.oracle.publications());
         }
-        match happening {
-            Happening::Wake { host, life } => self.on_wake(host, life, at),
-            Happening::Arrival { connection, side, channel, idle: _ } => self.on_arrival(connection, side, channel),
-            Happening::Up { connection, side } => self.on_up(connection, side),
-            Happening::Down { connection, side } => self.on_down(connection, side),
-            Happening::Ended { connection, side } => self.on_ended(connection, side),
-            Happening::Dial { edge, side, life } => self.on_dial(edge, side, life),
-            Happening::DialUplink { host, life, number, slow: _ } => self.on_dial_uplink(host, life, number),
-            Happening::Probe { connection, side } => self.on_probe(connection, side),
-            Happening::Connect { client, life } => self.on_connect(client, life),
-            Happening::Counted => self.net.count_links(self.now),
-            Happening::Flap { edge, flap } => self.on_flap(edge, flap),
-            Happening::Done { client, session } => self.on_done(client, session),
-            Happening::TaskDone { client, session } => self.on_task_done(client, session),
-            Happening::ReadOn { client, stall } => self.on_read_on(client, stall),
-            Happening::Answers { session, to, number } => self.on_answers(session, to, number),
-            Happening::Disk { host, life } => self.on_disk(host, life),
-            Happening::Retention { host, life } => self.on_retention_check(host, life),
-            Happening::Order { number } => {
+        match event {
+            SimEvent::Wake { host, generation } => self.on_wake(host, generation, at),
+            SimEvent::Arrival { connection, side, channel, idle: _ } => self.on_arrival(connection, side, channel),
+            SimEvent::Up { connection, side } => self.on_up(connection, side),
+            SimEvent::Down { connection, side } => self.on_down(connection, side),
+            SimEvent::Ended { connection, side } => self.on_ended(connection, side),
+            SimEvent::Dial { edge, side, generation } => self.on_dial(edge, side, generation),
+            SimEvent::DialUplink { host, generation, number, slow: _ } => self.on_dial_uplink(host, generation, number),
+            SimEvent::Probe { connection, side } => self.on_probe(connection, side),
+            SimEvent::Connect { client, generation } => self.on_connect(client, generation),
+            SimEvent::LinkTrusted => self.net.record_reachability(self.now),
+            SimEvent::Flap { edge, flap } => self.on_flap(edge, flap),
+            SimEvent::MemberDone { client, session } => self.on_member_done(client, session),
+            SimEvent::ConsumerDone { client, session } => self.on_consumer_done(client, session),
+            SimEvent::ResumeReading { client, stall } => self.on_resume_reading(client, stall),
+            SimEvent::Respond { session, to, number } => self.on_respond(session, to, number),
+            SimEvent::Disk { host, generation } => self.on_disk(host, generation),
+            SimEvent::Retention { host, generation } => self.on_retention_check(host, generation),
+            SimEvent::Order { number } => {
                 if let Some(order) = self.scheduler.deferred.remove(&number) {
                     order(self);
                 }
@@ -328,10 +333,10 @@ impl World {
         true
     }
 
-    fn on_wake(&mut self, host: usize, life: u64, at: Time) {
-        if self.hosts[host].life == life && self.hosts[host].wake == Some(at) {
+    fn on_wake(&mut self, host: usize, generation: u64, at: Time) {
+        if self.hosts[host].generation == generation && self.hosts[host].wake == Some(at) {
             self.hosts[host].wake = None;
-            self.give(host, Input::Timer);
+            self.feed(host, Input::Timer);
         }
     }
 
@@ -343,8 +348,7 @@ impl World {
         let link = Connection::link(number, side);
         let host = self.net.edges[connection.edge].hosts[side];
         // A leaf listens only to its current uplink.
-        let (uplink, ignored) =
-            (self.net.edges[connection.edge].uplink, connection.ends[side].standing != Standing::Up);
+        let (uplink, ignored) = (self.net.edges[connection.edge].uplink, connection.ends[side].state != EndState::Up);
         let from = self.net.edges[connection.edge].hosts[1 - side];
         let other = &mut connection.ends[1 - side];
         let input = match channel {
@@ -360,38 +364,38 @@ impl World {
             }
             match (uplink, side == 0 && ignored) {
                 (false, _) => self.oracle.arrived(self.hosts[host].id, frame, self.now),
-                (true, false) => self.oracle.hop_arrived(host, frame, self.now),
-                (true, true) => self.oracle.hop_lost(false, self.net.leaves_below(host), frame, self.now),
+                (true, false) => self.oracle.leaf_link_arrived(host, frame, self.now),
+                (true, true) => self.oracle.leaf_link_lost(false, self.net.leaves_below(host), frame, self.now),
             }
         }
         let input = match input {
             Some(Input::Message { link, message }) => {
-                self.believed(host, message).map(|message| Input::Message { link, message })
+                self.authenticate(host, message).map(|message| Input::Message { link, message })
             }
             input => input,
         };
         if let Some(input) = input {
-            self.give(host, input);
+            self.feed(host, input);
         }
     }
 
     /// Gives a broker an input and executes its outputs.
-    pub(crate) fn give(&mut self, host: usize, input: Input) {
+    pub(crate) fn feed(&mut self, host: usize, input: Input) {
         let timer = matches!(input, Input::Timer);
         match &input {
             Input::LinkUp { .. } | Input::LinkDown { .. } => self.trace(host, &input),
             Input::PublishAs { event, .. } => {
-                self.metrics.clock.published(event, self.now);
-                self.take_in(host, event.as_bytes().len());
+                self.metrics.latency.published(event, self.now);
+                self.charge_input(host, event.as_bytes().len());
             }
-            Input::Event { frame, .. } => self.take_in(host, frame.event.len()),
+            Input::Event { frame, .. } => self.charge_input(host, frame.event.len()),
             _ => {}
         }
         self.drive(host, timer, |core, now, outputs| core.handle(input, now, outputs));
     }
 
-    /// As [`World::give`], for an extension input.
-    pub(crate) fn give_ext(&mut self, host: usize, input: InputExt) {
+    /// As [`World::feed`], for an extension input.
+    pub(crate) fn feed_ext(&mut self, host: usize, input: InputExt) {
         self.trace(host, &input);
         self.drive(host, false, |core, now, outputs| core.handle_ext(input, now, outputs));
     }
@@ -414,12 +418,12 @@ impl World {
         }
         let outputs_ext = self.hosts[host].core.as_mut().map(Broker::take_outputs_ext).unwrap_or_default();
         if outputs_ext.iter().any(|output| matches!(output, OutputExt::Release { .. })) {
-            self.oracle.gathered.release_keys(host);
+            self.oracle.durable.release_keys(host);
         }
         for output in outputs.drain(..) {
             self.trace(host, &output);
             self.perform(host, output);
-            if self.crashes_behind_this(host) {
+            if self.count_down_to_crash(host) {
                 break;
             }
         }
@@ -429,9 +433,9 @@ impl World {
             self.trace(host, output);
             self.perform_ext(host, output);
         }
-        self.tell_at_once(MOST_WORDS);
+        self.flush_bypass(MAX_BYPASS_MESSAGES);
         self.note_waiting(host);
-        self.publish_echoes();
+        self.publish_probes();
         // A timer that asks for the current time again is delayed slightly, so that time always advances.
         let soonest = if timer { self.now + Duration::from_micros(1) } else { self.now };
         self.set_timer(host, soonest);
@@ -444,8 +448,8 @@ impl World {
         let at = at.max(soonest);
         if host.wake.is_none_or(|wake| at < wake) {
             host.wake = Some(at);
-            let life = host.life;
-            self.schedule(at, Happening::Wake { host: number, life });
+            let generation = host.generation;
+            self.schedule(at, SimEvent::Wake { host: number, generation });
         }
     }
 

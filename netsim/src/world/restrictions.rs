@@ -10,7 +10,7 @@ use std::sync::Arc;
 pub type Bounds = BTreeMap<usize, Arc<Bound>>;
 
 /// Whether an event may travel from its source broker to another one. Local delivery is never restricted.
-pub(crate) fn may_go(bounds: &Bounds, [from, to]: [usize; 2], event: &Event) -> bool {
+pub(crate) fn is_permitted(bounds: &Bounds, [from, to]: [usize; 2], event: &Event) -> bool {
     let may_leave = || bounds.get(&from).is_none_or(|bound| bound.may_publish(event));
     let may_enter = || bounds.get(&to).is_none_or(|bound| bound.may_get(event));
     from == to || may_leave() && may_enter()
@@ -18,11 +18,11 @@ pub(crate) fn may_go(bounds: &Bounds, [from, to]: [usize; 2], event: &Event) -> 
 
 impl World {
     /// Gives a starting broker the restrictions of the other brokers.
-    pub(crate) fn tell_bounds(&mut self, host: usize) {
+    pub(crate) fn send_restrictions(&mut self, host: usize) {
         let others = self.settings.bounds.iter().filter(|(bound, _)| **bound != host);
         let told = others.map(|(&other, bound)| (self.hosts[other].id, bound.clone())).collect::<Vec<_>>();
         for (broker, bound) in told {
-            self.give(host, Input::Bound { broker, bound: Some(bound) });
+            self.feed(host, Input::Bound { broker, bound: Some(bound) });
         }
     }
 }

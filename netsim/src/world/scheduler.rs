@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 /// A scheduled event of the simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Happening {
+pub(crate) enum SimEvent {
     /// A broker's timer fires.
-    Wake { host: usize, life: u64 },
+    Wake { host: usize, generation: u64 },
     /// The oldest message in flight to one side of a connection arrives.
     Arrival {
         connection: u64,
@@ -26,42 +26,42 @@ pub(crate) enum Happening {
     /// The other side has closed the connection, and all its messages have arrived.
     Ended { connection: u64, side: usize },
     /// The broker at one side of a link dials.
-    Dial { edge: usize, side: usize, life: u64 },
+    Dial { edge: usize, side: usize, generation: u64 },
     /// A leaf dials its next uplink.
-    DialUplink { host: usize, life: u64, number: u64, slow: bool },
+    DialUplink { host: usize, generation: u64, number: u64, slow: bool },
     /// One side of a connection measures the round trip.
     Probe { connection: u64, side: usize },
     /// A client connects or reconnects.
-    Connect { client: usize, life: u64 },
+    Connect { client: usize, generation: u64 },
     /// A link has been up long enough for the oracle to rely on it.
-    Counted,
+    LinkTrusted,
     /// A flapping link is cut or healed.
     Flap { edge: usize, flap: Flap },
     /// A stalled client resumes reading.
-    ReadOn { client: usize, stall: u64 },
+    ResumeReading { client: usize, stall: u64 },
     /// A group member finishes its oldest event.
-    Done { client: usize, session: ClientId },
+    MemberDone { client: usize, session: ClientId },
     /// A consumer of a shared durable subscription finishes its oldest event.
-    TaskDone { client: usize, session: ClientId },
+    ConsumerDone { client: usize, session: ClientId },
     /// A client replies to the request with this publication number.
-    Answers { session: ClientId, to: EventId, number: usize },
+    Respond { session: ClientId, to: EventId, number: usize },
     /// A broker's disk completes its batch.
-    Disk { host: usize, life: u64 },
+    Disk { host: usize, generation: u64 },
     /// The driver checks a broker's retention limits.
-    Retention { host: usize, life: u64 },
+    Retention { host: usize, generation: u64 },
     /// A deferred operation runs.
     Order { number: u64 },
 }
 
-impl Happening {
+impl SimEvent {
     /// Whether this event prevents convergence while it is scheduled.
-    fn is_work(self) -> bool {
+    fn is_activity(self) -> bool {
         match self {
-            Happening::Wake { .. } | Happening::Probe { .. } | Happening::Counted | Happening::Retention { .. } => {
+            SimEvent::Wake { .. } | SimEvent::Probe { .. } | SimEvent::LinkTrusted | SimEvent::Retention { .. } => {
                 false
             }
-            Happening::Arrival { idle, .. } => !idle,
-            Happening::DialUplink { slow, .. } => !slow,
+            SimEvent::Arrival { idle, .. } => !idle,
+            SimEvent::DialUplink { slow, .. } => !slow,
             _ => true,
         }
     }
@@ -70,7 +70,7 @@ impl Happening {
 /// The future events, ordered by their time and then by the order in which they were scheduled.
 #[derive(Default)]
 pub(super) struct Scheduler {
-    queue: BTreeMap<(Time, u64), Happening>,
+    queue: BTreeMap<(Time, u64), SimEvent>,
     /// The number of events that have been scheduled so far.
     pub(super) scheduled: u64,
     /// The limit on `scheduled`, which catches message loops.
@@ -80,29 +80,29 @@ pub(super) struct Scheduler {
     work: usize,
     /// The time of the last activity other than idle timers.
     pub(super) last_activity: Time,
-    /// The operations of the queued [`Happening::Order`] events.
+    /// The operations of the queued [`SimEvent::Order`] events.
     pub(super) deferred: BTreeMap<u64, Order>,
 }
 
 impl Scheduler {
-    pub(super) fn push(&mut self, at: Time, event: Happening) {
+    pub(super) fn push(&mut self, at: Time, event: SimEvent) {
         if !self.is_stopped {
             self.queue.insert((at, self.scheduled), event);
             self.scheduled += 1;
-            self.work += usize::from(event.is_work());
+            self.work += usize::from(event.is_activity());
         }
     }
 
     /// Schedules an arbitrary operation on the world.
     pub(super) fn defer(&mut self, at: Time, order: Order) {
         self.deferred.insert(self.scheduled, order);
-        self.push(at, Happening::Order { number: self.scheduled });
+        self.push(at, SimEvent::Order { number: self.scheduled });
     }
 
     /// Takes the next event, with its time and sequence number.
-    pub(super) fn pop(&mut self) -> Option<(Time, u64, Happening)> {
+    pub(super) fn pop(&mut self) -> Option<(Time, u64, SimEvent)> {
         let ((at, number), event) = self.queue.pop_first()?;
-        if event.is_work() {
+        if event.is_activity() {
             self.work -= 1;
             self.last_activity = at;
         }

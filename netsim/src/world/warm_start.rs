@@ -9,42 +9,42 @@
 //! therefore bypass the links at first. The brokers handle them as usual.
 
 use crate::World;
-use crate::world::Happening;
-use crate::world::network::link::{Connection, End, Standing};
+use crate::world::SimEvent;
+use crate::world::network::link::{Connection, End, EndState};
 use enroute_broker::{Broker, BrokerId, Input, Letters, LinkId, Members, Message, Neighbour, Version};
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
 /// The most messages that may wait in the bypass, which limits its memory.
-pub(crate) const MOST_WORDS: usize = 500_000;
+pub(crate) const MAX_BYPASS_MESSAGES: usize = 500_000;
 
 /// Delivers scopes and end-to-end control messages immediately, without using links.
 #[derive(Debug, Default)]
-pub(crate) struct AtOnce {
+pub(crate) struct Bypass {
     /// For each host, a link on which the messages appear to arrive. A host without one is unreachable.
     links: Vec<Option<LinkId>>,
     hosts: BTreeMap<BrokerId, usize>,
     /// The pending messages, grouped by host for cache locality.
-    words: BTreeMap<usize, Vec<Message>>,
+    messages: BTreeMap<usize, Vec<Message>>,
     /// The number of pending messages, and whether they are being delivered.
     count: usize,
-    telling: bool,
+    is_flushing: bool,
     /// The last scope that was broadcast.
     last_scope: Option<(BrokerId, Version)>,
 }
 
-impl AtOnce {
+impl Bypass {
     fn add(&mut self, host: usize, message: Message) {
-        self.words.entry(host).or_default().push(message);
+        self.messages.entry(host).or_default().push(message);
         self.count += 1;
     }
 }
 
 impl World {
     /// Starts all core brokers except clones, with every intact link synchronised. They must never have run before.
-    /// Leaves and clients start normally. Until [`World::go_on`], scopes and end-to-end control messages arrive
-    /// immediately and are not counted, so the subscriptions up to then also start converged.
+    /// Leaves and clients start normally. Until [`World::end_warm_start`], scopes and end-to-end control messages
+    /// arrive immediately and are not counted, so the subscriptions up to then also start converged.
     pub fn start_settled(&mut self) {
         self.oracle.disturb();
         self.share_filters();
@@ -65,14 +65,14 @@ impl World {
             records.extend(record.map(|record| self.signed_links(host, record)));
         }
         let hosts = core.iter().map(|&host| (self.hosts[host].id, host)).collect();
-        self.at_once = Some(AtOnce { links: a_link, hosts, ..AtOnce::default() });
+        self.bypass = Some(Bypass { links: a_link, hosts, ..Bypass::default() });
         let members = Members::new(records);
         self.know_all(&members);
         for &host in &core {
             self.restart_timer(host);
             self.connect_clients_soon(host);
         }
-        self.net.count_links(self.now);
+        self.net.record_reachability(self.now);
         for number in first..self.net.next_connection {
             for side in 0..2 {
                 self.on_probe(number, side);
@@ -90,9 +90,9 @@ impl World {
     }
 
     /// Ends a warm start. From now on, all messages travel over links.
-    pub fn go_on(&mut self) {
-        self.tell_at_once(0);
-        if self.at_once.take().is_some() {
+    pub fn end_warm_start(&mut self) {
+        self.flush_bypass(0);
+        if self.bypass.take().is_some() {
             let gather = self.settings.config.gather;
             for broker in self.hosts.iter_mut().filter_map(|host| host.core.as_mut()) {
                 broker.gather_for(gather);
@@ -100,26 +100,31 @@ impl World {
         }
     }
 
+    /// Old name of [`World::end_warm_start`].
+    pub fn go_on(&mut self) {
+        self.end_warm_start();
+    }
+
     /// Queues a message in the bypass during a warm start. Returns the message if it must use the link.
-    pub(crate) fn take_word(&mut self, from: usize, message: Message) -> Option<Message> {
-        let Some(at_once) = &mut self.at_once else { return Some(message) };
+    pub(crate) fn intercept(&mut self, from: usize, message: Message) -> Option<Message> {
+        let Some(bypass) = &mut self.bypass else { return Some(message) };
         match &message {
             // Its origin has already sent it to all brokers, so it is not flooded further.
             Message::Scope(record) if record.origin != self.hosts[from].id => {}
             Message::Scope(record) => {
                 // Broadcast it once, although the broker sends it over every link.
                 let scope = Some((record.origin, record.version));
-                if std::mem::replace(&mut at_once.last_scope, scope) != scope {
-                    let others: Vec<usize> = at_once.hosts.values().copied().filter(|&host| host != from).collect();
+                if std::mem::replace(&mut bypass.last_scope, scope) != scope {
+                    let others: Vec<usize> = bypass.hosts.values().copied().filter(|&host| host != from).collect();
                     for host in others {
-                        at_once.add(host, message.clone());
+                        bypass.add(host, message.clone());
                     }
                 }
             }
             Message::Routed(Letters(letters)) => {
                 for letter in letters {
-                    if let Some(&host) = at_once.hosts.get(&letter.destination.broker) {
-                        at_once.add(host, Message::Routed(Letters(vec![letter.clone()])));
+                    if let Some(&host) = bypass.hosts.get(&letter.destination.broker) {
+                        bypass.add(host, Message::Routed(Letters(vec![letter.clone()])));
                     }
                 }
             }
@@ -131,33 +136,33 @@ impl World {
     }
 
     /// Delivers the messages in the bypass and their replies, if there are more than `most`.
-    pub(crate) fn tell_at_once(&mut self, most: usize) {
-        let Some(at_once) = self.at_once.as_mut().filter(|at_once| at_once.count > most && !at_once.telling) else {
+    pub(crate) fn flush_bypass(&mut self, most: usize) {
+        let Some(bypass) = self.bypass.as_mut().filter(|bypass| bypass.count > most && !bypass.is_flushing) else {
             return;
         };
-        at_once.telling = true;
-        while let Some(at_once) = self.at_once.as_mut().filter(|at_once| at_once.count > 0) {
-            at_once.count = 0;
-            for (host, words) in std::mem::take(&mut at_once.words) {
-                for message in words {
-                    self.tell_word(host, message);
+        bypass.is_flushing = true;
+        while let Some(bypass) = self.bypass.as_mut().filter(|bypass| bypass.count > 0) {
+            bypass.count = 0;
+            for (host, messages) in std::mem::take(&mut bypass.messages) {
+                for message in messages {
+                    self.deliver_bypassed(host, message);
                 }
             }
         }
-        if let Some(at_once) = &mut self.at_once {
-            at_once.telling = false;
+        if let Some(bypass) = &mut self.bypass {
+            bypass.is_flushing = false;
         }
     }
 
-    fn tell_word(&mut self, host: usize, message: Message) {
-        let link = self.at_once.as_ref().and_then(|at_once| at_once.links[host]);
+    fn deliver_bypassed(&mut self, host: usize, message: Message) {
+        let link = self.bypass.as_ref().and_then(|bypass| bypass.links[host]);
         let out_of_reach = match (&self.hosts[host].core, &message) {
             (None, _) => true,
             (Some(core), Message::Scope(record)) => core.route_to(record.origin).is_none(),
             (Some(_), _) => false,
         };
         if let Some(link) = link.filter(|_| !out_of_reach) {
-            self.give(host, Input::Message { link, message });
+            self.feed(host, Input::Message { link, message });
         }
     }
 
@@ -179,7 +184,7 @@ impl World {
 
     /// Connects each intact core link between running brokers, and returns each broker's links.
     fn connect_all_hosts(&mut self) -> Vec<Vec<(LinkId, Neighbour)>> {
-        self.links_change();
+        self.invalidate_links();
         let mut links = vec![Vec::new(); self.hosts.len()];
         for edge in 0..self.net.edges.len() {
             let hosts = self.net.edges[edge].hosts;
@@ -191,7 +196,7 @@ impl World {
             self.hosts[hosts[dialler]].dials += 1;
             let dial = self.hosts[hosts[dialler]].dials;
             let told = hosts.map(|host| self.hosts[host].incarnation);
-            let ends = [0, 1].map(|_| End { standing: Standing::Up, ..End::new(self.now) });
+            let ends = [0, 1].map(|_| End { state: EndState::Up, ..End::new(self.now) });
             let connection = Connection { edge, dialler, dial, told, broken: None, ends };
             for side in 0..2 {
                 let link = Connection::link(self.net.next_connection, side);
@@ -199,7 +204,7 @@ impl World {
             }
             self.net.connections.insert(self.net.next_connection, connection);
             self.net.next_connection += 1;
-            self.net.edges[edge].counted = true;
+            self.net.edges[edge].is_trusted = true;
         }
         links
     }
@@ -209,7 +214,7 @@ impl World {
         for client in 0..self.clients.len() {
             if self.clients[client].host == host {
                 let at = self.after([1_000, 10_000]);
-                self.schedule(at, Happening::Connect { client, life: self.hosts[host].life });
+                self.schedule(at, SimEvent::Connect { client, generation: self.hosts[host].generation });
             }
         }
     }

@@ -1,6 +1,6 @@
 //! An event that is published after a subscription's confirmation is never missed.
 
-use crate::{ANSWER, assert_good, filter, network, numbered, settle};
+use crate::{REPLY_TIMEOUT, assert_good, filter, network, numbered, settle};
 use enroute_broker::Reply;
 
 use enroute_netsim::{LinkSettings, Shape};
@@ -14,7 +14,7 @@ fn subscribe_then_publish_at_once_at_the_other_end() {
     for number in 0..1_000 {
         let name = format!("s{number}");
         let ticket = world.subscribe(0, &name, filter(&format!("n = {number}"))).expect("the broker is up");
-        let reply = world.await_answer(ticket, ANSWER).expect("an answer");
+        let reply = world.await_answer(ticket, REPLY_TIMEOUT).expect("an answer");
         assert_eq!(reply, Some(Reply::InForce { brokers: 1 }));
         world.publish(5, &numbered(number));
     }
@@ -36,7 +36,7 @@ fn subscribe_under_a_cover_that_is_just_being_placed() {
         let (from, to) = (number * 10, number * 10 + 5);
         world.subscribe(0, &name, filter(&format!("n >= {from} AND n <= {to}"))).expect("the broker is up");
         let ticket = world.subscribe(second, &name, filter(&format!("n = {from}"))).expect("the broker is up");
-        let reply = world.await_answer(ticket, ANSWER).expect("an answer");
+        let reply = world.await_answer(ticket, REPLY_TIMEOUT).expect("an answer");
         assert_eq!(reply, Some(Reply::InForce { brokers: 1 }));
         world.publish(5, &numbered(from));
     }
@@ -58,7 +58,7 @@ fn subscribe_faster_than_changes_are_acknowledged() {
         world.run_for(Duration::from_millis(1));
     }
     for (number, ticket) in (0..).zip(tickets) {
-        let reply = world.await_answer(ticket, ANSWER).expect("an answer");
+        let reply = world.await_answer(ticket, REPLY_TIMEOUT).expect("an answer");
         assert_eq!(reply, Some(Reply::InForce { brokers: 1 }));
         world.publish(5, &numbered(number));
     }
@@ -73,7 +73,7 @@ fn the_first_event_of_a_new_publisher_is_not_missed() {
     for seed in 0..20 {
         let mut world = network(Shape::Tree, 7, seed, LinkSettings::default());
         let ticket = world.subscribe(3, "all", filter("n >= 0")).expect("the broker is up");
-        world.await_answer(ticket, ANSWER).expect("an answer");
+        world.await_answer(ticket, REPLY_TIMEOUT).expect("an answer");
         world.publish(6, &numbered(1));
         settle(&mut world, seed);
         assert_eq!(world.verdict(3).received, 1, "seed {seed}");

@@ -78,9 +78,9 @@ fn crash_at_each(text: &str) {
     for seed in 1..=SEEDS {
         let crashes = (1..).take_while(|&number| {
             let mut run = Run::new(scenario.clone(), seed).expect("a good scenario");
-            run.world_mut().crash_behind(number);
+            run.world_mut().crash_after_output(number);
             let report = run.run().expect("a good scenario");
-            assert!(report.is_good(), "seed {seed}, crash behind {number}: {report}");
+            assert!(report.is_good(), "seed {seed}, crash after output {number}: {report}");
             !report.incidents.is_empty()
         });
         assert!(crashes.count() > 50, "too little was done");

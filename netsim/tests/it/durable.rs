@@ -37,7 +37,7 @@ const UNWANTED: &str = r#"
     { do = "heal-all" }"#;
 
 #[test]
-fn who_wants_more_than_a_log_has_kept_is_told_of_the_gap() {
+fn a_reader_beyond_retention_is_notified_of_the_gap() {
     for text in [NETWORK, &NETWORK.replace(r#"{ do = "heal-all" }"#, UNWANTED)] {
         let report = run_clean(text, 1);
         for client in &report.clients[1..] {

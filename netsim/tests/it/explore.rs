@@ -53,7 +53,7 @@ fn expect(received: u64) -> String {
 }
 
 #[test]
-fn a_slow_link_brings_all_late_until_it_is_healed() {
+fn a_slow_link_delays_events_until_it_is_healed() {
     let slow = "'slow'\nlink = ['b00', 'b01']\nevents_us = 300_000";
     let heal = "'heal'\nlink = ['b00', 'b01']";
     let soon = "'wait'\nms = 200";
@@ -86,7 +86,7 @@ fn a_client_that_is_away_gets_nothing_and_has_its_subscriptions_when_it_is_back(
 }
 
 #[test]
-fn a_stalled_client_drops_its_oldest_and_concerns_nobody_else() {
+fn a_stalled_client_drops_only_its_own_oldest_events() {
     let stall = "'stall-client'\nclient = 'far'\nms = 1_000\nqueue = 4";
     let report = run(&steps(&[stall, PUBLISH, SETTLE, &expect(11), PUBLISH, SETTLE, &expect(21)]));
     let dropped: Vec<u64> = report.clients.iter().map(|client| client.dropped).collect();

@@ -1,6 +1,6 @@
 //! Single faults: healing partitions, restarts and flapping links. These cover invariants 4, 6 and 8.
 
-use crate::{ANSWER, assert_good, double_dialled, filter, network, settle};
+use crate::{REPLY_TIMEOUT, assert_good, double_dialled, filter, network, settle};
 use enroute_broker::Reply;
 use enroute_filter::Event;
 use enroute_netsim::{LinkSettings, Shape, World};
@@ -31,9 +31,9 @@ fn publish_everywhere(world: &mut World, seed: u64) {
     assert_eq!(after.received - before.received, clients * (clients - 1), "seed {seed}");
     assert_eq!(after.lost(), before.lost(), "seed {seed}");
     for client in 0..world.client_count() {
-        let anew = filter(&format!("a = {}", 100 + world.now().0));
-        let ticket = world.subscribe(client, "again", anew).expect("the broker is up");
-        let reply = world.await_answer(ticket, ANSWER).expect("an answer");
+        let unique = filter(&format!("a = {}", 100 + world.now().0));
+        let ticket = world.subscribe(client, "again", unique).expect("the broker is up");
+        let reply = world.await_answer(ticket, REPLY_TIMEOUT).expect("an answer");
         assert_eq!(reply, Some(Reply::InForce { brokers: clients as u32 - 1 }), "seed {seed}, client {client}");
     }
     settle(world, seed);
@@ -110,7 +110,7 @@ fn restarting_any_position_of_a_chain_heals_both_directions() {
 
 /// A broker crashes repeatedly, faster than its neighbours notice.
 #[test]
-fn no_earlier_life_outlives_a_later_one() {
+fn the_latest_incarnation_wins() {
     for seed in 0..4 {
         let mut world = network(Shape::Ring, 5, seed, double_dialled());
         subscribe_and_publish(&mut world, seed);

@@ -1,6 +1,6 @@
 //! Leaves give the same guarantees as core brokers, when converged and during failovers.
 
-use crate::{ANSWER, calm, filter, network_with_leaves, numbered, settle, stormy};
+use crate::{REPLY_TIMEOUT, check_with_faults, check_without_faults, filter, network_with_leaves, numbered, settle};
 use enroute_broker::Reply;
 
 use enroute_netsim::{Chaos, Leaves, LinkSettings, Shape, World, seeded};
@@ -19,17 +19,17 @@ fn world(seed: u64) -> World {
 }
 
 #[test]
-fn without_faults_all_comes_once_and_no_byte_goes_for_nothing() {
+fn without_faults_events_arrive_once_and_waste_no_bytes() {
     for seed in 0..12 {
-        calm(world(seed), seed);
+        check_without_faults(world(seed), seed);
     }
 }
 
 #[test]
-fn with_faults_nothing_comes_twice_and_losses_are_explained() {
+fn faults_cause_no_duplicates_and_only_explained_losses() {
     let chaos = Chaos { actions: 500, gap_us: 60_000, cut: 8, heal: 10, ..Chaos::default() };
     for seed in 100..112 {
-        stormy(world(seed), seed, &chaos);
+        check_with_faults(world(seed), seed, &chaos);
     }
 }
 
@@ -37,7 +37,7 @@ fn with_faults_nothing_comes_twice_and_losses_are_explained() {
 fn subscribe_then_publish(world: &mut World, seed: u64, (reader, writer): (usize, usize), number: i64) {
     let before = world.verdict(reader);
     let ticket = world.subscribe(reader, &format!("s{number}"), filter(&format!("n = {number}"))).expect("it is up");
-    let reply = world.await_answer(ticket, ANSWER).expect("an answer");
+    let reply = world.await_answer(ticket, REPLY_TIMEOUT).expect("an answer");
     assert!(matches!(reply, Some(Reply::InForce { .. })), "seed {seed}: {reply:?}");
     world.publish(writer, &numbered(number));
     settle(world, seed);
@@ -49,7 +49,7 @@ fn subscribe_then_publish(world: &mut World, seed: u64, (reader, writer): (usize
 /// afterwards gets the first event, whether the subscriber or the publisher is on that leaf, and whether or not it had
 /// a lease.
 #[test]
-fn a_leaf_that_has_just_reconnected_misses_nothing_from_the_answer_on() {
+fn a_reconnected_leaf_misses_nothing_after_a_confirmation() {
     for seed in 0..6 {
         let uplinks = vec![vec![0], vec![2], vec![3, 4], vec![1]];
         let mut world = network_with_leaves(Shape::Line, 3, uplinks, seed, LinkSettings::default());
@@ -71,7 +71,7 @@ fn a_leaf_that_has_just_reconnected_misses_nothing_from_the_answer_on() {
 
 /// An offline leaf forwards its buffered events later, once and in order. Its local clients need not wait.
 #[test]
-fn a_leaf_goes_on_without_an_uplink() {
+fn an_offline_leaf_buffers_its_events() {
     for seed in 0..4 {
         let mut world = network_with_leaves(Shape::Line, 2, vec![vec![0]], seed, LinkSettings::default());
         for reader in 0..3 {

@@ -29,11 +29,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// This exceeds the longest retry delay.
-const QUIET: Duration = Duration::from_secs(6);
+const QUIET_PERIOD: Duration = Duration::from_secs(6);
 /// The time limit for convergence.
-const BOUND: Duration = Duration::from_secs(120);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The time limit for a reply.
-const ANSWER: Duration = Duration::from_secs(20);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Timeouts that are short enough to expire in a test, and long enough to cover a restart.
 fn config() -> Config {
@@ -75,7 +75,8 @@ fn double_dialled() -> LinkSettings {
 
 /// Lets the world converge, and panics with the seed on a timeout or a violation.
 fn settle(world: &mut World, seed: u64) -> Duration {
-    let took = world.settle(QUIET, BOUND).unwrap_or_else(|unsettled| panic!("seed {seed}: {unsettled}"));
+    let took =
+        world.settle(QUIET_PERIOD, SETTLE_TIMEOUT).unwrap_or_else(|unsettled| panic!("seed {seed}: {unsettled}"));
     assert_good(world, seed);
     took
 }
@@ -110,7 +111,7 @@ fn finish(world: &mut World, seed: u64) {
 }
 
 /// Checks that without faults every required event arrives, over the shortest paths only.
-fn calm(mut world: World, seed: u64) {
+fn check_without_faults(mut world: World, seed: u64) {
     Chaos { actions: 300, gap_us: 20_000, ..Chaos::without_faults() }.run(&mut world, seed, 0);
     settle(&mut world, seed);
     publish_in_turn(&mut world, seed, 200);
@@ -122,7 +123,7 @@ fn calm(mut world: World, seed: u64) {
 }
 
 /// Checks that faults cause no duplicates and only explained losses, and that nothing is lost after their repair.
-fn stormy(mut world: World, seed: u64, chaos: &Chaos) {
+fn check_with_faults(mut world: World, seed: u64, chaos: &Chaos) {
     chaos.run(&mut world, seed, 0);
     world.heal_all();
     world.start_all();
@@ -175,16 +176,16 @@ fn run_file(folder: &str, name: &str) -> Report {
 
 /// Finishes a run, and returns its report and its trace.
 fn run_traced(mut run: Run) -> (Report, Vec<u8>) {
-    let kept = Kept::default();
+    let kept = TraceBuffer::default();
     run.world_mut().set_trace(Box::new(kept.clone()));
     (run.run().expect("a valid scenario"), kept.0.take())
 }
 
 /// A trace buffer that can be read after the world has taken ownership of it.
 #[derive(Clone, Default)]
-struct Kept(Rc<RefCell<Vec<u8>>>);
+struct TraceBuffer(Rc<RefCell<Vec<u8>>>);
 
-impl Write for Kept {
+impl Write for TraceBuffer {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.0.borrow_mut().extend_from_slice(bytes);
         Ok(bytes.len())

@@ -1,6 +1,6 @@
 //! Random topologies and schedules: invariants 3 to 7 and 11.
 
-use crate::{calm, double_dialled, network, settle, stormy};
+use crate::{check_with_faults, check_without_faults, double_dialled, network, settle};
 use enroute_netsim::{Chaos, LinkSettings, Shape, World};
 
 const SHAPES: [Shape; 6] = [Shape::Line, Shape::Ring, Shape::Star, Shape::Tree, Shape::Clique, Shape::Random];
@@ -23,22 +23,22 @@ fn world(seed: u64) -> World {
 }
 
 #[test]
-fn without_faults_all_comes_once_over_the_shortest_paths() {
+fn without_faults_events_arrive_once_over_the_shortest_paths() {
     for seed in 0..12 {
-        calm(world(seed), seed);
+        check_without_faults(world(seed), seed);
     }
 }
 
 #[test]
-fn with_faults_nothing_comes_twice_and_losses_are_explained() {
+fn faults_cause_no_duplicates_and_only_explained_losses() {
     let chaos = Chaos { actions: 500, gap_us: 60_000, ..Chaos::default() };
     for seed in 100..112 {
-        stormy(world(seed), seed, &chaos);
+        check_with_faults(world(seed), seed, &chaos);
     }
 }
 
 #[test]
-fn storms_that_never_calm_down_still_explain_every_loss() {
+fn unrepaired_faults_still_explain_every_loss() {
     for seed in 200..204 {
         let mut world = world(seed);
         let chaos = Chaos { actions: 400, gap_us: 20_000, cut: 15, heal: 10, crash: 5, restart: 5, ..Chaos::default() };

@@ -29,7 +29,7 @@ fn an_end_counts_like_a_settle() {
 }
 
 #[test]
-fn what_takes_longer_than_a_settle_may_is_counted_and_told() {
+fn a_late_convergence_is_counted_and_reported() {
     let slow = format!("{PAIR}\nlinks = {{ bandwidth = 1_000 }}");
     let report = two(&slow, &format!("{{ do = 'settle' }}, {}, {{ do = 'settle' }}", publish(2_000, 100)));
     assert_eq!((report.total.expected, report.total.received), (2_000, 2_000), "{report}");
@@ -39,7 +39,7 @@ fn what_takes_longer_than_a_settle_may_is_counted_and_told() {
 }
 
 #[test]
-fn a_full_queue_drops_what_comes_later_and_says_so() {
+fn a_full_queue_drops_new_events_and_reports_them() {
     let narrow =
         "topology = { names = ['a', 'b'], links = [{ ends = ['a', 'b'], bandwidth = 10_000, queue = 5_000 }] }";
     let report = two(narrow, &format!("{{ do = 'settle' }}, {}", publish(1_000, 100)));
@@ -97,7 +97,7 @@ fn a_busy_processor_delays_events() {
 }
 
 #[test]
-fn faults_come_at_their_moment_and_say_what_they_cost() {
+fn deferred_faults_run_on_time_and_report_their_losses() {
     let steps = [
         "{ do = 'settle' }",
         "{ do = 'later', after_ms = 500, step = { do = 'cut', link = ['a', 'b'] } }",

@@ -5,7 +5,7 @@ use enroute_netsim::{Run, Scenario};
 use std::path::Path;
 
 #[test]
-fn all_ready_scenarios_are_good() {
+fn all_included_scenarios_pass() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
     let mut names: Vec<String> = std::fs::read_dir(folder)
         .expect("the scenarios")
@@ -21,7 +21,7 @@ fn all_ready_scenarios_are_good() {
 }
 
 #[test]
-fn january_gives_every_subscriber_its_own() {
+fn january_delivers_the_expected_counts() {
     let report = run_file("scenarios", "january.toml");
     let received: Vec<u64> =
         report.clients.iter().map(|line| line.verdict.received).filter(|&count| count > 0).collect();
@@ -50,7 +50,7 @@ fn one_seed_gives_one_run_byte_for_byte() {
 }
 
 #[test]
-fn what_a_scenario_names_must_be_there() {
+fn unknown_names_are_refused() {
     let run = |steps: &str| {
         let text = format!("topology = {{ shape = 'line', brokers = 2 }}\n{steps}");
         let scenario = Scenario::parse(&text).expect("good syntax");

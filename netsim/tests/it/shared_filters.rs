@@ -17,7 +17,7 @@ fn trace(seed: u64, share: bool) -> Vec<u8> {
 }
 
 #[test]
-fn shared_interest_changes_no_word() {
+fn a_shared_store_does_not_change_the_trace() {
     for seed in 40..46 {
         let (alone, shared) = (trace(seed, false), trace(seed, true));
         assert!(alone.len() > 100_000 && alone == shared, "seed {seed}: {} and {} bytes", alone.len(), shared.len());

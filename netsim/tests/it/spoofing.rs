@@ -8,7 +8,7 @@ use std::time::Duration;
 const DAY: u64 = 24 * 60 * 60 * 1_000;
 
 #[test]
-fn a_forged_life_is_outdone_or_not_believed() {
+fn a_forged_incarnation_is_superseded_or_rejected() {
     for (seed, later_ms) in [1, 1_000, DAY / 2, 2 * DAY, u64::MAX].into_iter().enumerate() {
         let seed = seed as u64;
         let mut world = network(Shape::Ring, 5, seed, LinkSettings::default());
@@ -32,7 +32,7 @@ fn a_forged_life_is_outdone_or_not_believed() {
 }
 
 #[test]
-fn where_everything_is_signed_a_liar_changes_nothing() {
+fn required_signatures_defeat_spoofing() {
     let lies = |name: &str| format!("[[step]]\ndo = 'lie'\nbroker = 'b02'\nof = '{name}'\n");
     let steps = ["b00", "b01", "b04"].map(|name| format!("{}[[step]]\ndo = 'publish'\ncount = 40\n", lies(name)));
     let text = format!(
@@ -45,7 +45,7 @@ fn where_everything_is_signed_a_liar_changes_nothing() {
 }
 
 #[test]
-fn who_does_not_keep_to_its_bound_gets_and_gives_its_part_only() {
+fn other_brokers_enforce_a_restriction() {
     let clients = (0..5).map(|broker| {
         format!("[[client]]\nname = 'c{broker}'\nbroker = 'b0{broker}'\nsubscribe = {{ all = 'TRUE' }}\n")
     });

@@ -6,7 +6,7 @@ use enroute_netsim::{LinkSettings, Settings, Shape, Topology, Traffic, World, se
 use std::time::Duration;
 
 /// All temporary state has expired after this time.
-const KEPT: Duration = Duration::from_secs(30);
+const EXPIRY: Duration = Duration::from_secs(30);
 
 fn settled(shape: Shape, brokers: usize, seed: u64, link: LinkSettings) -> World {
     let topology = Topology::new(shape, brokers);
@@ -32,14 +32,14 @@ fn settled(shape: Shape, brokers: usize, seed: u64, link: LinkSettings) -> World
         }
     }
     // Later subscriptions and advertisements propagate normally.
-    world.go_on();
+    world.end_warm_start();
     world.subscribe(0, "later", traffic.filter());
     world.advertise(2, "later", traffic.broad_filter());
     world
 }
 
 #[test]
-fn a_settled_start_equals_a_start_from_nothing() {
+fn a_warm_start_equals_a_cold_start() {
     for (seed, shape) in (1..).zip([Shape::Random, Shape::Ring, Shape::Star, Shape::Clique, Shape::Random]) {
         let link = LinkSettings { cost: [1, 3], measured: seed == 5, ..LinkSettings::default() };
         let mut world = settled(shape, 14, seed, link);
@@ -55,7 +55,7 @@ fn a_settled_start_equals_a_start_from_nothing() {
 }
 
 #[test]
-fn what_happens_after_a_settled_start_heals_as_ever() {
+fn a_network_recovers_normally_after_a_warm_start() {
     for seed in 1..4 {
         let mut world = settled(Shape::Random, 14, seed, LinkSettings::default());
         publish_in_turn(&mut world, seed, 20);
@@ -67,7 +67,7 @@ fn what_happens_after_a_settled_start_heals_as_ever() {
         world.run_for(Duration::from_secs(1));
         world.start(4);
         publish_in_turn(&mut world, seed, 20);
-        world.run_for(KEPT);
+        world.run_for(EXPIRY);
         settle(&mut world, seed);
         world.check_fresh();
         assert_good(&world, seed);

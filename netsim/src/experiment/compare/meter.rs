@@ -1,7 +1,7 @@
 //! Measures the paths of events under any routing scheme.
 
 use super::{Loss, Scheme};
-use crate::experiment::compare::workload::Trip;
+use crate::experiment::compare::workload::EventTrace;
 use crate::oracle::paths::Graph;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ impl Meter {
     }
 
     /// A meter that has counted these events.
-    pub(super) fn of<'a>(graph: &Graph, trips: impl Iterator<Item = &'a Trip>) -> Meter {
+    pub(super) fn of<'a>(graph: &Graph, trips: impl Iterator<Item = &'a EventTrace>) -> Meter {
         let mut meter = Meter::new(graph);
         for trip in trips {
             meter.take(trip);
@@ -39,7 +39,7 @@ impl Meter {
     }
 
     /// Counts one event's crossings. Only the first arrival at a broker can be useful, and all others are waste.
-    pub(super) fn take(&mut self, trip: &Trip) {
+    pub(super) fn take(&mut self, trip: &EventTrace) {
         let mut from = BTreeMap::from([(trip.origin, trip.origin)]);
         let mut first = BTreeSet::new();
         for (number, &([a, b], _)) in trip.crossings.iter().enumerate() {

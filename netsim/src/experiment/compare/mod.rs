@@ -12,7 +12,7 @@ pub(crate) mod workload;
 
 pub use wide_area::{Point, WideArea, WideAreaReport};
 
-use crate::experiment::compare::workload::{Asked, Workload};
+use crate::experiment::compare::workload::{Workload, WorkloadEntry};
 use crate::report::print::table;
 use crate::{Report, Run, Scenario, ScenarioError, Settle, World};
 use meter::Meter;
@@ -83,10 +83,13 @@ pub struct Loss {
 pub fn compare(scenario: Scenario, seed: u64) -> Result<Comparison, ScenarioError> {
     let (report, world, Workload { asked, trips, .. }) = record(scenario, seed)?;
     let first = asked.iter().find_map(|asked| match asked {
-        Asked::Links(links) => Some(links.graph.clone()),
-        Asked::Subscribe { .. } | Asked::Unsubscribe { .. } | Asked::Publish { .. } | Asked::Settled { .. } => None,
+        WorkloadEntry::Links(links) => Some(links.graph.clone()),
+        WorkloadEntry::Subscribe { .. }
+        | WorkloadEntry::Unsubscribe { .. }
+        | WorkloadEntry::Publish { .. }
+        | WorkloadEntry::Settled { .. } => None,
     });
-    let (graph, homes) = (first.unwrap_or_else(|| world.net.whole_graph()), world.clients.homes());
+    let (graph, homes) = (first.unwrap_or_else(|| world.net.graph_with_leaves()), world.clients.homes());
     let own = Meter::of(&graph, trips.values()).scheme("enroute", report.control_bytes());
     let mut replay = Replay::new(&homes, &graph);
     for asked in asked {
@@ -182,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_schemes_deliver_the_same_and_the_tree_goes_round() {
+    fn all_schemes_deliver_the_same_and_the_tree_takes_detours() {
         let text = "
             topology = { shape = 'ring', brokers = 7 }
             clients_per_broker = 1
@@ -205,7 +208,7 @@ mod tests {
     /// In the ring b00 to b04, the tree from b00 lacks the link b02-b03. An event from b02 visits b01, b00, b04 and b03
     /// in this order over the tree. The shortest paths are b01, b00 and b03, b04. A fault is detected after 100 ms.
     #[test]
-    fn what_is_lost_until_a_fault_is_found_comes_out_as_counted_by_hand() {
+    fn losses_before_fault_detection_match_the_expected_counts() {
         let mut text = "
             topology = { shape = 'ring', brokers = 5 }
             links = { delay_us = [10_000, 10_000], detection_us = [100_000, 100_000] }

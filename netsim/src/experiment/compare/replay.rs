@@ -5,7 +5,7 @@
 
 use super::meter::Meter;
 use super::siena::Siena;
-use crate::experiment::compare::workload::{Asked, Links, Trip};
+use crate::experiment::compare::workload::{EventTrace, Links, WorkloadEntry};
 use crate::oracle::paths::Graph;
 use enroute_broker::{BrokerId, EventFrame, EventId};
 use enroute_filter::{Event, Filter};
@@ -44,25 +44,25 @@ impl<'a> Replay<'a> {
         self.siena.control_bytes()
     }
 
-    pub(super) fn take(&mut self, asked: Asked) {
+    pub(super) fn take(&mut self, asked: WorkloadEntry) {
         match asked {
-            Asked::Subscribe { client, name, filter } => {
+            WorkloadEntry::Subscribe { client, name, filter } => {
                 let home = self.homes[client];
                 let before = self.subscriptions.0.insert((client, name), (home, filter.clone()));
                 self.siena.replace(home, Some(&filter), before.as_ref().map(|(_, filter)| filter));
             }
-            Asked::Unsubscribe { client, name } => {
+            WorkloadEntry::Unsubscribe { client, name } => {
                 if let Some((home, filter)) = self.subscriptions.0.remove(&(client, name)) {
                     self.siena.replace(home, None, Some(&filter));
                 }
             }
-            Asked::Publish { client, event } => self.publish(self.homes[client], &event),
-            Asked::Links(links) if links == self.links => {}
-            Asked::Links(links) => {
-                self.siena = self.siena.mended(&links.graph, self.subscriptions.iter());
+            WorkloadEntry::Publish { client, event } => self.publish(self.homes[client], &event),
+            WorkloadEntry::Links(links) if links == self.links => {}
+            WorkloadEntry::Links(links) => {
+                self.siena = self.siena.rebuilt(&links.graph, self.subscriptions.iter());
                 self.links = links;
             }
-            Asked::Settled { step } => {
+            WorkloadEntry::Settled { step } => {
                 self.flooding.settled(step);
                 self.tree.settled(step);
             }
@@ -122,8 +122,8 @@ pub(super) fn plain_frame(event: &Event) -> u64 {
 }
 
 /// Floods an event. Each broker forwards its first copy to all neighbours except the sender, even over dead links.
-fn flood(links: &Links, origin: usize, wanted: &BTreeMap<usize, u64>, bytes: u64) -> Trip {
-    let mut trip = Trip { origin, ..Trip::default() };
+fn flood(links: &Links, origin: usize, wanted: &BTreeMap<usize, u64>, bytes: u64) -> EventTrace {
+    let mut trip = EventTrace { origin, ..EventTrace::default() };
     let neighbours = &links.graph.neighbours;
     let mut reached = vec![false; neighbours.len()];
     reached[origin] = true;
@@ -140,7 +140,7 @@ fn flood(links: &Links, origin: usize, wanted: &BTreeMap<usize, u64>, bytes: u64
     trip
 }
 
-impl Trip {
+impl EventTrace {
     pub(super) fn arrive(&mut self, at: usize, wanted: &BTreeMap<usize, u64>) {
         if let Some(clients) = wanted.get(&at) {
             self.homes.insert(at);

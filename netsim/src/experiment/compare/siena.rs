@@ -4,7 +4,7 @@
 //! after a failure. This model repairs it immediately and at no cost once the failure is detected, which is SIENA's
 //! best case.
 
-use crate::experiment::compare::workload::{Links, Trip};
+use crate::experiment::compare::workload::{EventTrace, Links};
 use crate::oracle::paths::Graph;
 use enroute_broker::{AnnouncedFilter, Digest, Interest, InterestPart, LeafMessage, Message};
 use enroute_covering::{Forest, RootChange, RootDifference};
@@ -63,12 +63,12 @@ impl Siena {
     }
 
     /// Rebuilds the tree over other links with the current subscriptions, at no cost.
-    pub(super) fn mended<'a>(&self, graph: &Graph, wanted: impl Iterator<Item = (usize, &'a Filter)>) -> Siena {
-        let mut mended = Siena::new(graph);
+    pub(super) fn rebuilt<'a>(&self, graph: &Graph, wanted: impl Iterator<Item = (usize, &'a Filter)>) -> Siena {
+        let mut rebuilt = Siena::new(graph);
         for (broker, filter) in wanted {
-            mended.replace(broker, Some(filter), None);
+            rebuilt.replace(broker, Some(filter), None);
         }
-        Siena { control_bytes: self.control_bytes, ..mended }
+        Siena { control_bytes: self.control_bytes, ..rebuilt }
     }
 
     /// The bytes of all control messages.
@@ -140,8 +140,8 @@ impl Siena {
         clients: &BTreeMap<usize, u64>,
         bytes: u64,
         links: &Links,
-    ) -> Trip {
-        let mut trip = Trip { origin, ..Trip::default() };
+    ) -> EventTrace {
+        let mut trip = EventTrace { origin, ..EventTrace::default() };
         let mut queue = VecDeque::from([(origin, origin)]);
         while let Some((broker, from)) = queue.pop_front() {
             trip.arrive(broker, clients);

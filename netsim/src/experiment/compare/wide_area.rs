@@ -14,7 +14,7 @@ use super::meter::Meter;
 use super::replay::{Subscriptions, plain_frame};
 use super::siena::{Siena, message_bytes};
 use super::{Scheme, record};
-use crate::experiment::compare::workload::{Asked, Links, Trip, Workload};
+use crate::experiment::compare::workload::{EventTrace, Links, Workload, WorkloadEntry};
 use crate::experiment::in_parallel;
 use crate::oracle::paths::Graph;
 use crate::report::print::table;
@@ -65,7 +65,7 @@ pub struct Point {
 }
 
 /// The limit for publishers, subscribers and events, which protects the machine's memory.
-const MOST: usize = 1_000_000;
+const MAX_COUNT: usize = 1_000_000;
 
 impl WideArea {
     /// Runs the experiment on all CPU cores.
@@ -75,8 +75,8 @@ impl WideArea {
     pub fn run(&self, progress: impl Fn(usize, usize) + Sync) -> Result<WideAreaReport, ScenarioError> {
         let most = self.parties.iter().copied().max().unwrap_or(0);
         let events = self.events.saturating_mul(self.objects as u64);
-        let is_valid = (1..=MOST).contains(&self.objects) && most <= MOST && events <= MOST as u64;
-        ensure(is_valid, format!("the numbers of objects, parties and events must be between 1 and {MOST}"))?;
+        let is_valid = (1..=MAX_COUNT).contains(&self.objects) && most <= MAX_COUNT && events <= MAX_COUNT as u64;
+        ensure(is_valid, format!("the numbers of objects, parties and events must be between 1 and {MAX_COUNT}"))?;
         Topology::new(Shape::Random, self.sites).names()?;
         let points = in_parallel(self.parties.len(), |number| self.point(self.parties[number]), progress);
         let points = points.into_iter().collect::<Result<Vec<Point>, ScenarioError>>()?;
@@ -116,15 +116,15 @@ impl WideArea {
 
     fn point(&self, parties: usize) -> Result<Point, ScenarioError> {
         let (report, world, Workload { asked, trips, .. }) = record(self.scenario(parties)?, self.seed)?;
-        let (graph, homes) = (world.net.whole_graph(), world.clients.homes());
+        let (graph, homes) = (world.net.graph_with_leaves(), world.clients.homes());
         let own = Meter::of(&graph, trips.values()).scheme("enroute", report.control_bytes());
-        let [centralised, hierarchical, peers] = Theirs::new(&graph, &homes).take(asked);
+        let [centralised, hierarchical, peers] = SienaSchemes::new(&graph, &homes).take(asked);
         Ok(Point { parties, schemes: [centralised, hierarchical, peers, own], complaints: report.complaints })
     }
 }
 
 /// The state of SIENA's three schemes while they replay the workload.
-struct Theirs<'a> {
+struct SienaSchemes<'a> {
     homes: &'a [usize],
     links: Links,
     /// The parent of each site in the tree.
@@ -137,9 +137,9 @@ struct Theirs<'a> {
     central_bytes: u64,
 }
 
-impl<'a> Theirs<'a> {
-    fn new(graph: &Graph, homes: &'a [usize]) -> Theirs<'a> {
-        Theirs {
+impl<'a> SienaSchemes<'a> {
+    fn new(graph: &Graph, homes: &'a [usize]) -> SienaSchemes<'a> {
+        SienaSchemes {
             homes,
             links: Links::whole(graph.clone()),
             tree: graph.shared_tree(),
@@ -151,12 +151,12 @@ impl<'a> Theirs<'a> {
         }
     }
 
-    fn take(mut self, asked: Vec<Asked>) -> [Scheme; 3] {
+    fn take(mut self, asked: Vec<WorkloadEntry>) -> [Scheme; 3] {
         for asked in asked {
             match asked {
-                Asked::Subscribe { client, name, filter } => self.subscribe(client, name, filter),
-                Asked::Publish { client, event } => self.publish(self.homes[client], &event),
-                Asked::Unsubscribe { .. } | Asked::Links(_) | Asked::Settled { .. } => {}
+                WorkloadEntry::Subscribe { client, name, filter } => self.subscribe(client, name, filter),
+                WorkloadEntry::Publish { client, event } => self.publish(self.homes[client], &event),
+                WorkloadEntry::Unsubscribe { .. } | WorkloadEntry::Links(_) | WorkloadEntry::Settled { .. } => {}
             }
         }
         let [centralised, hierarchical, peers] = self.meters;
@@ -179,7 +179,7 @@ impl<'a> Theirs<'a> {
 
     fn publish(&mut self, origin: usize, event: &Event) {
         let (wanted, bytes) = (self.subscriptions.wanted(event), plain_frame(event));
-        let mut central = Trip { origin, ..Trip::default() };
+        let mut central = EventTrace { origin, ..EventTrace::default() };
         central.crossings.extend(self.up(origin).into_iter().map(|hop| (hop, bytes)));
         for (&home, &clients) in &wanted {
             let mut down = self.up(home);

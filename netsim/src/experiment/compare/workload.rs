@@ -3,7 +3,7 @@
 use crate::World;
 use crate::oracle::paths::Graph;
 use crate::world::clients::Client;
-use crate::world::network::link::Standing;
+use crate::world::network::link::EndState;
 use enroute_broker::{EventFrame, EventId};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// One entry of a recorded workload.
 #[derive(Clone, Debug)]
-pub(crate) enum Asked {
+pub(crate) enum WorkloadEntry {
     Subscribe {
         client: usize,
         name: Arc<str>,
@@ -56,7 +56,7 @@ impl Links {
 
 /// The path of one event.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Trip {
+pub(crate) struct EventTrace {
     /// The broker at which it was published.
     pub(crate) origin: usize,
     /// Its link crossings in order, with their bytes.
@@ -70,12 +70,12 @@ pub(crate) struct Trip {
 /// The recording of a run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Workload {
-    pub(crate) asked: Vec<Asked>,
-    pub(crate) trips: BTreeMap<EventId, Trip>,
+    pub(crate) asked: Vec<WorkloadEntry>,
+    pub(crate) trips: BTreeMap<EventId, EventTrace>,
     /// The last recorded links. Recording starts at the first convergence.
     links: Option<Links>,
     /// Whether `links` is known to be current.
-    links_stand: bool,
+    links_are_current: bool,
 }
 
 impl Workload {
@@ -98,7 +98,7 @@ impl Workload {
     /// Records the end of a client's subscriptions with its connection.
     pub(crate) fn disconnected(&mut self, client: usize, gone: &Client) {
         let names = gone.subscriptions.keys().cloned();
-        self.asked.extend(names.map(|name| Asked::Unsubscribe { client, name }));
+        self.asked.extend(names.map(|name| WorkloadEntry::Unsubscribe { client, name }));
     }
 }
 
@@ -108,41 +108,41 @@ impl World {
         if let Some(workload) = &mut self.workload {
             workload.links.get_or_insert_default();
             self.note_links();
-            self.note(|| Asked::Settled { step });
+            self.note(|| WorkloadEntry::Settled { step });
         }
     }
 
     /// Records the links if they have changed.
     pub(crate) fn note_links(&mut self) {
-        let Some(Workload { links: Some(noted), links_stand, .. }) = &self.workload else { return };
-        if *links_stand {
+        let Some(Workload { links: Some(noted), links_are_current, .. }) = &self.workload else { return };
+        if *links_are_current {
             debug_assert!(*noted == self.known_links(), "a change that `links_change` was not told of");
             return;
         }
         let links = self.known_links();
         if let Some(workload) = &mut self.workload {
-            workload.links_stand = true;
+            workload.links_are_current = true;
             if workload.links.as_ref() != Some(&links) {
-                workload.asked.push(Asked::Links(links.clone()));
+                workload.asked.push(WorkloadEntry::Links(links.clone()));
                 workload.links = Some(links);
             }
         }
     }
 
     /// Notes that the links may have changed, so that they are compared before the next event.
-    pub(crate) fn links_change(&mut self) {
+    pub(crate) fn invalidate_links(&mut self) {
         if let Some(workload) = &mut self.workload {
-            workload.links_stand = false;
+            workload.links_are_current = false;
         }
     }
 
     /// The links as currently known. A dead link is known once a running broker at one of its ends has detected it.
     pub(crate) fn known_links(&self) -> Links {
-        let mut links = Links::whole(self.net.whole_graph());
+        let mut links = Links::whole(self.net.graph_with_leaves());
         for connection in self.net.connections.values().filter(|connection| connection.broken.is_some()) {
             let edge = &self.net.edges[connection.edge];
             let [a, b] = edge.hosts;
-            let holds = |side: usize| connection.ends[side].standing == Standing::Up;
+            let holds = |side: usize| connection.ends[side].state == EndState::Up;
             let knows = |side: usize| !holds(side) && self.hosts[edge.hosts[side]].core.is_some();
             let is_found = [0, 1].into_iter().any(knows) || ![0, 1].into_iter().any(holds);
             if !is_found && !edge.is_loop() && !links.graph.neighbours[a].contains_key(&b) {

@@ -21,20 +21,20 @@ use std::sync::Once;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The limit on simulation events per broker. It is far above any schedule's need, so it only catches message loops.
-const MOST_HAPPENINGS: u64 = 50_000;
+const MAX_EVENTS_PER_BROKER: u64 = 50_000;
 
 thread_local! {
     /// Whether a panic on this thread is reported as a schedule's failure, which makes printing it unnecessary.
-    static TOLD: Cell<bool> = const { Cell::new(false) };
+    static IS_PANIC_REPORTED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Installs a panic hook that does not print the panics which are reported as failures.
-fn silence_told_panics() {
+fn silence_reported_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            if !TOLD.get() {
+            if !IS_PANIC_REPORTED.get() {
                 hook(panic);
             }
         }));
@@ -109,14 +109,14 @@ impl Explore {
     /// If the number of brokers is invalid.
     pub fn run(&self, progress: impl Fn(u64, usize) + Sync) -> Result<Explored, ScenarioError> {
         schedule(self.first_seed, self.brokers)?;
-        silence_told_panics();
+        silence_reported_panics();
         let outcomes = self.outcomes(progress);
         let mut explored = Explored { brokers: self.brokers, first_seed: self.first_seed, ..Explored::default() };
         for outcome in outcomes {
             explored.take(&outcome);
             if let Some(complaint) = outcome.complaint {
                 let scenario = schedule(outcome.seed, self.brokers)?;
-                explored.failures.push(self.cut_down(scenario, complaint));
+                explored.failures.push(self.shrink_failure(scenario, complaint));
             }
             if explored.failures.len() >= self.failures {
                 break;
@@ -138,7 +138,7 @@ impl Explore {
         in_parallel_while(is_needed, work, |done| progress(done as u64, failed.load(Ordering::Relaxed)))
     }
 
-    fn cut_down(&self, scenario: Scenario, complaint: String) -> Failed {
+    fn shrink_failure(&self, scenario: Scenario, complaint: String) -> Failed {
         let (seed, steps, kind) = (scenario.seed, scenario.steps.len(), kind(&complaint));
         let fails = |scenario: &Scenario| complaints(scenario).iter().any(|complaint| self::kind(complaint) == kind);
         let shrunk = shrink::shrink(scenario, self.shrink_runs, fails);
@@ -167,12 +167,12 @@ fn run(scenario: &Scenario) -> Result<Report, String> {
     let run = || {
         let mut run = Run::new(scenario.clone(), scenario.seed)?;
         let brokers = run.world_mut().broker_count() as u64;
-        run.world_mut().set_most_happenings(MOST_HAPPENINGS * brokers);
+        run.world_mut().set_max_events(MAX_EVENTS_PER_BROKER * brokers);
         run.run()
     };
-    TOLD.set(true);
+    IS_PANIC_REPORTED.set(true);
     let result = catch_unwind(AssertUnwindSafe(run));
-    TOLD.set(false);
+    IS_PANIC_REPORTED.set(false);
     match result {
         Ok(Ok(report)) => Ok(report),
         Ok(Err(error)) => Err(format!("the scenario cannot be run: {error}")),
@@ -249,13 +249,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_fails_is_cut_down_to_a_file_with_the_same_complaint() {
+    fn a_failing_schedule_shrinks_to_a_file_with_the_same_violation() {
         let explore = Explore { seeds: 1, first_seed: 4, brokers: 6, failures: 1, shrink_runs: 300 };
         let mut scenario = schedule(4, 6).expect("a good size");
         let client = scenario.clients[0].name.clone();
         scenario.steps.insert(60, crate::Step::Expect { client, received: 1_000_000 });
         let complaint = complaints(&scenario).remove(0);
-        let failed = explore.cut_down(scenario, complaint);
+        let failed = explore.shrink_failure(scenario, complaint);
         assert!(failed.shrunk.steps.len() < 20 && failed.shrunk.clients.len() == 1, "{}", failed.shrunk.to_toml());
         assert!(failed.shrunk_complaint.contains("instead of 1000000"), "{}", failed.shrunk_complaint);
         let read = Scenario::parse(&failed.shrunk.to_toml()).expect("what was written");
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints_of_a_kind_are_told_by_their_words() {
+    fn violations_are_classified_by_their_words() {
         let one = "at 5 us: client 3 missed publication 88 of client 1, event b#2";
         let other = "client 7 missed publication 1 of client 12, event c";
         assert_eq!(kind(one), kind(other));

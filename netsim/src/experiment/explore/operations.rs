@@ -1,7 +1,7 @@
 //! Operations in schedules: producers, replays, administration, retention, backups, restores, damaged logs and clock
 //! steps.
 
-use super::schedule::{Draft, broker_of};
+use super::schedule::{ScheduleBuilder, broker_of};
 use crate::{Damage, Random, Step, StepExt, Traffic, pick, seeded};
 use enroute_broker::RetentionPolicy;
 use rand::RngExt;
@@ -71,7 +71,7 @@ impl Operations {
     }
 }
 
-impl Draft {
+impl ScheduleBuilder {
     /// Occasionally adds an operation to a schedule with durable events.
     pub(super) fn operate(&mut self) {
         let operations = &mut self.operations;
@@ -113,7 +113,7 @@ impl Draft {
             Kind::FullLog => {
                 self.fill_log(&client);
             }
-            _ if self.storminess == 0 => {}
+            _ if self.fault_percent == 0 => {}
             Kind::Restore if operations.backed_up.contains(&broker) && operations.random.random_bool(0.7) => {
                 self.stop_for(StepExt::Restore { broker: broker.clone(), name: String::new() }, &client);
             }
@@ -167,7 +167,7 @@ impl Draft {
 
     fn change_filter(&mut self, client: String) {
         let broker = broker_of(&client);
-        let existing: Vec<_> = self.gathering.iter().filter(|((home, _), _)| *home == broker).collect();
+        let existing: Vec<_> = self.durable_filters.iter().filter(|((home, _), _)| *home == broker).collect();
         let Some(((_, name), current)) = pick(&mut self.operations.random, &existing) else { return };
         let drawn = self.operations.traffic.filter();
         let is_wider = self.operations.random.random_ratio(1, 3);
@@ -175,7 +175,8 @@ impl Draft {
         self.steps.push(StepExt::ChangeFilter { client, name: (*name).to_owned(), filter }.into());
     }
 
-    /// Publishes durable events, so that a fault has something to lose. Sometimes a partition holds the later ones back.
+    /// Publishes durable events, so that a fault has something to lose. Sometimes a partition holds the later ones
+    /// back.
     fn publish_durably(&mut self, client: &str) {
         let count = self.operations.random.random_range(0..6);
         let isolated_from = self.operations.random.random_range(0..12);

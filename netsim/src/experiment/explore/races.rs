@@ -1,23 +1,23 @@
 //! Races: tightly timed sequences of actions that are harmless when they happen far apart.
 
-use super::schedule::{Draft, broker_of};
+use super::schedule::{ScheduleBuilder, broker_of};
 use crate::{Step, pick};
 use rand::RngExt;
 
-impl Draft {
+impl ScheduleBuilder {
     /// Adds a random race. A schedule without faults uses only the first three.
-    pub(super) fn rhythm(&mut self) {
-        let kinds = if self.storminess > 0 { 9 } else { 3 };
+    pub(super) fn race(&mut self) {
+        let kinds = if self.fault_percent > 0 { 9 } else { 3 };
         match self.random.random_range(0..kinds) {
             0 => self.burst(),
             1 => self.dials_from_both_ends(),
-            2 => self.scope_in_haste(),
-            3 => self.scope_that_blinks(),
+            2 => self.stale_scope(),
+            3 => self.expiring_scope(),
             4 => self.edge_of_grace(),
-            5 => self.words_of_a_former_life(),
+            5 => self.restart_while_propagating(),
             6 => self.failover(),
             7 => self.start_with_a_cut(),
-            _ => self.gone(),
+            _ => self.forgotten_broker(),
         }
     }
 
@@ -91,7 +91,7 @@ impl Draft {
 
     /// Reconnects a broker's clients after its scope has expired. They advertise and publish in quick succession, so
     /// other brokers know only an earlier scope.
-    fn scope_in_haste(&mut self) {
+    fn stale_scope(&mut self) {
         let Some(broker) = self.populated(false) else { return };
         let own = self.clients_of(&broker);
         self.steps.extend(own.iter().map(|client| Step::Disconnect { client: client.clone() }));
@@ -111,7 +111,7 @@ impl Draft {
 
     /// Disconnects a broker's clients and reconnects them just as its scope expires, while other clients change their
     /// subscriptions.
-    fn scope_that_blinks(&mut self) {
+    fn expiring_scope(&mut self) {
         let Some(broker) = self.populated(false) else { return };
         let own = self.clients_of(&broker);
         self.steps.extend(own.iter().map(|client| Step::Disconnect { client: client.clone() }));
@@ -146,7 +146,7 @@ impl Draft {
     }
 
     /// Crashes and restarts a broker while its many changes are still propagating.
-    fn words_of_a_former_life(&mut self) {
+    fn restart_while_propagating(&mut self) {
         let Some(broker) = self.populated(true) else { return };
         let links = self.core_links();
         let far: Vec<[String; 2]> = links.into_iter().filter(|link| !link.contains(&broker)).collect();
@@ -170,7 +170,7 @@ impl Draft {
     /// Fails a leaf over while its events are delayed on the way to the new parent.
     fn failover(&mut self) {
         let leaves = self.brokers[self.core..].to_vec();
-        let Some(leaf) = pick(&mut self.random, &leaves) else { return self.words_of_a_former_life() };
+        let Some(leaf) = pick(&mut self.random, &leaves) else { return self.restart_while_propagating() };
         let mut uplinks: Vec<[String; 2]> = self.links.iter().filter(|link| link[0] == leaf).cloned().collect();
         if uplinks.len() < 2 {
             return self.edge_of_grace();
@@ -219,7 +219,7 @@ impl Draft {
 
     /// Keeps a broker down until all others have forgotten it, at different times, while brokers restart and links
     /// flap.
-    fn gone(&mut self) {
+    fn forgotten_broker(&mut self) {
         let (Some(gone), Some(other)) = (self.core_broker(), self.core_broker()) else { return };
         self.steps.push(Step::Crash { broker: gone.clone() });
         self.wait(self.grace_ms - 300);

@@ -1,21 +1,21 @@
 //! Requests in schedules.
 
-use super::schedule::Draft;
+use super::schedule::ScheduleBuilder;
 use crate::Step;
 use rand::RngExt;
 
-impl Draft {
+impl ScheduleBuilder {
     /// Occasionally adds a request, in schedules that use them.
     pub(super) fn ask(&mut self) {
-        if self.has_questions && !self.publishers.is_empty() && self.questions.random_ratio(1, 6) {
-            let client = self.publishers[self.questions.random_range(0..self.publishers.len())].clone();
+        if self.has_requests && !self.publishers.is_empty() && self.requests.random_ratio(1, 6) {
+            let client = self.publishers[self.requests.random_range(0..self.publishers.len())].clone();
             self.ask_as(client);
         }
     }
 
     /// Adds a request from every publisher.
     pub(super) fn all_ask(&mut self) {
-        if self.has_questions {
+        if self.has_requests {
             for client in self.publishers.clone() {
                 self.ask_as(client);
             }
@@ -23,7 +23,7 @@ impl Draft {
     }
 
     fn ask_as(&mut self, client: String) {
-        let event = Some(self.asked_about.event().to_json());
+        let event = Some(self.request_traffic.event().to_json());
         self.steps.push(Step::Request { client, event });
     }
 }

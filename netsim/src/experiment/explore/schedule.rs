@@ -17,16 +17,16 @@ use std::num::NonZeroUsize;
 const NAMES: [&str; 4] = ["w", "x", "y", "z"];
 
 /// The number of actions in a schedule.
-const ACTIONS: usize = 250;
+const ACTIONS_PER_SCHEDULE: usize = 250;
 
 /// About one action in this many is a [race](super::races).
-const RHYTHMS: u32 = 25;
+const RACE_RATIO: u32 = 25;
 
 /// The retention time of reliable events.
 const STREAM_AGE_MS: u64 = 15_000;
 
 /// All temporary state has expired after this time.
-const LATER_MS: u64 = 45_000;
+const EXPIRY_MS: u64 = 45_000;
 
 /// Generates the schedule of a seed. `brokers` includes the leaves.
 ///
@@ -37,7 +37,7 @@ pub fn schedule(seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
     let links = link_settings(&mut random);
     let leaves = if random.random_bool(0.5) { random.random_range(0..=brokers / 3) } else { 0 };
     let (topology, leaf_plans) = network(brokers, leaves, &mut random)?;
-    let mut draft = Draft::new(seed, random, &topology, &leaf_plans, links.detection_us[1].div_ceil(1_000));
+    let mut draft = ScheduleBuilder::new(seed, random, &topology, &leaf_plans, links.detection_us[1].div_ceil(1_000));
     let clients = draft.clients();
     let steps = draft.steps();
     let publish_on_answers = draft.random.random_bool(0.5);
@@ -99,7 +99,7 @@ fn network(brokers: usize, leaves: usize, random: &mut Random) -> Result<(Topolo
 }
 
 /// The generator of a schedule. Each feature has its own random generator, so adding one does not change the others.
-pub(super) struct Draft {
+pub(super) struct ScheduleBuilder {
     pub(super) random: Random,
     pub(super) traffic: Traffic,
     /// The core brokers, followed by the leaves.
@@ -111,7 +111,7 @@ pub(super) struct Draft {
     /// The clients that publish.
     pub(super) publishers: Vec<String>,
     /// The frequency of faults, in percent of the normal one.
-    pub(super) storminess: u32,
+    pub(super) fault_percent: u32,
     pub(super) grace_ms: u64,
     pub(super) narrowing_ms: u64,
     /// The longest time to detect a dead link.
@@ -126,21 +126,21 @@ pub(super) struct Draft {
     /// Whether disks fill and fail.
     pub(super) has_bad_disks: bool,
     pub(super) disks: Random,
-    pub(super) wanted_in_parts: Traffic,
+    pub(super) shared_traffic: Traffic,
     /// Whether there are queue groups.
     pub(super) has_groups: bool,
     pub(super) groups: Random,
-    pub(super) wanted_by_groups: Vec<String>,
+    pub(super) group_filters: Vec<String>,
     /// Whether clients send requests.
-    pub(super) has_questions: bool,
-    pub(super) questions: Random,
-    pub(super) asked_about: Traffic,
+    pub(super) has_requests: bool,
+    pub(super) requests: Random,
+    pub(super) request_traffic: Traffic,
     /// Whether signatures are required and some brokers spoof others.
     has_liars: bool,
     lies: Random,
     pub(super) operations: Operations,
     /// The filters of the durable subscriptions so far, by broker and name.
-    pub(super) gathering: BTreeMap<(String, &'static str), String>,
+    pub(super) durable_filters: BTreeMap<(String, &'static str), String>,
 }
 
 /// The broker that a client is named after.
@@ -148,15 +148,21 @@ pub(super) fn broker_of(client: &str) -> String {
     client.rsplit_once('-').map_or(client, |(broker, _)| broker).to_owned()
 }
 
-impl Draft {
-    fn new(seed: u64, mut random: Random, topology: &Topology, leaves: &[LeafPlan], detection_ms: u64) -> Draft {
+impl ScheduleBuilder {
+    fn new(
+        seed: u64,
+        mut random: Random,
+        topology: &Topology,
+        leaves: &[LeafPlan],
+        detection_ms: u64,
+    ) -> ScheduleBuilder {
         let mut links: Vec<[String; 2]> = topology.links.iter().map(|link| link.ends.clone()).collect();
         for leaf in leaves {
             links.extend(leaf.uplinks.iter().map(|uplink| [leaf.name.clone(), uplink.clone()]));
         }
         let mut brokers = topology.names.clone();
         brokers.extend(leaves.iter().map(|leaf| leaf.name.clone()));
-        let storminess = [0, 50, 100, 100, 300][random.random_range(0..5)];
+        let fault_percent = [0, 50, 100, 100, 300][random.random_range(0..5)];
         let grace_ms = [6_000, 10_000][random.random_range(0..2)];
         // Avoid the length of the quiet period, or the network would be judged in the middle of a scope change.
         let narrowing_ms = [5_900, 20_000][random.random_range(0..2)];
@@ -164,25 +170,25 @@ impl Draft {
         let mut durables = seeded(seed, "explored durables");
         let mut groups = seeded(seed, "explored groups");
         let mut lies = seeded(seed, "explored lies");
-        let mut questions = seeded(seed, "explored questions");
+        let mut requests = seeded(seed, "explored questions");
         let mut disks = seeded(seed, "explored disks");
-        Draft {
+        ScheduleBuilder {
             durable: [0, 0, 30, 100][durables.random_range(0..4)],
             durables,
             tasks: seeded(seed, "explored tasks"),
-            has_bad_disks: storminess > 0 && disks.random_bool(0.3),
+            has_bad_disks: fault_percent > 0 && disks.random_bool(0.3),
             disks,
-            wanted_in_parts: Traffic::new(seeded(seed, "explored parts")),
+            shared_traffic: Traffic::new(seeded(seed, "explored parts")),
             has_groups: groups.random_bool(0.5),
             groups,
-            wanted_by_groups: Vec::new(),
-            has_questions: questions.random_bool(0.4),
-            questions,
-            asked_about: Traffic::new(seeded(seed, "explored subjects")),
+            group_filters: Vec::new(),
+            has_requests: requests.random_bool(0.4),
+            requests,
+            request_traffic: Traffic::new(seeded(seed, "explored subjects")),
             has_liars: lies.random_bool(0.3),
             lies,
             operations: Operations::new(seed),
-            gathering: BTreeMap::new(),
+            durable_filters: BTreeMap::new(),
             reliable: [0, 20, 100][modes.random_range(0..3)],
             modes,
             grace_ms,
@@ -194,7 +200,7 @@ impl Draft {
             links,
             clients: Vec::new(),
             publishers: Vec::new(),
-            storminess,
+            fault_percent,
             steps: Vec::new(),
             random,
         }
@@ -226,7 +232,7 @@ impl Draft {
     fn steps(&mut self) -> Vec<Step> {
         self.settle();
         let gap_ms = [3, 20, 60, 200][self.random.random_range(0..4)];
-        for _ in 0..ACTIONS {
+        for _ in 0..ACTIONS_PER_SCHEDULE {
             self.wait_up_to(gap_ms);
             self.act();
         }
@@ -239,9 +245,9 @@ impl Draft {
             }
         }
         self.all_ask();
-        self.look_around();
+        self.look_up_durables();
         self.settle();
-        self.wait(LATER_MS);
+        self.wait(EXPIRY_MS);
         self.settle();
         self.steps.extend([Step::CheckFresh, Step::UnsubscribeAll]);
         self.settle();
@@ -298,17 +304,17 @@ impl Draft {
 
     /// Adds one random action.
     fn act(&mut self) {
-        self.gather();
-        self.take_part();
-        self.trouble_disks();
-        self.share();
+        self.use_durable();
+        self.consume_shared();
+        self.disk_fault();
+        self.use_groups();
         self.ask();
         self.lie();
         self.operate();
-        if self.random.random_ratio(1, RHYTHMS) {
-            return self.rhythm();
+        if self.random.random_ratio(1, RACE_RATIO) {
+            return self.race();
         }
-        let faults = 40 * self.storminess / 100;
+        let faults = 40 * self.fault_percent / 100;
         if self.random.random_range(0..100 + faults) >= 100 {
             return self.fault();
         }

@@ -9,34 +9,34 @@ use std::collections::BTreeSet;
 /// It then repeats, because one removal can enable others. The final steps that repair the network and wait for
 /// convergence are kept, or the last checks would run too early.
 pub(crate) fn shrink(scenario: Scenario, tries: usize, fails: impl Fn(&Scenario) -> bool) -> Scenario {
-    let mut shrinking = Shrinking { scenario, tries, fails };
+    let mut shrinking = Shrinker { scenario, tries, fails };
     let mut before = usize::MAX;
     while shrinking.tries > 0 && shrinking.size() < before {
         before = shrinking.size();
-        shrinking.leave_out(steps, without_steps);
-        shrinking.leave_out(brokers, without_brokers);
-        shrinking.leave_out(clients, without_clients);
-        shrinking.leave_out(links, without_links);
-        shrinking.leave_out(wishes, without_wishes);
+        shrinking.try_removing(steps, without_steps);
+        shrinking.try_removing(brokers, without_brokers);
+        shrinking.try_removing(clients, without_clients);
+        shrinking.try_removing(links, without_links);
+        shrinking.try_removing(initial_filters, without_initial_filters);
     }
     shrinking.scenario
 }
 
-struct Shrinking<F> {
+struct Shrinker<F> {
     scenario: Scenario,
     tries: usize,
     fails: F,
 }
 
-impl<F: Fn(&Scenario) -> bool> Shrinking<F> {
+impl<F: Fn(&Scenario) -> bool> Shrinker<F> {
     fn size(&self) -> usize {
         let scenario = &self.scenario;
         let network = scenario.topology.names.len() + scenario.leaf_plans.len() + links(scenario).len();
-        scenario.steps.len() + scenario.clients.len() + network + wishes(scenario).len()
+        scenario.steps.len() + scenario.clients.len() + network + initial_filters(scenario).len()
     }
 
     /// Removes items of one kind, in chunks that shrink from half of them to one.
-    fn leave_out<T: Clone>(&mut self, list: fn(&Scenario) -> Vec<T>, without: fn(&Scenario, &[T]) -> Scenario) {
+    fn try_removing<T: Clone>(&mut self, list: fn(&Scenario) -> Vec<T>, without: fn(&Scenario, &[T]) -> Scenario) {
         let mut chunk = list(&self.scenario).len().div_ceil(2);
         while chunk > 0 {
             // Start at the end, because later items depend on earlier ones.
@@ -186,7 +186,7 @@ fn without_links(scenario: &Scenario, gone: &[[String; 2]]) -> Scenario {
 }
 
 /// The initial filters, as the client's index, whether it is an advertisement, and its name.
-fn wishes(scenario: &Scenario) -> Vec<(usize, bool, String)> {
+fn initial_filters(scenario: &Scenario) -> Vec<(usize, bool, String)> {
     let of_client = |(number, client): (usize, &crate::ClientPlan)| {
         let subscriptions = client.subscribe.keys().map(move |name| (number, false, name.clone()));
         subscriptions.chain(client.advertise.keys().map(move |name| (number, true, name.clone()))).collect::<Vec<_>>()
@@ -194,12 +194,12 @@ fn wishes(scenario: &Scenario) -> Vec<(usize, bool, String)> {
     scenario.clients.iter().enumerate().flat_map(of_client).collect()
 }
 
-fn without_wishes(scenario: &Scenario, gone: &[(usize, bool, String)]) -> Scenario {
+fn without_initial_filters(scenario: &Scenario, gone: &[(usize, bool, String)]) -> Scenario {
     let mut smaller = scenario.clone();
     for (number, is_advertisement, name) in gone {
         let client = &mut smaller.clients[*number];
-        let wishes = if *is_advertisement { &mut client.advertise } else { &mut client.subscribe };
-        wishes.remove(name);
+        let initial_filters = if *is_advertisement { &mut client.advertise } else { &mut client.subscribe };
+        initial_filters.remove(name);
     }
     smaller
 }
@@ -210,7 +210,7 @@ mod tests {
     use crate::experiment::explore::schedule::schedule;
 
     #[test]
-    fn only_what_is_needed_is_left() {
+    fn shrinking_keeps_only_the_necessary_parts() {
         // The scenario fails as long as this broker has a client and crashes.
         let drawn = schedule(3, 12).expect("a good size");
         let broker = drawn.clients[0].broker.clone();

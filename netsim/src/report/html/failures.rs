@@ -1,6 +1,6 @@
 //! The page for `fail-each`.
 
-use super::map::drawing;
+use super::map::draw_map;
 use super::{begin, escape, heading, list, tiles};
 use crate::report::print::milliseconds;
 use crate::{Failure, Failures};
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 /// The most rows in the table. The JSON report has all.
-const MOST_LINES: usize = 200;
+const MAX_ROWS: usize = 200;
 
 /// Renders the results of `fail-each` as an HTML page.
 pub fn page(failures: &Failures) -> String {
@@ -46,7 +46,7 @@ pub fn page(failures: &Failures) -> String {
     );
     let mut lost: BTreeMap<&[String], &Failure> = BTreeMap::new();
     lost.extend(failures.failures.iter().map(|failure| (&failure.what[..], failure)));
-    drawing(&mut page, whole, &|line| {
+    draw_map(&mut page, whole, &|line| {
         let ends = line.ends.iter().filter_map(|end| lost.get(std::slice::from_ref(end)));
         let worst = lost.get(&line.ends[..]).into_iter().chain(ends).max_by_key(|failure| failure.lost);
         worst.map_or((0.0, String::new()), |failure| (failure.lost as f64, format!("{} events lost", failure.lost)))
@@ -67,7 +67,7 @@ fn table(page: &mut String, failures: &Failures) {
     );
     let delays = failures.whole.delays;
     let nothing = Failure { what: vec!["none".into()], delays, ..Failure::default() };
-    for failure in [&nothing].into_iter().chain(&failures.failures).take(MOST_LINES + 1) {
+    for failure in [&nothing].into_iter().chain(&failures.failures).take(MAX_ROWS + 1) {
         let more = failure.cut_off.len().saturating_sub(3);
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
         let off = failure.cut_off.iter().take(3).map(String::as_str).collect::<Vec<_>>().join(", ") + &more;
@@ -78,7 +78,7 @@ fn table(page: &mut String, failures: &Failures) {
         let _ = writeln!(page, "<tr>{cells}</tr>");
     }
     page.push_str("</table>\n");
-    if let more @ 1.. = failures.failures.len().saturating_sub(MOST_LINES) {
+    if let more @ 1.. = failures.failures.len().saturating_sub(MAX_ROWS) {
         let _ = writeln!(page, "<p class=\"note\">and {more} more (use --json to list them)</p>");
     }
 }

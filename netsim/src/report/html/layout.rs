@@ -4,7 +4,7 @@ use rand::RngExt;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Larger networks get only the global layout, without the force-directed refinement.
-const MOST_REFINED: usize = 2_000;
+const MAX_REFINED_BROKERS: usize = 2_000;
 
 /// The number of pivots for multidimensional scaling.
 const PIVOTS: usize = 50;
@@ -55,7 +55,7 @@ fn free(neighbours: &[Vec<usize>]) -> Vec<Point> {
         // The leaves of one broker coincide unless noise separates them.
         *point = point.map(|it| it + random.random_range(-0.01..0.01));
     }
-    if neighbours.len() <= MOST_REFINED {
+    if neighbours.len() <= MAX_REFINED_BROKERS {
         refine(neighbours, &mut points);
     }
     points
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn places_decide_where_there_are_any() {
+    fn coordinates_determine_the_layout() {
         let places = BTreeMap::from([(0, [60.0, 10.0]), (1, [50.0, 10.0]), (2, [50.0, 20.0])]);
         let points = layout(4, &[[0, 1], [1, 2], [2, 3]], &places);
         assert!(points[0][1] < points[1][1] && points[1][0] < points[2][0], "{points:?}");

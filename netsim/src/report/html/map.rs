@@ -10,14 +10,14 @@ use std::fmt::Write;
 const SIZE: [f64; 2] = [1040.0, 680.0];
 
 /// The margin for names.
-const EDGE: f64 = 40.0;
+const MARGIN: f64 = 40.0;
 
 /// The most names on a map. A crowded map names only the brokers with the most links.
-const MOST_NAMES: usize = 150;
-const FEW_NAMES: usize = 30;
+const MAX_LABELS: usize = 150;
+const MAX_LABELS_IF_CROWDED: usize = 30;
 
 /// Draws brokers and links. `weigh` returns a link's emphasis and its tooltip.
-pub(super) fn drawing(page: &mut String, report: &Report, weigh: &dyn Fn(&LinkLine) -> (f64, String)) {
+pub(super) fn draw_map(page: &mut String, report: &Report, weigh: &dyn Fn(&LinkLine) -> (f64, String)) {
     let mut places: BTreeMap<&str, usize> = BTreeMap::new();
     for name in report.tables.iter().map(|line| &line.broker).chain(report.links.iter().flat_map(|line| &line.ends)) {
         let next = places.len();
@@ -26,7 +26,7 @@ pub(super) fn drawing(page: &mut String, report: &Report, weigh: &dyn Fn(&LinkLi
     let links: Vec<[usize; 2]> =
         report.links.iter().map(|line| [places[line.ends[0].as_str()], places[line.ends[1].as_str()]]).collect();
     let known = report.places.iter().filter_map(|(name, place)| {
-        Some((*places.get(name.as_str())?, place.map(|thousandths| f64::from(thousandths) / 1e3)))
+        Some((*places.get(name.as_str())?, place.map(|millidegrees| f64::from(millidegrees) / 1e3)))
     });
     let points = spread(layout(places.len(), &links, &known.collect()));
     let mut degrees = vec![0; places.len()];
@@ -89,17 +89,17 @@ fn colour(share: f64) -> String {
 /// Scales points to the drawing's size, with limited distortion.
 fn spread(points: Vec<Point>) -> Vec<Point> {
     let most = |axis: usize| points.iter().map(|point| point[axis]).fold(1e-9, f64::max);
-    let room = [SIZE[0] - 2.0 * EDGE, SIZE[1] - 2.0 * EDGE];
+    let room = [SIZE[0] - 2.0 * MARGIN, SIZE[1] - 2.0 * MARGIN];
     let scale = [room[0] / most(0), room[1] / most(1)];
     let least = scale[0].min(scale[1]);
     let scale = scale.map(|own| own.min(least * 1.4));
-    let corner = [0, 1].map(|axis| EDGE + (room[axis] - most(axis) * scale[axis]) / 2.0);
+    let corner = [0, 1].map(|axis| MARGIN + (room[axis] - most(axis) * scale[axis]) / 2.0);
     points.into_iter().map(|point| [0, 1].map(|axis| corner[axis] + point[axis] * scale[axis])).collect()
 }
 
 fn draw_names(page: &mut String, names: &[(&str, usize)], points: &[Point], radius: f64) {
     let mut taken: Vec<[f64; 4]> = Vec::new();
-    let most = if names.len() > 2 * MOST_NAMES { FEW_NAMES } else { MOST_NAMES };
+    let most = if names.len() > 2 * MAX_LABELS { MAX_LABELS_IF_CROWDED } else { MAX_LABELS };
     for &(name, place) in names.iter().take(most) {
         let short: String = name.chars().take(24).collect();
         let ([x, y], width, gap) = (points[place], 7.0 * short.chars().count() as f64, radius + 3.0);

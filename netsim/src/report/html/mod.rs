@@ -10,7 +10,7 @@ pub use failures::page as failures_page;
 
 use crate::report::print::milliseconds;
 use crate::{LinkLine, Report};
-use map::drawing;
+use map::draw_map;
 use plots::{Row, bars, delays, over_time};
 use std::fmt::Write;
 
@@ -39,7 +39,7 @@ pub fn page(report: &Report) -> String {
         "Network",
         "Wider and redder links carried more event traffic. Hover over a link or broker for its figures.",
     );
-    drawing(&mut page, report, &|line| (bytes(line) as f64, format!("{} event bytes", bytes(line))));
+    draw_map(&mut page, report, &|line| (bytes(line) as f64, format!("{} event bytes", bytes(line))));
     busiest(&mut page, report);
     heading(
         &mut page,

@@ -8,9 +8,9 @@ use std::fmt::Write;
 
 /// The widths of a plot and of its bar labels, in pixels.
 const WIDTH: f64 = 1040.0;
-const LABELS: f64 = 260.0;
+const LABEL_WIDTH: f64 = 260.0;
 /// The width of the longest bar, which leaves room for its figures.
-const BAR_WIDTH: f64 = WIDTH - LABELS - 190.0;
+const BAR_WIDTH: f64 = WIDTH - LABEL_WIDTH - 190.0;
 
 /// A labelled bar with stacked values.
 pub(super) struct Row {
@@ -31,7 +31,7 @@ impl Row {
 }
 
 /// The most characters in a bar's label.
-const LETTERS: usize = 38;
+const MAX_LABEL_CHARS: usize = 38;
 
 /// Draws at most `most` horizontal bars over an axis with a title.
 pub(super) fn bars(page: &mut String, mut rows: Vec<Row>, most: usize, title: &str) {
@@ -44,18 +44,18 @@ pub(super) fn bars(page: &mut String, mut rows: Vec<Row>, most: usize, title: &s
     let largest = rows.iter().map(|row| row.values.iter().sum::<u64>()).max().unwrap_or(0).max(1) as f64;
     let bottom = 20.0 * rows.len() as f64 + 4.0;
     let _ = write!(page, "<svg viewBox=\"0 0 {WIDTH} {}\">", bottom + axes::HEIGHT);
-    let ticks = whole_ticks(largest, |value| LABELS + value / largest * BAR_WIDTH);
-    axes::horizontal(page, [LABELS, LABELS + BAR_WIDTH], bottom, &ticks, title);
+    let ticks = whole_ticks(largest, |value| LABEL_WIDTH + value / largest * BAR_WIDTH);
+    axes::horizontal(page, [LABEL_WIDTH, LABEL_WIDTH + BAR_WIDTH], bottom, &ticks, title);
     for (number, row) in rows.iter().enumerate() {
         let (top, label) = (20 * number, short(&row.label));
         let _ = write!(
             page,
             "<text x=\"{}\" y=\"{}\" text-anchor=\"end\">{}</text>",
-            LABELS - 10.0,
+            LABEL_WIDTH - 10.0,
             top + 15,
             escape(&label)
         );
-        let mut x = LABELS;
+        let mut x = LABEL_WIDTH;
         for (series, &value) in row.values.iter().enumerate() {
             let width = value as f64 / largest * BAR_WIDTH;
             let _ = write!(
@@ -81,7 +81,7 @@ fn whole_ticks(max: f64, place: impl Fn(f64) -> f64) -> Vec<Tick> {
 }
 
 fn short(label: &str) -> String {
-    match label.char_indices().nth(LETTERS) {
+    match label.char_indices().nth(MAX_LABEL_CHARS) {
         Some((end, _)) => format!("{}…", &label[..end]),
         None => label.to_owned(),
     }
@@ -105,7 +105,7 @@ fn rate(bytes: f64) -> String {
 }
 
 /// The most steps that get a label.
-const MOST_NAMES: usize = 24;
+const MAX_LABELS: usize = 24;
 
 /// Draws the traffic per second, with steps and faults.
 pub(super) fn over_time(page: &mut String, report: &Report) {
@@ -162,7 +162,7 @@ fn steps(page: &mut String, report: &Report, at: &dyn Fn(f64) -> f64, bottom: f6
             bottom + 8.0
         );
         // Use the first row that has room.
-        let row = free.iter().position(|&end| end < x).filter(|_| number < MOST_NAMES);
+        let row = free.iter().position(|&end| end < x).filter(|_| number < MAX_LABELS);
         if let Some(row) = row {
             free[row] = x + 9.0 + 7.0 * step.what.len() as f64;
             let _ = write!(

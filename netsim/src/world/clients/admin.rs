@@ -5,31 +5,31 @@
 //! - A subscription that starts with the oldest event gets every retained event of each source that its broker knows,
 //!   unless it is notified of a gap.
 
-use crate::oracle::durable::Place;
-use crate::world::clients::Answer;
-use crate::world::clients::consumer::About;
+use crate::oracle::durable::DurableId;
+use crate::world::clients::PendingRequest;
+use crate::world::clients::consumer::DurableRequest;
 use crate::{Ticket, World};
 use enroute_broker::{CommandExt, DurableCommand, DurableOptions, FilterChange, Reply, StartPosition};
 use enroute_covering::filter_covers;
 use enroute_filter::Filter;
 
 impl World {
-    fn administer(&mut self, client: usize, about: About, command: DurableCommand) -> Option<Ticket> {
+    fn administer(&mut self, client: usize, request: DurableRequest, command: DurableCommand) -> Option<Ticket> {
         self.oracle.disturb();
-        let name = about.place().1.clone();
-        self.ask_ext(client, Answer::Durable(about), CommandExt::Durable { name, command })
+        let name = request.place().1.clone();
+        self.ask_ext(client, PendingRequest::Durable(request), CommandExt::Durable { name, command })
     }
 
     /// Asks for a new filter without forcing it.
     pub(crate) fn change_filter(&mut self, client: usize, name: &str, filter: Filter) {
-        let (place, gathered) = (self.clients.place_of(client, name), &self.oracle.gathered);
-        let Some(current) = gathered.confirmed_filter(&place).filter(|current| **current != filter) else { return };
+        let (place, durable) = (self.clients.durable_id(client, name), &self.oracle.durable);
+        let Some(current) = durable.confirmed_filter(&place).filter(|current| **current != filter) else { return };
         let is_wider = filter_covers(&filter, current);
-        let discarded = gathered.discarded_by(&place, &filter, &self.oracle.promises, self.log(place.0));
-        let about = About::Changed(place.clone(), filter.clone(), gathered.filter_changes(&place) + 1);
+        let discarded = durable.discarded_by(&place, &filter, &self.oracle.reliable, self.log(place.0));
+        let request = DurableRequest::Changed(place.clone(), filter.clone(), durable.filter_changes(&place) + 1);
         let (options, change) = (DurableOptions::default(), FilterChange::Safe);
         let command = DurableCommand::Update { filter: Some(filter.clone()), options, change };
-        let Some(ticket) = self.administer(client, about, command) else { return };
+        let Some(ticket) = self.administer(client, request, command) else { return };
         let host = place.0;
         // A broker refuses immediately, and accepts only after it has stored the change.
         if let Some(Reply::Refused(refusal)) = self.clients.replies.get(&ticket) {
@@ -41,9 +41,9 @@ impl World {
         if let Some(number) = discarded {
             self.complain(format!("a filter change discarded waiting publication {number} of {name} at broker {host}"));
         }
-        self.oracle.gathered.change_filter(&place, &filter);
+        self.oracle.durable.change_filter(&place, &filter);
         for client in self.clients.iter_mut().filter(|client| client.host == host) {
-            if let Some(Some((wanted, _))) = client.taking.wishes.get_mut(name) {
+            if let Some(Some((wanted, _))) = client.consumer.wanted.get_mut(name) {
                 wanted.clone_from(&filter);
             }
         }
@@ -51,40 +51,40 @@ impl World {
 
     /// Discards the backlog of a subscription.
     pub(crate) fn purge(&mut self, client: usize, name: &str) {
-        let place = self.clients.place_of(client, name);
-        if self.clients[client].session.is_none() || self.oracle.gathered.confirmed_filter(&place).is_none() {
+        let place = self.clients.durable_id(client, name);
+        if self.clients[client].session.is_none() || self.oracle.durable.confirmed_filter(&place).is_none() {
             return;
         }
         let stored = self.hosts[place.0].disk.log.stored();
-        self.oracle.gathered.purge(&place, &self.oracle.promises);
-        self.administer(client, About::Acknowledged(place, stored), DurableCommand::Purge);
+        self.oracle.durable.purge(&place, &self.oracle.reliable);
+        self.administer(client, DurableRequest::Acknowledged(place, stored), DurableCommand::Purge);
     }
 
     /// Creates a subscription that starts with the oldest retained event, unless the name is in use.
     pub(crate) fn create_from_start(&mut self, client: usize, name: &str, filter: Filter) {
-        let place = self.clients.place_of(client, name);
+        let place = self.clients.durable_id(client, name);
         let mut local = self.clients.iter().filter(|other| other.host == place.0);
-        if self.clients[client].session.is_none() || local.any(|other| other.taking.wishes.contains_key(name)) {
+        if self.clients[client].session.is_none() || local.any(|other| other.consumer.wanted.contains_key(name)) {
             return;
         }
-        self.clients[client].taking.wishes.insert(place.1.clone(), Some((filter.clone(), false)));
-        self.oracle.gathered.adopt(&place, self.net.is_leaf(place.0), client, &filter);
+        self.clients[client].consumer.wanted.insert(place.1.clone(), Some((filter.clone(), false)));
+        self.oracle.durable.adopt(&place, self.net.is_leaf(place.0), client, &filter);
         let sources = self.oracle.replays.known_sources(place.0);
         let (start, options) = (StartPosition::Start, DurableOptions::default());
-        let about = About::Created { place, filter: filter.clone(), client, sources };
-        self.administer(client, about, DurableCommand::Create { filter, start, options });
+        let request = DurableRequest::Created { place, filter: filter.clone(), client, sources };
+        self.administer(client, request, DurableCommand::Create { filter, start, options });
     }
 
     /// Attaches the client that has created a subscription, unless it has deleted it meanwhile.
-    pub(crate) fn attach_creator(&mut self, client: usize, place: &Place) {
-        if let Some(Some((filter, shares))) = self.clients[client].taking.wishes.get(&place.1).cloned() {
+    pub(crate) fn attach_creator(&mut self, client: usize, place: &DurableId) {
+        if let Some(Some((filter, shares))) = self.clients[client].consumer.wanted.get(&place.1).cloned() {
             self.subscribe_durably(client, &place.1, filter, shares);
         }
     }
 
     /// Attaches a client to a shared subscription with an ordering key.
     pub(crate) fn consume_by_key(&mut self, client: usize, name: &str, filter: Filter, key: &str) {
-        self.clients[client].taking.keys.insert(name.into(), key.into());
+        self.clients[client].consumer.keys.insert(name.into(), key.into());
         self.subscribe_durably(client, name, filter, true);
     }
 }

@@ -1,7 +1,7 @@
 //! Members of queue groups, which join, process events and leave. A client rejoins after a reconnect.
 
-use crate::world::Happening;
-use crate::world::clients::Answer;
+use crate::world::SimEvent;
+use crate::world::clients::PendingRequest;
 use crate::{Ticket, World};
 use enroute_broker::{ClientId, Command, Delivery, Position, Sharing};
 use enroute_filter::{Event, Filter, Limits};
@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The most unacknowledged events per member.
-const AT_ONCE: u16 = 2;
+const MAX_IN_FLIGHT: u16 = 2;
 
 /// A client's state as a member of groups.
 #[derive(Debug, Default)]
 pub(crate) struct Memberships {
     /// The filter and the ordering key for each group.
-    pub(crate) wishes: BTreeMap<Arc<str>, (Filter, Option<Arc<str>>)>,
+    pub(crate) wanted: BTreeMap<Arc<str>, (Filter, Option<Arc<str>>)>,
     /// The unacknowledged events of the current connection, with their publication numbers.
-    in_hand: VecDeque<(Arc<str>, Position, Option<usize>)>,
+    in_flight: VecDeque<(Arc<str>, Position, Option<usize>)>,
 }
 
 impl World {
@@ -26,79 +26,80 @@ impl World {
     pub fn join(&mut self, client: usize, group: &str, filter: Filter, by: Option<&str>) -> Option<Ticket> {
         self.oracle.disturb();
         let (name, by): (Arc<str>, Option<Arc<str>>) = (group.into(), by.map(Into::into));
-        self.clients[client].memberships.wishes.insert(name.clone(), (filter.clone(), by.clone()));
+        self.clients[client].memberships.wanted.insert(name.clone(), (filter.clone(), by.clone()));
         self.clients[client].session?;
-        self.oracle.sharing.join(&(client, name.clone()), &filter);
-        let sharing = Sharing { at_once: AT_ONCE, by };
-        self.ask(client, Answer::Member((client, name.clone())), Command::Join { name, filter, sharing })
+        self.oracle.groups.join(&(client, name.clone()), &filter);
+        let sharing = Sharing { at_once: MAX_IN_FLIGHT, by };
+        self.ask(client, PendingRequest::Member((client, name.clone())), Command::Join { name, filter, sharing })
     }
 
     /// Removes a client from a group, if it is a member. It acknowledges its oldest event and leaves the rest to other
     /// members.
     pub fn leave(&mut self, client: usize, group: &str) -> Option<Ticket> {
         self.oracle.disturb();
-        let (name, _) = self.clients[client].memberships.wishes.remove_entry(group)?;
+        let (name, _) = self.clients[client].memberships.wanted.remove_entry(group)?;
         self.clients[client].session?;
-        let in_hand = std::mem::take(&mut self.clients[client].memberships.in_hand);
-        let (of_group, others): (VecDeque<_>, _) = in_hand.into_iter().partition(|(group, ..)| *group == name);
-        self.clients[client].memberships.in_hand = others;
+        let in_flight = std::mem::take(&mut self.clients[client].memberships.in_flight);
+        let (of_group, others): (VecDeque<_>, _) = in_flight.into_iter().partition(|(group, ..)| *group == name);
+        self.clients[client].memberships.in_flight = others;
         for (place, (name, upto, number)) in of_group.into_iter().enumerate() {
             match place {
-                0 => drop(self.ask(client, Answer::Done, Command::Acknowledge { name, upto })),
-                _ => self.oracle.sharing.not_taken(number, &name),
+                0 => drop(self.ask(client, PendingRequest::Done, Command::Acknowledge { name, upto })),
+                _ => self.oracle.groups.released(number, &name),
             }
         }
-        self.oracle.sharing.leave(&(client, name.clone()));
-        self.ask(client, Answer::Done, Command::Unsubscribe { name })
+        self.oracle.groups.leave(&(client, name.clone()));
+        self.ask(client, PendingRequest::Done, Command::Unsubscribe { name })
     }
 
     /// Removes all clients from all groups.
     pub fn leave_all(&mut self) {
         for client in 0..self.clients.len() {
-            for group in self.clients[client].memberships.wishes.clone().keys() {
+            for group in self.clients[client].memberships.wanted.clone().keys() {
                 self.leave(client, group);
             }
         }
     }
 
     /// Rejoins the groups of a client that has connected.
-    pub(crate) fn join_again(&mut self, client: usize) {
-        for (name, (filter, by)) in self.clients[client].memberships.wishes.clone() {
+    pub(crate) fn rejoin(&mut self, client: usize) {
+        for (name, (filter, by)) in self.clients[client].memberships.wanted.clone() {
             self.join(client, &name, filter, by.as_deref());
         }
     }
 
     /// Ends the memberships of a client whose connection has ended.
-    pub(crate) fn stop_sharing(&mut self, client: usize) {
-        self.clients[client].memberships.in_hand.clear();
-        for group in self.clients[client].memberships.wishes.keys() {
-            self.oracle.sharing.leave(&(client, group.clone()));
+    pub(crate) fn end_memberships(&mut self, client: usize) {
+        self.clients[client].memberships.in_flight.clear();
+        for group in self.clients[client].memberships.wanted.keys() {
+            self.oracle.groups.leave(&(client, group.clone()));
         }
     }
 
     /// Handles a delivery to a member, which acknowledges it a few milliseconds later.
-    pub(crate) fn on_share(&mut self, session: ClientId, group: &Arc<str>, at: Position, delivery: &Delivery) {
+    pub(crate) fn on_group_delivery(&mut self, session: ClientId, group: &Arc<str>, at: Position, delivery: &Delivery) {
         let Some(client) = self.clients.of(session) else {
             return self.complain(format!("a group event was delivered to the closed connection {session:?}"));
         };
         let event = Event::from_bytes(delivery.event.clone(), &Limits::default());
-        let number = event.ok().and_then(|event| self.oracle.shared_with(&(client, group.clone()), delivery, &event));
-        if !self.clients[client].memberships.wishes.contains_key(group) {
+        let number =
+            event.ok().and_then(|event| self.oracle.delivered_to_group(&(client, group.clone()), delivery, &event));
+        if !self.clients[client].memberships.wanted.contains_key(group) {
             // The client has asked to leave, so the event goes to another member.
-            return self.oracle.sharing.not_taken(number, group);
+            return self.oracle.groups.released(number, group);
         }
-        self.hear_question(session, delivery);
-        self.clients[client].memberships.in_hand.push_back((group.clone(), at, number));
+        self.on_request_delivered(session, delivery);
+        self.clients[client].memberships.in_flight.push_back((group.clone(), at, number));
         let work = Duration::from_millis(1 + at.number % 16);
-        self.schedule(self.now + work, Happening::Done { client, session });
+        self.schedule(self.now + work, SimEvent::MemberDone { client, session });
     }
 
     /// Acknowledges a member's oldest event.
-    pub(crate) fn on_done(&mut self, client: usize, session: ClientId) {
+    pub(crate) fn on_member_done(&mut self, client: usize, session: ClientId) {
         if self.clients[client].session == Some(session)
-            && let Some((name, upto, _)) = self.clients[client].memberships.in_hand.pop_front()
+            && let Some((name, upto, _)) = self.clients[client].memberships.in_flight.pop_front()
         {
-            self.ask(client, Answer::Done, Command::Acknowledge { name, upto });
+            self.ask(client, PendingRequest::Done, Command::Acknowledge { name, upto });
         }
     }
 }

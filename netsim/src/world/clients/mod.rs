@@ -9,11 +9,11 @@ mod groups;
 pub(crate) mod probes;
 mod producers;
 
-use crate::experiment::compare::workload::Asked;
-use crate::oracle::durable::Place;
+use crate::experiment::compare::workload::WorkloadEntry;
+use crate::oracle::durable::DurableId;
 use crate::oracle::groups::Member;
-use crate::world::Happening;
-use crate::world::clients::consumer::{About, Taking};
+use crate::world::SimEvent;
+use crate::world::clients::consumer::{Consumer, DurableRequest};
 use crate::world::clients::groups::Memberships;
 use crate::world::clients::producers::Producer;
 use crate::{Verdict, World};
@@ -41,7 +41,7 @@ pub(crate) struct Client {
     /// The subscriptions to restore after a reconnect, by name.
     pub(crate) subscriptions: BTreeMap<Arc<str>, Filter>,
     pub(crate) advertisements: BTreeMap<Arc<str>, Filter>,
-    pub(crate) taking: Taking,
+    pub(crate) consumer: Consumer,
     pub(crate) memberships: Memberships,
     pub(crate) producer: Producer,
     /// The unread deliveries and their limit, while the client is stalled.
@@ -75,7 +75,7 @@ pub struct Ticket {
 
 /// The context of a request that awaits its reply.
 #[derive(Clone, Debug)]
-pub(crate) enum Answer {
+pub(crate) enum PendingRequest {
     Subscription {
         number: u64,
         asked: Time,
@@ -93,7 +93,7 @@ pub(crate) enum Answer {
         host: usize,
         allowed: bool,
     },
-    Durable(About),
+    Durable(DurableRequest),
     /// A lookup of a durable subscription's home. `calm_at` is the time of the request, if the network had converged.
     Home {
         client: usize,
@@ -115,13 +115,13 @@ pub(crate) enum Answer {
     Done,
 }
 
-impl Answer {
-    /// The broker that replies even after the client has disconnected. A broker still sends a client's publications once
-    /// it is synchronised, and completes pending writes.
+impl PendingRequest {
+    /// The broker that replies even after the client has disconnected. A broker still sends a client's publications
+    /// once it is synchronised, and completes pending writes.
     fn replier_after_disconnect(&self) -> Option<usize> {
         match self {
-            Answer::Publication { host, .. } => Some(*host),
-            Answer::Durable(about) if about.is_answered_anyway() => Some(about.host()),
+            PendingRequest::Publication { host, .. } => Some(*host),
+            PendingRequest::Durable(about) if about.is_answered_after_disconnect() => Some(about.host()),
             _ => None,
         }
     }
@@ -135,7 +135,7 @@ pub(crate) struct Clients {
     sessions: BTreeMap<ClientId, usize>,
     last_session: u64,
     /// The requests that await a reply.
-    pub(super) open: BTreeMap<Ticket, Answer>,
+    pub(super) open: BTreeMap<Ticket, PendingRequest>,
     /// The replies that [`World::await_answer`] can still collect.
     pub(super) replies: BTreeMap<Ticket, Reply>,
 }
@@ -165,12 +165,12 @@ impl Clients {
         self.all.iter().map(|client| client.host).collect()
     }
 
-    pub(crate) fn place_of(&self, client: usize, name: &str) -> Place {
+    pub(crate) fn durable_id(&self, client: usize, name: &str) -> DurableId {
         (self.all[client].host, name.into())
     }
 
     /// Registers a request on a client's connection, if it has one.
-    fn begin_request(&mut self, client: usize, answer: Answer) -> Option<Ticket> {
+    fn begin_request(&mut self, client: usize, answer: PendingRequest) -> Option<Ticket> {
         let client = &mut self.all[client];
         let session = client.session?;
         client.last_request += 1;
@@ -185,8 +185,8 @@ impl World {
     pub fn add_client(&mut self, name: &str, host: usize) -> usize {
         let client = self.clients.len();
         self.clients.all.push(Client { name: name.into(), host, ..Client::default() });
-        self.oracle.book.add_client();
-        self.on_connect(client, self.hosts[host].life);
+        self.oracle.history.add_client();
+        self.on_connect(client, self.hosts[host].generation);
         client
     }
 
@@ -212,17 +212,20 @@ impl World {
 
     /// A client's delivery counts as of the last [`World::settle`].
     pub fn verdict(&self, client: usize) -> Verdict {
-        self.oracle.book.verdicts()[client]
+        self.oracle.history.verdicts()[client]
     }
 
     /// The sum of all clients' verdicts.
     pub fn total(&self) -> Verdict {
-        self.oracle.book.total()
+        self.oracle.history.total()
     }
 
-    pub(crate) fn on_connect(&mut self, client: usize, life: u64) {
+    pub(crate) fn on_connect(&mut self, client: usize, generation: u64) {
         let host = self.clients[client].host;
-        if self.hosts[host].life != life || self.hosts[host].core.is_none() || self.clients[client].session.is_some() {
+        if self.hosts[host].generation != generation
+            || self.hosts[host].core.is_none()
+            || self.clients[client].session.is_some()
+        {
             return;
         }
         if self.clients[client].away {
@@ -233,15 +236,15 @@ impl World {
         self.clients[client].publishes_anything = false;
         self.clients[client].session = Some(session);
         self.clients.sessions.insert(session, client);
-        self.give(host, Input::ClientConnected { client: session });
+        self.feed(host, Input::ClientConnected { client: session });
         for (name, filter) in self.clients[client].advertisements.clone() {
             self.advertise(client, &name, filter);
         }
         for (name, filter) in self.clients[client].subscriptions.clone() {
             self.subscribe(client, &name, filter);
         }
-        self.take_again(client);
-        self.join_again(client);
+        self.reattach(client);
+        self.rejoin(client);
         self.resume_replay(client);
         self.resume_producer(client);
     }
@@ -267,9 +270,9 @@ impl World {
         self.clients
             .open
             .retain(|ticket, answer| ticket.client != session || answer.replier_after_disconnect().is_some());
-        self.oracle.book.session_ends(client);
-        self.stop_taking(client, session);
-        self.stop_sharing(client);
+        self.oracle.history.session_ends(client);
+        self.detach(client, session);
+        self.end_memberships(client);
         self.oracle.replays.disconnect(client);
         self.clients[client].producer.disconnect();
         self.clients[client].unread = None;
@@ -281,7 +284,7 @@ impl World {
         self.clients[client].away = true;
         self.oracle.disturb();
         if let Some(session) = self.end_session(client) {
-            self.give(self.clients[client].host, Input::ClientDisconnected { client: session });
+            self.feed(self.clients[client].host, Input::ClientDisconnected { client: session });
         }
     }
 
@@ -289,7 +292,7 @@ impl World {
     pub fn connect(&mut self, client: usize) {
         if std::mem::take(&mut self.clients[client].away) {
             self.oracle.disturb();
-            self.on_connect(client, self.hosts[self.clients[client].host].life);
+            self.on_connect(client, self.hosts[self.clients[client].host].generation);
         }
     }
 
@@ -306,10 +309,10 @@ impl World {
         stalled.stalls += 1;
         stalled.unread = Some((VecDeque::new(), queue));
         let stall = stalled.stalls;
-        self.schedule(self.now + span, Happening::ReadOn { client, stall });
+        self.schedule(self.now + span, SimEvent::ResumeReading { client, stall });
     }
 
-    pub(crate) fn on_read_on(&mut self, client: usize, stall: u64) {
+    pub(crate) fn on_resume_reading(&mut self, client: usize, stall: u64) {
         let client = &mut self.clients[client];
         if client.stalls == stall {
             client.unread = None;
@@ -323,9 +326,9 @@ impl World {
         let name: Arc<str> = name.into();
         self.clients[client].subscriptions.insert(name.clone(), filter.clone());
         self.clients[client].session?;
-        self.note(|| Asked::Subscribe { client, name: name.clone(), filter: filter.clone() });
-        let number = self.oracle.book.subscribe(client, name.clone(), filter.clone());
-        self.ask(client, Answer::Subscription { number, asked: self.now }, Command::Subscribe { name, filter })
+        self.note(|| WorkloadEntry::Subscribe { client, name: name.clone(), filter: filter.clone() });
+        let number = self.oracle.history.subscribe(client, name.clone(), filter.clone());
+        self.ask(client, PendingRequest::Subscription { number, asked: self.now }, Command::Subscribe { name, filter })
     }
 
     /// Withdraws a subscription.
@@ -334,9 +337,9 @@ impl World {
         let name: Arc<str> = name.into();
         self.clients[client].subscriptions.remove(&name);
         self.clients[client].session?;
-        self.note(|| Asked::Unsubscribe { client, name: name.clone() });
-        self.oracle.book.withdraw(client, &name);
-        self.ask(client, Answer::Withdrawal { client, name: name.clone() }, Command::Unsubscribe { name })
+        self.note(|| WorkloadEntry::Unsubscribe { client, name: name.clone() });
+        self.oracle.history.withdraw(client, &name);
+        self.ask(client, PendingRequest::Withdrawal { client, name: name.clone() }, Command::Unsubscribe { name })
     }
 
     /// Withdraws all subscriptions of all clients.
@@ -354,7 +357,7 @@ impl World {
         let name: Arc<str> = name.into();
         self.clients[client].advertisements.insert(name.clone(), filter.clone());
         self.clients[client].publishes_anything = false;
-        self.ask(client, Answer::Advertisement { asked: self.now }, Command::Advertise { name, filter })
+        self.ask(client, PendingRequest::Advertisement { asked: self.now }, Command::Advertise { name, filter })
     }
 
     /// Withdraws an advertisement.
@@ -362,7 +365,7 @@ impl World {
         self.oracle.disturb();
         let name: Arc<str> = name.into();
         self.clients[client].advertisements.remove(&name);
-        self.ask(client, Answer::Advertisement { asked: self.now }, Command::Unadvertise { name })
+        self.ask(client, PendingRequest::Advertisement { asked: self.now }, Command::Unadvertise { name })
     }
 
     /// Publishes an event, with the publication's number as its payload. Returns `None` while the client is
@@ -379,44 +382,44 @@ impl World {
     pub(crate) fn publish_for(&mut self, client: usize, event: &Event, purpose: Purpose) -> Option<Ticket> {
         let session = self.clients[client].session?;
         let host = self.clients[client].host;
-        self.oracle.book.tick();
+        self.oracle.history.tick();
         let calm = self.oracle.calm && self.net.reaches_core(host);
         let (number, event) = match purpose {
-            Purpose::Event(Mode::Reliable) => self.oracle.publish_with_promise(client, host, false, self.now, event),
+            Purpose::Event(Mode::Reliable) => self.oracle.publish_reliably(client, host, false, self.now, event),
             Purpose::Event(Mode::Durable) | Purpose::Numbered(_) => {
-                self.oracle.publish_with_promise(client, host, true, self.now, event)
+                self.oracle.publish_reliably(client, host, true, self.now, event)
             }
-            _ => self.oracle.publish(client, host, self.now, calm, self.tops(), event),
+            _ => self.oracle.publish(client, host, self.now, calm, self.core_ancestors(), event),
         };
         if matches!(purpose, Purpose::Request(_)) {
-            self.oracle.questions.ask(number, session);
+            self.oracle.requests.ask(number, session);
         }
-        self.oracle.would_flood(number, self.net.whole_graph().flooding(host));
+        self.oracle.record_flooding(number, self.net.graph_with_leaves().flooding(host));
         self.clients[client].publishes_anything |= self.clients[client].advertisements.is_empty();
         let advertised = &self.clients[client].advertisements;
         let allowed = advertised.is_empty() || advertised.values().any(|filter| filter.matches(&event));
         if allowed {
             self.note_links();
-            self.note(|| Asked::Publish { client, event: event.clone() });
+            self.note(|| WorkloadEntry::Publish { client, event: event.clone() });
         }
-        let ticket = self.clients.begin_request(client, Answer::Publication { number, host, allowed })?;
-        self.give(host, Input::PublishAs { client: session, request: ticket.request, purpose, event });
+        let ticket = self.clients.begin_request(client, PendingRequest::Publication { number, host, allowed })?;
+        self.feed(host, Input::PublishAs { client: session, request: ticket.request, purpose, event });
         Some(ticket)
     }
 
     /// Sends a client's reply to a request.
-    pub(crate) fn answer_question(&mut self, client: usize, to: EventId, event: Event) {
-        let Some(Ticket { client: session, request }) = self.clients.begin_request(client, Answer::Done) else {
+    pub(crate) fn send_response(&mut self, client: usize, to: EventId, event: Event) {
+        let Some(Ticket { client: session, request }) = self.clients.begin_request(client, PendingRequest::Done) else {
             return;
         };
         let input = Input::PublishAs { client: session, request, purpose: Purpose::Answer(to), event };
-        self.give(self.clients[client].host, input);
+        self.feed(self.clients[client].host, input);
     }
 
     /// Sends a command, if the client is connected.
-    pub(crate) fn ask(&mut self, client: usize, answer: Answer, command: Command) -> Option<Ticket> {
+    pub(crate) fn ask(&mut self, client: usize, answer: PendingRequest, command: Command) -> Option<Ticket> {
         let ticket = self.clients.begin_request(client, answer)?;
-        self.give(
+        self.feed(
             self.clients[client].host,
             Input::Command { client: ticket.client, request: ticket.request, command },
         );
@@ -424,14 +427,14 @@ impl World {
     }
 
     /// Like [`World::ask`], for an extension command.
-    fn ask_ext(&mut self, client: usize, answer: Answer, command: CommandExt) -> Option<Ticket> {
+    fn ask_ext(&mut self, client: usize, answer: PendingRequest, command: CommandExt) -> Option<Ticket> {
         let ticket = self.clients.begin_request(client, answer)?;
         let input = InputExt::Command { client: ticket.client, request: ticket.request, command, readable: None };
-        self.give_ext(self.clients[client].host, input);
+        self.feed_ext(self.clients[client].host, input);
         Some(ticket)
     }
 
-    pub(crate) fn note(&mut self, asked: impl FnOnce() -> Asked) {
+    pub(crate) fn note(&mut self, asked: impl FnOnce() -> WorkloadEntry) {
         if let Some(workload) = &mut self.workload {
             workload.asked.push(asked());
         }
@@ -455,63 +458,65 @@ impl World {
             }
             return self.complain(format!("a reply without a request: {client:?}, {request:?}, {reply:?}"));
         };
-        if let Answer::Publication { number, host, .. } = answer
+        if let PendingRequest::Publication { number, host, .. } = answer
             && self.on_produced(host, number, &reply)
         {
             return;
         }
         match (&answer, &reply) {
-            (&Answer::Subscription { number, asked }, Reply::InForce { .. }) => {
-                self.check_promptness("a subscription", asked, self.settings.config.subscribe_wait);
-                self.oracle.book.answer(number, true);
-                self.note_answer(number);
+            (&PendingRequest::Subscription { number, asked }, Reply::InForce { .. }) => {
+                self.check_prompt_reply("a subscription", asked, self.settings.config.subscribe_wait);
+                self.oracle.history.answer(number, true);
+                self.queue_probe(number);
             }
-            (&Answer::Advertisement { asked }, Reply::InForce { .. }) => {
-                self.check_promptness("an advertisement", asked, self.settings.config.publish_wait);
+            (&PendingRequest::Advertisement { asked }, Reply::InForce { .. }) => {
+                self.check_prompt_reply("an advertisement", asked, self.settings.config.publish_wait);
             }
-            (Answer::Withdrawal { client, name }, Reply::Withdrawn) => self.oracle.book.withdrawn(*client, name),
-            (Answer::Publication { number, host, allowed: true }, Reply::Published(receipt)) => {
+            (PendingRequest::Withdrawal { client, name }, Reply::Withdrawn) => {
+                self.oracle.history.withdrawn(*client, name)
+            }
+            (PendingRequest::Publication { number, host, allowed: true }, Reply::Published(receipt)) => {
                 self.oracle.answered(*number, *receipt, self.now);
-                if self.oracle.promises.get(*number).is_none() {
+                if self.oracle.reliable.get(*number).is_none() {
                     self.check_published(*host, receipt.id);
                 }
                 if let Some(workload) = &mut self.workload {
                     workload.answered(receipt.id, *host);
                 }
             }
-            (Answer::Publication { number, allowed: false, .. }, Reply::Refused(Refusal::NotAdvertised))
-            | (Answer::Publication { number, .. }, Reply::Refused(Refusal::Leaf)) => {
+            (PendingRequest::Publication { number, allowed: false, .. }, Reply::Refused(Refusal::NotAdvertised))
+            | (PendingRequest::Publication { number, .. }, Reply::Refused(Refusal::Leaf)) => {
                 self.oracle.refused(*number, self.now);
             }
-            (&Answer::Publication { number, host, .. }, Reply::Refused(refusal))
+            (&PendingRequest::Publication { number, host, .. }, Reply::Refused(refusal))
                 if refusal.rejection().is_some_and(|rejection| rejection.kind == RejectionKind::LogFull)
                     && self.refuses_when_full(host) =>
             {
                 self.oracle.refused(number, self.now);
             }
-            (&Answer::Producer { client }, reply) => self.on_producer_claimed(client, reply),
-            (&Answer::Replay { client, placed }, Reply::InForce { .. } | Reply::Partial { .. }) => {
-                self.oracle.replays.confirm(client, placed, self.oracle.book.moment());
+            (&PendingRequest::Producer { client }, reply) => self.on_producer_claimed(client, reply),
+            (&PendingRequest::Replay { client, placed }, Reply::InForce { .. } | Reply::Partial { .. }) => {
+                self.oracle.replays.confirm(client, placed, self.oracle.history.moment());
             }
             // The log may have stored the event, which is then delivered after a restart.
-            (&Answer::Publication { host, .. }, Reply::Refused(Refusal::StorageFailed { .. }))
+            (&PendingRequest::Publication { host, .. }, Reply::Refused(Refusal::StorageFailed { .. }))
                 if self.hosts[host].disk.has_failed() => {}
-            (&Answer::Subscription { number, .. }, Reply::Partial { .. }) => {
-                self.oracle.book.answer(number, false);
+            (&PendingRequest::Subscription { number, .. }, Reply::Partial { .. }) => {
+                self.oracle.history.answer(number, false);
                 self.metrics.partial += 1;
             }
-            (Answer::Advertisement { .. }, Reply::Withdrawn | Reply::Partial { .. }) => {}
-            (Answer::Member(member), Reply::InForce { .. }) => {
-                self.oracle.sharing.answered(member, self.oracle.book.moment());
+            (PendingRequest::Advertisement { .. }, Reply::Withdrawn | Reply::Partial { .. }) => {}
+            (PendingRequest::Member(member), Reply::InForce { .. }) => {
+                self.oracle.groups.answered(member, self.oracle.history.moment());
             }
-            (Answer::Member(_), Reply::Partial { .. }) => self.metrics.partial += 1,
+            (PendingRequest::Member(_), Reply::Partial { .. }) => self.metrics.partial += 1,
             // A member that has left meanwhile has nothing to acknowledge, so a refusal is valid.
-            (Answer::Done, Reply::Withdrawn | Reply::Stored | Reply::Published(_) | Reply::Refused(_)) => {}
-            (Answer::Home { client, name, calm_at }, reply) => self.on_home(*client, name, *calm_at, reply),
-            (Answer::Durable(about), reply) => self.on_durable_reply(client, about, reply),
+            (PendingRequest::Done, Reply::Withdrawn | Reply::Stored | Reply::Published(_) | Reply::Refused(_)) => {}
+            (PendingRequest::Home { client, name, calm_at }, reply) => self.on_home(*client, name, *calm_at, reply),
+            (PendingRequest::Durable(about), reply) => self.on_durable_reply(client, about, reply),
             _ => self.complain(format!("an unexpected reply: {answer:?}, {reply:?}")),
         }
-        if !matches!(answer, Answer::Publication { .. }) {
+        if !matches!(answer, PendingRequest::Publication { .. }) {
             self.clients.replies.insert(ticket, reply);
         }
     }

@@ -6,11 +6,11 @@ use enroute_filter::Filter;
 use rand::RngExt;
 
 /// The most random events to try before assuming that a filter matches none.
-const DRAWS: usize = 100;
+const MAX_DRAWS: usize = 100;
 
 /// The state for publishing probes.
 #[derive(Debug)]
-pub(crate) struct Echoes {
+pub(crate) struct Probes {
     random: Random,
     traffic: Traffic,
     /// The filters of the subscriptions that have just been confirmed.
@@ -23,23 +23,23 @@ impl World {
         let seed = self.settings.seed;
         let traffic = Traffic::over(self.settings.domain, seeded(seed, "events of echoes"));
         let random = seeded(seed, "echoes");
-        self.echoes = Some(Echoes { random, traffic, answered: Vec::new() });
+        self.probes = Some(Probes { random, traffic, answered: Vec::new() });
     }
 
     /// Queues a probe for a subscription that has become active.
-    pub(crate) fn note_answer(&mut self, number: u64) {
-        if let Some(echoes) = &mut self.echoes {
-            echoes.answered.extend(self.oracle.book.filter(number).cloned());
+    pub(crate) fn queue_probe(&mut self, number: u64) {
+        if let Some(probes) = &mut self.probes {
+            probes.answered.extend(self.oracle.history.filter(number).cloned());
         }
     }
 
     /// Publishes the queued probes, after a broker's outputs have been handled.
-    pub(crate) fn publish_echoes(&mut self) {
-        while let Some(echoes) = &mut self.echoes
-            && let Some(filter) = echoes.answered.pop()
+    pub(crate) fn publish_probes(&mut self) {
+        while let Some(probes) = &mut self.probes
+            && let Some(filter) = probes.answered.pop()
         {
-            let client = echoes.random.random_range(0..self.clients.len());
-            let event = (0..DRAWS).map(|_| echoes.traffic.event()).find(|event| filter.matches(event));
+            let client = probes.random.random_range(0..self.clients.len());
+            let event = (0..MAX_DRAWS).map(|_| probes.traffic.event()).find(|event| filter.matches(event));
             if let Some(event) = event {
                 self.publish(client, &event);
             }

@@ -6,7 +6,7 @@
 
 use crate::World;
 use crate::oracle::loss::stores;
-use crate::world::clients::Answer;
+use crate::world::clients::PendingRequest;
 use enroute_broker::{Command, Position, Purpose, Refusal, RejectionKind, Reply};
 use enroute_filter::Event;
 use std::collections::BTreeMap;
@@ -77,12 +77,13 @@ impl World {
         if state.producer.total > 0 && state.producer.state == State::Stopped && state.session.is_some() {
             state.producer.state = State::Claiming;
             let name = state.name.clone();
-            self.ask(client, Answer::Producer { client }, Command::Publisher { name });
+            self.ask(client, PendingRequest::Producer { client }, Command::Publisher { name });
         }
         self.send_batch(client);
     }
 
-    /// Sends the rest of the input. A refusal does not interrupt that, as for a client whose replies are still on their way.
+    /// Sends the rest of the input. A refusal does not interrupt that, as for a client whose replies are still on their
+    /// way.
     fn send_batch(&mut self, client: usize) {
         let is_sending = self.clients[client].producer.state == State::Sending;
         while is_sending && self.clients[client].session.is_some() {
@@ -122,7 +123,7 @@ impl World {
     pub(crate) fn note_append(&mut self, host: usize, at: Position, entry: &[u8]) {
         for &client in &self.hosts[host].producers {
             let producer = &mut self.clients[client].producer;
-            let is_stored = |number| self.oracle.promises.get(number).is_some_and(|it| stores(entry, &it.event));
+            let is_stored = |number| self.oracle.reliable.get(number).is_some_and(|it| stores(entry, &it.event));
             if let Some((_, &sequence)) = producer.in_flight.iter().find(|(number, _)| is_stored(**number)) {
                 producer.appended.insert(at, sequence);
             }

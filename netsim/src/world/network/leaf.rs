@@ -1,6 +1,6 @@
 //! Leaf brokers: the dialling of uplinks, the true tree of parents, and the checks of offline buffers.
 
-use crate::world::Happening;
+use crate::world::SimEvent;
 
 use crate::{Random, World};
 use enroute_broker::{BrokerId, EventId, Time};
@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// After this many failed dials per uplink, a leaf waits for [`SLOW`] between dials.
+/// After this many failed dials per uplink, a leaf waits for [`SLOW_REDIAL_DELAY`] between dials.
 const QUICK_ROUNDS: usize = 2;
 
 /// This exceeds the quiet period, so a leaf without a reachable uplink does not prevent convergence.
-const SLOW: Duration = Duration::from_secs(10);
+const SLOW_REDIAL_DELAY: Duration = Duration::from_secs(10);
 
 /// An uplink that lasts this long resets the count of failed dials.
-const LASTING: Duration = Duration::from_secs(1);
+const STABLE_UPLINK_TIME: Duration = Duration::from_secs(1);
 
 /// Randomly placed leaf brokers below the core.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -66,7 +66,7 @@ pub(crate) struct Uplinks {
     pub(crate) edges: Vec<usize>,
     next: usize,
     /// The number of dials since the last stable uplink.
-    fruitless: usize,
+    failed_dials: usize,
     /// Numbers the scheduled dials, so that a superseded one is skipped.
     dials: u64,
     up_since: Time,
@@ -78,23 +78,23 @@ impl World {
         if self.hosts[host].core.is_none() || self.hosts[host].uplinks.edges.is_empty() || self.net.has_uplink(host) {
             return;
         }
-        let slow = self.hosts[host].uplinks.fruitless >= QUICK_ROUNDS * self.hosts[host].uplinks.edges.len();
-        let at = if slow { self.now + SLOW } else { self.after(self.settings.link.redial_us) };
+        let slow = self.hosts[host].uplinks.failed_dials >= QUICK_ROUNDS * self.hosts[host].uplinks.edges.len();
+        let at = if slow { self.now + SLOW_REDIAL_DELAY } else { self.after(self.settings.link.redial_us) };
         let machine = &mut self.hosts[host];
         machine.uplinks.dials += 1;
-        let (life, number) = (machine.life, machine.uplinks.dials);
-        self.schedule(at, Happening::DialUplink { host, life, number, slow });
+        let (generation, number) = (machine.generation, machine.uplinks.dials);
+        self.schedule(at, SimEvent::DialUplink { host, generation, number, slow });
     }
 
-    pub(crate) fn on_dial_uplink(&mut self, host: usize, life: u64, number: u64) {
+    pub(crate) fn on_dial_uplink(&mut self, host: usize, generation: u64, number: u64) {
         let machine = &mut self.hosts[host];
-        if machine.life != life || machine.core.is_none() || machine.uplinks.dials != number {
+        if machine.generation != generation || machine.core.is_none() || machine.uplinks.dials != number {
             return;
         }
         let uplinks = &mut machine.uplinks;
         let edge = uplinks.edges[uplinks.next];
         uplinks.next = (uplinks.next + 1) % uplinks.edges.len();
-        uplinks.fruitless += 1;
+        uplinks.failed_dials += 1;
         if self.net.has_uplink(host) {
             return;
         }
@@ -117,8 +117,8 @@ impl World {
 
     /// Handles the loss of a leaf's connection to an uplink.
     pub(crate) fn on_uplink_lost(&mut self, host: usize) {
-        if self.now.since(self.hosts[host].uplinks.up_since) >= LASTING {
-            self.hosts[host].uplinks.fruitless = 0;
+        if self.now.since(self.hosts[host].uplinks.up_since) >= STABLE_UPLINK_TIME {
+            self.hosts[host].uplinks.failed_dials = 0;
         }
         self.dial_uplink_later(host);
     }
@@ -126,19 +126,19 @@ impl World {
     /// Makes offline leaves retry promptly after a repair or a start.
     pub(crate) fn wake_leaves(&mut self) {
         for host in self.net.leaves.clone() {
-            self.hosts[host].uplinks.fruitless = 0;
+            self.hosts[host].uplinks.failed_dials = 0;
             self.dial_uplink_later(host);
         }
     }
 
     /// The core ancestor of each leaf that has one.
-    pub(crate) fn tops(&self) -> BTreeMap<usize, BrokerId> {
+    pub(crate) fn core_ancestors(&self) -> BTreeMap<usize, BrokerId> {
         let top = |leaf: usize| self.net.chain(leaf).last().copied().filter(|&top| !self.net.is_leaf(top));
         self.settings.uplinks.keys().filter_map(|&leaf| Some((leaf, self.hosts[top(leaf)?].id))).collect()
     }
 
     /// Whether an offline leaf could attach, in which case the network has not converged.
-    pub(crate) fn a_leaf_may_attach(&self) -> bool {
+    pub(crate) fn can_leaf_attach(&self) -> bool {
         let may = |edge: &crate::world::network::link::Edge| {
             let [leaf, parent] = edge.hosts;
             let both_up = [leaf, parent].iter().all(|&host| self.hosts[host].core.is_some());
@@ -163,7 +163,7 @@ impl World {
         }
         // Requests are not buffered.
         gone.retain(|id| !id.is_request());
-        if !gone.is_empty() && self.net.is_cut_off(host) {
+        if !gone.is_empty() && self.net.is_offline(host) {
             let name = self.hosts[host].name.clone();
             self.complain(format!("{name} is offline and has dropped {gone:?} from its buffer"));
         }
@@ -172,7 +172,7 @@ impl World {
     /// Checks that an offline leaf has buffered an event that was published there.
     pub(crate) fn check_published(&mut self, host: usize, id: EventId) {
         let Some(core) = &self.hosts[host].core else { return };
-        if self.net.is_cut_off(host) && !id.is_request() && !core.waiting_to_go_up().any(|kept| kept == id) {
+        if self.net.is_offline(host) && !id.is_request() && !core.waiting_to_go_up().any(|kept| kept == id) {
             let name = self.hosts[host].name.clone();
             self.complain(format!("{name} is offline and did not buffer its own event {id}"));
         }
@@ -212,7 +212,7 @@ mod tests {
     use crate::seeded;
 
     #[test]
-    fn leaves_hang_off_the_level_above() {
+    fn leaves_connect_to_the_level_above() {
         let leaves = Leaves { count: 6, depth: 3, uplinks: 2, anywhere: false };
         assert_eq!(leaves.names()[5], "l05");
         for seed in 0..20 {

@@ -2,20 +2,20 @@
 
 use crate::World;
 use crate::oracle::loss::Cause;
-use crate::oracle::requests::is_of_request;
-use crate::world::Happening;
-use crate::world::network::link::{Connection, End, Standing};
-use crate::world::network::signatures::LETTER_KEY;
+use crate::oracle::requests::belongs_to_request;
+use crate::world::SimEvent;
+use crate::world::network::link::{Connection, End, EndState};
+use crate::world::network::signatures::MAC_PUBLIC_KEY;
 use enroute_broker::{Broker, Config, EventFrame, Identity, Input, Neighbour, Position, Role, Time, is_parcel};
 use rand::Rng;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The Unix time in milliseconds at which the simulation starts. Real incarnations are at least the current Unix time.
-const FIRST_DAY: u64 = 1_700_000_000_000;
+const EPOCH_MS: u64 = 1_700_000_000_000;
 
 /// The largest accepted difference between clocks, in milliseconds.
-const CLOCKS_DIFFER: u64 = 24 * 60 * 60 * 1_000;
+const MAX_CLOCK_SKEW_MS: u64 = 24 * 60 * 60 * 1_000;
 
 impl World {
     /// Starts all brokers that are down, except for clones.
@@ -33,7 +33,7 @@ impl World {
             return;
         }
         self.oracle.disturb();
-        if self.hosts[host].life > 0 {
+        if self.hosts[host].generation > 0 {
             self.metrics.incidents.add(self.now, || format!("restart {}", self.hosts[host].name));
         }
         self.create(host);
@@ -46,20 +46,20 @@ impl World {
     /// Creates a broker from its machine's stored state.
     pub(crate) fn create(&mut self, host: usize) {
         self.trace(host, &"starts");
-        let milliseconds = FIRST_DAY.saturating_add_signed(self.hosts[host].disk.wall_us(self.now) / 1_000);
-        self.links_change();
+        let milliseconds = EPOCH_MS.saturating_add_signed(self.hosts[host].disk.wall_us(self.now) / 1_000);
+        self.invalidate_links();
         let start_nonce = enroute_broker::start_nonce(self.random.next_u64() as u32);
         if let Some(&original) = self.settings.clones.get(&host) {
             self.hosts[host].incarnation = self.hosts[host].incarnation.max(self.hosts[original].incarnation);
-            if self.hosts[host].life == 0 {
+            if self.hosts[host].generation == 0 {
                 (self.hosts[host].has_clone, self.hosts[original].has_clone) = (true, true);
                 self.copy_disk([original, host]);
             }
         }
         let broker = &mut self.hosts[host];
-        broker.life += 1;
+        broker.generation += 1;
         broker.dials = 0;
-        broker.written_off = 0;
+        broker.dropped_copies = 0;
         self.oracle.down.remove(&broker.id);
         broker.incarnation = milliseconds.max(broker.incarnation + 1);
         while !broker.used_incarnations.insert(broker.incarnation) {
@@ -69,7 +69,7 @@ impl World {
             broker.has_regressed = true;
             // The gap of a lost tail ends at this start, so it does not cover the higher incarnations.
             let start = Position { incarnation: broker.incarnation, number: 0 };
-            broker.disk.losses.reassign_after(start, Cause::PlainRestore(self.oracle.book.moment()));
+            broker.disk.losses.reassign_after(start, Cause::PlainRestore(self.oracle.history.moment()));
         }
         broker.start_nonce = start_nonce;
         let identity = Identity {
@@ -79,7 +79,7 @@ impl World {
             start_nonce,
             addresses: vec![format!("/memory/{}", broker.name)],
             invitation: None,
-            letter_key: self.settings.signed.then_some(LETTER_KEY),
+            letter_key: self.settings.signed.then_some(MAC_PUBLIC_KEY),
         };
         let config = Config { leaf: self.settings.uplinks.contains_key(&host), ..self.settings.config.clone() };
         let mut core = match &self.shared {
@@ -87,10 +87,10 @@ impl World {
             None => Broker::new(identity, config, self.now),
         };
         core.configure(broker.disk.retention.config());
-        core.set_latest_incarnation(milliseconds + CLOCKS_DIFFER, self.now);
+        core.set_latest_incarnation(milliseconds + MAX_CLOCK_SKEW_MS, self.now);
         broker.core = Some(core);
         self.recover(host);
-        self.tell_bounds(host);
+        self.send_restrictions(host);
     }
 
     fn dial_at_start(&mut self, host: usize) {
@@ -107,41 +107,41 @@ impl World {
                     }
                 } else if own == host {
                     let at = self.after([0, 5_000]);
-                    self.schedule(at, Happening::Dial { edge, side, life: self.hosts[host].life });
+                    self.schedule(at, SimEvent::Dial { edge, side, generation: self.hosts[host].generation });
                     if own != other {
                         self.hosts[host].untried.insert(edge);
                     }
                 } else if other == host && self.hosts[own].core.is_some() {
                     let at = self.after(self.settings.link.redial_us);
-                    self.schedule(at, Happening::Dial { edge, side, life: self.hosts[own].life });
+                    self.schedule(at, SimEvent::Dial { edge, side, generation: self.hosts[own].generation });
                 }
             }
         }
         if self.hosts[host].untried.is_empty() {
-            self.give(host, Input::PeersTried);
+            self.feed(host, Input::PeersTried);
         }
     }
 
     /// Records that one of a broker's initial dials has succeeded or failed.
     pub(crate) fn tried(&mut self, host: usize, edge: usize) {
         if self.hosts[host].untried.remove(&edge) && self.hosts[host].untried.is_empty() {
-            self.give(host, Input::PeersTried);
+            self.feed(host, Input::PeersTried);
         }
     }
 
-    pub(crate) fn on_dial(&mut self, edge: usize, side: usize, life: u64) {
+    pub(crate) fn on_dial(&mut self, edge: usize, side: usize, generation: u64) {
         let host = self.net.edges[edge].hosts[side];
         let other = self.net.edges[edge].hosts[1 - side];
-        if self.hosts[host].life != life || self.hosts[host].core.is_none() {
+        if self.hosts[host].generation != generation || self.hosts[host].core.is_none() {
             return;
         }
         // A broker with a link does not dial. If it learns of the other end's dial only after its own, both connections
         // open.
         let mut of_edge = self.net.connections.values().filter(|connection| connection.edge == edge);
-        if of_edge.any(|connection| match connection.ends[side].standing {
-            Standing::Up => true,
-            Standing::Opening => connection.dialler == side,
-            Standing::Closed | Standing::Gone => false,
+        if of_edge.any(|connection| match connection.ends[side].state {
+            EndState::Up => true,
+            EndState::Opening => connection.dialler == side,
+            EndState::Closed | EndState::Gone => false,
         }) {
             return;
         }
@@ -181,29 +181,29 @@ impl World {
         let number = self.net.next_connection;
         self.net.next_connection += 1;
         for (side, end) in ends.iter().enumerate() {
-            self.schedule(end.up_at, Happening::Up { connection: number, side });
+            self.schedule(end.up_at, SimEvent::Up { connection: number, side });
         }
         let told = self.net.edges[edge].hosts.map(|host| self.hosts[host].incarnation);
         self.net.connections.insert(number, Connection { edge, dialler: side, dial, told, broken: None, ends });
     }
 
     pub(crate) fn on_up(&mut self, number: u64, side: usize) {
-        self.links_change();
+        self.invalidate_links();
         let Some(connection) = self.net.connections.get_mut(&number) else { return };
-        if connection.broken.is_some() || connection.ends[side].standing != Standing::Opening {
+        if connection.broken.is_some() || connection.ends[side].state != EndState::Opening {
             return;
         }
-        connection.ends[side].standing = Standing::Up;
+        connection.ends[side].state = EndState::Up;
         let edge = connection.edge;
         let hosts = self.net.edges[edge].hosts;
         let neighbour = self.neighbour(&self.net.connections[&number], side);
-        self.give(hosts[side], Input::LinkUp { link: Connection::link(number, side), neighbour });
+        self.feed(hosts[side], Input::LinkUp { link: Connection::link(number, side), neighbour });
         match self.net.edges[edge].uplink {
             false => self.tried(hosts[side], edge),
             true if side == 0 => self.on_uplink_up(hosts[0]),
             true => {}
         }
-        self.schedule(self.now + self.net.allowance(), Happening::Counted);
+        self.schedule(self.now + self.net.propagation_time(), SimEvent::LinkTrusted);
         self.on_probe(number, side);
     }
 
@@ -231,48 +231,48 @@ impl World {
 
     /// Closes one end of a connection at its broker's request.
     pub(crate) fn close_end(&mut self, number: u64, side: usize, again: bool) {
-        self.links_change();
+        self.invalidate_links();
         let Some(connection) = self.net.connections.get_mut(&number) else { return };
-        connection.ends[side].standing = Standing::Closed;
+        connection.ends[side].state = EndState::Closed;
         let edge = connection.edge;
         let delay = Duration::from_micros(self.net.edges[edge].delay);
         if connection.broken.is_none() {
             let end = connection.ends[side].last_arrival().max(connection.ends[1 - side].up_at).max(self.now + delay);
-            self.schedule(end, Happening::Ended { connection: number, side: 1 - side });
+            self.schedule(end, SimEvent::Ended { connection: number, side: 1 - side });
         }
         if again {
             self.redial(edge, side);
         }
-        self.net.count_links(self.now);
+        self.net.record_reachability(self.now);
     }
 
     pub(crate) fn on_ended(&mut self, number: u64, side: usize) {
-        self.links_change();
+        self.invalidate_links();
         let Some(connection) = self.net.connections.get_mut(&number) else { return };
         if connection.broken.is_some() {
             return;
         }
         let edge = connection.edge;
-        let (standing, doubled) = (connection.ends[side].standing, connection.ends[1 - side].doubled);
-        if standing != Standing::Closed {
-            connection.ends[side].standing = Standing::Gone;
+        let (state, is_duplicate) = (connection.ends[side].state, connection.ends[1 - side].is_duplicate);
+        if state != EndState::Closed {
+            connection.ends[side].state = EndState::Gone;
         }
         if connection.is_over() {
             self.net.connections.remove(&number);
         }
         let host = self.net.edges[edge].hosts[side];
-        if standing == Standing::Up {
-            self.give(host, Input::LinkDown { link: Connection::link(number, side), unsent: Vec::new() });
-            if doubled {
-                self.check_doubled(edge, side);
+        if state == EndState::Up {
+            self.feed(host, Input::LinkDown { link: Connection::link(number, side), unsent: Vec::new() });
+            if is_duplicate {
+                self.check_duplicate_close(edge, side);
             }
             self.redial(edge, side);
         }
-        if standing == Standing::Opening {
+        if state == EndState::Opening {
             self.redial(edge, side);
         }
         self.tried(host, edge);
-        self.net.count_links(self.now);
+        self.net.record_reachability(self.now);
     }
 
     /// Schedules a new dial, if this side of the link dials.
@@ -284,7 +284,7 @@ impl World {
             }
         } else if self.net.edges[edge].dials[side] && !self.net.edges[edge].is_loop() {
             let at = self.after(self.settings.link.redial_us);
-            self.schedule(at, Happening::Dial { edge, side, life: self.hosts[host].life });
+            self.schedule(at, SimEvent::Dial { edge, side, generation: self.hosts[host].generation });
         }
     }
 
@@ -302,11 +302,11 @@ impl World {
 
     /// Repairs a cut link so that it is redialled, and removes its impairments.
     pub fn heal(&mut self, link: usize) {
-        self.lift_rules(link);
-        self.make_whole(link);
+        self.lift_impairments(link);
+        self.repair(link);
     }
 
-    pub(crate) fn make_whole(&mut self, link: usize) {
+    pub(crate) fn repair(&mut self, link: usize) {
         if !self.net.edges[link].cut {
             return;
         }
@@ -353,7 +353,7 @@ impl World {
         self.hosts[host].disk.crash();
         self.hosts[host].untried.clear();
         self.oracle.crashed(host, self.hosts[host].id, &waiting, self.now);
-        self.oracle.gathered.crash(host, self.net.is_leaf(host));
+        self.oracle.durable.crash(host, self.net.is_leaf(host));
         let own = self.net.ends_of(host);
         let numbers: BTreeSet<u64> = own.iter().map(|&(number, _)| number).collect();
         for (number, side) in own {
@@ -365,9 +365,9 @@ impl World {
 
     /// Discards the end of a crashed broker, with its messages in flight.
     fn lose(&mut self, number: u64, side: usize) {
-        self.links_change();
+        self.invalidate_links();
         let Some(connection) = self.net.connections.get_mut(&number) else { return };
-        connection.ends[side].standing = Standing::Gone;
+        connection.ends[side].state = EndState::Gone;
         connection.ends[side].control.clear();
         let (begun, untouched) = connection.ends[side].events.break_at(Time(0));
         let edge = connection.edge;
@@ -380,7 +380,7 @@ impl World {
     pub(crate) fn lose_event(&mut self, edge: usize, side: usize, frame: &EventFrame) {
         if self.net.edges[edge].uplink {
             let below = self.net.leaves_below(self.net.edges[edge].hosts[0]);
-            self.oracle.hop_lost(side == 0, below, frame, self.now);
+            self.oracle.leaf_link_lost(side == 0, below, frame, self.now);
         } else {
             self.oracle.lost(frame, self.now);
         }
@@ -392,27 +392,27 @@ impl World {
             (connection.broken.is_none() && which(number, connection)).then_some(number)
         };
         let numbers: Vec<u64> = self.net.connections.iter().filter_map(whole).collect();
-        self.links_change();
+        self.invalidate_links();
         for number in numbers {
             for side in 0..2 {
                 let at = self.after(self.settings.link.detection_us);
-                self.schedule(at, Happening::Down { connection: number, side });
+                self.schedule(at, SimEvent::Down { connection: number, side });
             }
             if let Some(connection) = self.net.connections.get_mut(&number) {
                 connection.broken = Some(self.now);
             }
         }
-        self.net.count_links(self.now);
+        self.net.record_reachability(self.now);
     }
 
     pub(crate) fn on_down(&mut self, number: u64, side: usize) {
-        self.links_change();
+        self.invalidate_links();
         let Some(connection) = self.net.connections.get_mut(&number) else { return };
         let broken = connection.broken.unwrap_or(self.now);
         let edge = connection.edge;
         let host = self.net.edges[edge].hosts[side];
-        let standing = connection.ends[side].standing;
-        connection.ends[side].standing = Standing::Gone;
+        let state = connection.ends[side].state;
+        connection.ends[side].state = EndState::Gone;
         connection.ends[side].control.clear();
         let (mut lost, mut unsent) = connection.ends[side].events.break_at(broken);
         if connection.is_over() {
@@ -420,7 +420,7 @@ impl World {
         }
         // The transport had accepted some events that never left the machine.
         let taken = crate::world::network::link::draw(&mut self.random, [0, unsent.len() as u64]) as usize;
-        let kept = if standing == Standing::Up { unsent.split_off(taken) } else { Vec::new() };
+        let kept = if state == EndState::Up { unsent.split_off(taken) } else { Vec::new() };
         lost.append(&mut unsent);
         for frame in &lost {
             self.lose_event(edge, side, frame);
@@ -428,26 +428,26 @@ impl World {
         for frame in &kept {
             match (self.net.edges[edge].uplink, side) {
                 (false, _) => self.oracle.returned(self.hosts[host].id, frame, self.now),
-                (true, 0) => self.oracle.hop_returned(host, frame, self.now),
+                (true, 0) => self.oracle.leaf_link_returned(host, frame, self.now),
                 // A parent discards the events for a disconnected leaf.
                 (true, _) => self.lose_event(edge, side, frame),
             }
         }
-        match standing {
-            Standing::Up => {
-                let waits = |frame: &&EventFrame| !is_parcel(&frame.event) && !is_of_request(frame.id);
+        match state {
+            EndState::Up => {
+                let waits = |frame: &&EventFrame| !is_parcel(&frame.event) && !belongs_to_request(frame.id);
                 let unsent = kept.iter().filter(waits).map(|frame| frame.id).collect();
-                self.give(host, Input::LinkDown { link: Connection::link(number, side), unsent: kept });
+                self.feed(host, Input::LinkDown { link: Connection::link(number, side), unsent: kept });
                 if self.net.edges[edge].uplink && side == 0 {
                     self.check_kept(host, unsent);
                 }
                 self.redial(edge, side);
             }
-            Standing::Opening => {
+            EndState::Opening => {
                 self.tried(host, edge);
                 self.redial(edge, side);
             }
-            Standing::Closed | Standing::Gone => {}
+            EndState::Closed | EndState::Gone => {}
         }
     }
 }

@@ -6,9 +6,9 @@
 //! started to send.
 
 use crate::scenario::error::ensure;
-use crate::scenario::link_plan::LONGEST_DELAY;
+use crate::scenario::link_plan::MAX_DELAY_US;
 use crate::scenario::units::{rate, whole};
-use crate::world::network::impairments::Rules;
+use crate::world::network::impairments::Impairments;
 use crate::{LinkPlan, Random, ScenarioError};
 use enroute_broker::{EventFrame, LinkId, Message, Time};
 use rand::RngExt;
@@ -87,13 +87,13 @@ impl LinkSettings {
     /// Validates the defaults. Individual links are validated with the topology.
     pub(crate) fn check(&self) -> Result<(), ScenarioError> {
         let longest = self.delay_us[0].max(self.delay_us[1]);
-        ensure(longest < LONGEST_DELAY, "links.delay_us must be below 60000000 (one minute)")?;
+        ensure(longest < MAX_DELAY_US, "links.delay_us must be below 60000000 (one minute)")?;
         ensure((0.0..=0.5).contains(&self.loss), "links.loss must be between 0 and 0.5")
     }
 }
 
 /// The default limit in bytes of a link's event queue.
-const QUEUE: u64 = 64 << 20;
+const DEFAULT_QUEUE_BYTES: u64 = 64 << 20;
 
 /// Draws from an inclusive range, whose ends may be in either order.
 pub(crate) fn draw(random: &mut Random, [from, to]: [u64; 2]) -> u64 {
@@ -122,9 +122,9 @@ pub(crate) struct Edge {
     /// Whether it is currently cut.
     pub(crate) cut: bool,
     /// Whether the oracle relies on it.
-    pub(crate) counted: bool,
+    pub(crate) is_trusted: bool,
     /// Its temporary impairments.
-    pub(crate) rules: Rules,
+    pub(crate) impairments: Impairments,
 }
 
 impl Edge {
@@ -144,13 +144,13 @@ impl Edge {
             delay: own.delay_us.unwrap_or(delay),
             costs: costs.map(|cost| own.cost.unwrap_or(cost.min(u32::MAX.into()) as u32).max(1)),
             bandwidth: own.bandwidth.or(link.bandwidth),
-            queue: own.queue.or(link.queue).unwrap_or(QUEUE),
+            queue: own.queue.or(link.queue).unwrap_or(DEFAULT_QUEUE_BYTES),
             loss: own.loss.unwrap_or(link.loss),
             uplink: false,
             dials,
             cut: false,
-            counted: false,
-            rules: Rules::default(),
+            is_trusted: false,
+            impairments: Impairments::default(),
         };
         crate::world::network::round_trip::measured(link.measured, edge)
     }
@@ -175,7 +175,7 @@ pub(crate) enum Channel {
 
 /// The state of one end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum EndState {
     /// The broker does not know of the connection yet.
     Opening,
     /// The broker uses it.
@@ -204,18 +204,18 @@ pub(crate) struct Connection {
 /// One end of a connection, with the messages that it has in flight.
 #[derive(Debug)]
 pub(crate) struct End {
-    pub(crate) standing: Standing,
+    pub(crate) state: EndState,
     /// The time at which it comes up. Nothing arrives earlier.
     pub(crate) up_at: Time,
     /// Whether its broker has closed it as a duplicate of another connection.
-    pub(crate) doubled: bool,
+    pub(crate) is_duplicate: bool,
     pub(crate) control: Pipe<Message>,
     pub(crate) events: Pipe<EventFrame>,
 }
 
 impl End {
     pub(crate) fn new(up_at: Time) -> End {
-        End { standing: Standing::Opening, up_at, doubled: false, control: Pipe::default(), events: Pipe::default() }
+        End { state: EndState::Opening, up_at, is_duplicate: false, control: Pipe::default(), events: Pipe::default() }
     }
 
     /// The time until both send queues are empty.
@@ -249,13 +249,13 @@ impl Connection {
 
     /// Whether it is intact and both brokers use it.
     pub(crate) fn carries(&self) -> bool {
-        self.broken.is_none() && self.ends.iter().all(|end| end.standing == Standing::Up)
+        self.broken.is_none() && self.ends.iter().all(|end| end.state == EndState::Up)
     }
 
     /// Whether both ends are closed and nothing is in flight.
     pub(crate) fn is_over(&self) -> bool {
         let silent = |end: &End| end.control.is_empty() && end.events.is_empty();
-        let left = |end: &End| matches!(end.standing, Standing::Closed | Standing::Gone);
+        let left = |end: &End| matches!(end.state, EndState::Closed | EndState::Gone);
         self.ends.iter().all(|end| left(end) && silent(end))
     }
 }
@@ -277,7 +277,7 @@ impl<T> Default for Pipe<T> {
 
 /// The parameters that determine a message's arrival time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Passage {
+pub(crate) struct Transmission {
     /// The time at which the message is queued.
     pub(crate) now: Time,
     /// Its size.
@@ -292,15 +292,15 @@ pub(crate) struct Passage {
 
 impl<T> Pipe<T> {
     /// Queues a message and returns its arrival time, which is never before that of an earlier message.
-    pub(crate) fn send(&mut self, what: T, passage: Passage) -> Time {
-        let start = passage.now.max(self.free_at);
-        let duration = match passage.bandwidth {
-            Some(bandwidth) => passage.bytes.saturating_mul(1_000_000) / bandwidth.max(1),
+    pub(crate) fn send(&mut self, what: T, transmission: Transmission) -> Time {
+        let start = transmission.now.max(self.free_at);
+        let duration = match transmission.bandwidth {
+            Some(bandwidth) => transmission.bytes.saturating_mul(1_000_000) / bandwidth.max(1),
             None => 0,
         };
         self.free_at = Time(start.0.saturating_add(duration));
-        let arrival = Time(self.free_at.0.saturating_add(passage.delay));
-        self.last_arrival = arrival.max(passage.not_before).max(self.last_arrival);
+        let arrival = Time(self.free_at.0.saturating_add(transmission.delay));
+        self.last_arrival = arrival.max(transmission.not_before).max(self.last_arrival);
         self.in_flight.push_back((start, what));
         self.last_arrival
     }
@@ -337,16 +337,16 @@ impl<T> Pipe<T> {
 mod tests {
     use super::*;
 
-    fn passage(now: u64, delay: u64) -> Passage {
-        Passage { now: Time(now), bytes: 100, bandwidth: None, delay, not_before: Time(0) }
+    fn transmission(now: u64, delay: u64) -> Transmission {
+        Transmission { now: Time(now), bytes: 100, bandwidth: None, delay, not_before: Time(0) }
     }
 
     #[test]
     fn a_pipe_keeps_the_order_whatever_the_delays() {
         let mut pipe = Pipe::default();
-        assert_eq!(pipe.send('a', passage(0, 50)), Time(50));
-        assert_eq!(pipe.send('b', passage(10, 5)), Time(50));
-        assert_eq!(pipe.send('c', Passage { not_before: Time(90), ..passage(20, 5) }), Time(90));
+        assert_eq!(pipe.send('a', transmission(0, 50)), Time(50));
+        assert_eq!(pipe.send('b', transmission(10, 5)), Time(50));
+        assert_eq!(pipe.send('c', Transmission { not_before: Time(90), ..transmission(20, 5) }), Time(90));
         assert_eq!(
             (pipe.arrive(), pipe.arrive(), pipe.arrive(), pipe.arrive()),
             (Some('a'), Some('b'), Some('c'), None)
@@ -354,9 +354,9 @@ mod tests {
     }
 
     #[test]
-    fn bandwidth_makes_later_ones_wait_and_a_break_finds_them_untouched() {
+    fn bandwidth_queues_messages_and_a_break_returns_the_unsent() {
         let mut pipe = Pipe::default();
-        let slow = Passage { bandwidth: Some(1_000_000), ..passage(0, 10) };
+        let slow = Transmission { bandwidth: Some(1_000_000), ..transmission(0, 10) };
         assert_eq!(pipe.send('a', slow), Time(110));
         assert_eq!(pipe.send('b', slow), Time(210));
         assert_eq!(pipe.send('c', slow), Time(310));

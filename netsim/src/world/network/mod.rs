@@ -11,7 +11,7 @@ mod spoofing;
 use crate::oracle::paths::{Graph, Paths};
 use crate::{Dial, Random, Settings};
 use enroute_broker::{LONG_WAY, Time};
-use link::{Connection, Edge, End, Standing};
+use link::{Connection, Edge, End, EndState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -58,12 +58,12 @@ impl Network {
 
     /// Whether a leaf has an open or opening connection to an uplink.
     fn has_uplink(&self, host: usize) -> bool {
-        self.uplinks_of(host).any(|it| matches!(it.ends[0].standing, Standing::Opening | Standing::Up))
+        self.uplinks_of(host).any(|it| matches!(it.ends[0].state, EndState::Opening | EndState::Up))
     }
 
     /// Whether a leaf has no connection to an uplink. It must then buffer all its events and drop none.
-    fn is_cut_off(&self, host: usize) -> bool {
-        self.is_leaf(host) && !self.uplinks_of(host).any(|it| it.ends[0].standing == Standing::Up)
+    fn is_offline(&self, host: usize) -> bool {
+        self.is_leaf(host) && !self.uplinks_of(host).any(|it| it.ends[0].state == EndState::Up)
     }
 
     /// A leaf's parent, if both ends use their connection.
@@ -113,7 +113,7 @@ impl Network {
     }
 
     /// All links that are up, including uplinks.
-    pub(crate) fn whole_graph(&self) -> Graph {
+    pub(crate) fn graph_with_leaves(&self) -> Graph {
         self.graph_of(|_| true)
     }
 
@@ -129,26 +129,26 @@ impl Network {
 
     /// The time until the oracle relies on a new link. Its ends must first synchronise and then flood their link
     /// states.
-    pub(crate) fn allowance(&self) -> Duration {
+    pub(crate) fn propagation_time(&self) -> Duration {
         Duration::from_micros(1_000_000 + 20 * (self.max_default_delay + self.slowest))
     }
 
     /// Records which brokers the oracle expects to reach each other. A reliable link stays so when a second connection
     /// replaces the first.
-    pub(crate) fn count_links(&mut self, now: Time) {
-        let allowance = self.allowance();
-        let held = |end: &End| matches!(end.standing, Standing::Up | Standing::Closed);
-        let mut counted = vec![false; self.edges.len()];
+    pub(crate) fn record_reachability(&mut self, now: Time) {
+        let propagation_time = self.propagation_time();
+        let held = |end: &End| matches!(end.state, EndState::Up | EndState::Closed);
+        let mut is_trusted = vec![false; self.edges.len()];
         for connection in self.connections.values() {
             let since = connection.ends[0].up_at.max(connection.ends[1].up_at).max(self.stalled_until);
             let whole = connection.broken.is_none() && connection.ends.iter().all(held);
-            let old = now.since(since) >= allowance || self.edges[connection.edge].counted;
-            counted[connection.edge] |= whole && old;
+            let old = now.since(since) >= propagation_time || self.edges[connection.edge].is_trusted;
+            is_trusted[connection.edge] |= whole && old;
         }
-        for (edge, counted) in self.edges.iter_mut().zip(counted) {
-            edge.counted = counted;
+        for (edge, is_trusted) in self.edges.iter_mut().zip(is_trusted) {
+            edge.is_trusted = is_trusted;
         }
-        let links = self.edges.iter().filter(|edge| edge.counted).map(|edge| edge.hosts);
+        let links = self.edges.iter().filter(|edge| edge.is_trusted).map(|edge| edge.hosts);
         self.paths.record(now, self.brokers, links);
     }
 
@@ -156,7 +156,7 @@ impl Network {
     pub(super) fn is_full(&self, number: u64, side: usize, bytes: u64, now: Time) -> bool {
         let connection = &self.connections[&number];
         let edge = &self.edges[connection.edge];
-        let Some(bandwidth) = edge.rules.bandwidth.or(edge.bandwidth) else { return false };
+        let Some(bandwidth) = edge.impairments.bandwidth.or(edge.bandwidth) else { return false };
         let backlog = connection.ends[side].events.backlog(now).as_secs_f64();
         backlog > 0.0 && backlog * bandwidth as f64 + bytes as f64 > edge.queue as f64
     }

@@ -1,16 +1,16 @@
 //! Round-trip measurements, as the driver makes them.
 
 use crate::World;
-use crate::world::Happening;
-use crate::world::network::link::{Channel, Connection, Edge, Standing};
+use crate::world::SimEvent;
+use crate::world::network::link::{Channel, Connection, Edge, EndState};
 use enroute_broker::{Input, cost_of};
 use std::time::Duration;
 
 /// The interval between measurements, as in the daemon.
-const EVERY: Duration = Duration::from_secs(15);
+const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The size of a measurement in each direction.
-const PING: u64 = 64;
+const PING_BYTES: u64 = 64;
 
 /// Gives a link the costs that its ends will measure, if measuring is enabled.
 pub(crate) fn measured(measured: bool, edge: Edge) -> Edge {
@@ -18,8 +18,8 @@ pub(crate) fn measured(measured: bool, edge: Edge) -> Edge {
 }
 
 fn round_trip(edge: &Edge) -> Duration {
-    let leaves = edge.bandwidth.map_or(0, |bandwidth| PING * 1_000_000 / bandwidth.max(1));
-    Duration::from_micros(2 * (edge.delay + edge.rules.delay_of(Channel::Control) + leaves))
+    let leaves = edge.bandwidth.map_or(0, |bandwidth| PING_BYTES * 1_000_000 / bandwidth.max(1));
+    Duration::from_micros(2 * (edge.delay + edge.impairments.delay_of(Channel::Control) + leaves))
 }
 
 impl World {
@@ -30,11 +30,11 @@ impl World {
             return;
         };
         let edge = &self.net.edges[connection.edge];
-        if connection.broken.is_some() || connection.ends[side].standing != Standing::Up || edge.uplink {
+        if connection.broken.is_some() || connection.ends[side].state != EndState::Up || edge.uplink {
             return;
         }
         let (host, took) = (edge.hosts[side], round_trip(edge));
-        self.give(host, Input::RoundTrip { link: Connection::link(number, side), took });
-        self.schedule(self.now + EVERY, Happening::Probe { connection: number, side });
+        self.feed(host, Input::RoundTrip { link: Connection::link(number, side), took });
+        self.schedule(self.now + PROBE_INTERVAL, SimEvent::Probe { connection: number, side });
     }
 }

@@ -12,7 +12,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 /// The public key for MACs, which the simulation does not use.
-pub(crate) const LETTER_KEY: [u8; 32] = [0; 32];
+pub(crate) const MAC_PUBLIC_KEY: [u8; 32] = [0; 32];
 
 fn hash(what: impl Hash) -> [u8; 8] {
     let mut hasher = DefaultHasher::new();
@@ -28,7 +28,7 @@ pub(crate) fn sign(peer_id: &str, words: &[u8]) -> [u8; SIGNATURE] {
 }
 
 /// The MAC of a control message between two brokers, in either order.
-pub(crate) fn code(letter: &Routed, one: BrokerId, other: BrokerId) -> [u8; 16] {
+pub(crate) fn compute_mac(letter: &Routed, one: BrokerId, other: BrokerId) -> [u8; 16] {
     let words = letter_words(letter, |part| hash_of_part(part));
     let mut code = [0; 16];
     code[..8].copy_from_slice(&hash((one.min(other), one.max(other), words)));
@@ -59,7 +59,7 @@ impl World {
             }
             Message::Routed(Letters(mut letters)) => {
                 for letter in letters.iter_mut().filter(|letter| letter.is_written_by(me)) {
-                    letter.mac = Some(code(letter, me, letter.destination.broker));
+                    letter.mac = Some(compute_mac(letter, me, letter.destination.broker));
                 }
                 Message::Routed(Letters(letters))
             }
@@ -77,7 +77,7 @@ impl World {
     }
 
     /// Removes the unauthenticated parts of an incoming message, if signatures are required.
-    pub(crate) fn believed(&self, host: usize, message: Message) -> Option<Message> {
+    pub(crate) fn authenticate(&self, host: usize, message: Message) -> Option<Message> {
         if !self.settings.signed {
             return Some(message);
         }
@@ -91,7 +91,7 @@ impl World {
         let (me, core) = (self.hosts[host].id, self.hosts[host].core.as_ref()?);
         letters.retain(|letter| {
             let source = core.link_state(letter.source.broker).map(|record| &**record);
-            let is_right = |_: &[u8; 32], mac: &[u8; 16]| *mac == code(letter, me, letter.source.broker);
+            let is_right = |_: &[u8; 32], mac: &[u8; 16]| *mac == compute_mac(letter, me, letter.source.broker);
             letter.destination.broker != me || is_letter_believed(letter, source, true, is_right)
         });
         Some(Message::Routed(Letters(letters)))

@@ -1,8 +1,8 @@
 //! Spoofing: messages under a broker's name that this broker never sent.
 
 use crate::World;
-use crate::world::network::link::{Connection, Standing};
-use crate::world::network::signatures::{code, sign};
+use crate::world::network::link::{Connection, EndState};
+use crate::world::network::signatures::{compute_mac, sign};
 use enroute_broker::{
     Digest, Input, Interest, InterestPart, Letters, Life, LinkState, Message, Payload, Routed, RoutedBody, Scope,
     ScopeRecord, Version,
@@ -11,7 +11,7 @@ use enroute_wire::{seal_link_state, seal_scope};
 use std::sync::Arc;
 
 /// A sequence number above any that a broker reaches in one incarnation.
-const LATE: u64 = 1 << 40;
+const FORGED_SEQUENCE: u64 = 1 << 40;
 
 impl World {
     /// Makes `liar` spoof the broker `of`. It announces that `of` has no links, publishers or subscribers, and
@@ -26,9 +26,10 @@ impl World {
         let mut links = self.net.ends_of(liar);
         links.retain(|(number, side)| {
             let connection = &self.net.connections[number];
-            !self.net.edges[connection.edge].uplink && connection.ends[*side].standing == Standing::Up
+            !self.net.edges[connection.edge].uplink && connection.ends[*side].state == EndState::Up
         });
-        let lies: Vec<Message> = self.false_records(liar, of).into_iter().chain(self.false_letters(liar, of)).collect();
+        let lies: Vec<Message> =
+            self.forged_records(liar, of).into_iter().chain(self.forged_messages(liar, of)).collect();
         for (number, side) in links {
             for lie in &lies {
                 self.send(liar, Connection::link(number, side), lie.clone());
@@ -36,8 +37,8 @@ impl World {
         }
     }
 
-    fn false_records(&self, liar: usize, of: usize) -> Vec<Message> {
-        let version = Version { incarnation: self.hosts[of].incarnation, sequence: LATE };
+    fn forged_records(&self, liar: usize, of: usize) -> Vec<Message> {
+        let version = Version { incarnation: self.hosts[of].incarnation, sequence: FORGED_SEQUENCE };
         let (links, scope) = self.empty_records(of, version);
         let sign = |words: &[u8]| sign(&self.hosts[liar].peer_id, words);
         let signed = [
@@ -48,10 +49,10 @@ impl World {
         signed.into_iter().flatten().chain(unsigned).collect()
     }
 
-    fn false_letters(&self, liar: usize, of: usize) -> Vec<Message> {
+    fn forged_messages(&self, liar: usize, of: usize) -> Vec<Message> {
         let life = |host: usize| Life { broker: self.hosts[host].id, incarnation: self.hosts[host].incarnation };
         let part = InterestPart {
-            version: LATE,
+            version: FORGED_SEQUENCE,
             whole: true,
             added: vec![],
             removed: vec![],
@@ -60,7 +61,7 @@ impl World {
         };
         // Scopes and channels are numbered from 1.
         let nothing = |number| RoutedBody::Data {
-            epoch: LATE,
+            epoch: FORGED_SEQUENCE,
             sequence: number,
             payload: Payload::Interest(Interest::new(number, part.clone())),
         };
@@ -71,7 +72,7 @@ impl World {
             let letter = |body: &RoutedBody| {
                 let letter =
                     Routed { source: life(of), destination: life(host), passed: 0, body: body.clone(), mac: None };
-                let mac = Some(code(&letter, self.hosts[liar].id, self.hosts[host].id));
+                let mac = Some(compute_mac(&letter, self.hosts[liar].id, self.hosts[host].id));
                 [Routed { mac, ..letter.clone() }, letter]
             };
             bodies.iter().flat_map(letter).collect::<Vec<_>>()
@@ -109,12 +110,12 @@ impl World {
         let messages = [Message::LinkState(Arc::new(record)), Message::Scope(Arc::new(scope))];
         let open = self.net.connections.iter().filter(|(_, connection)| connection.edge == link);
         let ends =
-            open.flat_map(|(&number, connection)| [0, 1].map(|side| (number, side, connection.ends[side].standing)));
-        let up: Vec<_> = ends.filter(|&(.., standing)| standing == Standing::Up).collect();
+            open.flat_map(|(&number, connection)| [0, 1].map(|side| (number, side, connection.ends[side].state)));
+        let up: Vec<_> = ends.filter(|&(.., state)| state == EndState::Up).collect();
         for (number, side, _) in up {
             for message in messages.clone() {
                 let host = self.net.edges[link].hosts[side];
-                self.give(host, Input::Message { link: Connection::link(number, side), message });
+                self.feed(host, Input::Message { link: Connection::link(number, side), message });
             }
         }
     }

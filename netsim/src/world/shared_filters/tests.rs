@@ -74,7 +74,7 @@ fn compare(place: &mut impl RemoteFilters, plain: &Plain, random: &mut Random) {
 }
 
 #[test]
-fn each_of_those_that_share_holds_what_it_would_hold_alone() {
+fn each_view_behaves_like_a_private_store() {
     for seed in 0..20 {
         let mut random = seeded(seed, "shared");
         let shared = SharedFilters::default();
@@ -114,7 +114,7 @@ fn each_of_those_that_share_holds_what_it_would_hold_alone() {
 }
 
 #[test]
-fn what_many_hold_stands_once() {
+fn equal_sets_are_stored_once() {
     let shared = SharedFilters::default();
     let mut places: Vec<_> = (0..50).map(|_| shared.place()).collect();
     let told: Vec<AnnouncedFilter> = (0..9).map(|_| filter(&mut seeded(1, "told"))).collect();

@@ -26,9 +26,10 @@ pub(crate) struct Backup {
 impl World {
     /// Copies the stored part of a broker's data directory.
     pub(crate) fn backup(&mut self, host: usize, name: String, is_plain: bool) {
-        self.oracle.book.tick();
+        self.oracle.history.tick();
         let machine = &mut self.hosts[host];
-        let (mut log, incarnation, moment) = (machine.disk.log.clone(), machine.incarnation, self.oracle.book.moment());
+        let (mut log, incarnation, moment) =
+            (machine.disk.log.clone(), machine.incarnation, self.oracle.history.moment());
         if !is_plain {
             log.mark_lost_tail();
         }
@@ -40,7 +41,7 @@ impl World {
         let Some(backup) = self.hosts[host].backups.get(name).cloned() else { return };
         self.stop_for(host, "restore");
         let (machine, stored) = (&mut self.hosts[host], backup.log.stored());
-        let unmarked = Cause::PlainRestore(self.oracle.book.moment());
+        let unmarked = Cause::PlainRestore(self.oracle.history.moment());
         let replaced = std::mem::replace(&mut machine.disk.log, backup.log);
         let kept: BTreeSet<Position> = machine.disk.log.entries().map(|entry| entry.at).collect();
         for entry in replaced.entries().filter(|entry| !kept.contains(&entry.at)) {
@@ -99,7 +100,7 @@ impl World {
     /// Tells the oracle that a broker has lost everything that it stored from a moment on.
     fn roll_back(&mut self, host: usize, moment: u64) {
         self.hosts[host].is_rolled_back = true;
-        self.oracle.gathered.roll_back(host, moment, self.hosts[host].disk.log.stored());
+        self.oracle.durable.roll_back(host, moment, self.hosts[host].disk.log.stored());
         for client in self.clients.iter_mut().filter(|client| client.host == host) {
             client.producer.roll_back();
         }
@@ -115,9 +116,9 @@ impl World {
         for subscription in self.status(host).map(|status| status.durable.subscriptions).unwrap_or_default() {
             let Ok(filter) = read_filter(&subscription.filter) else { continue };
             let place = (host, subscription.name.into());
-            self.oracle.gathered.adopt(&place, self.net.is_leaf(host), operator, &filter);
-            if !self.clients.iter().any(|client| client.host == host && client.taking.wishes.contains_key(&place.1)) {
-                self.clients[operator].taking.wishes.insert(place.1, None);
+            self.oracle.durable.adopt(&place, self.net.is_leaf(host), operator, &filter);
+            if !self.clients.iter().any(|client| client.host == host && client.consumer.wanted.contains_key(&place.1)) {
+                self.clients[operator].consumer.wanted.insert(place.1, None);
             }
         }
     }

@@ -8,7 +8,7 @@ pub(crate) mod retention;
 pub(crate) mod segments;
 
 use crate::oracle::loss::Losses;
-use crate::world::Happening;
+use crate::world::SimEvent;
 use crate::world::network::link::draw;
 use crate::world::storage::retention::Retention;
 use crate::world::storage::segments::Segments;
@@ -20,11 +20,11 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 /// The range of a batch's duration, in microseconds.
-const PACE_US: [u64; 2] = [100, 6_000];
+const BATCH_TIME_US: [u64; 2] = [100, 6_000];
 
 /// A broker's request to its disk.
 #[derive(Clone, Debug)]
-pub(crate) enum Work {
+pub(crate) enum DiskRequest {
     /// `moment` is the oracle's moment of the request.
     Append {
         at: Position,
@@ -60,8 +60,8 @@ pub(crate) struct Disk {
     /// The broker's start, and its running time before that.
     began: (Time, Duration),
     /// The batch in progress, and its start.
-    busy: Option<(Vec<Work>, Time)>,
-    waiting: Vec<Work>,
+    busy: Option<(Vec<DiskRequest>, Time)>,
+    waiting: Vec<DiskRequest>,
     /// No batch finishes before this time.
     full_until: Time,
     /// Whether the disk refuses writes until the broker restarts.
@@ -123,7 +123,8 @@ impl Disk {
     /// Stops storing. Pending reads still complete.
     fn fail(&mut self) {
         let begun = self.busy.iter().flat_map(|(works, _)| works);
-        let reads = begun.chain(&self.waiting).filter(|work| matches!(work, Work::Fetch { .. })).cloned().collect();
+        let reads =
+            begun.chain(&self.waiting).filter(|work| matches!(work, DiskRequest::Fetch { .. })).cloned().collect();
         self.crash();
         (self.waiting, self.has_failed) = (reads, true);
     }
@@ -134,25 +135,25 @@ impl Disk {
             return None;
         }
         self.busy = Some((std::mem::take(&mut self.waiting), now));
-        Some(self.full_until.since(now) + Duration::from_micros(draw(&mut self.random, PACE_US)))
+        Some(self.full_until.since(now) + Duration::from_micros(draw(&mut self.random, BATCH_TIME_US)))
     }
 
     /// Completes a batch, and returns the inputs for the broker.
-    fn finish(&mut self, works: Vec<Work>, since: Time) -> Vec<Input> {
+    fn finish(&mut self, works: Vec<DiskRequest>, since: Time) -> Vec<Input> {
         let (mut inputs, mut reads) = (Vec::new(), Vec::new());
         let mut has_appended = false;
         for work in works {
             match work {
-                Work::Append { at, entry, moment } => {
+                DiskRequest::Append { at, entry, moment } => {
                     // The real log stores times in milliseconds.
                     let ran = Duration::from_millis(self.ran(since).as_millis() as u64);
                     self.written.insert(at, Written { moment, wall_us: self.wall_us(since) });
                     self.log.append(LogEntry { at, ran, bytes: entry });
                     has_appended = true;
                 }
-                Work::Checkpoint(checkpoint) if self.log.is_full() => self.log.begin_segment(checkpoint),
-                Work::Checkpoint(_) => {}
-                Work::Fetch { read, after, bytes } => reads.push((read, after, bytes)),
+                DiskRequest::Checkpoint(checkpoint) if self.log.is_full() => self.log.begin_segment(checkpoint),
+                DiskRequest::Checkpoint(_) => {}
+                DiskRequest::Fetch { read, after, bytes } => reads.push((read, after, bytes)),
             }
         }
         if has_appended {
@@ -208,38 +209,38 @@ impl World {
         if self.hosts[host].core.is_some() {
             self.oracle.disturb();
             self.hosts[host].disk.fail();
-            self.give(host, Input::StorageFailed { reason: "the disk has failed".into() });
-            self.go_on_with_disk(host);
+            self.feed(host, Input::StorageFailed { reason: "the disk has failed".into() });
+            self.start_disk_batch(host);
         }
     }
 
     /// Queues a broker's request.
-    pub(crate) fn ask_disk(&mut self, host: usize, work: Work) {
+    pub(crate) fn submit_to_disk(&mut self, host: usize, work: DiskRequest) {
         let disk = &mut self.hosts[host].disk;
-        if !disk.has_failed || matches!(work, Work::Fetch { .. }) {
+        if !disk.has_failed || matches!(work, DiskRequest::Fetch { .. }) {
             disk.waiting.push(work);
-            self.go_on_with_disk(host);
+            self.start_disk_batch(host);
         }
     }
 
-    fn go_on_with_disk(&mut self, host: usize) {
+    fn start_disk_batch(&mut self, host: usize) {
         if let Some(span) = self.hosts[host].disk.begin(self.now) {
-            let life = self.hosts[host].life;
-            self.schedule(self.now + span, Happening::Disk { host, life });
+            let generation = self.hosts[host].generation;
+            self.schedule(self.now + span, SimEvent::Disk { host, generation });
         }
     }
 
     /// Completes the batch in progress.
-    pub(crate) fn on_disk(&mut self, host: usize, life: u64) {
-        if self.hosts[host].life != life {
+    pub(crate) fn on_disk(&mut self, host: usize, generation: u64) {
+        if self.hosts[host].generation != generation {
             return;
         }
         let disk = &mut self.hosts[host].disk;
         let Some((works, since)) = disk.busy.take() else { return };
         let inputs = disk.finish(works, since);
-        self.go_on_with_disk(host);
+        self.start_disk_batch(host);
         for input in inputs {
-            self.give(host, input);
+            self.feed(host, input);
         }
         self.watch_retention(host, Duration::ZERO);
     }
@@ -254,16 +255,16 @@ mod tests {
         Position { incarnation: 1, number }
     }
 
-    fn append(numbers: std::ops::Range<u64>) -> Vec<Work> {
+    fn append(numbers: std::ops::Range<u64>) -> Vec<DiskRequest> {
         let entry = Bytes::from_static(b"entry");
-        numbers.map(|number| Work::Append { at: position(number), entry: entry.clone(), moment: 0 }).collect()
+        numbers.map(|number| DiskRequest::Append { at: position(number), entry: entry.clone(), moment: 0 }).collect()
     }
 
     /// A disk with 100 stored entries, and a checkpoint after the first 50.
     fn disk(seed: u64) -> Disk {
         let mut disk = Disk::new(seed, 0, None);
         disk.finish(append(1..51), Time(0));
-        disk.finish(vec![Work::Checkpoint(Bytes::from_static(b"50"))], Time(0));
+        disk.finish(vec![DiskRequest::Checkpoint(Bytes::from_static(b"50"))], Time(0));
         let told = disk.finish(append(51..101), Time(7_900));
         assert!(matches!(told[..], [Input::Stored { upto, is_full: true }] if upto == position(100)), "{told:?}");
         disk

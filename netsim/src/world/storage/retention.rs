@@ -3,7 +3,7 @@
 
 use crate::World;
 use crate::oracle::loss::Cause;
-use crate::world::Happening;
+use crate::world::SimEvent;
 use enroute_broker::{ConfigExt, InputExt, Position, RetentionPolicy};
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -33,8 +33,8 @@ impl Retention {
 }
 
 impl World {
-    /// Changes a broker's retention settings. A real broker needs a restart for that. The simulated one restarts only if it
-    /// may be refusing events, because it would otherwise keep doing so under the new settings.
+    /// Changes a broker's retention settings. A real broker needs a restart for that. The simulated one restarts only
+    /// if it may be refusing events, because it would otherwise keep doing so under the new settings.
     pub(crate) fn set_retention(&mut self, host: usize, retention: Retention) {
         self.oracle.disturb();
         let needs_restart = self.hosts[host].core.is_some() && self.refuses_when_full(host);
@@ -71,12 +71,12 @@ impl World {
         if (is_ageing || self.is_over_size(host))
             && !std::mem::replace(&mut self.hosts[host].is_retention_scheduled, true)
         {
-            self.schedule(self.now + delay, Happening::Retention { host, life: self.hosts[host].life });
+            self.schedule(self.now + delay, SimEvent::Retention { host, generation: self.hosts[host].generation });
         }
     }
 
-    pub(crate) fn on_retention_check(&mut self, host: usize, life: u64) {
-        if self.hosts[host].life != life || self.hosts[host].core.is_none() {
+    pub(crate) fn on_retention_check(&mut self, host: usize, generation: u64) {
+        if self.hosts[host].generation != generation || self.hosts[host].core.is_none() {
             return;
         }
         let (is_over_size, disk) = (self.is_over_size(host), &self.hosts[host].disk);
@@ -84,7 +84,7 @@ impl World {
         let due = disk.log.closed().next().filter(|last| is_over_size || is_too_old(last.ran)).map(|last| last.at);
         self.hosts[host].is_retention_scheduled = false;
         if let Some(upto) = due {
-            self.give_ext(host, InputExt::RetentionDue { upto, is_over_size });
+            self.feed_ext(host, InputExt::RetentionDue { upto, is_over_size });
         }
         self.watch_retention(host, CHECK_INTERVAL);
     }
