@@ -136,8 +136,8 @@ fn kind(message: &Message) -> &'static str {
         Message::SyncedAck => "synced-ack",
         Message::LinkState(_) => "link-state",
         Message::Scope(_) => "scope",
-        Message::Routed(letters) => {
-            let mut kinds = letters.0.iter().map(|letter| kind_of_routed(&letter.body));
+        Message::Routed(batch) => {
+            let mut kinds = batch.0.iter().map(|routed| kind_of_routed(&routed.body));
             let first = kinds.next().unwrap_or("letters");
             if kinds.all(|kind| kind == first) { first } else { "letters" }
         }

@@ -11,7 +11,7 @@
 use crate::World;
 use crate::world::SimEvent;
 use crate::world::network::link::{Connection, End, EndState};
-use enroute_broker::{Broker, BrokerId, Input, Letters, LinkId, Members, Message, Neighbour, Version};
+use enroute_broker::{Broker, BrokerId, ControlBatch, Input, LinkId, Members, Message, Neighbour, Version};
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -121,10 +121,10 @@ impl World {
                     }
                 }
             }
-            Message::Routed(Letters(letters)) => {
-                for letter in letters {
-                    if let Some(&host) = bypass.hosts.get(&letter.destination.broker) {
-                        bypass.add(host, Message::Routed(Letters(vec![letter.clone()])));
+            Message::Routed(ControlBatch(batch)) => {
+                for routed in batch {
+                    if let Some(&host) = bypass.hosts.get(&routed.destination.broker) {
+                        bypass.add(host, Message::Routed(ControlBatch(vec![routed.clone()])));
                     }
                 }
             }

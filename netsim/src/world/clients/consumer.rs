@@ -7,8 +7,8 @@ use crate::oracle::shared::InFlight;
 use crate::world::clients::PendingRequest;
 use crate::{Ticket, World};
 use enroute_broker::{
-    Attachment, ClientId, Command, CommandExt, Delivery, DurableCommand, FilterChange, Portion, Position, Refusal,
-    RejectionKind, Reply, Time,
+    Attachment, ClientId, Command, CommandExt, ConsumerLimits, Delivery, DurableCommand, FilterChange, Position,
+    Refusal, RejectionKind, Reply, Time,
 };
 use enroute_filter::Filter;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,7 +86,7 @@ impl World {
         self.clients[client].consumer.positions.remove(name);
         let is_unchanged = self.oracle.durable.confirmed_filter(&place) == Some(&filter);
         self.oracle.durable.attach(&place, self.net.is_leaf(place.0), client, session.0, &filter, shares);
-        let shared = shares.then_some(Portion { at_once: MAX_IN_FLIGHT, within: None });
+        let shared = shares.then_some(ConsumerLimits { at_once: MAX_IN_FLIGHT, within: None });
         let (name, answer) = (place.1.clone(), PendingRequest::Durable(DurableRequest::Attach(place, filter.clone())));
         let key = self.clients[client].consumer.keys.get(&name).filter(|_| shares).cloned();
         if is_unchanged && key.is_none() {

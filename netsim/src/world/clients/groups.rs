@@ -3,7 +3,7 @@
 use crate::world::SimEvent;
 use crate::world::clients::PendingRequest;
 use crate::{Ticket, World};
-use enroute_broker::{ClientId, Command, Delivery, Position, Sharing};
+use enroute_broker::{ClientId, Command, Delivery, MemberOptions, Position};
 use enroute_filter::{Event, Filter, Limits};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ impl World {
         self.clients[client].memberships.wanted.insert(name.clone(), (filter.clone(), by.clone()));
         self.clients[client].session?;
         self.oracle.groups.join(&(client, name.clone()), &filter);
-        let sharing = Sharing { at_once: MAX_IN_FLIGHT, by };
+        let sharing = MemberOptions { at_once: MAX_IN_FLIGHT, by };
         self.ask(client, PendingRequest::Member((client, name.clone())), Command::Join { name, filter, sharing })
     }
 

@@ -3,10 +3,10 @@
 
 use crate::World;
 use bytes::BytesMut;
-use enroute_broker::{BrokerId, Letters, LinkState, Message, Routed};
+use enroute_broker::{BrokerId, ControlBatch, LinkState, Message, Routed};
 use enroute_wire::{
-    Claim, ControlFrame, FrameReader, SIGNATURE, Traffic, check_record, encode_message, hash_of_part,
-    is_letter_believed, letter_words, seal_link_state, seal_scope,
+    Claim, ControlFrame, FrameReader, SIGNATURE, Traffic, check_record, encode_message, hash_of_part, mac_input,
+    seal_link_state, seal_scope, verify_mac,
 };
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -28,8 +28,8 @@ pub(crate) fn sign(peer_id: &str, words: &[u8]) -> [u8; SIGNATURE] {
 }
 
 /// The MAC of a control message between two brokers, in either order.
-pub(crate) fn compute_mac(letter: &Routed, one: BrokerId, other: BrokerId) -> [u8; 16] {
-    let words = letter_words(letter, |part| hash_of_part(part));
+pub(crate) fn compute_mac(routed: &Routed, one: BrokerId, other: BrokerId) -> [u8; 16] {
+    let words = mac_input(routed, |part| hash_of_part(part));
     let mut code = [0; 16];
     code[..8].copy_from_slice(&hash((one.min(other), one.max(other), words)));
     code
@@ -57,11 +57,11 @@ impl World {
             Message::Scope(record) if record.origin == me => {
                 Message::Scope(seal_scope(&record, peer_id, sign).map_or(record, Arc::new))
             }
-            Message::Routed(Letters(mut letters)) => {
-                for letter in letters.iter_mut().filter(|letter| letter.is_written_by(me)) {
-                    letter.mac = Some(compute_mac(letter, me, letter.destination.broker));
+            Message::Routed(ControlBatch(mut batch)) => {
+                for routed in batch.iter_mut().filter(|routed| routed.is_written_by(me)) {
+                    routed.mac = Some(compute_mac(routed, me, routed.destination.broker));
                 }
-                Message::Routed(Letters(letters))
+                Message::Routed(ControlBatch(batch))
             }
             other => other,
         }
@@ -87,13 +87,13 @@ impl World {
         };
         let is_signed = |claim: &Claim| claim.signature == sign(&claim.peer_id, &claim.signed)[..];
         check_record(&message, true, is_signed).ok()?;
-        let Message::Routed(Letters(mut letters)) = message else { return Some(message) };
+        let Message::Routed(ControlBatch(mut batch)) = message else { return Some(message) };
         let (me, core) = (self.hosts[host].id, self.hosts[host].core.as_ref()?);
-        letters.retain(|letter| {
-            let source = core.link_state(letter.source.broker).map(|record| &**record);
-            let is_right = |_: &[u8; 32], mac: &[u8; 16]| *mac == compute_mac(letter, me, letter.source.broker);
-            letter.destination.broker != me || is_letter_believed(letter, source, true, is_right)
+        batch.retain(|routed| {
+            let source = core.link_state(routed.source.broker).map(|record| &**record);
+            let is_right = |_: &[u8; 32], mac: &[u8; 16]| *mac == compute_mac(routed, me, routed.source.broker);
+            routed.destination.broker != me || verify_mac(routed, source, true, is_right)
         });
-        Some(Message::Routed(Letters(letters)))
+        Some(Message::Routed(ControlBatch(batch)))
     }
 }

@@ -4,8 +4,8 @@ use crate::World;
 use crate::world::network::link::{Connection, EndState};
 use crate::world::network::signatures::{compute_mac, sign};
 use enroute_broker::{
-    Digest, Input, Interest, InterestPart, Letters, Life, LinkState, Message, Payload, Routed, RoutedBody, Scope,
-    ScopeRecord, Version,
+    BrokerIncarnation, ControlBatch, Digest, Input, Interest, InterestPart, LinkState, Message, Payload, Routed,
+    RoutedBody, Scope, ScopeRecord, Version,
 };
 use enroute_wire::{seal_link_state, seal_scope};
 use std::sync::Arc;
@@ -50,7 +50,8 @@ impl World {
     }
 
     fn forged_messages(&self, liar: usize, of: usize) -> Vec<Message> {
-        let life = |host: usize| Life { broker: self.hosts[host].id, incarnation: self.hosts[host].incarnation };
+        let life =
+            |host: usize| BrokerIncarnation { broker: self.hosts[host].id, incarnation: self.hosts[host].incarnation };
         let part = InterestPart {
             version: FORGED_SEQUENCE,
             whole: true,
@@ -68,16 +69,16 @@ impl World {
         let taken = |epoch| RoutedBody::Ack { epoch, received: u64::MAX };
         let bodies: Vec<RoutedBody> = (1..=3).map(nothing).chain((1..=3).map(taken)).collect();
         let deceived = (0..self.hosts.len()).filter(|&host| host != of && host != liar && !self.net.is_leaf(host));
-        let letters = deceived.flat_map(|host| {
-            let letter = |body: &RoutedBody| {
-                let letter =
+        let batch = deceived.flat_map(|host| {
+            let routed = |body: &RoutedBody| {
+                let routed =
                     Routed { source: life(of), destination: life(host), passed: 0, body: body.clone(), mac: None };
-                let mac = Some(compute_mac(&letter, self.hosts[liar].id, self.hosts[host].id));
-                [Routed { mac, ..letter.clone() }, letter]
+                let mac = Some(compute_mac(&routed, self.hosts[liar].id, self.hosts[host].id));
+                [Routed { mac, ..routed.clone() }, routed]
             };
-            bodies.iter().flat_map(letter).collect::<Vec<_>>()
+            bodies.iter().flat_map(routed).collect::<Vec<_>>()
         });
-        letters.map(|letter| Message::Routed(Letters(vec![letter]))).collect()
+        batch.map(|routed| Message::Routed(ControlBatch(vec![routed]))).collect()
     }
 
     /// The records of a broker without links and publishers.
