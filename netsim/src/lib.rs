@@ -72,7 +72,7 @@ pub use scenario::rates::Rate;
 pub use scenario::run::Run;
 pub use scenario::script::{Actions, Script};
 pub use scenario::step::{Step, Stream};
-pub use scenario::step_ext::{Damage, StepExt};
+pub use scenario::step_ext::{Damage, SeekTarget, StepExt};
 pub use scenario::topology::{Shape, Topology};
 pub use scenario::traffic::{Domain, Traffic, read_event, read_events, read_filter};
 pub use scenario::{Audience, BoundPlan, ClientPlan, ClonePlan, LeafPlan, Scenario, Times};

@@ -39,7 +39,7 @@ pub(crate) struct ReliableEvent {
     /// The moment of the receipt.
     pub(super) answered: u64,
     /// The event id from the receipt. It stays `None` if the broker crashed first.
-    pub(super) id: Option<EventId>,
+    pub(crate) id: Option<EventId>,
 }
 
 impl ReliableEvent {

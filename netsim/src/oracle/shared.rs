@@ -85,6 +85,11 @@ impl SharedDeliveries {
         self.replace(|it| it == DeliveryState::InFlight(connection), DeliveryState::Free);
     }
 
+    /// The state after a seek, which makes the broker forget its deliveries.
+    pub(super) fn after_seek(self) -> SharedDeliveries {
+        SharedDeliveries { has_crashed: self.has_crashed, ..SharedDeliveries::default() }
+    }
+
     /// Records the broker's crash.
     pub(crate) fn crash(&mut self) {
         self.has_crashed = true;

@@ -217,6 +217,7 @@ impl Script {
                 simulator_only(move |world| world.change_filter(client, &name, filter))
             }
             StepExt::Purge { name, .. } => simulator_only(move |world| world.purge(client, &name)),
+            StepExt::Seek { name, to, .. } => simulator_only(move |world| world.seek(client, &name, to)),
             StepExt::CreateFromStart { name, filter, .. } => {
                 let filter = self.filter(filter)?;
                 simulator_only(move |world| world.create_from_start(client, &name, filter))

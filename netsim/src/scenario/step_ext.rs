@@ -14,7 +14,7 @@ use std::num::NonZeroUsize;
 const CARRIER: &str = "\0extension";
 
 /// The names of the extension steps in a scenario file.
-pub(crate) const NAMES: [&str; 11] = [
+pub(crate) const NAMES: [&str; 12] = [
     "produce",
     "subscribe-since",
     "change-filter",
@@ -26,6 +26,7 @@ pub(crate) const NAMES: [&str; 11] = [
     "restore",
     "damage-log",
     "set-clock",
+    "seek",
 ];
 
 /// The extension of [`Step`]. Convert it with [`Step::from`] and [`Step::extension`].
@@ -149,6 +150,33 @@ pub enum StepExt {
         /// The difference from the true time in seconds, at most 12 hours. It is negative for a clock that is behind.
         offset_s: i32,
     },
+    /// Moves a durable subscription, like `enroute durable seek --force`. Its consumers attach again afterwards.
+    ///
+    /// The step has no effect unless the subscription is confirmed and has no other seek pending. A seek that a crash
+    /// interrupts is repeated after the restart.
+    #[non_exhaustive]
+    Seek {
+        /// The client that asks.
+        client: String,
+        /// The durable subscription at that client's broker.
+        name: String,
+        /// The new position.
+        to: SeekTarget,
+    },
+}
+
+/// The position that a seek moves a durable subscription to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum SeekTarget {
+    /// The oldest event that any broker retains.
+    Start,
+    /// The next event to be published.
+    End,
+    /// The durable event with this index, from 0, among all that have a receipt. If the broker's log does not have that
+    /// event, the subscription moves to the start.
+    Event(usize),
 }
 
 /// Damage to a broker's log.
@@ -173,6 +201,7 @@ impl StepExt {
             StepExt::Produce { client, .. }
             | StepExt::SubscribeSince { client, .. }
             | StepExt::Purge { client, .. }
+            | StepExt::Seek { client, .. }
             | StepExt::CreateFromStart { client, .. }
             | StepExt::ConsumeByKey { client, .. }
             | StepExt::ChangeFilter { client, .. } => Some(client),

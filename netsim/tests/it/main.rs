@@ -13,6 +13,7 @@ mod random;
 mod replays;
 mod reports;
 mod scenarios;
+mod seek;
 mod shared_filters;
 mod spoofing;
 mod warm_start;

@@ -14,7 +14,12 @@ use enroute_covering::filter_covers;
 use enroute_filter::Filter;
 
 impl World {
-    fn administer(&mut self, client: usize, request: DurableRequest, command: DurableCommand) -> Option<Ticket> {
+    pub(super) fn administer(
+        &mut self,
+        client: usize,
+        request: DurableRequest,
+        command: DurableCommand,
+    ) -> Option<Ticket> {
         self.oracle.disturb();
         let name = request.place().1.clone();
         self.ask_ext(client, PendingRequest::Durable(request), CommandExt::Durable { name, command })
@@ -24,6 +29,9 @@ impl World {
     pub(crate) fn change_filter(&mut self, client: usize, name: &str, filter: Filter) {
         let (place, durable) = (self.clients.durable_id(client, name), &self.oracle.durable);
         let Some(current) = durable.confirmed_filter(&place).filter(|current| **current != filter) else { return };
+        if self.clients.seeks.contains_key(&place) {
+            return;
+        }
         let is_wider = filter_covers(&filter, current);
         let discarded = durable.discarded_by(&place, &filter, &self.oracle.reliable, self.log(place.0));
         let request = DurableRequest::Changed(place.clone(), filter.clone(), durable.filter_changes(&place) + 1);
@@ -52,7 +60,9 @@ impl World {
     /// Discards the backlog of a subscription.
     pub(crate) fn purge(&mut self, client: usize, name: &str) {
         let place = self.clients.durable_id(client, name);
-        if self.clients[client].session.is_none() || self.oracle.durable.confirmed_filter(&place).is_none() {
+        let is_stable =
+            self.oracle.durable.confirmed_filter(&place).is_some() && !self.clients.seeks.contains_key(&place);
+        if self.clients[client].session.is_none() || !is_stable {
             return;
         }
         let stored = self.hosts[place.0].disk.log.stored();
@@ -64,7 +74,9 @@ impl World {
     pub(crate) fn create_from_start(&mut self, client: usize, name: &str, filter: Filter) {
         let place = self.clients.durable_id(client, name);
         let mut local = self.clients.iter().filter(|other| other.host == place.0);
-        if self.clients[client].session.is_none() || local.any(|other| other.consumer.wanted.contains_key(name)) {
+        let is_in_use =
+            local.any(|it| it.consumer.wanted.contains_key(name)) || self.clients.seeks.contains_key(&place);
+        if self.clients[client].session.is_none() || is_in_use {
             return;
         }
         self.clients[client].consumer.wanted.insert(place.1.clone(), Some((filter.clone(), false)));
@@ -75,8 +87,8 @@ impl World {
         self.administer(client, request, DurableCommand::Create { filter, start, options });
     }
 
-    /// Attaches the client that has created a subscription, unless it has deleted it meanwhile.
-    pub(crate) fn attach_creator(&mut self, client: usize, place: &DurableId) {
+    /// Attaches a client to a subscription that it has asked for, unless that was deleted meanwhile.
+    pub(crate) fn attach_if_wanted(&mut self, client: usize, place: &DurableId) {
         if let Some(Some((filter, shares))) = self.clients[client].consumer.wanted.get(&place.1).cloned() {
             self.subscribe_durably(client, &place.1, filter, shares);
         }

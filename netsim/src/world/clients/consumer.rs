@@ -2,6 +2,7 @@
 //!
 //! After a reconnect, a client attaches again and repeats the deletions that it could not complete.
 
+use crate::oracle::durable::seek::Seek;
 use crate::oracle::durable::{Attempt, DurableId};
 use crate::oracle::shared::InFlight;
 use crate::world::clients::PendingRequest;
@@ -42,6 +43,8 @@ pub(crate) enum DurableRequest {
     Created { place: DurableId, filter: Filter, client: usize, sources: BTreeSet<usize> },
     /// A cumulative acknowledgement.
     Acknowledged(DurableId, Position),
+    /// A move to another position.
+    Seek(DurableId, Seek),
     /// A deletion.
     End(DurableId),
     /// The acknowledgement of one event of a shared subscription.
@@ -63,6 +66,7 @@ impl DurableRequest {
             | DurableRequest::Changed(place, ..)
             | DurableRequest::Created { place, .. }
             | DurableRequest::Acknowledged(place, _)
+            | DurableRequest::Seek(place, _)
             | DurableRequest::End(place)
             | DurableRequest::Done(place, _)
             | DurableRequest::Refused(place) => place,
@@ -77,12 +81,12 @@ impl DurableRequest {
 
 impl World {
     /// Attaches a client to a durable subscription, exclusively or shared, and creates it if needed. Returns `None`
-    /// while the client is disconnected.
+    /// while the client is disconnected or a seek is pending, and attaches afterwards.
     pub fn subscribe_durably(&mut self, client: usize, name: &str, filter: Filter, shares: bool) -> Option<Ticket> {
         self.oracle.disturb();
         let place = self.clients.durable_id(client, name);
         self.clients[client].consumer.wanted.insert(place.1.clone(), Some((filter.clone(), shares)));
-        let session = self.clients[client].session?;
+        let session = self.clients[client].session.filter(|_| !self.clients.seeks.contains_key(&place))?;
         self.clients[client].consumer.positions.remove(name);
         let is_unchanged = self.oracle.durable.confirmed_filter(&place) == Some(&filter);
         self.oracle.durable.attach(&place, self.net.is_leaf(place.0), client, session.0, &filter, shares);
@@ -208,9 +212,16 @@ impl World {
         }
     }
 
-    /// Checks that a detached consumer was really replaced, or that its subscription was deleted.
+    /// Checks that a detached consumer was really replaced, or that its subscription was moved or deleted.
     pub(crate) fn on_taken_over(&mut self, session: ClientId, name: &Arc<str>) {
         let place = self.clients.of(session).map(|client| self.clients.durable_id(client, name));
+        if let Some((client, place)) = self.clients.of(session).zip(place.as_ref())
+            && self.clients.seeks.contains_key(place)
+        {
+            self.clients[client].consumer.positions.remove(name);
+            self.clients[client].consumer.in_flight.retain(|(other, _)| other != place);
+            self.oracle.durable.detach(place, session.0);
+        }
         if place.is_none_or(|place| self.oracle.durable.has_consumer(&place, session.0)) {
             self.complain(format!(
                 "connection {session:?} was detached from {name} although no other consumer took over"
@@ -233,7 +244,7 @@ impl World {
             ) => {
                 self.oracle.durable.starts_with_oldest(place, filter, sources, moment);
                 let (client, place) = (*client, place.clone());
-                self.later(Duration::ZERO, Box::new(move |world| world.attach_creator(client, &place)));
+                self.later(Duration::ZERO, Box::new(move |world| world.attach_if_wanted(client, &place)));
             }
             // Another client has created it while the broker searched its log.
             (DurableRequest::Created { .. }, Reply::Refused(refusal))
@@ -244,6 +255,7 @@ impl World {
             (DurableRequest::Refused(_), Reply::Stored) => {}
             (request, Reply::Refused(Refusal::StorageFailed { .. }))
                 if self.hosts[request.host()].disk.has_failed() => {}
+            (DurableRequest::Seek(place, seek), reply) => self.on_seek_reply(place, seek, reply),
             (DurableRequest::Acknowledged(place, upto), Reply::Stored) => {
                 self.oracle.durable.acknowledged(place, *upto, moment)
             }

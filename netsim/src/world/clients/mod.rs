@@ -8,6 +8,7 @@ pub(crate) mod consumer;
 mod groups;
 pub(crate) mod probes;
 mod producers;
+mod seek;
 
 use crate::experiment::compare::workload::WorkloadEntry;
 use crate::oracle::durable::DurableId;
@@ -134,6 +135,8 @@ pub(crate) struct Clients {
     /// The client of each open connection.
     sessions: BTreeMap<ClientId, usize>,
     last_session: u64,
+    /// The unconfirmed seeks. Their subscriptions accept no other change, except for a deletion.
+    seeks: BTreeMap<DurableId, seek::PendingSeek>,
     /// The requests that await a reply.
     pub(super) open: BTreeMap<Ticket, PendingRequest>,
     /// The replies that [`World::await_answer`] can still collect.
@@ -243,6 +246,7 @@ impl World {
         for (name, filter) in self.clients[client].subscriptions.clone() {
             self.subscribe(client, &name, filter);
         }
+        self.send_seeks(client);
         self.reattach(client);
         self.rejoin(client);
         self.resume_replay(client);

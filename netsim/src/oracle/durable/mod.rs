@@ -9,12 +9,15 @@
 //! A change of the filter releases only the events that the new filter does not match. The module
 //! [`loss`](crate::oracle::loss) has the rule for events that a log has lost.
 
+pub(crate) mod seek;
+
 use crate::oracle::history::History;
 use crate::oracle::loss::{Cause, Log};
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::oracle::shared::SharedDeliveries;
-use enroute_broker::{Gap, Position, Time};
+use enroute_broker::{EventId, Gap, Position, Time};
 use enroute_filter::{Event, Filter};
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +48,8 @@ struct Subscription {
     delivered: BTreeMap<usize, Position>,
     /// The stored acknowledgements, each with the moment of its reply.
     acknowledged: Vec<(Position, u64)>,
-    /// The publications that are no longer owed: they were purged, or acknowledged before the log lost its tail.
+    /// The publications that are no longer owed: they were purged, skipped, or acknowledged before the log lost its
+    /// tail.
     finished: BTreeSet<usize>,
     /// The last requested acknowledgement. If the broker crashed before its reply, it may or may not be stored.
     requested_ack: Position,
@@ -66,6 +70,10 @@ struct Subscription {
     is_on_leaf: bool,
     /// Events from before this point predate the subscription.
     before: Cutoff,
+    /// The moment at which its last seek was confirmed, or 0.
+    moved: u64,
+    /// The target of that seek, if it was an event.
+    first_event: Option<EventId>,
 }
 
 /// A moment of convergence, and the sources whose events had arrived by then. It is not the latest one, because a
@@ -185,8 +193,8 @@ impl DurableOracle {
 
     /// Notes that a broker has lost everything that it stored from a moment on. `stored` is the new end of its log.
     pub(crate) fn roll_back(&mut self, host: usize, moment: u64, stored: Position) {
-        self.subscriptions
-            .retain(|(home, _), it| *home != host || it.answered.is_some_and(|answered| answered < moment));
+        let survives = |it: &Subscription| it.answered.is_some_and(|answered| answered.max(it.moved) < moment);
+        self.subscriptions.retain(|(home, _), it| *home != host || survives(it));
         for (_, subscription) in self.subscriptions.iter_mut().filter(|((home, _), _)| *home == host) {
             subscription.roll_back(moment, stored);
         }
@@ -355,6 +363,9 @@ impl DurableOracle {
             if is_old && subscription.before.sources.contains(&promised.host) {
                 complain("predates the subscription but was delivered");
             }
+            if subscription.first_event.and_then(|first| seek::compare(promised, first)).is_some_and(Ordering::is_lt) {
+                complain("precedes the target of a seek but was delivered");
+            }
             let last = consumer.last_of.insert(promised.order(), number);
             if last.is_some_and(|last| last > number) && is_guaranteed && subscription.shared.is_none() {
                 complain("was delivered out of its publisher's order");
@@ -434,6 +445,8 @@ impl Subscription {
             is_placed: false,
             is_on_leaf,
             before,
+            moved: 0,
+            first_event: None,
         }
     }
 

@@ -1,0 +1,28 @@
+//! Seeks of durable subscriptions under faults.
+
+use crate::read_scenario;
+use enroute_netsim::{Run, Scenario, Step};
+
+/// Each seed has other delays, so the faults hit other phases of the seeks.
+#[test]
+fn seeks_redeliver_and_skip_the_right_events() {
+    let scenario = read_scenario("scenarios", "seek.toml");
+    assert_eq!(Scenario::parse(&scenario.to_toml()).expect("a written scenario").steps, scenario.steps);
+    for seed in 0..20 {
+        let report = Run::new(scenario.clone(), seed).and_then(Run::run).expect("a valid scenario");
+        assert!(report.is_good() && report.total.lost() == 0, "seed {seed}: {report}");
+    }
+}
+
+#[test]
+fn seeks_survive_a_crash_at_other_moments() {
+    let mut scenario = read_scenario("scenarios", "seek.toml");
+    // A crash loses publications and delays others past a seek, so only the oracle can judge these runs.
+    scenario.steps.retain(|step| !matches!(step, Step::Expect { .. }));
+    for output in (1..1_500).step_by(13) {
+        let mut run = Run::new(scenario.clone(), output).expect("a valid scenario");
+        run.world_mut().crash_after_output(output);
+        let report = run.run().expect("a valid scenario");
+        assert!(report.is_good(), "crash after output {output}: {report}");
+    }
+}
