@@ -3,7 +3,9 @@
 //! A replay delivers each acknowledged durable event that matches and is not older than its start, once and in the
 //! order of the event's source. It resumes after a reconnect without duplicates. When it reports that it has caught up,
 //! each earlier event from a source that its broker knows has been delivered or is covered by a gap, which may be the
-//! gap of an unreachable source. The module [`loss`](crate::oracle::loss) has the rule for events that a log has lost.
+//! gap of an unreachable source. A leaf that cannot reach the core does not know the sources there, so a gap that
+//! reports its core broker or the leaf itself as unreachable covers them all. The module [`loss`](crate::oracle::loss)
+//! has the rule for events that a log has lost.
 
 use crate::World;
 use crate::oracle::history::History;
@@ -187,6 +189,7 @@ impl World {
         let Replays { by_client, known_sources, .. } = &mut self.oracle.replays;
         let Some(replay) = by_client.get_mut(&client) else { return };
         replay.requested = Some(self.oracle.history.moment());
+        replay.earlier_gaps = replay.gaps.len();
         replay.known_sources = known_sources.get(&replay.host).cloned().unwrap_or_default();
         let (since, after) = (replay.since + self.now.since(replay.placed), replay.last.values().copied().collect());
         let command = Command::Replay { name: REPLAY.into(), filter: replay.filter.clone(), since, after };
@@ -236,14 +239,16 @@ impl World {
         let mut above = vec![leaf];
         let mut next = 0;
         while let Some(&host) = above.get(next) {
-            for edge in self.hosts[host].uplinks.edges.iter().map(|&edge| &self.edges[edge]) {
+            for edge in self.hosts[host].uplinks.edges.iter().map(|&edge| &self.net.edges[edge]) {
                 if !above.contains(&edge.hosts[1]) {
                     above.push(edge.hosts[1]);
                 }
             }
             next += 1;
         }
-        self.is_leaf(leaf) && gap.is_unreachable() && above.iter().any(|&host| self.hosts[host].id == gap.after.origin)
+        self.net.is_leaf(leaf)
+            && gap.is_unreachable()
+            && above.iter().any(|&host| self.hosts[host].id == gap.after.origin)
     }
 
     /// Checks that a replay which has caught up has delivered or reported the earlier events.
@@ -252,11 +257,11 @@ impl World {
         let Some((client, replay)) = client.and_then(|it| Some((it, self.oracle.replays.by_client.get(&it)?))) else {
             return self.complain(format!("connection {} has caught up without a replay", session.0));
         };
+        let is_cut_off = replay.gaps[replay.earlier_gaps..].iter().any(|gap| self.reports_no_core(replay.host, gap));
         let is_missing = |(number, event): &(usize, &ReliableEvent)| {
             let is_due = event.was_acknowledged_by(replay.requested.unwrap_or(0))
                 && replay.wants(event, &self.oracle.replays.clock_jumps);
-            let is_reported =
-                replay.gaps.iter().any(|gap| event.is_in(gap)) || is_cut_off && event.host() != replay.host;
+            let is_reported = replay.gaps.iter().any(|gap| event.is_in(gap)) || is_cut_off && event.host != replay.host;
             // The next settle judges the events that their source has lost.
             let is_available = replay.known_sources.contains(&event.host) && self.log(event.host).lost(event).is_none();
             is_due && is_available && !is_reported && !replay.received.contains(number)

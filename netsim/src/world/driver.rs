@@ -106,8 +106,8 @@ impl World {
                 if let Some(replaying) = replaying {
                     self.oracle.replays.gap(replaying, gap);
                 }
-                // A replay that reaches back beyond the log, or finds a source offline, is not a loss for the operator.
-                if replaying.is_none() || gap.after.incarnation != 0 && !gap.is_unreachable() {
+                // A replay that finds a source offline is not a loss for the operator.
+                if replaying.is_none() || !gap.is_unreachable() {
                     self.check_gap_is_counted(host, client);
                 }
             }

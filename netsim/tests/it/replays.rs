@@ -16,10 +16,10 @@ fn a_replay_repeats_nothing_when_its_source_goes_back() {
 
 #[test]
 fn a_replay_that_is_ahead_of_its_broker_learns_of_a_restore() {
-    assert_passes("replay-ahead-of-restored-source.toml");
+    run_file("testdata", "replay-ahead-of-restored-source.toml");
 }
 
 #[test]
 fn an_offline_leaf_reports_its_core_broker_for_unknown_sources() {
-    assert_passes("replay-at-offline-leaf.toml");
+    run_file("testdata", "replay-at-offline-leaf.toml");
 }
