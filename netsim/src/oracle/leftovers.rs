@@ -7,7 +7,7 @@ use enroute_broker::{BrokerId, Counters, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// An upper bound on the queueing and transit time of a message, in addition to [`World::propagation_time`].
+/// An upper bound on the queueing and transit time of a message, in addition to the propagation time of a link.
 const MAX_TRANSIT_TIME: Duration = Duration::from_secs(2);
 
 impl World {

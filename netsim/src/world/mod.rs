@@ -405,7 +405,7 @@ impl World {
         if let Some(core) = &mut self.hosts[host].core {
             // Simulate an insertion thread that finishes the matcher's insertions in time, or never.
             match self.scheduler.scheduled % 7 {
-                0 | 1 => core.put_off_insertions(),
+                0 | 1 => core.defer_insertions(),
                 2 => {
                     if let Some(insertions) = core.take_insertions() {
                         insertions.make();

@@ -9,7 +9,7 @@
 //! Two brokers share a set only because they have applied the same updates, not because they name the same version. A
 //! broker that has missed an update holds a different set, and forwards and loses events accordingly.
 
-use enroute_broker::{AnnouncedFilter, BrokerId, Changes, RemoteFilters, Room};
+use enroute_broker::{AnnouncedFilter, BrokerId, Changes, CleanupBudget, RemoteFilters};
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
 use std::collections::{BTreeMap, HashMap};
@@ -274,7 +274,7 @@ impl RemoteFilters for HeldSets {
         }
     }
 
-    fn forget_some(&mut self, _: &mut Room) -> Changes {
+    fn forget_some(&mut self, _: &mut CleanupBudget) -> Changes {
         std::mem::take(&mut self.forgotten)
     }
 

@@ -86,7 +86,7 @@ fn each_view_behaves_like_a_private_store() {
                 0 => {
                     let gone = plain.remove(&origin).unwrap_or_default();
                     place.forget(origin);
-                    assert_eq!(without_ids(place.forget_some(&mut Room::default())), [BTreeSet::new(), gone]);
+                    assert_eq!(without_ids(place.forget_some(&mut CleanupBudget::default())), [BTreeSet::new(), gone]);
                 }
                 1 => {
                     place.clear();
