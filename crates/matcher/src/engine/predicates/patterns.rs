@@ -7,7 +7,8 @@
 //! be added and removed individually.
 
 use enroute_filter::{Pattern, PatternKind, StringSet, Symbol};
-use enroute_tables::{Flat, Item, Order, Pages, hash_number};
+use enroute_tables::{Order, hash_number};
+use hashbrown::HashTable;
 use std::mem::size_of;
 
 const MAX_GRAM_BYTES: usize = 4;
@@ -24,12 +25,14 @@ const COUNTERS: usize = 1 << 12;
 /// The most grams of one term that are considered for each length.
 const MAX_WINDOWS: usize = 1_024;
 
+/// The grams are sharded, so that a growing table rehashes only a small part of them.
+const SHARDS: usize = 64;
+
 /// The pattern tests, indexed by gram.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Grams {
-    grams: Flat<Gram>,
-    /// The tests that are listed under each gram.
-    lists: Pages<Vec<u32>>,
+    /// The grams, in [`SHARDS`] tables. Nearly all lookups miss, and a `Flat` takes 20 to 45 % longer for those.
+    shards: Vec<HashTable<Gram>>,
     /// The number of grams of each length, indexed by length minus 1.
     lengths: [usize; MAX_GRAM_BYTES],
     /// A hashed, approximate count of the tests in which each gram has occurred.
@@ -37,19 +40,20 @@ pub(crate) struct Grams {
     secret: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 struct Gram {
     key: u64,
-    list: u32,
-}
-
-impl Item for Gram {
-    const VACANT: Gram = Gram { key: 0, list: 0 };
+    tests: Vec<u32>,
 }
 
 fn key(attribute: u32, bytes: &[u8]) -> u64 {
     let text = bytes.iter().fold(0, |text, &byte| text << 8 | u64::from(byte));
     u64::from(attribute) << 35 | (bytes.len() as u64) << 32 | text
+}
+
+/// Selects a shard by bits of the hash that the tables do not use.
+fn shard_of(hash: u64) -> usize {
+    (hash >> 32) as usize % SHARDS
 }
 
 fn length_of(key: u64) -> usize {
@@ -121,6 +125,7 @@ impl Grams {
     /// Lists a test under one gram of the literals, and returns that gram's key.
     pub(crate) fn add(&mut self, attribute: u32, literals: &[String], test: u32) -> u64 {
         self.seen.resize(COUNTERS, 0);
+        self.shards.resize_with(SHARDS, HashTable::new);
         let key = self.rarest(attribute, literals);
         for length in 1..=MAX_GRAM_BYTES {
             for window in literals.iter().flat_map(|literal| sample_windows(literal, length)).take(MAX_WINDOWS) {
@@ -128,26 +133,23 @@ impl Grams {
                 self.seen[counter] = self.seen[counter].saturating_add(1);
             }
         }
-        match self.list(key) {
-            Some(list) => self.lists[list].push(test),
-            None => {
-                self.lengths[length_of(key) - 1] += 1;
-                let gram = Gram { key, list: self.lists.insert(vec![test]) };
-                self.grams.insert(hash_number(key, self.secret), gram, |gram| hash_number(gram.key, self.secret));
-            }
-        }
+        let hash = hash_number(key, self.secret);
+        let entry =
+            self.shards[shard_of(hash)].entry(hash, |gram| gram.key == key, |gram| hash_number(gram.key, self.secret));
+        let gram = entry.or_insert(Gram { key, tests: Vec::new() }).into_mut();
+        self.lengths[length_of(key) - 1] += usize::from(gram.tests.is_empty());
+        gram.tests.push(test);
         key
     }
 
     pub(crate) fn remove(&mut self, key: u64, test: u32) {
-        let list = self.list(key).expect("a test in use is listed");
-        let tests = &mut self.lists[list];
+        let hash = hash_number(key, self.secret);
+        let entry = self.shards[shard_of(hash)].find_entry(hash, |gram| gram.key == key);
+        let mut entry = entry.expect("a test in use is listed");
+        let tests = &mut entry.get_mut().tests;
         tests.swap_remove(tests.iter().position(|&other| other == test).expect("a test in use is listed"));
         if tests.is_empty() {
-            *tests = Vec::new();
-            self.lists.vacate(list);
-            let hash_of = |gram: &Gram| hash_number(gram.key, self.secret);
-            self.grams.remove(hash_number(key, self.secret), |gram| gram.key == key, hash_of);
+            entry.remove();
             self.lengths[length_of(key) - 1] -= 1;
         }
     }
@@ -156,12 +158,9 @@ impl Grams {
         hash_number(key, self.secret) as usize % COUNTERS
     }
 
-    fn list(&self, key: u64) -> Option<u32> {
-        self.grams.find(hash_number(key, self.secret), |gram| gram.key == key).map(|gram| gram.list)
-    }
-
     fn tests(&self, key: u64) -> &[u32] {
-        self.list(key).map_or(&[], |list| &self.lists[list])
+        let hash = hash_number(key, self.secret);
+        self.shards[shard_of(hash)].find(hash, |gram| gram.key == key).map_or(&[], |gram| &gram.tests)
     }
 
     /// Replaces `out` with the distinct tests on an attribute that `string` may pass. `found` is a scratch buffer.
@@ -170,7 +169,7 @@ impl Grams {
         out.clear();
         for length in (1..=MAX_GRAM_BYTES).filter(|length| self.lengths[length - 1] > 0) {
             let keys = string.as_bytes().windows(length).map(|window| key(attribute, window));
-            found.extend(keys.filter(|&key| self.list(key).is_some()));
+            found.extend(keys.filter(|&key| !self.tests(key).is_empty()));
         }
         // A long string may repeat a gram many times, and a gram may have very many tests.
         sort_and_dedup(found);
@@ -181,10 +180,9 @@ impl Grams {
     }
 
     pub(crate) fn memory_usage(&self) -> usize {
-        self.grams.memory_usage()
-            + self.lists.memory_usage()
-            + self.seen.capacity() * size_of::<u16>()
-            + self.lists.iter().map(|tests| tests.capacity() * size_of::<u32>()).sum::<usize>()
+        let tables: usize = self.shards.iter().map(HashTable::allocation_size).sum();
+        let tests: usize = self.shards.iter().flatten().map(|gram| gram.tests.capacity()).sum();
+        tables + size_of_val(&*self.shards) + tests * size_of::<u32>() + self.seen.capacity() * size_of::<u16>()
     }
 }
 
