@@ -10,7 +10,7 @@ pub struct Scratch {
     pub(crate) state: crate::engine::EventState,
     pub(crate) counts: Counts,
     /// Buffers for evaluating many variants of a formula together.
-    pub(crate) room: enroute_filter::Room,
+    pub(crate) room: enroute_filter::OutlineScratch,
 }
 
 impl Scratch {

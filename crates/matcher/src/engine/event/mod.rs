@@ -165,7 +165,7 @@ impl EventState {
     #[inline(never)]
     fn read_formulas(&mut self, event: &Event, slots: &Slots, sets: &Sets) {
         for computed in sets.formulas.attributes() {
-            let Some(value) = computed.formula.reckon(event) else { continue };
+            let Some(value) = computed.formula.evaluate(event) else { continue };
             self.read_value(computed.attribute, raw(&value), slots, sets);
             self.computed_values.push((computed.attribute, value));
         }

@@ -15,7 +15,7 @@ use super::slots::Slots;
 use crate::engine::rows;
 use crate::engine::simd::vectorised;
 use crate::engine::subscribers::variants::Variants;
-use enroute_filter::{Constants, Event, Formula, FormulaTest, Number, Outline, Room};
+use enroute_filter::{Constants, Event, Formula, FormulaTest, Number, Outline, OutlineScratch};
 use enroute_tables::Pages;
 use std::ops::Range;
 use std::sync::Arc;
@@ -164,7 +164,7 @@ impl Formulas {
         constants: Constants<'_>,
         is_ordered: bool,
         numbers: &[Option<Number>],
-        room: &mut Room,
+        room: &mut OutlineScratch,
         mut found: impl FnMut(Passing),
     ) {
         let attributes = &self.outline_attributes[outline];

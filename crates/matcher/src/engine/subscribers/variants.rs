@@ -6,7 +6,7 @@ use crate::SubscriptionId;
 use crate::engine::predicates::formulas::{Formulas, Passing};
 use crate::engine::simd::set_bits;
 use crate::scratch::Marks;
-use enroute_filter::{Constants, Number, Room};
+use enroute_filter::{Constants, Number, OutlineScratch};
 use enroute_tables::prefetch;
 use std::mem::size_of;
 
@@ -142,7 +142,7 @@ impl Variants {
         &self,
         formulas: &Formulas,
         numbers: &[Option<Number>],
-        room: &mut Room,
+        room: &mut OutlineScratch,
         marks: &mut Marks,
         out: &mut Vec<SubscriptionId>,
     ) {
@@ -164,7 +164,7 @@ impl Variants {
         &self,
         formulas: &Formulas,
         numbers: &[Option<Number>],
-        room: &mut Room,
+        room: &mut OutlineScratch,
         mut found: impl FnMut(u32),
     ) {
         formulas.passing(self.outline, self.constants(), self.is_ordered, numbers, room, |passing| match passing {
