@@ -1,18 +1,21 @@
-//! Requests: events that whoever gets them may answer.
+//! Request-reply: a request is an event that each of its recipients may answer.
 //!
-//! A request travels like any event. Its id names the core broker that answers go to, and a token that nobody else knows than those
-//! who get it. What is said about a request goes back in event frames of the same id but for its last number, which brokers on the
-//! way pass on like events:
+//! A request travels like any event. Its id names the core broker that replies go to, and a token that only the
+//! recipients know. Replies travel back in event frames whose id differs from the request's only in its sequence
+//! number, and which brokers in between forward like events. There are three kinds:
 //!
 //! - an **answer**;
-//! - from each broker that the request has come to, by how many it has been **heard** there, and to which leaf brokers it was sent,
-//!   which will say the same. So the asker learns when nobody is left who could answer, and if nobody ever was;
-//! - the same for each group of which a **member** was to get it. Only the core broker above the asker knows which groups these are.
+//! - a **responder count** from each broker that received the request: the number of its clients that got it, and the
+//!   leaf brokers it was forwarded to, which send their own counts. From these the requester learns when no responder
+//!   is left, or that there never was one;
+//! - the same count for each group that was assigned the request. Only the core broker above the requester knows these
+//!   groups.
 //!
-//! Receivers are not listed: their numbers are summed up, and each takes its own away. So a word that is lost is always missed.
+//! Recipients are not listed. Their ids are summed, and each count subtracts its sender's id, so a lost count leaves
+//! the sum above zero and the request open.
 //!
-//! A leaf broker asks by its parent, and that answers it like a client. Requests that are never answered by all are forgotten when
-//! there are too many.
+//! A leaf broker sends its requests through its parent, which treats it like a client. When too many requests are open,
+//! the oldest are dropped.
 
 use crate::envelope::{MAX_UPSTREAM_HOPS, ReplyKind, ReplyMessage, ResponderCount};
 use crate::interest::Network;
@@ -25,14 +28,14 @@ use enroute_filter::Event;
 use smallvec::smallvec;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Requests that may be open; then the oldest are forgotten.
+/// The most open requests. Beyond that, the oldest are dropped.
 const MAX_OPEN_REQUESTS: usize = 65_536;
 
-/// Who waits for answers.
+/// The party that waits for the answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requester {
     Client(ClientId),
-    /// The leaf broker at the other end of a link, for somebody there or below.
+    /// The leaf broker on a link, on behalf of a client at or below it.
     Leaf(LinkId),
 }
 
@@ -40,15 +43,15 @@ pub(crate) enum Requester {
 #[derive(Debug)]
 struct OpenRequest {
     requester: Requester,
-    /// Whether it has been sent to all who may want it.
+    /// Whether it has been sent to all brokers that may want it.
     is_sent: bool,
-    /// The numbers of all brokers and groups, summed up, of which it is still to be heard whether anybody there has got it.
+    /// The wrapping sum of the ids of all brokers and groups whose responder counts are outstanding.
     outstanding: u64,
-    /// By how many it has been heard who have not answered. An answer may come before its broker's word.
+    /// The number of responders that have not answered. It can be negative, because an answer may overtake the count.
     unanswered: i64,
 }
 
-/// All that may still be answered.
+/// The open requests.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     open: BTreeMap<EventId, OpenRequest>,
@@ -56,7 +59,7 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    /// A request is being published.
+    /// Opens a request that is being published.
     pub(crate) fn begin(&mut self, id: EventId, requester: Requester) {
         self.open.entry(id).or_insert(OpenRequest { requester, is_sent: false, outstanding: 0, unanswered: 0 });
         self.by_age.push_back(id);
@@ -67,7 +70,7 @@ impl Requests {
         }
     }
 
-    /// A request has been published: so many have got it here, and it has been sent to others.
+    /// Records the local responders and the recipients of a request that has been published.
     pub(crate) fn await_answers(
         &mut self,
         id: EventId,
@@ -76,7 +79,7 @@ impl Requests {
         complete: bool,
         net: &mut Network,
     ) {
-        // Who has not said what it wants may want it, and so may those beyond a parent that cannot be asked.
+        // Responders may be missing if a broker's interest is not synchronised, or if the parent cannot relay requests.
         let is_cut_off = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.control_capable_parent().is_none());
         if let Some(open) = self.open.get_mut(&id).filter(|open| !open.is_sent) {
             open.is_sent = complete && !is_cut_off;
@@ -86,7 +89,7 @@ impl Requests {
         }
     }
 
-    /// A request has come from another broker, and has reached some here: the asker is told by how many it has been heard.
+    /// Sends the requester this broker's responder count for a request from another broker.
     pub(crate) fn report_responders(&mut self, id: EventId, here: DeliveryCounts, net: &mut Network) {
         let count = ResponderCount::new(net.cx.identity.id.0, here.responders(), here.leaves.sum);
         self.route_reply(
@@ -96,23 +99,23 @@ impl Requests {
         );
     }
 
-    /// A request was to be answered by a member of a group: one has got it, or none.
+    /// Tells the requester whether a member of a group has received the request.
     pub(crate) fn report_group_responders(&mut self, id: EventId, group: u64, members: usize, net: &mut Network) {
         let body = ResponderCount::new(group, members, 0).to_bytes();
         self.route_reply(ReplyMessage { request: id, kind: ReplyKind::GroupResponders, body }, MAX_UPSTREAM_HOPS, net);
     }
 
-    /// A client answers a request. Says whether the answer goes to somebody who may still wait for it.
+    /// Sends a client's answer. Returns whether it goes to a requester that may still be waiting.
     pub(crate) fn answer_request(&mut self, to: EventId, event: &Event, net: &mut Network) -> bool {
         let answer = ReplyMessage { request: to, kind: ReplyKind::Answer, body: event.as_bytes().clone() };
         to.is_request() && self.route_reply(answer, MAX_UPSTREAM_HOPS, net)
     }
 
-    /// Something is said about a request by somebody here or below; says whether there is a way back.
+    /// Routes a reply that originates at or below this broker. Returns whether there is a route to the requester.
     pub(crate) fn route_reply(&mut self, reply: ReplyMessage, hop_limit: u16, net: &mut Network) -> bool {
         let (id, request_id) = (reply.next_control_id(), reply.request);
         if let Some(open) = self.open.get_mut(&request_id) {
-            // A leaf broker waits for the answer, and the core broker above for the word that somebody has got it.
+            // This leaf broker waits for the answer, and its core broker waits for the group's count.
             if reply.kind == ReplyKind::GroupResponders
                 && net.interest.uplink.is_some()
                 && let Some(count) = ResponderCount::read(&reply.body)
@@ -140,9 +143,9 @@ impl Requests {
         has_route
     }
 
-    /// Something that is said about a request has come from where it was sent to.
+    /// Handles a reply from the core or from the parent.
     pub(crate) fn on_reply(&mut self, reply: ReplyMessage, net: &mut Network) {
-        // A leaf broker's parent counts those beyond by itself, and says when all of them have answered.
+        // A leaf's parent counts the responders beyond it, and reports when all of them have answered.
         if reply.kind == ReplyKind::Answer
             && net.interest.uplink.is_some()
             && let Some(open) = self.open.get_mut(&reply.request)
@@ -167,7 +170,7 @@ impl Requests {
         self.end_if_answered(request_id, net);
     }
 
-    /// Tells the asker when nobody is left who could answer.
+    /// Closes a request and notifies the requester when no responder is left.
     fn end_if_answered(&mut self, id: EventId, net: &mut Network) {
         if let Some(open) = self.open.get(&id)
             && open.is_sent
@@ -179,12 +182,12 @@ impl Requests {
         }
     }
 
-    /// Hands an answer on, or without one that there will be no more.
+    /// Passes an answer to the requester. An empty event means that no more answers will come.
     fn send_answer(&self, requester: Requester, to: EventId, event: Bytes, net: &mut Network) {
         match requester {
             Requester::Client(client) => net.cx.out.push(Output::Answer { client, to, event }),
             Requester::Leaf(link) => {
-                // One leaf broker has been asked, and nobody there or below is left.
+                // To the leaf, this broker is a single recipient, which now has no responders left.
                 let empty = ResponderCount::new(net.cx.identity.id.0, 0, 0);
                 let (kind, body) = if event.is_empty() {
                     (ReplyKind::Responders, empty.to_bytes())

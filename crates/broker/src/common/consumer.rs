@@ -1,5 +1,5 @@
-//! What durable subscriptions and replays have in common: a matcher of their own, a window of events that a client has still to
-//! acknowledge, and the end of an event's life.
+//! Parts that durable subscriptions, replays and groups share: a filter index, the window of unacknowledged deliveries,
+//! and the expiry of events.
 
 use crate::Position;
 use crate::envelope::reserved::attribute::TTL;
@@ -10,26 +10,26 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Events that a client may have still to acknowledge.
+/// The most events that a consumer may leave unacknowledged.
 const MAX_UNACKNOWLEDGED_EVENTS: usize = 4_096;
-/// Bytes of these events.
+/// The most bytes that a consumer may leave unacknowledged.
 const MAX_UNACKNOWLEDGED_BYTES: usize = 16 << 20;
 
-/// Whether an event has outlived what it says of itself.
+/// Whether an event of this age has exceeded its time to live.
 pub(crate) fn is_expired(event: &Event, age: Duration) -> bool {
     let ttl = match event.get(TTL) {
         Some(ValueRef::Int(seconds)) => seconds as f64,
         Some(ValueRef::Float(seconds)) => seconds,
-        // Tables may make texts of numbers.
+        // Tabular input may turn numbers into strings.
         Some(ValueRef::String(text)) => text.trim().parse().unwrap_or(f64::INFINITY),
         _ => return false,
     };
     age.as_secs_f64() > ttl
 }
 
-/// A matcher over filters that are known by a key.
+/// A matcher over filters that are identified by keys.
 pub(crate) struct FilterIndex<K> {
-    /// Only while there are filters: most brokers have none of a kind.
+    /// Allocated only while there are filters, because most indexes of most brokers are empty.
     matcher: Option<Box<Matcher>>,
     keys: BTreeMap<SubscriptionId, K>,
     filters: BTreeMap<K, (SubscriptionId, Arc<Filter>)>,
@@ -53,7 +53,7 @@ impl<K: Ord + Clone> FilterIndex<K> {
         self.filters.is_empty()
     }
 
-    /// Gives what it replaces.
+    /// Inserts a filter, and returns the one that it replaces.
     pub(crate) fn insert(
         &mut self,
         id: SubscriptionId,
@@ -96,14 +96,14 @@ impl<K: fmt::Debug> fmt::Debug for FilterIndex<K> {
     }
 }
 
-/// What a client has got and not acknowledged.
+/// The deliveries that a consumer has not acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct Window {
     unacknowledged: VecDeque<InFlight>,
     bytes: usize,
 }
 
-/// An event that a client has got.
+/// One unacknowledged delivery.
 #[derive(Debug)]
 struct InFlight {
     at: Position,
@@ -123,7 +123,7 @@ impl Window {
         self.unacknowledged.is_empty()
     }
 
-    /// One event is dealt with, or for others. Says whether the client had it.
+    /// Removes one delivery, which was acknowledged or is taken back. Returns whether it was in the window.
     pub(crate) fn remove(&mut self, at: Position) -> bool {
         let place = self.positions().position(|held| held == at);
         let removed = place.and_then(|place| self.unacknowledged.remove(place));
@@ -136,12 +136,12 @@ impl Window {
         self.bytes += bytes;
     }
 
-    /// The positions of what is not acknowledged, in the order in which it was handed over.
+    /// The positions of the unacknowledged deliveries, in delivery order.
     pub(crate) fn positions(&self) -> impl Iterator<Item = Position> {
         self.unacknowledged.iter().map(|delivery| delivery.at)
     }
 
-    /// An event, and all that was handed over before it, has been dealt with. Gives their positions.
+    /// Acknowledges a delivery and all earlier ones, and returns their positions.
     pub(crate) fn acknowledge(&mut self, upto: Position) -> Vec<Position> {
         let place = self.positions().position(|at| at == upto);
         let count = place.map_or_else(|| self.positions().take_while(|at| *at <= upto).count(), |place| place + 1);

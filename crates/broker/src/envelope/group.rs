@@ -1,13 +1,17 @@
-//! An event for one member of a group, on its way between brokers: the body of an event frame, which brokers on the way do not look
-//! into.
+//! The messages of groups. They are the bodies of event frames, which forwarding brokers do not decode.
 //!
 //! # Layout
 //!
-//! The byte that all [parcels](crate::is_control) begin with, and a byte for the kind; the id of the event, three numbers; the broker
-//! that chooses, and the one that it has chosen; all these of eight bytes; how often it has, one byte; the length of the group's name,
-//! one byte, and the name; how many brokers have said that nobody there wants it, one byte, and these, eight bytes each; then the event.
+//! An assignment has these fields, in order:
 //!
-//! A [keyed](crate::groups) share that is to be confirmed has its own two kinds, and eight bytes of the key's hash before
+//! - the byte that all [control messages](crate::is_control) start with, and a byte for the kind;
+//! - the event's id (three numbers), the chooser and the chosen broker, with eight bytes for each number;
+//! - the number of attempts, in one byte;
+//! - the length of the group's name, in one byte, and the name;
+//! - the number of brokers that have returned it as unwanted, in one byte, and their ids, with eight bytes each;
+//! - the event.
+//!
+//! A [keyed](crate::groups) assignment that is to be confirmed has its own two kinds, and eight bytes of the key's hash before
 //! the event. A confirmation has the id of the event, the chooser, and then the group's name. A probe and
 //! its answer have the key's hash, and then the bytes of a confirmation.
 
@@ -20,37 +24,37 @@ use std::sync::Arc;
 
 /// The most brokers that [`Assignment::unwanted_at`] has room for in a frame.
 pub(crate) const MAX_UNWANTED: usize = 64;
-/// Bytes before the name.
+/// The size of the header before the group's name.
 const HEADER_BYTES: usize = 2 + 5 * 8 + 2;
 
-/// Bytes that an event for a group may have: with all that stands before it, it still fits a frame.
+/// The largest size of an event for a group, which leaves room for the header in a frame.
 pub(crate) fn max_group_event_bytes() -> usize {
     super::max_event_bytes() - 1_024
 }
 
-/// What is to become of a share.
+/// Whether an assignment is being delivered, or why it is being returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AssignmentKind {
-    /// It is for a member here.
+    /// It is meant for a member at the receiving broker.
     Deliver,
-    /// It comes back, since no member has had room.
+    /// It is returned because no member had room.
     Full,
-    /// It comes back, since there is no member any more.
+    /// It is returned because no member is left.
     Gone,
-    /// It comes back, since the members want less than others could be told.
+    /// It is returned because it matches only the announced filter, which is wider than the members' own.
     Unwanted,
 }
 
-/// A run is a sequence of shares of one key that a sender gives to one holder without interruption.
+/// A run is a sequence of assignments of one key that a sender gives to one holder without interruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Run {
-    /// No earlier share of the key is in flight.
+    /// No earlier assignment of the key is in flight.
     Start,
-    /// Earlier shares of the key are in flight to the same holder.
+    /// Earlier assignments of the key are in flight to the same holder.
     Continue,
 }
 
-/// Identifies a share without its event. On the wire it is the confirmation of that share.
+/// Identifies an assignment without its event. On the wire it is the confirmation of that share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ticket {
     pub(crate) id: EventId,
@@ -74,11 +78,11 @@ impl Ticket {
     }
 }
 
-/// The chooser's question whether a broker still has a share, or that broker's answer that it does not.
+/// The chooser's query whether a broker still has an assignment, or that broker's answer that it does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Probe {
     pub(crate) ticket: Ticket,
-    /// The hash of the share's ordering key.
+    /// The hash of the assignment's ordering key.
     pub(crate) key: u64,
     pub(crate) is_answer: bool,
 }
@@ -96,18 +100,18 @@ impl Probe {
     }
 }
 
-/// An event for one member of a group. There is one of it in the whole network: it moves, and is never copied.
+/// An event for one member of a group. It exists once in the whole network: it moves, and is never copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Assignment {
     pub(crate) id: EventId,
     pub(crate) group: Arc<str>,
-    /// The broker that has chosen where it goes, and chooses again if it comes back.
+    /// The broker that selects its destination, and selects again if it is returned.
     pub(crate) chooser: BrokerId,
-    /// The broker that it has chosen last.
+    /// The broker that was selected last.
     pub(crate) chosen: BrokerId,
-    /// How often it has.
+    /// The number of attempts to place it so far.
     pub(crate) attempts: u8,
-    /// Brokers whose members want less than others could be told: not this event.
+    /// The brokers that have returned it as unwanted.
     pub(crate) unwanted_at: Vec<BrokerId>,
     pub(crate) event: Event,
     /// The hash of the event's value of the ordering key, if the group has one.
@@ -149,7 +153,7 @@ impl Assignment {
         bytes.into()
     }
 
-    /// None if it is something else, or no event.
+    /// Decodes an assignment. Returns `None` for any other message, or if the event is invalid.
     pub(crate) fn read(body: &Bytes, limits: &Limits) -> Option<(AssignmentKind, Assignment)> {
         let (assignment_kind, run) = match body.first_chunk()? {
             [CONTROL_MARKER, DELIVER] => (AssignmentKind::Deliver, None),

@@ -1,32 +1,33 @@
-//! How brokers tell each other of the members of groups: in the same sets of filters as all that they want.
+//! Brokers announce their group members in the same filter sets as all other interest.
 //!
-//! A filter of a group has one more constraint, on an attribute that no event has. So brokers that do not know groups hold it, and
-//! nothing matches it. The attribute's name says which group it is, at which broker, and how many members want this.
+//! A group's filter has an extra constraint, the **marker**, on an attribute that no event has. Brokers without group
+//! support therefore store the filter, and nothing matches it. The attribute's name encodes the group, the broker, and
+//! the number of members that have this filter.
 
 use super::reserved::attribute::{GROUP_PREFIX, INTERNAL_PREFIX};
 use crate::{AnnouncedFilter, BrokerId};
 use enroute_filter::{Conjunction, Constraint, Filter, Test};
 use std::sync::Arc;
 
-/// Bytes that the names of a group and of the attribute that orders it may have together.
+/// The most bytes in the name of a group and the name of its ordering key together.
 pub(crate) const MAX_GROUP_NAME_BYTES: usize = 200;
 
-/// Members of a group at one broker.
+/// Describes the members of a group at one broker that share a filter.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupMarker {
     pub(crate) group: Arc<str>,
     pub(crate) broker: BrokerId,
-    /// How many they are, about.
+    /// Their approximate number.
     pub(crate) members: u32,
-    /// The attribute whose values each go to one member.
+    /// The group's ordering key.
     pub(crate) ordering_key: Option<Arc<str>>,
-    /// Whether the broker confirms [keyed](crate::groups) shares. It is written as a leading zero of `members`, which
+    /// Whether the broker confirms [keyed](crate::groups) assignments. It is written as a leading zero of `members`, which
     /// brokers of release 0.1.1 read as the same number.
     pub(crate) confirms: bool,
 }
 
 impl GroupMarker {
-    /// A filter of the group, as it is announced.
+    /// Adds this marker to a member's filter, for announcing it.
     pub(crate) fn attach(&self, conjunction: &Conjunction) -> Option<Conjunction> {
         let GroupMarker { group, broker, members, ordering_key, confirms } = self;
         let (flag, ordering_key) = (if *confirms { "0" } else { "" }, ordering_key.as_deref().unwrap_or_default());
@@ -35,7 +36,7 @@ impl GroupMarker {
         Conjunction::new(conjunction.constraints().iter().cloned().chain([marker]))
     }
 
-    /// The mark of an announced filter, and the filter without it; none if it is no group's.
+    /// Splits an announced filter into its marker and the member's filter. Returns `None` if it has no marker.
     pub(crate) fn detach(filter: &AnnouncedFilter) -> Option<(GroupMarker, Conjunction)> {
         if !has_group_marker(filter) {
             return None;
@@ -52,24 +53,24 @@ impl GroupMarker {
     }
 }
 
-/// Whether a filter that has been announced is of a group: mostly it is not, and need not be read to see that.
+/// Whether an announced filter belongs to a group. Most do not, so this check avoids decoding the filter.
 pub(crate) fn has_group_marker(filter: &AnnouncedFilter) -> bool {
     let begin = &filter.0[..filter.0.len().min(GROUP_PREFIX.len() + 16)];
     begin.windows(GROUP_PREFIX.len()).any(|bytes| bytes == GROUP_PREFIX.as_bytes())
 }
 
-/// What a filter that has been announced lets through, whoever it is for.
+/// An announced filter without its group marker, if it has one.
 pub(crate) fn without_marker(filter: &AnnouncedFilter) -> Conjunction {
     GroupMarker::detach(filter).map_or_else(|| filter.or_always(), |(_, conjunction)| conjunction)
 }
 
-/// Whether a client pretends to be a broker.
+/// Whether a filter uses the reserved marker attribute, which clients may not do.
 pub(crate) fn uses_reserved_attribute(filter: &Filter) -> bool {
     let mut firsts = filter.conjunctions().iter().filter_map(|conjunction| conjunction.constraints().first());
     firsts.any(|first| first.attribute().starts_with(INTERNAL_PREFIX))
 }
 
-/// So many members are told of for as many as there are: not each one that comes or goes is news to everybody.
+/// Rounds a member count down to three significant bits, so that not every join or leave is announced to all brokers.
 pub(crate) fn round_member_count(members: usize) -> u32 {
     let members = u32::try_from(members).unwrap_or(u32::MAX);
     let dropped = (u32::BITS - members.leading_zeros()).saturating_sub(3);

@@ -1,9 +1,9 @@
-//! What source and reader say to each other: the bodies of event frames, which brokers on the way do not look into.
+//! The messages between source and reader. They are the bodies of event frames, which forwarding brokers do not decode.
 //!
 //! # Layout
 //!
-//! A byte that no event begins with, a byte for the kind, then the numbers of the kind with eight bytes each,
-//! little-endian, then the event, if there is one. A [`Position`] is two numbers.
+//! A message starts with a byte that no event starts with, and a byte for its kind. Its numbers follow, with eight
+//! bytes each in little-endian order, and then the event if there is one. A [`Position`] is two numbers.
 //!
 //! | [kind](super::reserved::stream_kind) | numbers |
 //! | --- | --- |
@@ -20,19 +20,20 @@
 //! | relay ack | feed, number |
 //! | relay status | feed, number, 1 if the relay has caught up |
 //!
-//! These are about the stream of reliable events; 16 is added to the kind for that of durable ones. If 32 is added, a broker's id follows in
-//! eight bytes: that of the leaf broker whose stream this is about, or of whom a leaf broker speaks to.
+//! These kinds refer to the reliable stream. Adding 16 selects the durable stream. Adding 32 means that a broker id of
+//! eight bytes follows the kind: the leaf broker that owns the stream or, in a message from a leaf, the recipient.
 //!
-//! A step that a leaf sends up says for how long its next events, up to the step's position, have waited there.
+//! A response message that a leaf sends upstream unasked says how long its next events, up to that message's position,
+//! have waited at the leaf.
 //!
 //! Position 0.0 names no event. Messages at that position carry information that release 0.1.1 ignores:
 //!
 //! | message at 0.0 | meaning |
 //! | --- | --- |
-//! | step "on" | The microseconds are the source's downtime since the following events of the answer. |
-//! | fed, from another broker | The same, for the following events of the feed. |
-//! | fed, from the leaf itself | The leaf has been sent a position for every reachable source. |
-//! | missing | The source is unreachable. |
+//! | response "continues" | The microseconds are the source's downtime since the following events of the response. |
+//! | feed event, from another broker | The same, for the following events of the feed. |
+//! | feed event, from the leaf itself | The leaf has been sent a position for every reachable source. |
+//! | feed gap | The source is unreachable. |
 
 use super::reserved::CONTROL_MARKER;
 use super::reserved::stream_kind::*;
@@ -43,22 +44,22 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most bytes before an event.
+/// The largest size of the header before an event.
 const MAX_HEADER_BYTES: usize = 2 + 8 * 8;
 
-/// Bytes that a reliable or durable event may have: so many fewer than any event that both fit a frame.
+/// The largest size of a reliable or durable event, which leaves room for the header in a frame.
 pub(crate) fn max_event_bytes() -> usize {
     let parts = [Limit::AttributeData, Limit::Payload];
     parts.iter().map(|part| part.default_maximum()).sum::<usize>() - MAX_HEADER_BYTES
 }
 
-/// The body of a frame that brings a durable event down to a leaf broker.
+/// The body of a frame that carries a durable event down to a leaf broker.
 pub(crate) fn encode_durable_event(event: &Event) -> Bytes {
     StreamMessage::Live { previous: Position::default(), event: event.as_bytes().clone() }
         .to_bytes(Stream::Durable, None)
 }
 
-/// Whether the body of an event frame is no event but what two brokers have to say about a stream of events.
+/// Whether the body of an event frame is a control message between two brokers, and not a plain event.
 pub fn is_control(body: &[u8]) -> bool {
     body.first() == Some(&CONTROL_MARKER)
 }
@@ -68,7 +69,7 @@ pub fn is_parcel(body: &[u8]) -> bool {
     is_control(body)
 }
 
-/// If it is the first word that a broker hears of the reliable events of another one: of which one, and in which life.
+/// If a frame is an invitation to a reliable stream, returns the stream's source and its incarnation.
 pub fn invites_to(frame: &EventFrame) -> Option<(BrokerId, u64)> {
     match StreamMessage::read(&frame.event)? {
         StreamEnvelope { stream: Stream::Reliable, named, message: StreamMessage::Invite { invitation } } => {
@@ -78,7 +79,8 @@ pub fn invites_to(frame: &EventFrame) -> Option<(BrokerId, u64)> {
     }
 }
 
-/// The event that a word about a stream brings, and the same word without it: who gets that goes on behind the event.
+/// Splits a stream message into its event and the same message without it. A reader that gets the latter skips the
+/// event.
 pub(crate) fn split_event(body: &Bytes) -> Option<(Bytes, Bytes)> {
     let StreamEnvelope { stream, named, mut message } = StreamMessage::read(body)?;
     let event = match &mut message {
@@ -90,12 +92,12 @@ pub(crate) fn split_event(body: &Bytes) -> Option<(Bytes, Bytes)> {
     Some((event, message.to_bytes(stream, named)))
 }
 
-/// What a broker publishes with the same promise.
+/// The kind of a stream. Each broker has one stream for each delivery guarantee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Stream {
-    /// It lives as long as the broker.
+    /// Kept in memory, and ends with the broker's incarnation.
     Reliable,
-    /// It is in the log, and goes on when the broker starts again.
+    /// Stored in the log, and continues after a restart.
     Durable,
 }
 
@@ -103,7 +105,7 @@ impl Stream {
     pub(crate) const ALL: [Stream; 2] = [Stream::Reliable, Stream::Durable];
 }
 
-/// A stream of another broker.
+/// Identifies a stream by its source and kind.
 pub(crate) type Origin = (BrokerId, Stream);
 
 /// A stream message with the stream that it concerns.
@@ -146,16 +148,16 @@ pub(crate) struct FeedRequest {
     pub(crate) filter: Filter,
 }
 
-/// What follows a step.
+/// The state of a response after one of its messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FetchStatus {
-    /// The next step of the same answer.
+    /// Another message of the same response follows.
     Continues,
-    /// Nothing until the reader asks for more.
+    /// The response ends, and the reader has to fetch again for more.
     HasMore,
-    /// Live events.
+    /// The response ends, and live events follow.
     CaughtUp,
-    /// The next step; but what was before this one is no longer kept.
+    /// The events up to this message's position are lost. The response continues.
     Gap,
 }
 
@@ -164,22 +166,22 @@ impl FetchStatus {
         [FetchStatus::Continues, FetchStatus::HasMore, FetchStatus::CaughtUp, FetchStatus::Gap];
 }
 
-/// From one position to the next: there is nothing for the reader in between.
+/// One message of a response. It moves the reader from `previous` to `at`, with no matching event in between.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FetchResponse {
-    /// The question that this answers.
+    /// The fetch that this responds to.
     pub(crate) fetch_id: Position,
     pub(crate) previous: Position,
     pub(crate) at: Position,
-    /// How long ago the event was published.
+    /// The time since the event was published.
     pub(crate) age: Duration,
     pub(crate) status: FetchStatus,
-    /// The event at this position, if it is for the reader; else empty.
+    /// The event at this position, or empty if there is none for the reader.
     pub(crate) event: Bytes,
 }
 
 impl FetchResponse {
-    /// A step that leads nowhere, and announces the source's downtime since the following events.
+    /// A message without a position, which announces the source's downtime since the following events.
     pub(crate) fn of_downtime(fetch_id: Position, downtime: Duration) -> FetchResponse {
         let nowhere = Position::default();
         FetchResponse {
@@ -197,42 +199,42 @@ impl FetchResponse {
         (self.at == Position::default() && self.status == FetchStatus::Continues).then_some(self.age)
     }
 
-    /// Whether a reader at this position takes the step. A gap can lead back to a lower position.
+    /// Whether a reader at this position accepts the message. A gap can lead back to a lower position.
     pub(crate) fn follows(&self, offset: Position) -> bool {
         let leads_back = self.status == FetchStatus::Gap && self.previous == offset && self.at < offset;
         leads_back || (self.previous <= offset && offset < self.at)
     }
 }
 
-/// See the module's page.
+/// A message of the stream protocol. The module's page has the encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StreamMessage {
-    /// The source has a stream, and the reader has not asked for it yet.
+    /// The source has a stream that the reader has not fetched from yet.
     Invite { invitation: Position },
-    /// The reader asks for all that is for it after a position; at first contact for what was published since that long.
+    /// The reader requests its events after a position. A first fetch has no position and reaches back by `since`.
     Fetch { invitation: Position, fetch_id: Position, after: Position, since: Duration },
-    /// A new event, whose id is that of the frame.
+    /// A new event. The frame carries its id.
     Live { previous: Position, event: Bytes },
-    /// Part of an answer, or a reminder.
+    /// One message of a response, or a reminder.
     FetchResponse(FetchResponse),
-    /// The reader has all that is for it up to a position.
+    /// The reader has all its events up to a position.
     Ack { upto: Position },
-    /// A subscription that begins in the past asks for what matches it, after a position or since so long.
+    /// A replay requests the events that match its filter, after a position or reaching back by `since`.
     ReplayFetch { fetch_id: Position, after: Position, since: Duration, filter: Arc<Filter> },
-    /// Part of the answer to that.
+    /// One message of the response to a replay's fetch.
     ReplayResponse(FetchResponse),
-    /// A leaf broker has a stream with events up to a position. Whoever speaks for it to others numbers its invitations from here on.
+    /// A leaf broker has a stream with events up to `head`. Its proxy numbers invitations starting from `invitation`.
     Offer { invitation: Position, head: Position },
-    /// Who has given this invitation does not speak for that leaf broker any more.
+    /// The sender of this invitation is no longer the leaf broker's proxy.
     ProxyEnded { invitation: Position },
-    /// A leaf broker asks for what its durable subscriptions want, behind what it has; of other sources for what was published since that
-    /// long.
+    /// A leaf broker requests a [feed](super::feed) for its durable subscriptions.
     Feed(FeedRequest),
-    /// Some of that, which is counted. The frame has its id.
+    /// A numbered event of a feed or relay. The frame carries the event's id.
     FeedEvent { feed: Position, number: u64, age: Duration, event: Bytes },
-    /// Some of that cannot be had any more, which is counted likewise. The frame has the id of the last.
+    /// A numbered gap in a feed or relay. The frame carries the id of the last lost event.
     FeedGap { feed: Position, number: u64, after: Position },
-    /// A leaf broker requests a [relay](super::relay), which is answered like a feed. A filter that matches nothing ends it.
+    /// A leaf broker requests a [relay](super::relay), which is served like a feed. A filter that matches nothing ends
+    /// it.
     Relay(FeedRequest),
     /// The leaf has room for more than the messages of a relay up to this number.
     RelayAck { feed: Position, number: u64 },
@@ -241,7 +243,7 @@ pub(crate) enum StreamMessage {
 }
 
 impl StreamMessage {
-    /// About the stream of the broker that is named, or else of whoever says or is told this.
+    /// Encodes the message. It refers to the stream of the `named` broker, or else to that of the sender or recipient.
     pub(crate) fn to_bytes(&self, stream: Stream, named: Option<BrokerId>) -> Bytes {
         let head = Header { named, stream_flag: if stream == Stream::Durable { DURABLE_FLAG } else { 0 } };
         match self {
@@ -271,7 +273,7 @@ impl StreamMessage {
         }
     }
 
-    /// None if it is of a kind that is not known here, or cut short.
+    /// Decodes a message. Returns `None` if its kind is unknown or it is truncated.
     pub(crate) fn read(body: &Bytes) -> Option<StreamEnvelope> {
         let kind = *body.get(1)?;
         let stream = if kind & DURABLE_FLAG == 0 { Stream::Reliable } else { Stream::Durable };
@@ -320,7 +322,7 @@ impl StreamMessage {
             kind @ (FEED | RELAY) => {
                 let (feed, since) = (position()?, Duration::from_micros(number()?));
                 let count = number()?;
-                // Each takes 24 bytes, so that the body bounds them.
+                // Each source takes 24 bytes, so the length of the body limits this allocation.
                 let mut after = Vec::new();
                 for _ in 0..count {
                     let (source, incarnation) = (BrokerId(number()?), number()?);
@@ -349,14 +351,14 @@ impl StreamMessage {
     }
 }
 
-/// What a parcel begins with.
+/// The part of the header that all kinds share.
 struct Header {
     named: Option<BrokerId>,
     stream_flag: u8,
 }
 
 impl Header {
-    /// Positions, more numbers, and what is left.
+    /// Encodes a message from its positions, further numbers and trailing bytes.
     fn write(&self, kind: u8, positions: &[Position], more: impl IntoIterator<Item = u64>, rest: &[u8]) -> Bytes {
         let mut bytes = Vec::with_capacity(MAX_HEADER_BYTES + rest.len());
         bytes.extend([CONTROL_MARKER, kind + self.stream_flag + if self.named.is_some() { NAMED_FLAG } else { 0 }]);

@@ -1,6 +1,7 @@
-//! The chooser's part: which broker gets the share of a group.
+//! The chooser's side: selects the broker that gets a group's assignment.
 //!
-//! Near brokers come first, and among them each in turn by its members. One that has sent a share back is passed over for a moment.
+//! Near brokers are preferred, and among them the load is spread in proportion to their members. A broker that has
+//! returned an assignment is skipped for a short time.
 
 use super::Groups;
 use super::hashing::{hash_group, hash_key, highest_score};
@@ -19,36 +20,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Brokers that are so much farther than the nearest, in milliseconds, count as near.
+/// A broker counts as near if its route costs at most this many milliseconds more than that of the nearest.
 const NEAR_MARGIN_MS: u64 = 8;
 
-/// How often the place of a share is chosen. With the waits at each place that takes up to a minute.
+/// The most attempts to place an assignment. With the waits at each broker, they take up to a minute.
 pub(super) const MAX_ATTEMPTS: u8 = 17;
 
-/// For how long a broker is passed over whose members had no room, for each turn that the share has had.
+/// A broker whose members were full is skipped for this long, multiplied by the assignment's attempts so far.
 const FULL_BROKER_BACKOFF: Duration = Duration::from_millis(250);
 
-/// What is known of members at other brokers.
+/// The group members at other brokers.
 #[derive(Debug, Default)]
 pub(super) struct RemoteMembers {
     index: FilterIndex<(GroupMarker, AnnouncedFilter)>,
-    /// How often each filter is held: one that comes again may do so before it is forgotten.
+    /// A reference count for each filter, because a filter can be announced again before its old copy is removed.
     refcounts: BTreeMap<AnnouncedFilter, usize>,
     last_id: u64,
-    /// Until when a broker is passed over for a group.
+    /// The time until which a broker is skipped for a group.
     full: BTreeMap<(Arc<str>, BrokerId), Time>,
-    /// Goes round once for all members, by steps that are even over any time.
+    /// The state of the weighted round robin, as a fraction of the total number of members.
     turn: u64,
 }
 
-/// Where members are who want an event.
+/// The brokers with members of one group that want an event.
 #[derive(Debug, Default)]
 pub(super) struct Candidates {
-    /// How many they are at each broker.
+    /// The number of such members at each broker.
     members: BTreeMap<BrokerId, u32>,
-    /// The attribute whose values each go to one member.
+    /// The group's ordering key.
     ordering_key: Option<Arc<str>>,
-    /// The other brokers that confirm keyed shares.
+    /// The other brokers that confirm keyed assignments.
     confirming: BTreeSet<BrokerId>,
 }
 
@@ -63,7 +64,7 @@ impl Candidates {
 
     fn add(&mut self, broker: BrokerId, members: u32, ordering_key: Option<Arc<str>>) {
         *self.members.entry(broker).or_default() += members;
-        // Members should name the same; if they do not, all must still go by one.
+        // Members should name the same key. If they do not, all brokers must still pick the same one.
         self.ordering_key = self.ordering_key.take().into_iter().chain(ordering_key).min();
     }
 }
@@ -90,7 +91,7 @@ impl RemoteMembers {
         }
     }
 
-    /// How many filters of members elsewhere are known.
+    /// The number of distinct filters of remote members.
     pub(super) fn count(&self) -> usize {
         self.refcounts.len()
     }
@@ -99,10 +100,10 @@ impl RemoteMembers {
         !self.index.matches(event).is_empty()
     }
 
-    /// Which of some places is next: each as often as it has members.
+    /// Picks the next broker, each in proportion to its number of members.
     fn next(&mut self, candidates: &BTreeMap<BrokerId, u32>) -> Option<BrokerId> {
         let all: u64 = candidates.values().map(|members| u64::from(*members)).sum();
-        // The golden ratio of all there are.
+        // Steps of the golden ratio are spread evenly over any number of consecutive picks.
         self.turn = self.turn.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut place = ((u128::from(self.turn) * u128::from(all)) >> 64) as u64;
         candidates.iter().find_map(|(broker, members)| {
@@ -114,7 +115,7 @@ impl RemoteMembers {
 }
 
 impl Groups {
-    /// An event has come into the core: each group that wants it gets its share. Says which do.
+    /// Creates an assignment for each group that wants an event which has entered the core. Returns those groups.
     #[inline]
     pub(crate) fn assign(
         &mut self,
@@ -161,12 +162,12 @@ impl Groups {
         sent
     }
 
-    /// The groups of which a member wants an event, as far as is known here.
+    /// The names of the groups that have a known member that wants an event.
     pub(crate) fn matching_group_names(&mut self, event: &Event, net: &Network) -> Vec<String> {
         self.candidates_by_group(event, net).into_keys().map(|group| group.to_string()).collect()
     }
 
-    /// For each group the brokers in reach that have members who want an event.
+    /// For each group, the reachable brokers with members that want an event.
     fn candidates_by_group(&mut self, event: &Event, net: &Network) -> BTreeMap<Arc<str>, Candidates> {
         let mut candidates: BTreeMap<Arc<str>, Candidates> = BTreeMap::new();
         for (group, consumer) in self.matching_members(event) {
@@ -186,7 +187,7 @@ impl Groups {
         candidates
     }
 
-    /// The brokers whose members may still want a share.
+    /// The brokers whose members may still want an assignment.
     pub(super) fn candidates_for(&mut self, assignment: &Assignment, net: &Network) -> Candidates {
         let mut candidates =
             self.candidates_by_group(&assignment.event, net).remove(&assignment.group).unwrap_or_default();
@@ -194,7 +195,7 @@ impl Groups {
         candidates
     }
 
-    /// Sends a share to one of these places.
+    /// Sends an assignment to one of the candidates.
     fn dispatch(
         &mut self,
         assignment: Assignment,
@@ -235,13 +236,13 @@ impl Groups {
         let now = net.cx.now;
         self.remote_members.full.retain(|_, until| *until > now);
         let full = |broker: &BrokerId| self.remote_members.full.get(&(group.clone(), *broker)).copied();
-        // Members at brokers with bounds are no farther than others.
+        // The routing penalty of a restricted broker does not make its members count as farther away.
         let cost = |route: &Route| route.distance.cost % u64::from(LONG_WAY);
         let distance = |broker: &BrokerId| net.router.topology().route(*broker).map_or(0, cost);
         let free = members.keys().filter(|broker| full(broker).is_none()).copied();
         let free: Vec<(BrokerId, u64)> = free.map(|broker| (broker, distance(&broker))).collect();
         let Some(nearest) = free.iter().map(|(_, distance)| *distance).min() else {
-            // All are full: the first that may have room again.
+            // All are full, so pick the one that may have room again first.
             return members.keys().copied().min_by_key(|broker| full(broker));
         };
         if let Some(ordering_key) = ordering_key {
@@ -256,7 +257,7 @@ impl Groups {
         self.remote_members.next(&near)
     }
 
-    /// A share comes back from the broker that was chosen. Another one is; without any it waits here for a new member.
+    /// Places a returned assignment at another broker. If there is none, it waits here for a new member.
     pub(super) fn reassign(
         &mut self,
         kind: AssignmentKind,

@@ -1,18 +1,19 @@
-//! Groups whose members name an attribute: all events with one value of it go to one member, in order, as long as the members stay.
+//! Hashing for groups with an ordering key. All events with one value of the key go to one member, as long as the
+//! members stay the same.
 //!
-//! Each member draws a number for each value, by a hash, and the highest has it. So if a member comes or goes, only what it has or had
-//! changes hands.
+//! This is rendezvous hashing: each member gets a score for each value, and the highest score owns it. When a member
+//! joins or leaves, only its own values move.
 
 use enroute_filter::{Event, ValueRef};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// What an event says of the attribute; one without it counts as having a value of its own.
+/// The hash of an event's value of an attribute. All events without the attribute assignment one hash.
 pub(super) fn hash_key(event: &Event, attribute: &str) -> u64 {
     let hash = |class: u64, bytes: &[u8]| xxh3_64_with_seed(bytes, class);
     match event.get(attribute) {
         None => 0,
         Some(ValueRef::Bool(value)) => hash(1, &[value.into()]),
-        // 1 and 1.0 are one number.
+        // 1 and 1.0 hash alike.
         Some(ValueRef::Int(value)) => hash(2, &(value as f64).to_le_bytes()),
         Some(ValueRef::Float(value)) => hash(2, &value.to_le_bytes()),
         Some(ValueRef::String(value)) => hash(3, value.as_bytes()),
@@ -20,12 +21,12 @@ pub(super) fn hash_key(event: &Event, attribute: &str) -> u64 {
     }
 }
 
-/// A number for a group, the same at all brokers.
+/// The hash of a group's name, which is the same at all brokers.
 pub(super) fn hash_group(group: &str) -> u64 {
     xxh3_64(group.as_bytes())
 }
 
-/// The highest number that so many members at one place draw for a value.
+/// The highest score for a key among this many members at one location.
 pub(super) fn highest_score(key: u64, place: u64, members: u32) -> u64 {
     let draw = |member: u32| {
         let mut bytes = [0; 20];

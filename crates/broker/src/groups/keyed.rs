@@ -1,18 +1,18 @@
 //! Per-key order in groups with an ordering key, also while members join and leave.
 //!
-//! A share makes up to two kinds of hop: from the chooser to a broker, and from a broker to a client or a leaf broker.
+//! An assignment makes up to two kinds of hop: from the chooser to a broker, and from a broker to a client or a leaf broker.
 //! Each sender keeps a [queue](super::queues) for each key and follows the same rules.
 //!
-//! 1. The recipient of a key's unconfirmed shares is its **holder**. The key moves to another recipient only after the
+//! 1. The recipient of a key's unconfirmed assignments is its **holder**. The key moves to another recipient only after the
 //!    holder has confirmed or returned all of them. Other keys are not held up.
-//! 2. A returned share goes back to its old place in the queue, and the sender stops until the holder has drained.
-//! 3. A broker that returns a share also returns the key's later shares, including those still on their way to it,
-//!    until the sender starts a new [run](Run). A share that no member there wants is returned alone.
+//! 2. A returned assignment goes back to its old place in the queue, and the sender stops until the holder has drained.
+//! 3. A broker that returns an assignment also returns the key's later assignments, including those still on their way to it,
+//!    until the sender starts a new [run](Run). An assignment that no member there wants is returned alone.
 //! 4. A sender stops waiting for a holder that is unreachable or confirms nothing for [`DRAIN_TIMEOUT`].
-//! 5. A share or its confirmation can be lost although the holder stays reachable. So while a key is held up, the
-//!    chooser [probes](Probe) the holder, and stops waiting for the shares that the holder does not have.
+//! 5. An assignment or its confirmation can be lost although the holder stays reachable. So while a key is held up, the
+//!    chooser [probes](Probe) the holder, and stops waiting for the assignments that the holder does not have.
 //!
-//! Brokers of release 0.1.1 confirm nothing. They get ordinary shares, and never hold a key.
+//! Brokers of release 0.1.1 confirm nothing. They get ordinary assignments, and never hold a key.
 
 use super::Consumer;
 use super::Groups;
@@ -30,17 +30,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the chooser tries to deliver a share before it counts it as lost.
+/// How long the chooser tries to deliver an assignment before it counts it as lost.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The state of all groups that have an ordering key.
 #[derive(Debug, Default)]
 pub(super) struct Keyed {
-    /// Shares for which this broker is the chooser.
+    /// Assignments for which this broker is the chooser.
     pub(super) outbound: KeyQueues<BrokerId>,
-    /// Shares for the members at and below this broker.
+    /// Assignments for the members at and below this broker.
     pub(super) inbound: KeyQueues<Consumer>,
-    /// The keys whose shares go back to a sender (rule 3), and until when.
+    /// The keys whose assignments go back to a sender (rule 3), and until when.
     fences: BTreeMap<(KeyId, BrokerId), Time>,
     /// A confirmation by this broker itself calls the dispatcher again. The flag turns that recursion into a loop.
     is_dispatching: bool,
@@ -48,7 +48,7 @@ pub(super) struct Keyed {
 
 /// The chooser's side.
 impl Groups {
-    /// Queues a share behind the earlier ones of its key.
+    /// Queues an assignment behind the earlier ones of its key.
     pub(super) fn enqueue_keyed(
         &mut self,
         key: u64,
@@ -72,12 +72,12 @@ impl Groups {
         }
     }
 
-    /// Sends the oldest share of a key, or returns `None` if it has to wait.
+    /// Sends the oldest assignment of a key, or returns `None` if it has to wait.
     fn dispatch_head(&mut self, key: &KeyId, requests: &mut Requests, net: &mut Network) -> Option<()> {
         let head = self.keyed.outbound.head(key)?.1.clone();
         let candidates = self.candidates_for(&head, net);
         let Some(broker) = self.choose(&head, &candidates, net) else {
-            // A share that waits for a new member must not block later ones that a present member wants.
+            // An assignment that waits for a new member must not block later ones that a present member wants.
             let newest = self.keyed.outbound.newest(key)?.clone();
             if self.candidates_for(&newest, net).is_empty() {
                 return None;
@@ -92,7 +92,7 @@ impl Groups {
         }
         let assignment = if broker == net.cx.identity.id || candidates.confirms(broker) {
             let (assignment, run) = queues.send(key, broker, net.cx.now)?;
-            // `DELIVERY_TIMEOUT` limits these attempts, because rule 3 returns shares that have not waited at all.
+            // `DELIVERY_TIMEOUT` limits these attempts, because rule 3 returns assignments that have not waited at all.
             Assignment {
                 key: Some(key.1),
                 run: Some(run),
@@ -106,7 +106,7 @@ impl Groups {
         Some(())
     }
 
-    /// Takes back a share that was in flight to another broker, or to this one.
+    /// Takes back an assignment that was in flight to another broker, or to this one.
     pub(super) fn requeue_outbound(
         &mut self,
         InFlight { key, mut place, .. }: InFlight,
@@ -133,7 +133,7 @@ impl Groups {
         self.dispatch_key(&key, requests, net);
     }
 
-    /// A broker reports that a member has finished with a share.
+    /// A broker reports that a member has finished with an assignment.
     pub(super) fn on_confirmation(
         &mut self,
         from: BrokerId,
@@ -150,7 +150,7 @@ impl Groups {
     pub(super) fn on_probe(&mut self, from: BrokerId, probe: Probe, requests: &mut Requests, net: &mut Network) {
         let (key, id) = ((probe.ticket.group.clone(), probe.key), probe.ticket.id);
         if probe.is_answer {
-            // The answer is stale if the share was returned and sent again in the meantime.
+            // The answer is stale if the assignment was returned and sent again in the meantime.
             if self.keyed.outbound.is_probed(&key, id) {
                 self.on_confirmation(from, &probe.ticket, requests, net);
             }
@@ -166,7 +166,7 @@ impl Groups {
 
 /// The members' side.
 impl Groups {
-    /// Queues a share for the member that its key belongs to.
+    /// Queues an assignment for the member that its key belongs to.
     pub(super) fn offer_keyed(&mut self, key: u64, assignment: Assignment, requests: &mut Requests, net: &mut Network) {
         let key = (assignment.group.clone(), key);
         net.cx.timers.start(Timer::AssignmentDeadline, net.cx.now + TICK_INTERVAL);
@@ -181,7 +181,7 @@ impl Groups {
         self.serve_key(&key, requests, net);
     }
 
-    /// Gives out the waiting shares of a key, as far as its member has room.
+    /// Gives out the waiting assignments of a key, as far as its member has room.
     pub(super) fn serve_key(&mut self, key: &KeyId, requests: &mut Requests, net: &mut Network) {
         while let Some((place, head)) = self.keyed.inbound.head(key).cloned() {
             let Some(&consumer) = self.eligible_members(&head, net).first() else {
@@ -214,7 +214,7 @@ impl Groups {
         }
     }
 
-    /// A member has finished with a share. Returns its key, if the share was awaited.
+    /// A member has finished with an assignment. Returns its key, if the assignment was awaited.
     pub(super) fn settle_inbound(
         &mut self,
         consumer: Consumer,
@@ -229,7 +229,7 @@ impl Groups {
         Some(settled.key)
     }
 
-    /// Takes back a share from a member. Returns it if it has no key or its key is no longer known.
+    /// Takes back an assignment from a member. Returns it if it has no key or its key is no longer known.
     pub(super) fn requeue_inbound(
         &mut self,
         consumer: Consumer,
@@ -266,7 +266,7 @@ impl Groups {
         None
     }
 
-    /// Tells the sender of a share that it no longer holds its key.
+    /// Tells the sender of an assignment that it no longer holds its key.
     pub(super) fn confirm(&mut self, ticket: &Ticket, requests: &mut Requests, net: &mut Network) {
         if net.interest.uplink.is_some() {
             net.interest.send_control_to_parent(ticket.to_bytes(), &mut net.cx);
@@ -277,7 +277,7 @@ impl Groups {
         }
     }
 
-    /// Returns all waiting shares of a key to their senders.
+    /// Returns all waiting assignments of a key to their senders.
     fn return_key(&mut self, key: &KeyId, kind: AssignmentKind, requests: &mut Requests, net: &mut Network) {
         let assignments: Vec<Assignment> = std::iter::from_fn(|| self.keyed.inbound.pop(key)).collect();
         for assignment in assignments {
@@ -304,7 +304,7 @@ impl Groups {
         assignment.run.is_some() && self.keyed.fences.contains_key(&self.fence_of(key, assignment, net))
     }
 
-    /// A leaf broker gets the shares of all choosers from one sender, its parent.
+    /// A leaf broker gets the assignments of all choosers from one sender, its parent.
     fn fence_of(&self, key: &KeyId, assignment: &Assignment, net: &Network) -> (KeyId, BrokerId) {
         (key.clone(), if net.interest.uplink.is_some() { net.cx.identity.id } else { assignment.chooser })
     }

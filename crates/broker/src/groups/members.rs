@@ -1,4 +1,4 @@
-//! The part of the members' broker: who gets a share, and what waits until somebody has room.
+//! The members' side: selects the member that gets an assignment, and queues assignments while all members are full.
 
 use super::Groups;
 use super::hashing::{hash_group, hash_key, highest_score};
@@ -23,51 +23,52 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Members at one broker, and events that one of them may have in hand.
+/// The most group members at one broker.
 const MAX_MEMBERS: usize = 65_536;
 
-/// How long a share waits here for the first time; then four times as long each time, up to [`MAX_QUEUE_TIME`].
+/// The time that an assignment waits here on its first attempt. It quadruples with each attempt, up to
+/// [`MAX_QUEUE_TIME`].
 const INITIAL_QUEUE_TIME: Duration = Duration::from_millis(100);
-/// See [`INITIAL_QUEUE_TIME`].
+/// The longest time that an assignment waits at one broker.
 pub(super) const MAX_QUEUE_TIME: Duration = Duration::from_secs(4);
 
-/// After so many turns it is that long.
+/// The wait stops growing after this many attempts.
 const MAX_BACKOFF_STEPS: u32 = 5;
 
-/// So much of what waits is looked at for one that has room again.
+/// The most waiting assignments that are skipped when a member has room again.
 const MAX_SKIPPED: usize = 1_024;
 
-/// How often is looked for shares that have waited for long enough.
+/// The interval at which waiting assignments are checked for their timeout.
 pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// For how long a leaf broker gets no more when it has sent something back.
+/// A leaf broker that has returned an assignment gets no more for this long.
 const FULL_LEAF_BACKOFF: Duration = Duration::from_millis(250);
 
-/// A group, as far as its members are here.
+/// The local part of a group.
 #[derive(Debug, Default)]
 pub(super) struct Group {
     members: BTreeMap<Consumer, Member>,
-    /// Shares for which nobody has room, and until when they wait.
+    /// Assignments that no member has room for, each with the end of its wait.
     waiting: VecDeque<(Time, Assignment)>,
     waiting_bytes: usize,
-    /// Events that members here have acknowledged.
+    /// The number of events that local members have acknowledged.
     done: u64,
 }
 
 /// A client, or a leaf broker that has members.
 #[derive(Debug, Default)]
 struct Member {
-    /// One of a client, several of a leaf broker.
+    /// A client has one filter, and a leaf broker may have several.
     filters: BTreeMap<u64, MemberFilter>,
     ordering_key: Option<Arc<str>>,
-    /// Events that it may have in hand.
+    /// The most events that it may leave unacknowledged.
     max_in_flight: usize,
     in_flight: VecDeque<(Position, Assignment)>,
-    /// Grows with what it is given: who has least gets the next.
+    /// Grows with each assignment. The member with the lowest value gets the next one.
     served: u64,
-    /// Until when it has no room, if it is a leaf broker.
+    /// The time until which a leaf broker counts as full.
     full_until: Time,
-    /// The keys that wait only for room at this member, each behind the sequence number of its oldest share.
+    /// The keys that wait only for room at this member, ordered by the sequence number of their oldest assignment.
     blocked: BTreeSet<(u64, u64)>,
 }
 
@@ -88,7 +89,7 @@ impl Group {
         self.waiting_bytes -= taken.map_or(0, |(_, assignment)| assignment.event.as_bytes().len());
     }
 
-    /// Who of some is next: of those that have room the one that has been given least.
+    /// The least served of these consumers that has room.
     fn least_served(&self, consumers: &[Consumer], now: Time) -> Option<Consumer> {
         let members = consumers.iter().filter_map(|consumer| Some((*consumer, self.members.get(consumer)?)));
         let ready = members.filter(|(_, member)| member.has_room(now));
@@ -100,7 +101,7 @@ impl Group {
         std::mem::take(&mut self.waiting)
     }
 
-    /// How many members a taker stands for, and what orders their events.
+    /// The number of members that a consumer represents, and their ordering key.
     pub(super) fn members_of(&self, consumer: Consumer) -> (u32, Option<Arc<str>>) {
         let Some(member) = self.members.get(&consumer) else { return (0, None) };
         let members = member.filters.values().map(|member_filter| member_filter.members as u32).max();
@@ -126,7 +127,7 @@ impl Group {
         consumers
     }
 
-    /// Whether a member has room for a keyed share. If not, the key is served when the member next acknowledges.
+    /// Whether a member has room for a keyed assignment. If not, the key is served when the member next acknowledges.
     pub(super) fn reserve(&mut self, consumer: Consumer, sequence: u64, key: u64) -> bool {
         let Some(member) = self.members.get_mut(&consumer) else { return false };
         let has_room = member.in_flight.len() < member.max_in_flight;
@@ -176,7 +177,7 @@ impl Group {
 }
 
 impl Groups {
-    /// A client becomes a member of a group, or one with another filter.
+    /// Adds a client to a group, or replaces its filter if it is a member already.
     pub(crate) fn on_join(
         &mut self,
         (client, request): (ClientId, RequestId),
@@ -202,7 +203,7 @@ impl Groups {
             return net.cx.refuse(client, request, Refusal::Reserved);
         }
         let (consumer, max_in_flight) = (Consumer::Client(client), usize::from(sharing.at_once.max(1)));
-        // Who joins again still has what it has in hand.
+        // A member that joins again keeps its unacknowledged events.
         let before = self.filter_ids_of(name, consumer);
         let number = net.cx.new_subscription_id().0;
         let member_filter = MemberFilter {
@@ -219,13 +220,13 @@ impl Groups {
         self.rebalance(name, requests, net);
     }
 
-    /// The numbers under which a member's filters are known.
+    /// The ids of a member's filters.
     fn filter_ids_of(&self, name: &Arc<str>, consumer: Consumer) -> Vec<u64> {
         let member = self.local.get(name).and_then(|group| group.members.get(&consumer));
         member.map_or(Vec::new(), |member| member.filters.keys().copied().collect())
     }
 
-    /// A member has a filter more, under a number of its own.
+    /// Adds a filter with its own id to a member.
     fn add_filter(
         &mut self,
         name: &Arc<str>,
@@ -246,7 +247,7 @@ impl Groups {
         net.interest.update_member_filter(name, &member_filter, true, &mut net.router, &mut net.cx);
     }
 
-    /// A member has a filter less; without any it is none any more, and what it has in hand is given back by [`Groups::remove_member`].
+    /// Removes one filter of a member.
     fn remove_filter(&mut self, name: &Arc<str>, consumer: Consumer, number: u64, net: &mut Network) {
         self.index.remove(&(name.clone(), consumer, number));
         let member = self.local.get_mut(name).and_then(|group| group.members.get_mut(&consumer));
@@ -255,7 +256,7 @@ impl Groups {
         }
     }
 
-    /// A member has gone. Gives what it has in hand.
+    /// Removes a member, and returns its unacknowledged assignments.
     fn remove_member(
         &mut self,
         name: &Arc<str>,
@@ -269,7 +270,7 @@ impl Groups {
         member.map(|member| member.in_flight).unwrap_or_default()
     }
 
-    /// A client is no member any more. What it has in hand and has not taken is for others. Says whether it was one.
+    /// Removes a client from a group, and reassigns its unacknowledged events. Returns whether it was a member.
     pub(crate) fn leave_group(
         &mut self,
         client: ClientId,
@@ -281,7 +282,7 @@ impl Groups {
         let is_member = self.local.get(name).is_some_and(|group| group.members.contains_key(&consumer));
         if is_member {
             let in_flight = self.remove_member(name, consumer, net);
-            // Keyed shares all return to their queues before any of them is given out again.
+            // Keyed assignments all return to their queues before any of them is given out again.
             let requeue =
                 |(_, assignment)| self.requeue_inbound(consumer, AssignmentKind::Gone, assignment, requests, net);
             let unkeyed: Vec<Assignment> = in_flight.into_iter().filter_map(requeue).collect();
@@ -292,7 +293,8 @@ impl Groups {
         is_member
     }
 
-    /// A client is gone without a word: nobody knows what it has done of what it had in hand.
+    /// Removes a disconnected client from all groups. Its unacknowledged events count as lost, because it may have
+    /// processed them.
     pub(crate) fn leave_groups(&mut self, client: ClientId, requests: &mut Requests, net: &mut Network) {
         let consumer = Consumer::Client(client);
         let is_member =
@@ -309,7 +311,7 @@ impl Groups {
         }
     }
 
-    /// If nobody is left in a group, what waits for it goes back.
+    /// Removes a group that has no local members left, and returns its waiting assignments to their senders.
     fn remove_group_if_empty(&mut self, name: &Arc<str>, requests: &mut Requests, net: &mut Network) {
         if self.local.get(name).is_some_and(|group| group.members.is_empty()) {
             let group = self.local.remove(name);
@@ -318,7 +320,7 @@ impl Groups {
         }
     }
 
-    /// A share is for somebody here: it is given to whoever wants it and has room, or waits.
+    /// Delivers an assignment to a local member that wants it and has room, or queues it.
     pub(super) fn offer(&mut self, assignment: Assignment, requests: &mut Requests, net: &mut Network) {
         if let Some(key) = assignment.key {
             return self.offer_keyed(key, assignment, requests, net);
@@ -339,7 +341,7 @@ impl Groups {
         }
     }
 
-    /// The reason why no member here takes a share.
+    /// The reason why no member here takes an assignment.
     pub(super) fn reason_to_return(&mut self, assignment: &Assignment, net: &Network) -> AssignmentKind {
         let has_members = self.local.get(&assignment.group).is_some_and(|group| !group.members.is_empty());
         // The only matching members that remain may be disconnected leaf brokers.
@@ -350,7 +352,7 @@ impl Groups {
         }
     }
 
-    /// A share waits here for a while.
+    /// Queues an assignment until a member has room or its wait ends.
     pub(super) fn enqueue(&mut self, assignment: Assignment, cx: &mut Context) {
         let group = self.local.entry(assignment.group.clone()).or_default();
         let attempts = u32::from(assignment.attempts.max(1));
@@ -359,7 +361,7 @@ impl Groups {
         cx.timers.start(Timer::AssignmentDeadline, cx.now + TICK_INTERVAL);
     }
 
-    /// Somebody elsewhere has joined groups: what waits here for want of members has somewhere to go.
+    /// Places the assignments again that waited here without any member, because a remote member has joined.
     pub(super) fn reassign_orphans(&mut self, requests: &mut Requests, net: &mut Network) {
         let held = self.local.values_mut().filter(|group| group.members.is_empty());
         let held: Vec<Assignment> =
@@ -372,7 +374,7 @@ impl Groups {
         self.local.retain(|_, group| !group.members.is_empty() || !group.waiting.is_empty());
     }
 
-    /// The members that want a share and may read it, except for leaf brokers that have returned it as unwanted.
+    /// The members that want an assignment and may read it, except for leaf brokers that have returned it as unwanted.
     fn interested_members(&mut self, assignment: &Assignment, net: &Network) -> Vec<Consumer> {
         let has_declined = |consumer: &Consumer| match consumer {
             Consumer::Client(_) => false,
@@ -387,10 +389,10 @@ impl Groups {
         wanting.map(|(_, consumer)| consumer).filter(|consumer| !has_declined(consumer)).collect()
     }
 
-    /// The members here that could take a share, each once.
+    /// The members here that could take an assignment, each once.
     fn connected_members(&mut self, assignment: &Assignment, net: &Network) -> Vec<Consumer> {
         let mut consumers = self.interested_members(assignment, net);
-        // What a leaf broker wanted that is gone may still be there.
+        // The filters of a disconnected leaf broker may still be registered.
         consumers.retain(|consumer| match consumer {
             Consumer::Client(_) => true,
             Consumer::Leaf(link) => net.interest.leaves.control_capable_leaf(*link).is_some(),
@@ -416,7 +418,7 @@ impl Groups {
         let Some(group) = self.local.get_mut(&assignment.group) else { return };
         let members = group.members_of(consumer).0.max(1);
         let Some(member) = group.members.get_mut(&consumer) else { return };
-        // So that a leaf broker gets as much for each member as a client does.
+        // A leaf broker gets as many events for each of its members as a client does.
         member.served += 1_000_000 / u64::from(members);
         match consumer {
             Consumer::Leaf(link) => {
@@ -446,7 +448,7 @@ impl Groups {
         }
     }
 
-    /// A member has dealt with an event. Says whether it is one.
+    /// Handles a member's acknowledgement of one event. Returns whether the client is a member.
     pub(crate) fn acknowledge_assignment(
         &mut self,
         client: ClientId,
@@ -476,7 +478,7 @@ impl Groups {
         true
     }
 
-    /// Gives members what waits, in its order, as far as they have room.
+    /// Delivers waiting assignments in order, as far as the members have room.
     fn serve(&mut self, name: &Arc<str>, requests: &mut Requests, net: &mut Network) {
         let (now, mut place) = (net.cx.now, 0);
         while place < MAX_SKIPPED
@@ -496,7 +498,7 @@ impl Groups {
         }
     }
 
-    /// Shares that have waited for long enough go back.
+    /// Returns the assignments whose wait has ended to their senders.
     pub(crate) fn on_assignments_due(&mut self, requests: &mut Requests, net: &mut Network) {
         let now = net.cx.now;
         let mut due = Vec::new();
@@ -515,7 +517,7 @@ impl Groups {
         }
     }
 
-    /// A share goes back to where it came from: to the parent, or to the broker that has chosen this one.
+    /// Returns an assignment to its sender: the parent of a leaf, or otherwise the chooser.
     pub(super) fn return_assignment(
         &mut self,
         assignment: Assignment,
@@ -533,20 +535,20 @@ impl Groups {
         }
     }
 
-    /// No member anywhere takes a share, though some want it.
+    /// Counts an assignment as lost: members want it, but none has accepted it.
     pub(super) fn count_lost(&self, assignment: &Assignment, requests: &mut Requests, net: &mut Network) {
         net.cx.counters.lost_shares += 1;
         self.discard(assignment, requests, net);
     }
 
-    /// Nobody has got a share.
+    /// Ends an assignment that no member has received.
     pub(super) fn discard(&self, assignment: &Assignment, requests: &mut Requests, net: &mut Network) {
         if assignment.id.is_request() {
             requests.report_group_responders(assignment.id, hash_group(&assignment.group), 0, net);
         }
     }
 
-    /// A share has come over a link between core brokers, or from the parent.
+    /// Handles a group message from another core broker or from the parent.
     pub(crate) fn on_group_message(
         &mut self,
         from: BrokerId,
@@ -570,7 +572,7 @@ impl Groups {
         }
     }
 
-    /// A share comes back from a leaf broker.
+    /// Handles an assignment that a leaf broker returns, or its confirmation of one.
     pub(crate) fn on_group_message_from_leaf(
         &mut self,
         link: LinkId,
@@ -604,7 +606,7 @@ impl Groups {
         }
     }
 
-    /// A leaf wants some of this for members of groups there or below, or does not want it any more.
+    /// Adds or removes the filters of the group members at and below a leaf broker.
     pub(crate) fn update_leaf_members(
         &mut self,
         link: LinkId,

@@ -1,8 +1,10 @@
-//! Groups: clients that share the work, at any brokers. An event that several of them want goes to one.
+//! Groups, also known as queue groups: clients at any brokers share the work, and an event that several members want
+//! goes to only one of them.
 //!
-//! The core broker at which an event enters the core **chooses**, for each group, one broker that has members who want it; the event's
-//! **share** for the group goes there, and to one member. If no member has room for some time the share goes back, and the chooser
-//! chooses again. A share is in one place at a time and is never copied, so that no failure makes two of it.
+//! The core broker at which an event enters the core is its **chooser**. For each group, it selects one broker with
+//! members that want the event, and sends it an **assignment**, which that broker delivers to one member. If no member
+//! has room for some time, the assignment returns to the chooser, which selects again. An assignment is in one place at
+//! a time and is never copied, so no failure can duplicate it.
 //!
 //! - The [envelope](crate::envelope) defines how brokers announce their members and how assignments travel.
 //! - [`order`] assigns the values of an ordering key to members, and [`keyed`] keeps their order when members change.
@@ -28,26 +30,26 @@ use members::Group;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Who takes shares of a group.
+/// A local recipient of a group's assignments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Consumer {
     Client(ClientId),
-    /// The leaf broker at the other end of a link, for members there and below.
+    /// The leaf broker on a link, on behalf of the members at and below it.
     Leaf(LinkId),
 }
 
-/// A filter of a member: its group, whose it is, and a number that tells several apart.
+/// Identifies a member's filter by its group, its consumer and its id.
 type FilterKey = (Arc<str>, Consumer, u64);
 
-/// All that is known of groups.
+/// The state of all groups.
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
     local: BTreeMap<Arc<str>, Group>,
-    /// What the members here want.
+    /// The filters of the local members.
     index: FilterIndex<FilterKey>,
 
     remote_members: RemoteMembers,
-    /// Counts what members here have been given.
+    /// The number of deliveries to local members.
     deliveries: u64,
     keyed: Keyed,
     /// For each restricted leaf broker, the filters that an event must all match for the leaf to read it.
@@ -55,17 +57,17 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// Whether a member anywhere wants an event.
+    /// Whether any local or remote member wants an event.
     pub(crate) fn matches_any(&mut self, event: &Event) -> bool {
         !self.index.matches(event).is_empty() || self.remote_members.matches_any(event)
     }
 
-    /// What all other brokers want has been forgotten, to hear it anew.
+    /// Removes all remote members, because the interest of all other brokers is about to be synchronised again.
     pub(crate) fn clear_remote_members(&mut self) {
         self.remote_members = RemoteMembers::default();
     }
 
-    /// How each group that has members here stands.
+    /// The status of each group that has local members or waiting assignments.
     pub(crate) fn status(&self) -> Vec<GroupStatus> {
         let Keyed { outbound, inbound, .. } = &self.keyed;
         let names: BTreeSet<_> = self.local.keys().chain(outbound.groups()).collect();
@@ -77,7 +79,7 @@ impl Groups {
         names.into_iter().map(status).collect()
     }
 
-    /// What other brokers want has changed, and perhaps what members of groups there do.
+    /// Applies changes in the interest of other brokers to the remote members.
     pub(crate) fn update_remote_members(&mut self, changes: &Changes, requests: &mut Requests, net: &mut Network) {
         let before = self.remote_members.count();
         changes.added.iter().for_each(|(filter, _)| self.remote_members.insert(filter));

@@ -9,27 +9,27 @@ use std::time::Duration;
 /// How long a holder that confirms nothing keeps a key. It is longer than it takes to detect a dead client.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a share is in flight before its holder is probed, and the time between probes. The delay makes it unlikely
-/// that a probe overtakes the share on a new route.
+/// How long an assignment is in flight before its holder is probed, and the time between probes. The delay makes it unlikely
+/// that a probe overtakes the assignment on a new route.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The most shares of one key that are probed at a time.
+/// The most assignments of one key that are probed at a time.
 const MAX_PROBES: usize = 256;
 
 /// A group, and the hash of one value of its ordering key.
 pub(super) type KeyId = (Arc<str>, u64);
 
-/// The queues of all keys that have shares waiting or in flight. `T` is the kind of recipient.
+/// The queues of all keys that have assignments waiting or in flight. `T` is the kind of recipient.
 #[derive(Debug)]
 pub(super) struct KeyQueues<T> {
     queues: BTreeMap<KeyId, Queue<T>>,
-    /// The key of each share in flight. Returned shares and confirmations do not carry it.
+    /// The key of each assignment in flight. Returned assignments and confirmations do not carry it.
     keys: BTreeMap<(EventId, Arc<str>), u64>,
     backlogs: BTreeMap<Arc<str>, Backlog>,
     last_sequence: u64,
 }
 
-/// The waiting shares of one group.
+/// The waiting assignments of one group.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Backlog {
     pub(super) assignments: usize,
@@ -43,26 +43,26 @@ struct Queue<T> {
     holder: Option<T>,
     in_flight: VecDeque<InFlight>,
     drain_deadline: Time,
-    /// The holder has returned a share, so it will also return the later ones.
+    /// The holder has returned an assignment, so it will also return the later ones.
     is_recalled: bool,
-    /// Nothing is sent before the next tick, so that a share cannot bounce in a tight loop.
+    /// Nothing is sent before the next tick, so that an assignment cannot bounce in a tight loop.
     is_paused: bool,
 }
 
-/// The position of a share in its queue, and the end of its wait.
+/// The position of an assignment in its queue, and the end of its wait.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place {
     pub(super) sequence: u64,
     pub(super) expires: Time,
 }
 
-/// A share that its holder has neither confirmed nor returned.
+/// An assignment that its holder has neither confirmed nor returned.
 #[derive(Debug)]
 pub(super) struct InFlight {
     pub(super) key: KeyId,
     pub(super) place: Place,
     pub(super) ticket: Ticket,
-    /// Set if the broker that sent the share here waits for a confirmation too.
+    /// Set if the broker that sent the assignment here waits for a confirmation too.
     pub(super) run: Option<Run>,
     sent: Time,
     probed: Option<Time>,
@@ -83,36 +83,36 @@ impl<T: Copy + Eq> KeyQueues<T> {
         self.backlogs.get(group).copied().unwrap_or_default()
     }
 
-    /// The groups that have waiting shares.
+    /// The groups that have waiting assignments.
     pub(super) fn groups(&self) -> impl Iterator<Item = &Arc<str>> {
         self.backlogs.keys()
     }
 
-    /// The keys of a group that have waiting shares, the longest wait first.
+    /// The keys of a group that have waiting assignments, the longest wait first.
     pub(super) fn waiting_keys(&self, group: &Arc<str>) -> Vec<KeyId> {
         let queues = self.queues.range((group.clone(), 0)..=(group.clone(), u64::MAX));
         let heads = queues.filter_map(|(key, queue)| Some(((queue.waiting.front()?.0.sequence, key.1), key.clone())));
         heads.collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
-    /// The keys that have waiting shares and no holder.
+    /// The keys that have waiting assignments and no holder.
     pub(super) fn idle_keys(&self) -> Vec<KeyId> {
         self.queues.iter().filter(|(_, queue)| queue.in_flight.is_empty()).map(|(key, _)| key.clone()).collect()
     }
 
-    /// The keys whose oldest share has waited too long.
+    /// The keys whose oldest assignment has waited too long.
     pub(super) fn expired_keys(&self, now: Time) -> Vec<KeyId> {
         let has_expired = |queue: &Queue<T>| queue.waiting.front().is_some_and(|(place, _)| place.expires <= now);
         self.queues.iter().filter(|(_, queue)| has_expired(queue)).map(|(key, _)| key.clone()).collect()
     }
 
-    /// Appends a new share.
+    /// Appends a new assignment.
     pub(super) fn push(&mut self, key: &KeyId, assignment: Assignment, expires: Time) {
         self.last_sequence += 1;
         self.insert(key, Place { sequence: self.last_sequence, expires }, assignment);
     }
 
-    /// Puts a share at its place, which for a returned share is ahead of the later ones.
+    /// Puts an assignment at its place, which for a returned assignment is ahead of the later ones.
     pub(super) fn insert(&mut self, key: &KeyId, place: Place, assignment: Assignment) {
         let backlog = self.backlogs.entry(key.0.clone()).or_default();
         backlog.assignments += 1;
@@ -137,7 +137,7 @@ impl<T: Copy + Eq> KeyQueues<T> {
         }
     }
 
-    /// The next share to send, unless the queue is paused.
+    /// The next assignment to send, unless the queue is paused.
     pub(super) fn head(&self, key: &KeyId) -> Option<&(Place, Assignment)> {
         self.queues.get(key).filter(|queue| !queue.is_paused)?.waiting.front()
     }
@@ -146,14 +146,14 @@ impl<T: Copy + Eq> KeyQueues<T> {
         self.queues.get(key)?.waiting.back().map(|(_, assignment)| assignment)
     }
 
-    /// Whether a share that is sent to this recipient now cannot overtake an earlier one.
+    /// Whether an assignment that is sent to this recipient now cannot overtake an earlier one.
     pub(super) fn may_send(&self, key: &KeyId, recipient: T) -> bool {
         let is_free =
             |queue: &Queue<T>| queue.in_flight.is_empty() || queue.holder == Some(recipient) && !queue.is_recalled;
         self.queues.get(key).is_none_or(is_free)
     }
 
-    /// Removes the oldest waiting share without tracking it.
+    /// Removes the oldest waiting assignment without tracking it.
     pub(super) fn pop(&mut self, key: &KeyId) -> Option<Assignment> {
         let (_, assignment) = self.take_head(key)?;
         self.remove_if_empty(key);
@@ -165,7 +165,7 @@ impl<T: Copy + Eq> KeyQueues<T> {
         if place.expires <= now { self.pop(key) } else { None }
     }
 
-    /// Removes the oldest waiting share and records that it is in flight.
+    /// Removes the oldest waiting assignment and records that it is in flight.
     pub(super) fn send(&mut self, key: &KeyId, recipient: T, now: Time) -> Option<(Assignment, Run)> {
         let (place, assignment) = self.take_head(key)?;
         let queue = self.queues.get_mut(key)?;
@@ -181,12 +181,12 @@ impl<T: Copy + Eq> KeyQueues<T> {
         Some((assignment, run))
     }
 
-    /// Ends the flight of a share that its holder has confirmed or returned.
+    /// Ends the flight of an assignment that its holder has confirmed or returned.
     pub(super) fn settle(&mut self, id: EventId, group: &Arc<str>, holder: T, now: Time) -> Option<InFlight> {
         let key = (group.clone(), *self.keys.get(&(id, group.clone()))?);
         let queue = self.queues.get_mut(&key).filter(|queue| queue.holder == Some(holder))?;
         let index = queue.in_flight.iter().position(|in_flight| in_flight.ticket.id == id)?;
-        // Only the oldest share counts as progress. Otherwise a share that was lost on the way would never time out.
+        // Only the oldest assignment counts as progress. Otherwise an assignment that was lost on the way would never time out.
         if index == 0 {
             queue.drain_deadline = now + DRAIN_TIMEOUT;
         }
@@ -196,7 +196,7 @@ impl<T: Copy + Eq> KeyQueues<T> {
         settled
     }
 
-    /// The probes that are due, each with its recipient. Only shares that hold up later ones are probed.
+    /// The probes that are due, each with its recipient. Only assignments that hold up later ones are probed.
     pub(super) fn due_probes(&mut self, now: Time) -> Vec<(T, Probe)> {
         let mut probes = Vec::new();
         for (key, queue) in &mut self.queues {
@@ -211,19 +211,19 @@ impl<T: Copy + Eq> KeyQueues<T> {
         probes
     }
 
-    /// Whether a share is in flight and has been probed since it was last sent.
+    /// Whether an assignment is in flight and has been probed since it was last sent.
     pub(super) fn is_probed(&self, key: &KeyId, id: EventId) -> bool {
         let is_match = |in_flight: &InFlight| in_flight.ticket.id == id && in_flight.probed.is_some();
         self.queues.get(key).is_some_and(|queue| queue.in_flight.iter().any(is_match))
     }
 
-    /// Whether a share is waiting or in flight.
+    /// Whether an assignment is waiting or in flight.
     pub(super) fn contains(&self, key: &KeyId, id: EventId) -> bool {
         self.keys.contains_key(&(id, key.0.clone()))
             || self.queues.get(key).is_some_and(|queue| queue.waiting.iter().any(|(_, assignment)| assignment.id == id))
     }
 
-    /// Ends all pauses, and stops waiting for holders that are gone or stalled. Returns the shares that are no longer
+    /// Ends all pauses, and stops waiting for holders that are gone or stalled. Returns the assignments that are no longer
     /// awaited, and the keys that may now be able to send.
     pub(super) fn tick(&mut self, now: Time, is_reachable: impl Fn(T) -> bool) -> (Vec<InFlight>, Vec<KeyId>) {
         let (mut abandoned, mut resumed) = (Vec::new(), Vec::new());

@@ -1,10 +1,10 @@
-//! Durable subscriptions at leaf brokers: their **feed**.
+//! The **feed**, which brings durable events to the durable subscriptions of a leaf broker.
 //!
-//! A leaf asks for what they want, behind what it has already, whenever it has a path anew. So what was published while it had none comes
-//! later, once and in order. To the core broker that speaks for it the leaf is a client whose subscription
-//! [begins in the past](super::replay).
+//! On every new path, a leaf requests the events that match those subscriptions, after the positions that it has
+//! reached. Events that were published while it was offline therefore arrive later, once and in order. The leaf's proxy
+//! serves the feed as a [replay](super::replay).
 //!
-//! Durable events that the leaf's other subscriptions want come down besides, and count only for these.
+//! Durable events for the leaf's other subscriptions arrive separately, and count only for those.
 
 use super::Streams;
 use super::replay::Target;
@@ -20,7 +20,7 @@ use enroute_filter::{Event, Filter};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// So many events are acknowledged at least, if they are not to be stored.
+/// Feed messages are acknowledged in batches of this size, and whenever the log reports progress.
 const ACK_BATCH: u64 = 256;
 
 /// The shortest time between two feed requests for changed subscriptions. Each request joins all their filters.
@@ -30,12 +30,12 @@ const NARROWING_DELAY: Duration = Duration::from_secs(60);
 /// A larger filter is replaced by one that matches all events, which limits the cost of joining and sending it.
 const MAX_FILTER_BYTES: usize = 32 << 10;
 
-/// How far the present feed of this leaf broker is.
+/// The state of this leaf broker's current feed.
 #[derive(Debug, Default)]
 pub(super) struct Feed {
-    /// Counts the feeds.
+    /// The number of the current feed.
     number: u64,
-    /// How much has come of the present one.
+    /// The number of messages received in it.
     received: u64,
     acknowledged: u64,
     /// The source's downtime for the following events.
@@ -46,12 +46,12 @@ pub(super) struct Feed {
     next_request: Time,
 }
 
-/// What a leaf is fed by, among the subscriptions that begin in the past. No client has such a number.
+/// The key of a leaf's feed among the replays. No client has such an id.
 fn feed_key(leaf: BrokerId) -> (ClientId, Arc<str>) {
     (ClientId(leaf.0), "".into())
 }
 
-/// The part of the leaf broker.
+/// The leaf broker's side.
 impl Streams {
     fn feed(&self, cx: &Context) -> Position {
         Position { incarnation: cx.identity.incarnation, number: self.feed.number }
@@ -103,7 +103,7 @@ impl Streams {
         net.interest.send_stream_message_up(message.to_bytes(Stream::Durable, None), &mut net.cx);
     }
 
-    /// An event has come for the durable subscriptions here.
+    /// Handles a feed message with an event or a position.
     pub(super) fn on_feed_event(
         &mut self,
         id: EventId,
@@ -133,7 +133,7 @@ impl Streams {
         self.acknowledge_feed(ACK_BATCH, net);
     }
 
-    /// Whether something is the next of the present feed. If something is missing before it, all of that is asked for again.
+    /// Whether a message is the next one of the current feed. If an earlier one is missing, a new feed is requested.
     fn is_next(&mut self, feed: Position, number: u64, net: &mut Network) -> bool {
         if feed != self.feed(&net.cx) {
             return false;
@@ -146,7 +146,7 @@ impl Streams {
         true
     }
 
-    /// Events for the durable subscriptions here cannot be had any more.
+    /// Handles a feed message that reports lost events or an unreachable source.
     pub(super) fn on_feed_gap(
         &mut self,
         feed: Position,
@@ -177,7 +177,7 @@ impl Streams {
         self.acknowledge_feed(ACK_BATCH, net);
     }
 
-    /// Asks for more when the disk has kept up, and so many events at least have come.
+    /// Lets the proxy send more, if the disk keeps up and at least this many messages are unacknowledged.
     pub(crate) fn acknowledge_feed(&mut self, least: u64, net: &mut Network) {
         let Feed { received, acknowledged, .. } = self.feed;
         if received >= acknowledged + least && !self.storage.is_disk_behind(&net.cx) {
@@ -188,7 +188,7 @@ impl Streams {
         }
     }
 
-    /// All of a stream is here up to a position. False if it was before.
+    /// Moves the position in a stream forward. Returns false if it had been reached already.
     fn advance(&mut self, origin: Origin, at: Position) -> bool {
         let is_new = self.cursors.get(&origin).is_none_or(|cursor| cursor.offset() < at);
         if is_new {
@@ -198,9 +198,9 @@ impl Streams {
     }
 }
 
-/// The part of the core broker that speaks for it.
+/// The proxy's side.
 impl Streams {
-    /// A leaf broker asks to be fed, in place of what it has asked for before.
+    /// Starts a feed for a leaf broker, in place of its previous one.
     pub(super) fn feed_leaf(&mut self, leaf: BrokerId, request: FeedRequest, net: &mut Network) {
         let FeedRequest { feed, since, after, filter } = request;
         let key = feed_key(leaf);

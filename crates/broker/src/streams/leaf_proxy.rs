@@ -1,14 +1,17 @@
-//! Streams of leaf brokers.
+//! Streams of leaf brokers, and their proxies.
 //!
-//! A leaf keeps its events itself and stays their source, wherever it hangs. So what was published while it had no uplink comes later, and
-//! nothing comes twice when it moves. The core broker at the end of its path **speaks for it**: it invites readers, matches, and passes
-//! on the questions that the latest events do not answer. It keeps nothing that must not be lost.
+//! A leaf stores its own events and remains their source, whichever parent it connects to. Events that it publishes
+//! while offline therefore arrive later, and a change of parent causes no duplicates. The core broker at the end of the
+//! leaf's path is its **proxy**: it invites readers, matches events, and forwards the fetches that its cache of recent
+//! events cannot serve. A proxy holds no state that must survive.
 //!
-//! 1. A leaf offers its streams whenever it has a path anew and its parent has answered its scope. Its offers are numbered, and so are the
-//!    invitations that follow from them: an old word of somebody who spoke for it is known. Nobody gets events that have not gone up.
-//! 2. A live event says which one was before it. If that has not come, all readers are left behind, and ask.
-//! 3. Who speaks for a leaf reads its streams like anybody else, and invites itself.
-//! 4. On the way up a live event is handed to those who want it there, as any event is. All else passes unread.
+//! 1. A leaf offers its streams on every new path, once its parent has answered its scope. Offers are numbered, and so
+//!    are the invitations that follow from them, so readers recognise stale messages of a former proxy. No reader gets
+//!    an event before the leaf has sent it upstream.
+//! 2. A live event names its predecessor. If the proxy has not received that one, all readers fall behind and fetch.
+//! 3. A proxy invites itself, and reads the leaf's streams like any other reader.
+//! 4. Leaves on the path deliver a live event to their matching subscribers, like any event. They forward all other
+//!    messages unchanged.
 
 use super::Response;
 use super::Streams;
@@ -31,52 +34,52 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Questions to leaf brokers that are remembered; readers ask again.
+/// The most fetches from leaf brokers that are remembered. The reader of a discarded one retries.
 const MAX_PENDING_FETCHES: usize = 4_096;
-/// A question of whose answer nothing comes for so long is lost, and asked again. Before that readers who ask again wait for the same answer: else a slow
-/// link would carry it for each time that they ask.
+/// A fetch from a leaf counts as lost after this long without a message. Until then, a reader's retries wait for the
+/// same response. Otherwise a slow link would carry the response once for each retry.
 const LEAF_FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The position that turns a replay's question into a **barrier**, which a leaf broker answers only when all its events
-/// have gone up. Without it, the broker that speaks for the leaf would answer from memory and omit acknowledged events
-/// that are in transit or wait for a lease.
+/// The position that turns a replay's fetch into a **barrier**, which a leaf broker answers only when it has sent all
+/// its events upstream. Without it, the leaf's proxy would respond from memory and omit acknowledged events that are in
+/// transit or wait for a lease.
 ///
-/// No stream has this position, so the question is passed to the leaf. Release 0.1.1 answers it at once, without events.
-/// The number keeps a barrier from sharing the answer to an earlier one.
+/// No stream has this position, so the fetch is forwarded to the leaf. Release 0.1.1 responds immediately, without
+/// events. The number keeps a barrier from sharing the response to an earlier one.
 pub(super) fn barrier(number: u64) -> Position {
     Position { incarnation: BARRIER_INCARNATION, number }
 }
 
-/// See the module's page.
+/// The state for the streams of leaf brokers, at a leaf and at its proxy.
 #[derive(Debug, Default)]
 pub(super) struct LeafProxy {
-    /// Questions to leaf brokers, with what has come of their answers.
+    /// The pending fetches from leaf brokers, by number.
     fetches: BTreeMap<u64, PendingFetch>,
     last_fetch: u64,
-    /// What this broker has sent to itself.
+    /// Messages that this broker has sent to itself.
     pub(super) loopback: VecDeque<(EventId, Bytes)>,
-    /// Counts the offers of a leaf broker.
+    /// The number of offers that this leaf broker has made.
     offers: u64,
-    /// Whether its streams have been offered by the present way up.
+    /// Whether each of this leaf's streams has been offered on the current path.
     are_offered: [bool; 2],
 }
 
-/// A question to a leaf broker.
+/// A pending fetch from a leaf broker.
 #[derive(Debug)]
 struct PendingFetch {
-    /// When it was asked, or something of its answer came.
+    /// The time of the request, or of the last message of its response.
     last_message_at: Time,
-    /// The answer to the reader that it is for.
+    /// The response to the reader that waits for the result.
     response: Response,
-    /// What has come of it.
+    /// The part of the result that has arrived.
     page: Page,
-    /// The downtime that the leaf has last announced in it.
+    /// The downtime that the leaf has last announced in its response.
     downtime: Duration,
 }
 
-/// The part of the leaf broker.
+/// The leaf broker's side.
 impl Streams {
-    /// There is a way up, perhaps another one.
+    /// Offers the streams and requests the feed and the relays on a new path to the core.
     pub(crate) fn on_new_path(&mut self, net: &mut Network) {
         self.leaf_proxy.are_offered = [false; 2];
         self.send_streams_upstream(net);
@@ -88,8 +91,9 @@ impl Streams {
         Stream::ALL.into_iter().for_each(|stream| _ = self.send_stream_upstream(stream, net));
     }
 
-    /// Offers a stream if there is a new way up, and sends what has been published since the last one, as far as it is in memory. Waits until
-    /// the parent has answered the present scope: else whoever speaks for this leaf would not know who wants it. Says to how many it went.
+    /// Offers a stream if the path is new, and sends the unsent events that are still in memory. Waits until the parent
+    /// has answered the current scope, because the proxy would not know the interested readers before that. Returns 1
+    /// if it sent any event, and otherwise 0.
     pub(super) fn send_stream_upstream(&mut self, stream: Stream, net: &mut Network) -> usize {
         self.move_past_log_gaps(&net.cx);
         let (own, is_old) = (net.cx.own_stream(stream), net.interest.has_old_parent());
@@ -140,7 +144,7 @@ impl Streams {
             .send_stream_message_up(StreamMessage::Offer { invitation, head }.to_bytes(stream, None), &mut net.cx);
     }
 
-    /// A word about a stream has come down: for this leaf broker, for one below, or an event for whoever wants it.
+    /// Handles a stream message from the parent. It is addressed to this leaf or to one below it, or is a live event.
     pub(crate) fn on_message_from_parent(
         &mut self,
         frame: EventFrame,
@@ -172,7 +176,7 @@ impl Streams {
             StreamMessage::FeedGap { feed, number, after } => self.on_feed_gap(feed, number, after, frame.id, net),
             StreamMessage::ReplayFetch { fetch_id, after, .. } if after == barrier(after.number) => {
                 let own = net.cx.own_stream(stream);
-                // The replay repeats a barrier that gets no answer.
+                // The replay repeats a barrier that gets no response.
                 if self.sources[own].sent_up >= self.sources[own].head() {
                     let (age, event) = (Duration::ZERO, Bytes::new());
                     let part = FetchResponse {
@@ -196,9 +200,9 @@ impl Streams {
     }
 }
 
-/// The part of who speaks for it, and of leaf brokers in between.
+/// The side of the proxy, and of the leaf brokers in between.
 impl Streams {
-    /// A word about a stream has come up.
+    /// Handles a stream message from a leaf broker.
     pub(crate) fn on_message_from_leaf(
         &mut self,
         link: LinkId,
@@ -211,7 +215,7 @@ impl Streams {
         let of_core =
             leaf == net.cx.identity.id || net.interest.uplink.is_none() && net.router.topology().route(leaf).is_some();
         let StreamEnvelope { stream, named, message } = envelope;
-        // Whoever invents leaf brokers takes no memory by it.
+        // The limit keeps forged leaf ids from using up memory.
         let links = &net.interest.leaves.sources;
         let is_too_many = links.len() >= net.cx.config.brokers && !links.contains_key(&leaf);
         if of_core || is_too_many || net.interest.leaves.control_capable_leaf(link).is_none() {
@@ -269,7 +273,7 @@ impl Streams {
         net.interest.forward_up(EventFrame { hop_limit, ..frame }, &mut net.cx);
     }
 
-    /// A leaf broker has a stream, and this one speaks for it from now on.
+    /// Becomes the proxy for a stream that a leaf broker offers.
     fn start_proxy(&mut self, origin: Origin, invitation: Position, head: Position, net: &mut Network) {
         self.remove_readers_of(origin);
         let head = (head, net.cx.uptime());
@@ -278,7 +282,7 @@ impl Streams {
         self.invite_all(origin, net);
     }
 
-    /// A leaf broker has published an event.
+    /// Caches a live event of a leaf broker and sends it to the readers.
     fn on_leaf_event(
         &mut self,
         origin: Origin,
@@ -295,7 +299,7 @@ impl Streams {
         if is_missing {
             source.miss(previous, running);
         }
-        // A live event has no age, so readers must ask for a delayed one that can expire.
+        // A live event has no age, so readers must fetch a delayed one that can expire.
         if is_missing || (!delay.is_zero() && is_expired(&event, Duration::MAX)) {
             source.readers.values_mut().for_each(Reader::fall_behind);
             let readers: Vec<BrokerId> = source.readers.keys().copied().collect();
@@ -308,7 +312,7 @@ impl Streams {
         }
     }
 
-    /// Asks a leaf broker for what follows in an answer; at first contact for what was published since so long.
+    /// Fetches the next page of a response from a leaf broker. `since` applies if the response has no position yet.
     pub(super) fn fetch_from_leaf(&mut self, response: Response, since: Duration, net: &mut Network) {
         let ((leaf, stream), after) = (response.origin, response.at);
         let filter = response.filter.clone().unwrap_or_else(|| Arc::new(Filter::always()));
@@ -334,7 +338,8 @@ impl Streams {
         net.interest.leaves.send_down(leaf, id, message.to_bytes(stream, Some(leaf)), &mut net.cx);
     }
 
-    /// A part of a leaf broker's answer has come. When it is whole, the reader gets what is for it.
+    /// Collects a message of a leaf broker's response. When the page is complete, the reader's response continues with
+    /// it.
     fn on_leaf_response(&mut self, leaf: BrokerId, part: FetchResponse, net: &mut Network) {
         let Position { incarnation, number } = part.fetch_id;
         let fetches = &mut self.leaf_proxy.fetches;
@@ -363,7 +368,7 @@ impl Streams {
         }
     }
 
-    /// A link to a leaf broker is gone, and with it all leaf brokers behind it.
+    /// Ends the streams of all leaf brokers that were reached over a link that has closed.
     pub(crate) fn end_leaf_streams(&mut self, link: LinkId, net: &mut Network) {
         let links = net.interest.leaves.sources.iter();
         let leaves: Vec<BrokerId> = links.filter(|(_, by)| **by == link).map(|(leaf, _)| *leaf).collect();
@@ -391,13 +396,13 @@ impl Streams {
         }
     }
 
-    /// Whether this broker has sent something to itself.
+    /// Whether this broker has messages to itself waiting.
     #[inline]
     pub(crate) fn has_loopback(&self) -> bool {
         !self.leaf_proxy.loopback.is_empty()
     }
 
-    /// Takes in what this broker has sent to itself; says whether that was anything.
+    /// Handles the messages that this broker has sent to itself. Returns whether there were any.
     pub(crate) fn take_loopback(&mut self, local: &mut Recipients, net: &mut Network) -> bool {
         if !self.has_loopback() {
             return false;

@@ -1,29 +1,31 @@
-//! Reliable events: exactly once and in their publisher's order, whatever links and brokers fail on the way.
+//! Reliable and durable events: delivered exactly once and in their publisher's order, despite failures of the links
+//! and brokers in between.
 //!
-//! The broker at which they are published, their **source**, keeps them for a while, as a stream. Every other broker
-//! that wants some of them is a **reader**. It knows up to which position it has all that is for it, and asks for what
-//! comes after that whenever it is in doubt. Between the two nobody keeps anything.
+//! The broker at which the events are published, their **source**, retains them as a stream. Every other broker that
+//! wants some of them is a **reader**. A reader has a cursor in the stream, and **fetches** the events after it
+//! whenever it may have missed some. Brokers in between store nothing.
 //!
-//! Each event says which one was the last for the same reader. So a reader finds out at once that one is missing. The
-//! last of all is repeated, without its event, until the reader has said that it has taken it.
+//! Each event names the previous one for the same reader, so the reader detects a missing event immediately. The source
+//! repeats the last position, without its event, until the reader acknowledges it.
 //!
-//! These rules keep the promise. Faults in `netsim/mutations` show what most of them are for:
+//! These rules provide the guarantee. The planted faults in `netsim/mutations` show why most of them are needed:
 //!
-//! 1. The source invites every broker that has answered its scope, until that asks. It does so anew when either has
-//!    begun a new life or has forgotten the other.
-//! 2. A reader asks only when the source holds all that it has announced. The source heeds only questions that name its
-//!    last invitation and are newer than the last.
-//! 3. A reader takes a step if it has all before it and not the step itself. It heeds only answers to questions that it
-//!    has asked since it was last in doubt, and no live events before the last of these answers.
-//! 4. A subscription that was answered without the source puts its stream in doubt; so does a path that breaks.
-//! 5. To a reader that has not answered the present scope the source sends nothing live. That reader asks again when it
-//!    has.
-//! 6. Before events are forgotten, readers for whom none of them was are told so. Who lacks some is told of a gap.
+//! 1. The source invites every broker that has answered its scope, until that broker fetches. It invites again when
+//!    either side has a new incarnation or has forgotten the other.
+//! 2. A reader fetches only when the source has acknowledged all its filters. The source accepts only fetches that name
+//!    its latest invitation and are newer than the previous fetch.
+//! 3. A reader accepts a response message if it has everything before that message and not the message itself. It
+//!    accepts only responses to fetches sent since its last resync, and no live events until it has caught up.
+//! 4. A reader resyncs when a subscription was confirmed without the source, and when the path to the source breaks.
+//! 5. The source sends no live events to a reader that has not answered its current scope. That reader fetches again
+//!    after it has answered.
+//! 6. Before it evicts events, the source advances the readers that wanted none of them. A reader that lacks evicted
+//!    events gets a gap.
 //! 7. The source [validates](positions) each reader's position, and reports a gap for one that its log never had or has
 //!    lost. The reader continues where the source says, even at a lower position.
 //! 8. A source that stays [unreachable] is reported as a gap without an end. The reader keeps its position.
-//! 9. No wall clock decides what a durable subscription gets. After a restart, a reader asks a source that it has never
-//!    read for everything, and a source's downtime counts only towards an event's age.
+//! 9. No wall clock decides what a durable subscription gets. After a restart, a reader fetches everything from a
+//!    source that it has never read, and a source's downtime counts only towards an event's age.
 
 mod durable;
 mod feed;
@@ -73,12 +75,12 @@ fn gap_between(source: BrokerId, before: Position, resume: Position) -> Gap {
     if before <= resume {
         return Gap { after: event_id(source, before), until: event_id(source, resume) };
     }
-    // The source has gone back, and it is not known where the two histories part.
+    // The source has gone back, and the point where the two histories diverge is unknown.
     let until = Position { incarnation: before.incarnation.saturating_add(1).min(u64::MAX - 1), number: 0 };
     Gap { after: event_id(source, Position::default()), until: event_id(source, until) }
 }
 
-/// The own streams, and those of leaf brokers that this one speaks for. One that is not there is empty.
+/// This broker's own streams, and those of the leaf brokers whose proxy it is. An absent stream reads as empty.
 #[derive(Debug, Default)]
 struct Sources {
     streams: BTreeMap<Origin, Source>,
@@ -109,7 +111,7 @@ impl IndexMut<Origin> for Sources {
     }
 }
 
-/// The streams that this broker hands out, and how far those of others have been read.
+/// The streams that this broker serves, and its cursors in the streams of others.
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
     /// The log and the durable subscriptions.
@@ -118,23 +120,23 @@ pub(crate) struct Streams {
     leaf_proxy: LeafProxy,
     feed: Feed,
     cursors: BTreeMap<Origin, Cursor>,
-    /// The streams of leaf brokers by who speaks for them.
+    /// The streams of leaf brokers, indexed by their proxies.
     by_proxy: BTreeSet<(BrokerId, Origin)>,
     replays: Replays,
     /// Reliable publications that wait until readers have acknowledged enough of the stream.
     publications: PublicationQueue<(ClientId, RequestId)>,
     relays: Relays,
-    /// When readers are reminded of what they have not taken.
+    /// The time of the next reminder for each reader that has not fetched or acknowledged.
     reminders: Timers<(BrokerId, Origin)>,
 }
 
 impl Streams {
-    /// When the next reader is to be reminded.
+    /// The time of the next reminder to any reader.
     pub(crate) fn next_reminder(&self) -> Option<Time> {
         self.reminders.next()
     }
 
-    /// All of a stream has been read up to a position, in an earlier life.
+    /// Sets the cursor of a stream to a position that was recovered from the log or received in a feed.
     pub(crate) fn set_cursor(&mut self, origin: Origin, offset: Position) {
         self.cursors.insert(origin, Cursor::after(offset));
     }
@@ -144,7 +146,7 @@ impl Streams {
         self.storage.interested_since(cx) > cx.now.since(cx.started_at)
     }
 
-    /// The own durable events are in the log up to a position.
+    /// Continues this broker's durable stream after a position up to which its events are in the log.
     pub(crate) fn resume_after(&mut self, stored: Position, cx: &Context) {
         let (own, running) = (cx.own_stream(Stream::Durable), cx.uptime());
         self.sources[own].evicted = Some((stored, running));
@@ -161,7 +163,7 @@ impl Streams {
         }
     }
 
-    /// Something about a stream has come from another broker. If that is a leaf broker's, it is named.
+    /// Handles a stream message from a core broker. A message about a leaf broker's stream names that leaf.
     pub(crate) fn on_message(
         &mut self,
         id: EventId,
@@ -199,7 +201,7 @@ impl Streams {
             }
             StreamMessage::ReplayResponse(part) => self.on_replay_response(part, net),
             StreamMessage::ProxyEnded { invitation } => self.on_proxy_ended(theirs, invitation, net),
-            // Only leaf brokers and their parents say so.
+            // These travel only between leaf brokers and their parents.
             StreamMessage::Offer { .. }
             | StreamMessage::Feed(_)
             | StreamMessage::FeedEvent { .. }
@@ -212,7 +214,7 @@ impl Streams {
 
     pub(crate) fn reliable_status(&self, net: &Network) -> ReliableStatus {
         let is_reachable = |broker: &BrokerId| net.router.topology().route(*broker).is_some();
-        // Where nobody publishes any more and nothing is kept, there is nothing to ask for until that changes.
+        // A broker without publishers or retained events has nothing to fetch until that changes.
         let publishes = |broker: BrokerId| *net.router.topology().scope(broker) != ScopeView::Nobody;
         let asking = |(origin, cursor): &(&Origin, &Cursor)| {
             let proxy = cursor.proxy().unwrap_or(origin.0);
@@ -224,7 +226,7 @@ impl Streams {
         ReliableStatus { asking, behind: reliable.behind + durable.behind, ..reliable }
     }
 
-    /// Sends something that is no new event to one broker, if there is a path; who lacks it asks.
+    /// Sends a message without a new event to one broker. Without a route it is dropped, and a retry recovers it.
     fn send_message(&mut self, to: BrokerId, origin: Origin, message: &StreamMessage, net: &mut Network) {
         let id = net.cx.next_control_id();
         self.send_to_one(to, id, origin, message, net);

@@ -2,8 +2,8 @@
 //!
 //! A position names an incarnation and a number in it. After a restore from an older copy, with an emptied data
 //! directory, or beside a clone, a reader can hold a position that this log never had. A repaired log also has ranges
-//! that are known to be lost. Both get a [`FetchStatus::Gap`](crate::envelope::FetchStatus::Gap) step, which leads to the position
-//! where the log continues. That position is lower than the reader's if the source's clock has gone back as well.
+//! that are known to be lost. Both get a response with [`FetchStatus::Gap`], which leads to the position where the log
+//! continues. That position is lower than the reader's if the source's clock has gone back as well.
 
 use super::Response;
 use super::Streams;
@@ -25,7 +25,7 @@ pub(super) struct Probe {
 }
 
 impl Streams {
-    /// Whether some broker has offered a source's durable events and can be asked for them now.
+    /// Whether a source's durable stream has been offered, by the source or its proxy, and can be fetched now.
     pub(crate) fn can_fetch_from(&self, source: BrokerId, net: &Network) -> bool {
         let origin = (source, Stream::Durable);
         match self.cursors.get(&origin).and_then(|cursor| cursor.proxy()) {
@@ -36,7 +36,7 @@ impl Streams {
     }
 
     /// Moves the start of the durable events in memory past all lost ranges. Every reader that crosses one is then
-    /// answered from the log, which reports the gap. The core broker of a leaf forwards such requests to it.
+    /// served from the log, which reports the gap. The proxy of a leaf forwards such fetches to it.
     pub(super) fn move_past_log_gaps(&mut self, cx: &Context) {
         let Some(&until) = self.storage.log_history().gaps.values().max() else { return };
         // Number 0 would mean that the stream has no past. Entry 1 of an incarnation is never an event.
@@ -45,8 +45,8 @@ impl Streams {
         self.sources[own].evict_up_to(end);
     }
 
-    /// Reports a gap if an answer about a local stream starts at an unknown position or in a lost range, and moves the
-    /// answer past it.
+    /// Reports a gap if a response for a local stream starts at an unknown position or in a lost range, and moves the
+    /// response past it.
     pub(super) fn skip_lost_positions(&mut self, response: &mut Response, net: &mut Network) {
         let (at, current) = (response.at, net.cx.identity.incarnation);
         let is_durable = response.origin.1 == Stream::Durable;
@@ -97,8 +97,8 @@ impl Streams {
         Age::uptime(cx.now.since(cx.started_at))
     }
 
-    /// Ends an answer if a lost range lies before `next`, and returns whether it did. The reader's next request starts
-    /// at the range. Brokers that speak for a leaf handle a loss correctly only at the start of an answer.
+    /// Ends a response if a lost range lies before `next`, and returns whether it did. The reader's next fetch starts
+    /// at the range. A leaf's proxy handles a loss correctly only at the start of a response.
     pub(super) fn stops_at_log_gap(&mut self, response: &mut Response, next: Position, net: &mut Network) -> bool {
         if response.origin != net.cx.own_stream(Stream::Durable) || response.at == Position::default() {
             return false;
@@ -112,8 +112,8 @@ impl Streams {
         true
     }
 
-    /// Reports a lost range at the start of an answer that begins at a time. Returns `None` if the answer needs another
-    /// read first, and otherwise the answer, which continues with `found`.
+    /// Reports a lost range at the start of a response that begins at a time. Returns `None` if the response needs
+    /// another read first, and otherwise the response, which continues with `found`.
     pub(super) fn check_window_start(
         &mut self,
         mut response: Response,

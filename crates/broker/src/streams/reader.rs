@@ -1,4 +1,4 @@
-//! A reader: how far the streams of others have been read, and the questions that follow from doubt.
+//! The reader's side: a cursor in each stream of another broker, and the fetches that bring it up to date.
 
 use super::Streams;
 use super::{FOREVER, gap_between};
@@ -13,33 +13,33 @@ use bytes::Bytes;
 use enroute_filter::Event;
 use std::time::Duration;
 
-/// What has been taken is said after this, for all events that have come by then.
+/// An acknowledgement is delayed by this long, so that it covers all events that arrive meanwhile.
 const ACK_DELAY: Duration = Duration::from_millis(200);
-/// It is said at once when so many bytes have come.
+/// An acknowledgement is sent immediately when this many bytes have arrived.
 const ACK_THRESHOLD_BYTES: usize = 1 << 20;
 
-/// How far the stream of one source has been read.
+/// A reader's progress in one stream.
 #[derive(Debug)]
 pub(super) struct Cursor {
-    /// Whom to ask: the source itself, or who speaks for it if it is a leaf broker; none while nobody does.
+    /// The broker to fetch from: the source itself, or the proxy of a leaf. `None` while there is no such broker.
     proxy: Option<BrokerId>,
-    /// The last that has come; its number is 0 if none has in the present life of the source.
+    /// The latest invitation. Its number is 0 if the source's current incarnation has sent none.
     invitation: Position,
-    /// The last life of the source that has invited.
+    /// The highest incarnation of the source that has sent an invitation.
     invited_in: u64,
-    /// All that is for this broker has come up to here. It outlives every doubt: nothing comes twice.
+    /// All events for this broker up to here have arrived. A resync keeps it, which prevents duplicates.
     offset: Position,
-    /// Whether something may be missing: live events do not count then.
+    /// Whether events may be missing. Live events are ignored until the reader has caught up.
     needs_catch_up: bool,
-    /// Counts the questions.
+    /// The number of the last fetch.
     last_fetch: u64,
-    /// Answers to earlier questions do not count.
+    /// Responses to fetches with a lower number are ignored.
     first_valid_fetch: u64,
-    /// When the next question follows if no answer comes.
+    /// The delay before the next retry of a fetch.
     retry: Backoff,
-    /// Bytes since it was last said what has been taken.
+    /// The bytes received since the last acknowledgement.
     bytes: usize,
-    /// The source's downtime for the following events, and the question whose answer announced it.
+    /// The source's downtime for the following events, and the fetch whose response announced it.
     downtime: (Position, Duration),
     /// An invitation from a lower incarnation than the known one, and when it first arrived.
     lower_invitation: Option<(Position, Time)>,
@@ -52,7 +52,7 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    /// Of a stream that may be missing anything after a position.
+    /// A cursor that has to catch up from a position.
     pub(super) fn after(offset: Position) -> Cursor {
         Cursor {
             proxy: None,
@@ -90,12 +90,12 @@ impl Cursor {
         self.proxy
     }
 
-    /// All that is for this broker has come up to here.
+    /// The position up to which all events for this broker have arrived.
     pub(super) fn offset(&self) -> Position {
         self.offset
     }
 
-    /// Whether it has something to ask of a source that has a stream.
+    /// Whether the cursor has to catch up, and has an invitation and a broker to fetch from.
     pub(super) fn needs_fetch(&self) -> bool {
         self.needs_catch_up && self.invitation.number > 0 && self.proxy.is_some()
     }
@@ -108,8 +108,8 @@ impl Cursor {
 }
 
 impl Streams {
-    /// A source has a stream, and says so itself or by another broker. A new invitation means that it has forgotten what it knew of this
-    /// broker.
+    /// Handles an invitation from a source or its proxy. A new invitation means that the sender has lost its state for
+    /// this reader.
     pub(super) fn on_invitation(
         &mut self,
         origin: Origin,
@@ -119,7 +119,7 @@ impl Streams {
         net: &mut Network,
     ) {
         let present = net.router.topology().incarnation(origin.0);
-        // Its link state may come later.
+        // The invitation can arrive before the link state that announces the new incarnation.
         self.end_reliable_stream(origin.0, invitation.incarnation, local, &mut net.cx);
         if !self.cursors.contains_key(&origin) && self.cursors.len() >= 2 * net.cx.config.brokers {
             return;
@@ -143,10 +143,10 @@ impl Streams {
         if invitation <= cursor.invitation {
             let ended = Position { incarnation: cursor.invitation.incarnation, number: 0 };
             if invitation == cursor.invitation {
-                // The source repeats the last one until it is asked: a question may have been lost.
+                // The source repeats its invitation until it gets a fetch, so a fetch may have been lost.
                 self.fetch(origin, net);
             } else if origin.1 == Stream::Reliable && before < invitation.incarnation && invitation < ended {
-                // The first word of that life comes when the next one is known already.
+                // The first invitation of that incarnation has arrived after a later incarnation became known.
                 self.report_gap(origin, [Position { number: 0, ..invitation }, ended], net.cx.now, local, &mut net.cx);
             }
             return;
@@ -168,7 +168,8 @@ impl Streams {
         }
     }
 
-    /// A source has begun a new life: what has not come of its reliable events is lost. Its durable ones go on.
+    /// Ends a source's reliable stream, because the source has a new incarnation. Events that have not arrived are
+    /// reported as a gap. The durable stream continues.
     pub(crate) fn end_reliable_stream(
         &mut self,
         source: BrokerId,
@@ -187,13 +188,14 @@ impl Streams {
             if had_stream {
                 self.report_gap((source, Stream::Reliable), [after, until], cx.now, local, cx);
             } else if after.number > 0 && after < until {
-                // It was read in an earlier life: only durable subscriptions are as old as that.
+                // An earlier incarnation of this broker read the stream, so only durable subscriptions are affected.
                 self.report_gap((source, Stream::Reliable), [after, until], Time(0), local, cx);
             }
         }
     }
 
-    /// Whoever has given an invitation does not speak for a leaf broker any more. Somebody else will, and then invite.
+    /// Handles the message that the sender of an invitation is no longer a leaf's proxy. The next proxy will invite
+    /// again.
     pub(super) fn on_proxy_ended(&mut self, origin: Origin, invitation: Position, net: &mut Network) {
         let cursor = self.cursors.get_mut(&origin).filter(|cursor| cursor.invitation == invitation);
         if let Some((proxy, cursor)) = cursor.and_then(|cursor| Some((cursor.proxy.take()?, cursor))) {
@@ -205,19 +207,20 @@ impl Streams {
         }
     }
 
-    /// Who answers for a stream: its source, or who speaks for that.
+    /// The broker that serves a stream: its proxy if it has one, and otherwise its source.
     pub(crate) fn proxy_or_source(&self, origin: Origin) -> BrokerId {
         self.cursors.get(&origin).and_then(Cursor::proxy).unwrap_or(origin.0)
     }
 
-    /// The streams that a broker speaks for, its own first.
+    /// The streams that a broker serves: its own, and then those of the leaves whose proxy it is.
     fn streams_served_by(&self, proxy: BrokerId) -> Vec<Origin> {
         let first = (proxy, (BrokerId(0), Stream::Reliable));
         let leaves = self.by_proxy.range(first..).take_while(|(by, _)| *by == proxy);
         Stream::ALL.map(|stream| (proxy, stream)).into_iter().chain(leaves.map(|(_, origin)| *origin)).collect()
     }
 
-    /// Something of a broker's streams may have passed by: a subscription was answered without it, or the path broke.
+    /// Resyncs all streams that a broker serves. Events may have been missed, because a subscription was confirmed
+    /// without that broker or the path to it broke.
     pub(crate) fn resync_streams(&mut self, proxy: BrokerId, net: &mut Network) {
         for origin in self.streams_served_by(proxy) {
             self.resync(origin, net);
@@ -241,7 +244,7 @@ impl Streams {
         if self.has_subscriptions_from_earlier_runs(cx) { FOREVER } else { self.storage.interested_since(cx) }
     }
 
-    /// Asks the broker that speaks for a leaf whether it still does, unless a question is open anyway.
+    /// Checks with a fetch that a leaf's proxy is still in place, unless a fetch is pending anyway.
     pub(super) fn confirm_proxy(&mut self, origin: Origin, net: &mut Network) {
         if self.cursors.get(&origin).is_some_and(|cursor| !cursor.needs_catch_up) {
             self.resync(origin, net);
@@ -255,7 +258,7 @@ impl Streams {
         }
     }
 
-    /// A source knows more of what is wanted here: what is in doubt can be asked for.
+    /// Sends the fetches that were waiting for a broker to acknowledge this broker's filters.
     pub(crate) fn fetch_pending_streams(&mut self, proxy: BrokerId, net: &mut Network) {
         for origin in self.streams_served_by(proxy) {
             self.fetch(origin, net);
@@ -266,8 +269,8 @@ impl Streams {
         self.check_waiting_replays(net);
     }
 
-    /// Asks a source for what comes next, if that is in doubt and the source knows all that is wanted here; if not, the
-    /// question follows when it does.
+    /// Sends a fetch if the cursor has to catch up. If the source has not acknowledged all local filters yet, the fetch
+    /// follows when it does.
     pub(crate) fn fetch(&mut self, origin: Origin, net: &mut Network) {
         let (source, stream) = origin;
         let proxy = self.cursors.get(&origin).filter(|it| it.needs_fetch()).and_then(Cursor::proxy);
@@ -283,7 +286,7 @@ impl Streams {
         self.send_message(proxy, origin, &StreamMessage::Fetch { invitation, fetch_id, after, since }, net);
     }
 
-    /// A new event has come. It counts if nothing is in doubt and none is missing before it.
+    /// Handles a live event. It is accepted only if the cursor has caught up and no earlier event is missing.
     pub(super) fn on_live_event(
         &mut self,
         id: EventId,
@@ -315,7 +318,7 @@ impl Streams {
         }
     }
 
-    /// A part of an answer has come, or a reminder of the last.
+    /// Handles one message of a response, or a reminder of the last position.
     pub(super) fn on_fetch_response(
         &mut self,
         origin: Origin,
@@ -370,7 +373,7 @@ impl Streams {
         }
     }
 
-    /// Nothing is in doubt any more.
+    /// Marks a cursor as caught up.
     fn on_caught_up(&mut self, origin: Origin, net: &mut Network) {
         if let Some(cursor) = self.cursors.get_mut(&origin) {
             (cursor.needs_catch_up, cursor.is_given_up, cursor.is_outage_counted) = (false, false, false);
@@ -385,7 +388,7 @@ impl Streams {
         }
     }
 
-    /// There is more to be had.
+    /// Fetches the next part of a stream.
     fn fetch_more(&mut self, origin: Origin, net: &mut Network) {
         if let Some(cursor) = self.cursors.get_mut(&origin) {
             cursor.needs_catch_up = true;
@@ -393,7 +396,7 @@ impl Streams {
         }
     }
 
-    /// Tells a source what need not be kept for this broker any more.
+    /// Acknowledges the cursor's position, so that the source need not retain earlier events for this broker.
     pub(crate) fn send_ack(&mut self, origin: Origin, net: &mut Network) {
         let (source, stream) = origin;
         net.cx.timers.set(Timer::SendAck(source, stream), None);
@@ -404,13 +407,14 @@ impl Streams {
         }
     }
 
-    /// How far the streams of others have been read.
+    /// This broker's position in each stream of another broker.
     pub(crate) fn offset(&self) -> impl Iterator<Item = (Origin, Position)> {
         self.cursors.iter().map(|(&origin, cursor)| (origin, cursor.offset))
     }
 
-    /// Delivers an event to the subscriptions here that are as old as it is. What is older than this life of the broker is for
-    /// durable ones only, but for what has just been missed: leaf brokers may have had it before, and do not remember for long.
+    /// Delivers an event to the local subscriptions that existed when it was published. An event from before this
+    /// broker's start goes only to durable subscriptions, unless it is very recent: leaf brokers may have received it
+    /// before, and their duplicate detection is short.
     fn deliver_fetched(
         &mut self,
         id: EventId,
@@ -423,7 +427,7 @@ impl Streams {
     ) {
         let is_old = latest < net.cx.started_at && net.cx.now.since(latest) >= net.cx.config.seen;
         match Event::from_bytes(event, &net.cx.config.limits) {
-            // It counts as read, so that it is not asked for again.
+            // The cursor has moved past it, so it is not fetched again.
             Ok(event)
                 if !net.interest.is_authorized(self.proxy_or_source((id.origin, stream)), &event, &mut net.cx) => {}
             Ok(event) => {
@@ -444,8 +448,8 @@ impl Streams {
         }
     }
 
-    /// The source does not have any more what came after a position, of which the last was published at `latest`. Who may
-    /// have wanted some of it is told.
+    /// Reports lost events to the subscribers that may have wanted them. The last one was published no later than
+    /// `latest`.
     fn report_gap(
         &mut self,
         (origin, stream): Origin,

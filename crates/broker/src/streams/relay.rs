@@ -110,7 +110,7 @@ fn key_of(leaf: BrokerId, feed: Position) -> Key {
     (ClientId(leaf.0), format!("{}.{}", feed.incarnation, feed.number).into())
 }
 
-/// The part of the leaf broker.
+/// The leaf broker's side.
 impl Streams {
     fn relay(&mut self, key: &Key) -> Option<&mut Relay> {
         self.replays.replays.get_mut(key)?.relay.as_mut()
@@ -311,7 +311,7 @@ impl Streams {
     }
 }
 
-/// The part of the core broker.
+/// The core broker's side.
 impl Streams {
     /// Starts a relay for a leaf, or ends it if the filter matches nothing.
     pub(super) fn relay_to_leaf(&mut self, leaf: BrokerId, request: FeedRequest, net: &mut Network) {

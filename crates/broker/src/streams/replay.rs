@@ -1,8 +1,8 @@
-//! Subscriptions that begin in the past. Each source of durable events is asked for what matches, piece by piece and at the pace of the
-//! client; what it publishes after that comes like any event.
+//! Replays, which are subscriptions that start in the past. A replay fetches the matching events from each source of
+//! durable events, one response at a time and at the pace of its client. Later events arrive live.
 //!
-//! A source is **live** for such a subscription when its answers have caught up with what this broker has read of its stream. Until
-//! then the subscription gets none of its new events, since the answers will bring them.
+//! A source is **live** for a replay when its responses have caught up with this broker's cursor in its stream. Until
+//! then the replay ignores the source's new events, because the responses will bring them.
 //!
 //! A replay is complete or says what it lacks. It has caught up when every reachable source is live, and each known
 //! source that is unreachable at that moment is first reported as a gap. At a leaf broker, a [relay](super::relay)
@@ -29,17 +29,17 @@ use std::time::Duration;
 /// The interval at which waiting replays are checked and dropped events are reported.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A client, and its name for the subscription.
+/// A client, and its name for the replay.
 pub(super) type Key = (ClientId, Arc<str>);
 
-/// All of them.
+/// All replays of this broker.
 #[derive(Debug, Default)]
 pub(crate) struct Replays {
     pub(super) index: FilterIndex<Key>,
     pub(super) replays: BTreeMap<Key, Replay>,
     /// The replays to check when [`Timer::CheckReplays`] fires.
     waiting: BTreeSet<Key>,
-    /// Questions without an answer, by their numbers.
+    /// The pending fetches, by number.
     fetches: BTreeMap<u64, (Key, BrokerId)>,
     last_fetch: u64,
 }
@@ -67,20 +67,20 @@ impl Target {
     }
 }
 
-/// One of them.
+/// The state of one replay.
 #[derive(Debug)]
 pub(super) struct Replay {
     target: Target,
     /// Set at a leaf broker.
     pub(super) relay: Option<Relay>,
     pub(super) filter: Arc<Filter>,
-    /// How far it reaches back from when it was placed.
+    /// The length of its time window before the moment of its creation.
     since: Duration,
     created: Time,
-    /// For each source how far its events have been handed over.
+    /// The progress of delivery for each source.
     sources: BTreeMap<BrokerId, Progress>,
     pub(super) window: Window,
-    /// Counts what the client has got.
+    /// The number of messages delivered so far.
     delivered: u64,
     is_caught_up: bool,
     /// The downtime that was last announced to the leaf.
@@ -95,7 +95,7 @@ impl Replay {
         self.since + now.since(self.created)
     }
 
-    /// Counts what is handed over, until it is acknowledged.
+    /// Numbers a delivery and adds it to the window of unacknowledged ones.
     fn track_delivery(&mut self, key: &Key, bytes: usize) -> Position {
         self.delivered += 1;
         let at = Position { incarnation: key.0.0, number: self.delivered };
@@ -107,22 +107,22 @@ impl Replay {
 #[derive(Clone, Copy, Debug)]
 struct Progress {
     offset: Position,
-    /// The open question.
+    /// The number of the pending fetch.
     fetch_id: Option<u64>,
     retry: Backoff,
     is_live: bool,
-    /// How far this broker had read the source at the last answer.
+    /// This broker's cursor in the stream at the end of the last response.
     passed: Position,
-    /// The source's downtime for the following events of the open question.
+    /// The source's downtime for the following events of the pending fetch.
     downtime: Duration,
-    /// Whether the answers may still be before the window. The source starts early, and ignores its downtime.
+    /// Whether the responses may still be before the window. The source starts early, and ignores its downtime.
     is_before_window: bool,
     /// Whether the source has been reported as unreachable since it was last live.
     is_reported: bool,
     barrier: Barrier,
 }
 
-/// The state of the [`barrier`] that precedes the first question about a leaf broker's stream.
+/// The state of the [`barrier`] that precedes the first fetch from a leaf broker's stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Barrier {
     NotSent,
@@ -148,7 +148,7 @@ impl Progress {
 }
 
 impl Replays {
-    /// Reports a leaf broker that does not answer its barrier, and continues with the events that have come up.
+    /// Reports a leaf broker that does not answer its barrier, and continues with the events that its proxy has.
     fn expire_barrier(&mut self, key: &Key, source: BrokerId, net: &mut Network) {
         let progress = self.replays.get_mut(key).and_then(|replay| replay.sources.get_mut(&source));
         if let Some(progress) = progress
@@ -193,7 +193,7 @@ impl Replays {
         !self.index.is_empty()
     }
 
-    /// Hands over an event: whether it is durable, and how old.
+    /// Delivers one replayed event and counts it against the replay's window.
     pub(super) fn deliver(
         &mut self,
         key: &Key,
@@ -239,7 +239,8 @@ impl Replays {
         net.interest.leaves.send_down(leaf, id, message.to_bytes(Stream::Durable, Some(leaf)), &mut net.cx);
     }
 
-    /// Sends a leaf a message without an event: a position to continue after, or one of the [marks](crate::envelope) at 0.0.
+    /// Sends a leaf a message without an event: a position to continue after, or one of the special messages at
+    /// position 0.0.
     fn send_mark(&mut self, key: &Key, id: EventId, age: Duration, net: &mut Network) {
         self.send_to_feed(
             key,
@@ -255,7 +256,7 @@ impl Replays {
         for replay in self.replays.values_mut() {
             if let Some(progress) = replay.sources.get_mut(&source).filter(|progress| progress.is_live) {
                 progress.is_live = false;
-                // A reading that has not moved since the source's last answer may be at a position that it has lost.
+                // A cursor that has not moved since the last response may be at a position that the source has lost.
                 if read != progress.passed {
                     progress.offset = progress.offset.max(read);
                 }
@@ -274,7 +275,7 @@ impl Replays {
 
     /// Reports a source that is given up to all replays that do not know yet. Returns whether any replay lacks it.
     pub(super) fn report_given_up(&mut self, source: BrokerId, read: Position, net: &mut Network) -> bool {
-        // The source's next answer ends the outage.
+        // The source's next response ends the outage.
         self.suspend_live_replays(source, read);
         let keys: Vec<Key> = self.replays.keys().cloned().collect();
         let is_news = keys.iter().filter(|key| self.report_unreachable(key, source, net)).count() > 0;
@@ -307,7 +308,7 @@ impl Replays {
         true
     }
 
-    /// What was published between two events cannot be had any more.
+    /// Reports to a replay that the events between two positions are lost.
     fn report_gap(&mut self, key: &Key, after: Position, until: EventId, net: &mut Network) {
         let Some(replay) = self.replays.get(key) else { return };
         if replay.target != Target::Client {
@@ -330,7 +331,7 @@ impl Replays {
 }
 
 impl Streams {
-    /// Places a subscription to durable events that reaches back for a while; for some sources, behind an event that it has already.
+    /// Starts a client's replay, and confirms it when its filter has propagated.
     pub(crate) fn on_replay(
         &mut self,
         key: Key,
@@ -353,7 +354,7 @@ impl Streams {
         self.resume_replay(&key, net);
     }
 
-    /// Begins one, or the feed of a leaf broker.
+    /// Registers a replay, a feed or a relay, in place of any previous one with the same key.
     pub(super) fn begin_replay(
         &mut self,
         key: &Key,
@@ -378,7 +379,7 @@ impl Streams {
         let mut sources: BTreeMap<BrokerId, Progress> =
             self.durable_sources(&net.cx).map(|source| (source, Progress::after(Position::default()))).collect();
         sources.extend(after.into_iter().map(|(source, at)| (source, Progress::after(at))));
-        // What a leaf broker has published it has.
+        // A leaf broker already has its own events.
         if let Some((leaf, _)) = target.leaf() {
             sources.remove(&leaf);
         }
@@ -406,7 +407,7 @@ impl Streams {
         filter
     }
 
-    /// The brokers that have published durable events, as far as is known here.
+    /// The known sources of durable events.
     pub(super) fn durable_sources(&self, cx: &Context) -> impl Iterator<Item = BrokerId> {
         let own = self.sources[cx.own_stream(Stream::Durable)].evicted.map(|_| cx.identity.id);
         let others = self.cursors.keys().filter(|(_, stream)| *stream == Stream::Durable);
@@ -415,7 +416,7 @@ impl Streams {
         own.into_iter().chain(others.filter(|source| *source != cx.identity.id))
     }
 
-    /// A source that was not known has durable events.
+    /// Adds a newly discovered source of durable events to all replays.
     pub(super) fn add_replay_source(&mut self, source: BrokerId, net: &mut Network) {
         let others = |it: &&mut Replay| it.target.leaf().is_none_or(|(leaf, _)| leaf != source);
         for replay in self.replays.replays.values_mut().filter(others) {
@@ -424,13 +425,13 @@ impl Streams {
         self.fetch_for_replays(source, net);
     }
 
-    /// A source can perhaps be asked now.
+    /// Lets all replays fetch from a source that may have become available.
     pub(super) fn fetch_for_replays(&mut self, source: BrokerId, net: &mut Network) {
         let keys: Vec<Key> = self.replays.replays.keys().cloned().collect();
         keys.iter().for_each(|key| self.fetch_for_replay(key, source, net));
     }
 
-    /// Asks all sources that can be asked, and says when there is nothing to ask for any more.
+    /// Fetches from all available sources, and checks whether the replay has caught up.
     pub(super) fn resume_replay(&mut self, key: &Key, net: &mut Network) {
         let sources = self.replays.replays.get(key).map(|replay| replay.sources.keys().copied().collect());
         let sources: Vec<BrokerId> = sources.unwrap_or_default();
@@ -472,7 +473,7 @@ impl Streams {
         let after = if progress.barrier == Barrier::Done { progress.offset } else { barrier(number) };
 
         net.cx.timers.set(Timer::RetryReplay(number), Some(net.cx.now + retry));
-        // The source measures the window from the question's arrival, which is within `retry` if the answer counts.
+        // The source measures the window from the fetch's arrival, which is before the retry if the response counts.
         // Events that the margin adds are skipped here.
         let since = if is_feed || source == net.cx.identity.id { window } else { window + retry };
         let fetch_id = Position { incarnation: net.cx.identity.incarnation, number };
@@ -484,12 +485,12 @@ impl Streams {
         }
     }
 
-    /// A question has got no answer.
+    /// Retries a fetch that has got no response.
     pub(crate) fn on_replay_due(&mut self, fetch_id: u64, net: &mut Network) {
         if let Some((key, source)) = self.replays.close_fetch(fetch_id, &mut net.cx) {
             let origin = (source, Stream::Durable);
             if self.proxy_or_source(origin) != source {
-                // A broker that no longer speaks for a leaf says so only to a reader of the stream.
+                // A former proxy reports its end only to a reader of the stream.
                 self.confirm_proxy(origin, net);
             }
             self.replays.expire_barrier(&key, source, net);
@@ -498,7 +499,7 @@ impl Streams {
         }
     }
 
-    /// A part of an answer has come.
+    /// Handles one message of a response to a replay's fetch.
     pub(super) fn on_replay_response(&mut self, part: FetchResponse, net: &mut Network) {
         let Position { incarnation, number } = part.fetch_id;
         let replays = &mut self.replays;
@@ -554,14 +555,14 @@ impl Streams {
         }
     }
 
-    /// An answer is complete. With all that the source had, it has caught up unless new events have come here meanwhile: then it is asked
-    /// for these in a while.
+    /// Handles the end of a response. If the source has sent all that it had, it becomes live, unless this broker's
+    /// cursor has moved further meanwhile. In that case the replay fetches again after a delay.
     fn on_replay_response_end(&mut self, key: &Key, source: BrokerId, fetch_id: u64, is_all: bool, net: &mut Network) {
         let cursor = self.cursors.get(&(source, Stream::Durable));
         let read = cursor.map_or(Position::default(), Cursor::offset);
         let replay = self.replays.replays.get_mut(key);
         if let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source)) {
-            // If nothing has passed since the last such answer, what was read beyond it is no event.
+            // If the cursor has not moved since the previous response, the range up to it holds no event.
             let had_passed = std::mem::replace(&mut progress.passed, read);
             progress.is_live = is_all && (read <= progress.offset || read == had_passed);
             if is_all {
@@ -576,7 +577,7 @@ impl Streams {
         }
     }
 
-    /// Tells the client when it has got all that was published before, and first which sources are unreachable.
+    /// Notifies the client when it has received all earlier events, after reporting the unreachable sources.
     pub(super) fn check_caught_up(&mut self, key: &Key, net: &mut Network) {
         let Some(replay) = self.replays.replays.get(key).filter(|replay| !replay.is_caught_up) else { return };
         let lags = |(source, progress): (&BrokerId, &Progress)| !progress.is_live && self.is_reachable(*source, net);
@@ -636,7 +637,8 @@ impl Streams {
         }
     }
 
-    /// A new event has come, or is published here: those get it that are so far. Says how many want it.
+    /// Delivers a new event to the matching replays for which its source is live. Returns the number of matching
+    /// replays.
     pub(crate) fn deliver_to_replays(
         &mut self,
         id: EventId,
@@ -688,8 +690,8 @@ impl Streams {
         keys.len()
     }
 
-    /// Makes the live replays of a source ask it again, because this broker's reading of it has a gap. The source then
-    /// tells each replay what it lacks.
+    /// Makes the live replays of a source fetch from it again, because this broker's cursor has crossed a gap. The
+    /// source then reports to each replay what it lacks.
     pub(super) fn resume_live_replays(&mut self, source: BrokerId, read: Position, net: &mut Network) {
         let until = self.cursors.get(&(source, Stream::Durable)).map_or(read, Cursor::offset);
         let mut ahead = Vec::new();
@@ -707,9 +709,9 @@ impl Streams {
         self.fetch_for_replays(source, net);
     }
 
-    /// Makes the replays that are ahead of this broker's position `read` ask a restarted source again. The source may have
-    /// lost the events in between, and it validates only the positions that it is asked for. Open questions are replaced
-    /// if the source `was_known` in an earlier incarnation, whose answers may still arrive.
+    /// Makes the replays that are ahead of this broker's position `read` fetch from a restarted source again. The
+    /// source may have lost the events in between, and it validates only the positions in fetches. Pending fetches are
+    /// replaced if the source `was_known` in an earlier incarnation, whose responses may still arrive.
     pub(super) fn revalidate_replays(&mut self, source: BrokerId, read: Position, was_known: bool, net: &mut Network) {
         let keys: Vec<Key> = self.replays.replays.keys().cloned().collect();
         for key in keys {
@@ -723,7 +725,7 @@ impl Streams {
         }
     }
 
-    /// The client has dealt with what it got up to a position, and has room for more. False if there is no such subscription.
+    /// Handles the acknowledgement of a replay's deliveries up to a position. Returns false if there is no such replay.
     pub(crate) fn acknowledge_replay(&mut self, key: &Key, upto: Position, net: &mut Network) -> bool {
         let Some(replay) = self.replays.replays.get_mut(key) else { return false };
         replay.window.acknowledge(upto);
@@ -732,7 +734,7 @@ impl Streams {
         true
     }
 
-    /// Ends one. False if there is none.
+    /// Ends a replay. Returns false if there is no such replay.
     pub(crate) fn end_replay(&mut self, key: &Key, net: &mut Network) -> bool {
         let removed = self.replays.index.remove(key);
         let Some(replay) = self.replays.replays.remove(key) else { return false };

@@ -1,5 +1,5 @@
-//! A source's answers to the questions of its readers: from memory, or from the log when memory does not reach back so far. The log of a
-//! leaf broker's stream is there.
+//! A source's responses to fetches. Recent events come from memory, and older ones from the log. A proxy gets the older
+//! events of a leaf broker's stream from that leaf.
 
 use super::FOREVER;
 use super::Streams;
@@ -15,26 +15,26 @@ use enroute_filter::{Event, Filter};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What one answer may look through and send; the reader asks on.
+/// The most events that one response scans. The reader fetches again for the rest.
 const MAX_RESPONSE_EVENTS: usize = 4_096;
-/// See [`MAX_RESPONSE_EVENTS`].
+/// A response ends when it has sent this many bytes of events.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
-/// At first contact events are looked through that are so much older than asked for: the question took some time.
+/// A first fetch reaches back this much further than requested, to cover the transit time of the request.
 const TRANSIT_MARGIN: Duration = Duration::from_secs(60);
 
-/// An answer under way.
+/// The state of a response while it is being sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Response {
     pub(super) to: BrokerId,
     pub(super) origin: Origin,
     fetch_id: Position,
-    /// What is asked for, if that is not all that the reader is interested in: the answer is for a [replay](super::replay).
+    /// The filter of a [replay](super::replay). Without one, the reader gets all events that match its interest.
     pub(super) filter: Option<Arc<Filter>>,
-    /// The last position that the reader has been told.
+    /// The last position that was sent to the reader.
     previous: Position,
-    /// Up to where the stream has been looked through.
+    /// The position up to which the stream has been scanned.
     pub(super) at: Position,
-    /// Events that it has sent, and their bytes.
+    /// The number of events sent so far.
     events: usize,
     bytes: usize,
     /// The downtime that was last announced to the reader.
@@ -68,20 +68,20 @@ impl Response {
         self.events >= MAX_RESPONSE_EVENTS || self.bytes >= MAX_RESPONSE_BYTES
     }
 
-    /// One to a reader's question of that number, about all after a position.
+    /// A response to the fetch with this number, starting after a position.
     #[cfg(test)]
     pub(super) fn to_fetch(to: BrokerId, origin: Origin, number: u64, at: Position) -> Response {
         Response::new((to, origin), Position { incarnation: 1, number }, None, at)
     }
 
-    /// Whether what is found for the other one is right for this one, too.
+    /// Whether both responses need the same page.
     pub(super) fn needs_same_page(&self, other: &Response) -> bool {
         (self.to, self.origin, self.at) == (other.to, other.origin, other.at) && self.filter == other.filter
     }
 }
 
 impl Streams {
-    /// A reader asks for what is for it after a position; at first contact for what was published since then.
+    /// Handles a reader's fetch of the events after a position. A first fetch has no position and reaches back by time.
     pub(super) fn on_fetch(
         &mut self,
         (from, origin): (BrokerId, Origin),
@@ -106,7 +106,7 @@ impl Streams {
         self.begin_response(response, (after == Position::default()).then_some(since + TRANSIT_MARGIN), net);
     }
 
-    /// Somebody asks for what matches a filter, after a position or, without one, since so long.
+    /// Handles a replay's fetch of the events that match a filter, after a position or, without one, by time.
     pub(super) fn on_replay_fetch(
         &mut self,
         (to, origin): (BrokerId, Origin),
@@ -119,7 +119,7 @@ impl Streams {
         self.begin_response(response, (after == Position::default()).then_some(since), net);
     }
 
-    /// Sends a part of an answer.
+    /// Sends one message of a response.
     fn send_response_message(&mut self, response: &Response, part: FetchResponse, net: &mut Network) {
         match response.filter {
             Some(_) if response.to == net.cx.identity.id => self.on_replay_response(part, net),
@@ -128,8 +128,8 @@ impl Streams {
         }
     }
 
-    /// Finds where the answer begins: at first contact so long ago, else behind a position. What memory has forgotten is
-    /// in the log; of a stream that has none, it is lost, which is told.
+    /// Finds the start of a response, by time if `since` is set and otherwise by position. Events that are no longer in
+    /// memory are read from the log, or reported as a gap if the stream has no log.
     fn begin_response(&mut self, mut response: Response, since: Option<Duration>, net: &mut Network) {
         let (origin, is_own) = (response.origin, response.origin.0 == net.cx.identity.id);
         self.move_past_log_gaps(&net.cx);
@@ -163,7 +163,7 @@ impl Streams {
         self.respond_from_memory(response, start, net);
     }
 
-    /// What was before a position is lost.
+    /// Reports that the events up to a position are lost.
     pub(super) fn respond_with_gap(&mut self, response: &mut Response, at: Position, age: Age, net: &mut Network) {
         self.announce_downtime(response, age.downtime, net);
         let (fetch_id, previous, age) = (response.fetch_id, response.previous, age.running);
@@ -183,7 +183,7 @@ impl Streams {
         }
     }
 
-    /// Sends the reader an event if it is for it.
+    /// Sends an event if the reader wants it and it has not expired.
     fn respond_with_event(
         &mut self,
         response: &mut Response,
@@ -213,12 +213,12 @@ impl Streams {
         }
     }
 
-    /// Whether a leaf broker answers the broker that speaks for it, and not a replay of its own.
+    /// Whether this is a leaf broker's response to its proxy, and not to one of its own replays.
     fn responds_to_proxy(&self, response: &Response, net: &Network) -> bool {
         net.interest.uplink.is_some() && response.to != net.cx.identity.id
     }
 
-    /// Sends a reader what is for it from an event in memory on, as far as one answer goes.
+    /// Sends the matching events in memory from index `start`, up to the size limit of a response.
     fn respond_from_memory(&mut self, mut response: Response, start: usize, net: &mut Network) {
         let source = &self.sources[response.origin];
         let visible_head = source.visible_head(self.responds_to_proxy(&response, net));
@@ -260,7 +260,7 @@ impl Streams {
         response.filter.is_none() && reader.is_none_or(|reader| reader.fetch_id != response.fetch_id)
     }
 
-    /// Continues an answer with entries that were read from the log.
+    /// Continues a response with entries that were read from the log.
     pub(crate) fn on_read_for_response(&mut self, response: Response, found: &ReadResult, net: &mut Network) {
         if self.is_superseded(&response) {
             return;
@@ -281,19 +281,20 @@ impl Streams {
         self.continue_response(response, &page, net);
     }
 
-    /// Continues an answer with a page, and then from memory if that reaches back far enough.
+    /// Continues a response with a page, and then from memory if that reaches back far enough.
     pub(super) fn continue_response(&mut self, mut response: Response, page: &Page, net: &mut Network) {
         if self.is_superseded(&response) {
             return;
         }
         if let Some((until, age)) = page.lost {
-            // The broker that speaks for this leaf would put the loss before the events, and so skip them.
+            // The leaf's proxy would put the loss before the events, and so skip them.
             if self.responds_to_proxy(&response, net) && response.events > 0 {
                 return self.end_response(&response, FetchStatus::HasMore, net);
             }
             self.respond_with_gap(&mut response, until, age, net);
         }
-        // What else stands in the log is behind no event. Events of a leaf broker that have not gone up are not shown.
+        // Entries without an event never move the position past the last event. A leaf hides the events that it has not
+        // sent upstream yet.
         let (source, is_upwards) = (&self.sources[response.origin], self.responds_to_proxy(&response, net));
         let (head, visible_head) = (source.head(), source.visible_head(is_upwards));
         for (at, event) in page.items.iter().filter(|(at, _)| !is_upwards || *at <= visible_head) {
@@ -320,7 +321,8 @@ impl Streams {
         }
     }
 
-    /// Reads on for an answer. The reader is told how far it is, so that it need not ask for the same again.
+    /// Reads the next page of a response. The reader first gets the current position, so that a retry does not scan the
+    /// same range again.
     fn read_next_page(&mut self, mut response: Response, net: &mut Network) {
         let (fetch_id, previous, at) = (response.fetch_id, response.previous, response.at);
         if previous < at {

@@ -1,7 +1,7 @@
-//! The source of a stream: it keeps the latest events, and knows of each reader how far it is.
+//! The source's side: it retains the latest events of a stream, and tracks the progress of each reader.
 //!
-//! The stream of a leaf broker has its source there, and a broker of the core that [speaks for it](super::leaf_proxy). What is said here of
-//! sources holds for that one too.
+//! The [proxy](super::leaf_proxy) of a leaf broker acts as the source of that leaf's streams towards the core, so this
+//! module applies to it too.
 
 use super::Streams;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY};
@@ -17,50 +17,50 @@ use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// A reader that has so many bytes still to take gets no more live events, and asks at its own pace.
+/// A reader with more unacknowledged bytes than this gets no live events, and fetches at its own pace.
 const MAX_UNACKNOWLEDGED_BYTES: usize = 16 << 20;
 
-/// Bytes of events that are kept of a leaf broker's stream, which has them itself.
+/// The most bytes that a proxy caches of one stream. The leaf broker has the events itself.
 const MAX_PROXY_CACHE_BYTES: usize = 1 << 20;
 
 /// A leaf broker assumes for this long after a request that its backlog is still being read.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An event that is kept.
+/// An event that is retained in memory.
 #[derive(Clone, Debug)]
 pub(super) struct Retained {
     pub(super) at: Position,
-    /// In the broker's [running time](Context::uptime).
+    /// The publication time, measured in the broker's total running time.
     pub(super) published: Time,
     /// The time that the event waited at its leaf broker before `published`.
     pub(super) delay: Duration,
     pub(super) event: Event,
 }
 
-/// How a reader stands.
+/// The state of a reader, as its source sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReaderState {
-    /// It has not asked yet.
+    /// The reader has not fetched yet.
     Invited,
-    /// It has still to ask for more.
+    /// The reader has to fetch again.
     Behind,
-    /// It is sent each event that is for it.
+    /// The reader gets each matching event as it is published.
     Live,
 }
 
-/// What is known of a reader.
+/// A source's record of one reader.
 #[derive(Debug)]
 pub(super) struct Reader {
     pub(super) invitation: Position,
-    /// The last question that was heeded.
+    /// The id of the last accepted fetch.
     pub(super) fetch_id: Position,
     pub(super) state: ReaderState,
     sent: Position,
     acked: Position,
-    /// What it had taken when it was last reminded, or could have been.
+    /// The acknowledged position when the last reminder was due.
     reminded: Position,
     pub(super) retry: Backoff,
-    /// Bytes sent up to `mark` that may not be taken, and those sent after that.
+    /// The possibly unacknowledged bytes that were sent up to `mark`, and those sent after it.
     unacked_bytes: [usize; 2],
     mark: Position,
 }
@@ -81,14 +81,14 @@ impl Reader {
         }
     }
 
-    /// It gets nothing live until it has asked again.
+    /// Stops live events until the reader has fetched again.
     pub(super) fn fall_behind(&mut self) {
         if self.state == ReaderState::Live {
             self.state = ReaderState::Behind;
         }
     }
 
-    /// Whether it is to be reminded of something.
+    /// Whether the reader still has to fetch or to acknowledge.
     fn is_due(&self) -> bool {
         self.state != ReaderState::Live || self.acked < self.sent
     }
@@ -98,7 +98,7 @@ impl Reader {
         self.unacked_bytes[1] += bytes;
     }
 
-    /// It has been sent an answer of so many bytes, up to a position.
+    /// Records a response of this size that ended at a position.
     pub(super) fn answered(&mut self, at: Position, bytes: usize, state: ReaderState) {
         self.state = state;
         (self.unacked_bytes, self.mark) = ([0, 0], at);
@@ -117,37 +117,38 @@ impl Reader {
     }
 }
 
-/// An own stream, or that of a leaf broker below.
+/// A stream that this broker serves: its own, or that of a leaf broker whose proxy it is.
 #[derive(Debug, Default)]
 pub(super) struct Source {
     pub(super) events: VecDeque<Retained>,
     bytes: usize,
-    /// The last event that is not kept here any more, or the beginning of the stream; nothing while there is none.
+    /// The position and time of the last event evicted from memory, or the start of the stream. `None` if the stream
+    /// has not begun.
     pub(super) evicted: Option<(Position, Time)>,
     pub(super) readers: BTreeMap<BrokerId, Reader>,
-    /// In which life of the broker whose stream this is, if it is a leaf broker.
+    /// The leaf broker's incarnation, if this broker is its proxy.
     leaf_incarnation: Option<u64>,
     invited: u64,
-    /// If this is a leaf broker, the last event that has gone up.
+    /// At a leaf broker: the last event that was sent upstream.
     pub(super) sent_up: Position,
     /// The delay that a leaf broker has announced for its events up to a position.
     pub(super) delay: (Position, Duration),
     /// At a leaf broker: the lowest position that readers have recently needed, and when that assumption expires.
     backlog: (Position, Time),
-    /// All live readers have been told whether something up to here is for them.
+    /// Every live reader has been sent its events, or an empty message, up to this position.
     announced: Position,
-    /// All readers in reach have taken what is for them up to here, or are not waited for any more.
+    /// All reachable readers have acknowledged their events up to here, or are no longer waited for.
     acked: Position,
 }
 
 impl Source {
-    /// Of a leaf broker that has events up to a position.
+    /// A proxy's copy of a leaf broker's stream, which has events up to `head`.
     pub(super) fn of_leaf(invitation: Position, head: (Position, Time)) -> Source {
         let Position { incarnation, number } = invitation;
         Source { evicted: Some(head), leaf_incarnation: Some(incarnation), invited: number, ..Source::default() }
     }
 
-    /// Events up to a position have not come here, and whoever wants them must ask.
+    /// Records that the proxy has missed events up to a position, so that all readers must fetch.
     pub(super) fn miss(&mut self, upto: Position, now: Time) {
         self.events.clear();
         (self.bytes, self.evicted) = (0, Some((upto, now)));
@@ -168,7 +169,7 @@ impl Source {
         self.events.back().map(|kept| kept.at).or(self.evicted.map(|(at, _)| at)).unwrap_or_default()
     }
 
-    /// The latest events that have not gone up, no more than so many and so many bytes, and the position before them.
+    /// The latest events that have not been sent upstream, within both limits, and the position before them.
     pub(super) fn unsent(&self, events: usize, bytes: usize) -> (Position, Vec<Retained>) {
         let mut left = bytes;
         let latest = self.events.iter().rev().take(events).take_while(|kept| {
@@ -189,7 +190,7 @@ impl Source {
         }
     }
 
-    /// Up to here readers may know it.
+    /// The last position that a response may reveal.
     pub(super) fn visible_head(&self, is_on_leaf: bool) -> Position {
         if is_on_leaf { self.sent_up } else { self.head() }
     }
@@ -198,7 +199,7 @@ impl Source {
         if at <= self.delay.0 { self.delay.1 } else { Duration::ZERO }
     }
 
-    /// Removes the events up to a position from memory, so that readers before it are answered from the log.
+    /// Removes the events up to a position from memory, so that readers before it are served from the log.
     pub(super) fn evict_up_to(&mut self, end: Position) {
         while self.events.front().is_some_and(|kept| kept.at <= end) {
             self.evict_oldest();
@@ -226,7 +227,7 @@ impl Source {
 }
 
 impl Streams {
-    /// Whether events are kept for readers: then nothing of the scope that they need is given up.
+    /// Whether this broker retains events for readers. While it does, its scope must not be narrowed.
     pub(crate) fn retains_events(&self, cx: &Context) -> bool {
         let [reliable, durable] = Stream::ALL.map(|stream| &self.sources[cx.own_stream(stream)]);
         !reliable.events.is_empty() || durable.evicted.is_some()
@@ -253,7 +254,8 @@ impl Streams {
         source.readers.values().any(|reader| reader.is_due() && reader.acked < upto)
     }
 
-    /// Makes room for a reliable event by forgetting what all readers in reach have taken. False if that is not enough.
+    /// Makes room for a reliable event by evicting events that all reachable readers have acknowledged. Returns false
+    /// if that is not enough.
     pub(crate) fn make_room(&mut self, event: &Event, net: &Network) -> bool {
         let (own, limit) = (net.cx.own_stream(Stream::Reliable), net.cx.config.stream_bytes);
         while self.sources[own].bytes + event.as_bytes().len() > limit {
@@ -271,15 +273,15 @@ impl Streams {
         true
     }
 
-    /// Readers have been waited for long enough: all that is kept may go for what comes. So one that never takes anything
-    /// holds publishers up once, not with each event.
+    /// Allows all retained events to be evicted, after the wait for readers has timed out. A reader that never
+    /// acknowledges thus delays publishers once, and not for each event.
     pub(crate) fn stop_waiting_for_readers(&mut self, cx: &Context) {
         let own = cx.own_stream(Stream::Reliable);
         let source = &mut self.sources[own];
         source.acked = source.head();
     }
 
-    /// Up to where all readers in reach have taken what is for them of the reliable events.
+    /// The position up to which all reachable readers have acknowledged the reliable stream.
     fn acked_by_all(&self, net: &Network) -> Position {
         let source = &self.sources[net.cx.own_stream(Stream::Reliable)];
         let is_reachable = source.readers.iter().filter(|(broker, _)| net.router.topology().route(**broker).is_some());
@@ -287,8 +289,8 @@ impl Streams {
         acked.min().unwrap_or(source.head())
     }
 
-    /// Keeps an event that has just been published, whatever must go for it, and sends it to the live readers that want
-    /// it. To brokers that do not know streams it goes as any event. Says to how many it went.
+    /// Retains a newly published event, evicting older ones if necessary, and sends it to the live readers that want
+    /// it. Brokers without stream support get it as a plain event. Returns the number of recipients.
     pub(crate) fn publish_in_stream(&mut self, stream: Stream, id: EventId, event: &Event, net: &mut Network) -> usize {
         let own = net.cx.own_stream(stream);
         if self.sources[own].evicted.is_none() {
@@ -301,7 +303,7 @@ impl Streams {
         }
     }
 
-    /// Keeps an event of a stream for those who will ask for it.
+    /// Retains an event in memory for later fetches.
     pub(super) fn retain(&mut self, origin: Origin, id: EventId, event: &Event, net: &mut Network) {
         let (published, bytes) = (net.cx.uptime(), event.as_bytes().len());
         let source = &mut self.sources[origin];
@@ -314,7 +316,7 @@ impl Streams {
         }
         let source = &mut self.sources[origin];
         source.bytes += bytes;
-        // A durable event has had its own memory since it was to be stored.
+        // A local durable event was already copied out of its frame before it was stored.
         let has_own = origin == (net.cx.identity.id, Stream::Durable);
         let event = if has_own { event.clone() } else { event.unshared() };
         let delay = source.delay_of(id.into());
@@ -322,7 +324,7 @@ impl Streams {
         net.cx.timers.start(Timer::EvictEvents(origin), net.cx.now + net.cx.config.stream_age / 2);
     }
 
-    /// The first event of the own stream is published: others are invited.
+    /// Starts one of this broker's streams at its first event, and invites the other brokers.
     fn begin_stream(&mut self, stream: Stream, net: &mut Network) {
         let own = net.cx.own_stream(stream);
         let beginning = Position { incarnation: net.cx.identity.incarnation, number: 0 };
@@ -335,7 +337,7 @@ impl Streams {
         others.into_iter().for_each(|broker| self.invite_to(origin, broker, net));
     }
 
-    /// Readers that have not said whether they want an event like this one get nothing live until they have.
+    /// Stops live events for the readers that have not answered a scope that covers this event, until they have.
     fn pause_unsynced_readers(&mut self, origin: Origin, event: &Event, net: &Network) {
         let unsynced: Vec<BrokerId> = match net.interest.is_scope_announced_for(event, &net.router, &net.cx) {
             false => self.sources[origin].readers.keys().copied().collect(),
@@ -349,7 +351,7 @@ impl Streams {
         }
     }
 
-    /// Sends an event of a stream to the live readers that want it, and says how many want it.
+    /// Sends an event to the live readers that want it, and returns the number of interested brokers.
     pub(super) fn send_live(&mut self, origin: Origin, id: EventId, event: &Event, net: &mut Network) -> usize {
         self.pause_unsynced_readers(origin, event, net);
         let wanted = net.interest.interested(event).iter().map(|owner| BrokerId(owner.0));
@@ -382,7 +384,7 @@ impl Streams {
         wanted.len()
     }
 
-    /// A broker has answered the present scope: it is invited, or may ask for what it has been left behind with.
+    /// Invites a broker that has answered the current scope, or reminds it to fetch if it has fallen behind.
     pub(crate) fn invite(&mut self, broker: BrokerId, net: &mut Network) {
         let origins: SmallVec<[Origin; 2]> = self.sources.origins().collect();
         origins.into_iter().for_each(|origin| self.invite_to(origin, broker, net));
@@ -405,7 +407,7 @@ impl Streams {
         }
     }
 
-    /// Forgets a reader: it has begun a new life, or has been away for long.
+    /// Removes a reader that has a new incarnation or has been unreachable for too long.
     pub(crate) fn remove_reader(&mut self, broker: BrokerId) {
         let origins: SmallVec<[Origin; 2]> = self.sources.origins().collect();
         for origin in origins {
@@ -414,7 +416,7 @@ impl Streams {
         }
     }
 
-    /// Forgets all readers: this broker begins a new life.
+    /// Removes all readers, because this broker starts a new incarnation.
     pub(crate) fn remove_readers(&mut self, net: &mut Network) {
         let origins: SmallVec<[Origin; 2]> = self.sources.origins().collect();
         for origin in origins {
@@ -431,7 +433,7 @@ impl Streams {
         }
     }
 
-    /// Repeats what readers have not taken or not answered, if it is time.
+    /// Sends the reminders that are due.
     pub(crate) fn remind_readers(&mut self, net: &mut Network) {
         while let Some((broker, origin)) = self.reminders.pop(net.cx.now) {
             self.on_reminder_due(broker, origin, net);
@@ -450,7 +452,7 @@ impl Streams {
         }
     }
 
-    /// Repeats the invitation, or the last step without its event.
+    /// Repeats the invitation, or the last position without its event.
     fn remind(&mut self, origin: Origin, broker: BrokerId, net: &mut Network) {
         let Some(reader) = self.sources[origin].readers.get_mut(&broker) else { return };
         let (fetch_id, at) = (reader.fetch_id, reader.sent);
@@ -474,7 +476,7 @@ impl Streams {
         self.send_message(broker, origin, &message, net);
     }
 
-    /// A reader has all that is for it up to a position.
+    /// Handles a reader's acknowledgement.
     pub(super) fn on_ack(
         &mut self,
         from: BrokerId,
@@ -489,7 +491,7 @@ impl Streams {
         }
     }
 
-    /// Half the time that events are kept is over: what is older than that time is forgotten.
+    /// Evicts the events that have exceeded the age limit. Runs at intervals of half that limit.
     pub(crate) fn on_eviction_due(&mut self, origin: Origin, net: &mut Network) {
         self.advance_idle_readers(origin, net);
         let (age, now) = (net.cx.config.stream_age, net.cx.uptime());
@@ -502,8 +504,8 @@ impl Streams {
         }
     }
 
-    /// Tells the live readers for whom there was nothing at the end that it is so: they need not ask for it when it is
-    /// forgotten.
+    /// Advances the live readers that wanted none of the latest events, so that they do not fetch that range after it
+    /// is evicted.
     fn advance_idle_readers(&mut self, origin: Origin, net: &mut Network) {
         let source = &mut self.sources[origin];
         let upto = source.head();

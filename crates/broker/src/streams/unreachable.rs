@@ -23,7 +23,7 @@ impl Streams {
         net.cx.timers.set(Timer::SourceUnreachable(origin), Some(net.cx.now + timeout));
     }
 
-    /// Whether some broker can answer for a stream.
+    /// Whether some broker can serve a stream.
     fn is_source_reachable(&self, origin: Origin, net: &Network) -> bool {
         let Some(cursor) = self.cursors.get(&origin) else { return false };
         let topology = net.router.topology();

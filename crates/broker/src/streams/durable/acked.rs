@@ -1,17 +1,17 @@
-//! Which part of the log a durable subscription has behind it: all up to a position, and pieces beyond that.
+//! The acknowledged part of the log for one durable subscription: everything up to a position, and ranges beyond it.
 //!
-//! Clients that share a subscription deal with its events in any order. A piece reaches from one event that is not dealt with to the next,
-//! so that there are no more pieces than such events, however long one of them takes.
+//! The consumers of a shared subscription acknowledge events in any order. A range extends from one unacknowledged
+//! event to the next, so there are never more ranges than such events, however long one of them takes.
 
 use crate::Position;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// See the module's page.
+/// A set of log positions, stored as ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AckedRanges {
     upto: Position,
-    /// Behind which position each piece begins, and up to where it goes.
+    /// The ranges beyond `upto`, each from the position before it to its last position.
     beyond: BTreeMap<Position, Position>,
 }
 
@@ -20,7 +20,7 @@ impl AckedRanges {
         AckedRanges { upto, beyond: BTreeMap::new() }
     }
 
-    /// How many pieces there are.
+    /// The number of separate ranges.
     pub(super) fn range_count(&self) -> usize {
         self.beyond.len()
     }
@@ -29,13 +29,13 @@ impl AckedRanges {
         at <= self.upto || self.beyond.range(..at).next_back().is_some_and(|(_, upto)| at <= *upto)
     }
 
-    /// Where somebody goes on who is at a position: behind all that follows it without a break.
+    /// The end of the acknowledged range that directly follows a position, or that position if there is none.
     pub(super) fn skip_acked(&self, at: Position) -> Position {
         let at = at.max(self.upto);
         self.beyond.range(..=at).next_back().map_or(at, |(_, upto)| at.max(*upto))
     }
 
-    /// All behind a position has been dealt with, up to another one.
+    /// Adds the range after the first position and up to the second.
     pub(super) fn add(&mut self, (mut after, mut upto): (Position, Position)) {
         if upto <= after {
             return;
@@ -57,7 +57,7 @@ impl AckedRanges {
     }
 }
 
-/// The position before another one, as far as entries can stand there.
+/// The previous position in the same incarnation.
 pub(super) fn before(at: Position) -> Position {
     Position { number: at.number.saturating_sub(1), ..at }
 }
@@ -71,7 +71,7 @@ mod tests {
         Position { incarnation: 1, number }
     }
 
-    /// Against a plain set, over all pairs and triples of pieces of a short log.
+    /// Compares with a plain set, for all triples of ranges in a short log.
     #[test]
     fn ranges_behave_like_a_set_of_positions() {
         const LAST: u64 = 7;

@@ -1,8 +1,9 @@
 //! Backfills: fetching the older durable events of other brokers for a subscription that starts in the past.
 //!
-//! A backfill is a replay whose client is the storage itself. Its outputs never reach the driver: each event is appended
-//! to the log for that one subscription. While it runs, the subscription takes other brokers' durable events only from the
-//! replay, which keeps each source in order. The ledger has the last event of each source, so a restart resumes there.
+//! A backfill is a replay whose client is the storage itself. Its outputs never reach the driver: each event is
+//! appended to the log for that one subscription. While it runs, the subscription gets other brokers' durable events
+//! only from the replay, which keeps each source in order. The ledger has the last event of each source, so a restart
+//! resumes there.
 //!
 //! An unreachable source is reported as a gap. If its stream has passed events that the subscription left to the replay,
 //! nothing else can bring them, so the backfill stays open until that source returns, and then catches up again.
@@ -28,7 +29,7 @@ pub(super) const RESUME_DELAY: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(super) struct Backfills {
     running: BTreeMap<ClientId, Backfill>,
-    /// Counts them. Their client ids go down from the highest, which no driver reaches.
+    /// The number of backfills started. Their client ids count down from the highest, which no driver reaches.
     started: u64,
 }
 

@@ -25,7 +25,7 @@ pub(super) const KEY_HANDOVER_DELAY: Duration = Duration::from_secs(1);
 /// A consumer without an ack timeout counts as stalled when it has finished nothing for this long.
 const STALL_THRESHOLD: Duration = Duration::from_secs(60);
 
-/// See the module's documentation.
+/// The consumers and open events of one durable subscription.
 #[derive(Debug, Default)]
 pub(super) struct ConsumerSet {
     /// At most one, unless the subscription is shared.

@@ -89,7 +89,7 @@ impl Streams {
         self.count_backlogs(local, net);
     }
 
-    /// Does something when a subscription's definition and the size of its backlog are stored.
+    /// Runs an action when a subscription's definition and the size of its backlog are stored.
     pub(super) fn when_counted(
         &mut self,
         name: &Arc<str>,

@@ -295,7 +295,7 @@ impl Storage {
         self.append(&record, None, OnCommit::Nothing, cx);
     }
 
-    /// Stores a gap for all durable subscriptions. If the log has failed, only the current consumers hear of it.
+    /// Stores a gap for all durable subscriptions. If the log has failed, only the current consumers are notified.
     pub(crate) fn store_gap(&mut self, gap: Gap, cx: &mut Context) {
         if self.failed.is_some() {
             let clients = self.consumers.values().flat_map(|consumer| consumer.clients());

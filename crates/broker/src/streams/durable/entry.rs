@@ -1,7 +1,7 @@
 //! The entries of the log.
 //!
-//! An entry is a [`LogRecord`] in bincode, followed by the event if it has one. Released variants never change, and new ones
-//! are added at the end.
+//! An entry is a [`LogRecord`] in bincode, followed by the event if it has one. Released variants never change, and new
+//! ones are added at the end.
 
 use crate::envelope::{Origin, Stream};
 use crate::{BrokerId, EventId, Gap, Position, Time};

@@ -4,8 +4,8 @@
 //! reachable. The others remember the hashes in memory. That lets them refuse to create a second subscription while the home
 //! is unreachable, and lets two homes of one name find each other.
 //!
-//! An announcement is an ordinary [search](super::lookup) whose number has one of the two top bits set, and the name's
-//! hash in the rest. Release 0.1.1 answers it like any other search.
+//! An announcement is an ordinary [lookup](super::lookup) whose number has one of the two top bits set, and the name's
+//! hash in the rest. Release 0.1.1 answers it like any other lookup.
 
 use super::Storage;
 use super::redelivery::ScheduledTask;
@@ -31,7 +31,7 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Homes {
     /// The hashes of other brokers' names.
     known: BTreeSet<(u64, BrokerId)>,
-    /// The brokers that are being told all names, each with the last name that it has got.
+    /// The brokers to which all names are being announced, each with the last name sent.
     progress: BTreeMap<BrokerId, Option<Arc<str>>>,
 }
 
@@ -39,7 +39,7 @@ fn hash_of(name: &str) -> u64 {
     xxh3_64(name.as_bytes()) & HASH_BITS
 }
 
-/// Whether the number of a search marks an announcement.
+/// Whether the number of a lookup marks an announcement.
 pub(super) fn is_announcement(number: u64) -> bool {
     number > HASH_BITS
 }
@@ -65,7 +65,7 @@ impl Homes {
         self.set(hash_of(name), broker, is_home);
     }
 
-    /// Takes in an announcement, or the answer to one if `answer` is set.
+    /// Applies an announcement, or the answer to one if `answer` is set.
     pub(super) fn on_announcement(&mut self, number: u64, broker: BrokerId, answer: Option<bool>) {
         self.set(number & HASH_BITS, broker, answer.unwrap_or(is_claim(number)));
     }
@@ -86,7 +86,7 @@ impl Storage {
         self.send_query(if exists { HOME_BIT } else { DELETED_BIT } | hash_of(name), name, &others, net);
     }
 
-    /// Starts to tell a broker that has become reachable all names.
+    /// Starts to announce all names to a broker that has become reachable.
     pub(crate) fn announce_homes_to(&mut self, broker: BrokerId, cx: &mut Context) {
         if self.ledger.subscriptions.is_empty() {
             return;

@@ -178,7 +178,7 @@ impl Subscription {
     }
 }
 
-/// See the module's documentation.
+/// The durable subscriptions, producers and stream positions that the log records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ledger {
     /// Whether this broker has published durable events.

@@ -1,7 +1,9 @@
-//! Where a durable subscription is that is not here: all brokers in reach are asked, and each says whether it has one of that name.
+//! Lookup of the home of a durable subscription: the broker asks all reachable brokers whether they have one of that
+//! name.
 //!
-//! Clients that ask at several brokers at once, before there is one, are to end up at the same: a broker that has told its client that
-//! there is none counts as having it soon. Of two that ask each other at the same time that is the one with the lower id.
+//! Clients that look up a new name at several brokers at the same time must end up at the same home. A broker that has
+//! told its client that there is no home therefore counts as about to have it. If two brokers ask each other at the
+//! same time, the one with the lower id wins.
 
 use super::Storage;
 use super::homes::{is_announcement, is_claim};
@@ -16,15 +18,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Who has not answered by then is asked once more.
+/// Brokers that have not answered after this long are asked once more.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What clients look for.
+/// The lookups of this broker's clients.
 #[derive(Debug, Default)]
 pub(crate) struct Lookups {
     last: u64,
     open: BTreeMap<u64, Lookup>,
-    /// Names that clients here are about to place, and until when that is believed.
+    /// The names that local clients are about to create, each with the time when that assumption expires.
     expected: BTreeMap<Arc<str>, Time>,
 }
 
@@ -33,9 +35,9 @@ struct Lookup {
     client: ClientId,
     request: RequestId,
     name: Arc<str>,
-    /// Who has been asked and has not answered; none while this broker is looking for its place in the network.
+    /// The brokers that have been asked and have not answered. `None` while this broker is still joining the network.
     pending: Option<BTreeSet<BrokerId>>,
-    /// Who has it, and who will have it soon.
+    /// The brokers that have the subscription, and those that are about to have it.
     found: [Vec<BrokerId>; 2],
     until: Time,
     is_last_try: bool,
@@ -48,13 +50,14 @@ impl Lookups {
 }
 
 impl Storage {
-    /// A client wants to know which other broker has a durable subscription. Leaf brokers keep theirs to themselves.
+    /// Starts a client's lookup of the home of a durable subscription. The subscriptions of leaf brokers are not looked
+    /// up.
     pub(crate) fn on_find_durable(&mut self, client: ClientId, request: RequestId, name: Arc<str>, net: &mut Network) {
         let starting = if net.router.is_starting() { net.cx.config.starting } else { Duration::ZERO };
         let until = net.cx.now + starting + LOOKUP_TIMEOUT;
         let lookup =
             Lookup { client, request, name, pending: None, found: Default::default(), until, is_last_try: false };
-        // Answers to an earlier life of this broker are for none of these.
+        // Numbers start above the incarnation, so that answers to an earlier incarnation match no lookup.
         let lookups = &mut self.lookups;
         lookups.last = lookups.last.max(net.cx.identity.incarnation) + 1;
         let number = lookups.last;
@@ -65,7 +68,7 @@ impl Storage {
         }
     }
 
-    /// This broker has found its place in the network: it can ask others what clients wanted to know meanwhile.
+    /// Sends the lookups that clients have started while this broker was joining the network.
     pub(crate) fn send_pending_lookups(&mut self, net: &mut Network) {
         let numbers: Vec<u64> = self.lookups.open.keys().copied().collect();
         numbers.into_iter().for_each(|number| self.query_all(number, net));
@@ -99,7 +102,7 @@ impl Storage {
         }
     }
 
-    /// Another broker asks, or has answered.
+    /// Handles a query or an answer from another broker.
     pub(crate) fn on_lookup(&mut self, from: BrokerId, message: LookupMessage, net: &mut Network) {
         match message {
             LookupMessage::Query { number, name } => {
@@ -138,7 +141,7 @@ impl Storage {
 
     fn location_of(&self, name: &str, asker: BrokerId, cx: &Context) -> Location {
         let open = &self.lookups.open;
-        // Who has been answered by the asker knows that this is not the place; the asker will hear that it is here.
+        // If the asker has already answered this broker's lookup, this broker goes first. Otherwise the lower id does.
         let goes_first = |lookup: &Lookup| match &lookup.pending {
             Some(pending) => !pending.contains(&asker) || cx.identity.id < asker,
             None => false,
@@ -206,7 +209,7 @@ impl Storage {
         net.cx.reply(client, request, reply);
     }
 
-    /// A client has gone that may have looked for something.
+    /// Cancels the lookups of a client that has disconnected.
     pub(super) fn cancel_lookups(&mut self, client: ClientId) {
         self.lookups.open.retain(|_, lookup| lookup.client != client);
     }

@@ -1,11 +1,12 @@
-//! What outlives a crash: durable events and durable subscriptions, in one log.
+//! Durable events and durable subscriptions, which survive a crash in one log.
 //!
-//! The core does not touch the disk. It says what is to be appended ([`Output::Append`]), hears how far that is stored
-//! ([`Input::Stored`](crate::Input::Stored)), and asks for what it needs again ([`Output::Fetch`]). Nothing that is durable leaves
-//! the core, and no receipt for it, before it is stored.
+//! The core does no disk I/O. It asks the driver to append entries ([`Output::Append`]), learns how far they are stored
+//! ([`Input::Stored`](crate::Input::Stored)), and asks it to read entries back ([`Output::Fetch`]). Neither a durable
+//! event nor its receipt leaves the core before the event is stored.
 //!
-//! Everything stands in one log, in the order in which it happened, so that a crash never leaves two things that do not agree. A
-//! [`Ledger`] sums up what the log says; the core starts again with the last one and the entries behind it.
+//! All records go into one log in the order in which they happened, so a crash never leaves two inconsistent files. A
+//! [`Ledger`] summarises the log. After a restart, the core recovers from the last checkpoint of the ledger and the
+//! entries after it.
 
 mod acked;
 mod admin;
@@ -57,41 +58,42 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How far the streams of others have been read is stored as often, for durable subscriptions that want few of them.
+/// The interval at which the cursors in other brokers' streams are stored. It matters for durable subscriptions that
+/// match few events.
 const CURSOR_STORE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// So much is read of the log at a time.
+/// The size of one read from the log.
 const READ_BYTES: usize = 1 << 20;
 
-/// The log, as the core sees it.
+/// The core's view of the log.
 #[derive(Debug, Default)]
 pub(crate) struct Storage {
-    /// Whether there is a log; else nothing here is of use.
+    /// Whether the broker has a log. Without one, the other fields are unused.
     has_log: bool,
-    /// Why the log takes nothing more.
+    /// The reason why the log accepts no more entries.
     failed: Option<Arc<str>>,
     ledger: Ledger,
-    /// All up to here is stored.
+    /// The position up to which the log is on disk.
     stored: Position,
-    /// All up to here was stored in earlier lives.
+    /// The position up to which earlier incarnations wrote the log.
     recovered: Position,
-    /// What is appended and not stored, in order, and what follows when it is.
+    /// The entries that are appended but not yet stored, in order, each with the action that follows its commit.
     unstored: VecDeque<(Position, OnCommit)>,
-    /// Bytes of events among that.
+    /// The total size of the events in those entries.
     unstored_bytes: usize,
-    /// What is being read from the log.
+    /// The pending reads, by number.
     reads: BTreeMap<u64, ReadPurpose>,
     last_read: u64,
-    /// Whether something has been appended in this life.
+    /// Whether this incarnation has appended an entry.
     has_begun: bool,
-    /// Whether there are durable subscriptions from earlier lives.
+    /// Whether there are durable subscriptions from earlier incarnations.
     has_old_subscriptions: bool,
-    /// When those were placed that are of this life.
+    /// The creation times of the subscriptions that this incarnation has created.
     created: BTreeMap<Arc<str>, Time>,
     subscriptions: FilterIndex<Arc<str>>,
-    /// Who takes what durable subscriptions gather.
+    /// The consumers of each durable subscription.
     consumers: BTreeMap<Arc<str>, ConsumerSet>,
-    /// What is to be done for them, and when.
+    /// The scheduled tasks, each with its time and subscription.
     due: BTreeSet<(Time, Arc<str>, ScheduledTask)>,
     /// Whether this incarnation has published a dead letter.
     has_dead_letters: bool,
@@ -104,9 +106,9 @@ pub(crate) struct Storage {
     counting: Counting,
     retention: Retention,
     backfills: Backfills,
-    /// Who publishes under a name.
+    /// The client that currently holds each producer id.
     producers: BTreeMap<Arc<str>, ClientId>,
-    /// The same for each client that takes or publishes.
+    /// The producer id and subscriptions of each client that uses the log.
     clients: BTreeMap<ClientId, ClientState>,
 }
 
@@ -117,27 +119,27 @@ impl Storage {
     }
 }
 
-/// What a client uses of the log.
+/// A client's use of the log.
 #[derive(Debug, Default)]
 struct ClientState {
     producer_id: Option<Arc<str>>,
     allows_sequence_gaps: bool,
-    /// Durable subscriptions that it takes, or took until another client did.
+    /// The durable subscriptions that it consumes, or consumed until another client took over.
     consumes: BTreeSet<Arc<str>>,
 }
 
-/// What follows when something is stored.
+/// The action that follows when an entry is stored.
 #[derive(Debug)]
 enum OnCommit {
-    /// An event that was published here goes out, and its receipt.
+    /// Publishes a local event and sends its receipt.
     Publish(ClientId, RequestId, Event, Vec<Arc<str>>),
-    /// A dead letter goes out.
+    /// Publishes a dead letter.
     DeadLetter(Event, Vec<Arc<str>>),
-    /// It had been published already, and only the receipt goes out.
+    /// Sends the receipt for a duplicate of an event that was published before.
     Receipt(ClientId, RequestId),
-    /// An event with its id and age goes to the consumers of these subscriptions.
+    /// Delivers an event, with its id and age, to the consumers of these subscriptions.
     Deliver(EventId, Duration, Event, Vec<Arc<str>>),
-    /// A durable subscription is there, and is answered when it is in force.
+    /// Confirms a durable subscription once its filter has propagated.
     Confirm(ClientId, RequestId, Arc<Filter>),
     Reply(ClientId, RequestId, Reply),
     ReplyExt(ClientId, RequestId, ReplyExt),
@@ -157,7 +159,7 @@ impl OnCommit {
     }
 }
 
-/// For what something is read from the log.
+/// The purpose of a read from the log.
 #[derive(Debug)]
 pub(crate) enum ReadPurpose {
     Response(Response),
@@ -166,13 +168,13 @@ pub(crate) enum ReadPurpose {
     Scan(Box<Scan>),
 }
 
-/// What has been read.
+/// The decoded result of a read.
 #[derive(Debug, Default)]
 pub(crate) struct ReadResult {
     pub(crate) entries: Vec<Entry>,
-    /// Whether nothing is behind them.
+    /// Whether the log ends with these entries.
     pub(crate) is_end: bool,
-    /// What the log has lost before them: up to where, and when the last of that was stored at the latest.
+    /// The end of a lost range before the entries, and the latest time at which its last entry can have been stored.
     pub(crate) lost: Option<(Position, Time)>,
 }
 
@@ -212,15 +214,15 @@ impl Storage {
         cx.out.push(Output::Notice(Notice::Unreadable { broker: cx.identity.id, what }));
     }
 
-    /// Appends to the log; in each life first for how long the broker has been away, which is known only until something is
-    /// stored.
+    /// Appends an entry. The first entry of an incarnation records the broker's downtime, which can be measured only
+    /// until the log is next written.
     fn append(&mut self, record: &LogRecord, event: Option<&Event>, action: OnCommit, cx: &mut Context) {
         if !std::mem::replace(&mut self.has_begun, true) {
             self.append(&LogRecord::Started { downtime: self.ledger.downtime }, None, OnCommit::Nothing, cx);
         }
         let at = Position::from(cx.next_event_id());
         self.ledger.apply(at, record, event);
-        // What is done to events is known at least while the broker lives.
+        // The ledger still tracks acknowledgements in memory until the broker stops.
         if self.failed.is_some() {
             return;
         }
@@ -229,7 +231,7 @@ impl Storage {
         cx.out.push(Output::Append { at, entry: entry::to_bytes(record, event) });
     }
 
-    /// Whether there is a log that has not failed.
+    /// Checks that there is a log and that it has not failed.
     fn check_log(&self) -> Result<(), Refusal> {
         match &self.failed {
             Some(reason) => Err(Refusal::StorageFailed { reason: reason.to_string() }),
@@ -238,7 +240,7 @@ impl Storage {
         }
     }
 
-    /// Whether the log works and has room for `more` bytes of events.
+    /// Checks that the log works and has room for `more` bytes of events.
     fn check_storage(&self, more: usize, cx: &Context) -> Result<(), Refusal> {
         self.check_log()?;
         let limit = cx.config.stream_bytes;
@@ -249,7 +251,8 @@ impl Storage {
         }
     }
 
-    /// Whether what comes for durable subscriptions can be kept; what of it can be asked for again is not taken before.
+    /// Whether there is room for more events for durable subscriptions. Events that can be fetched again are not
+    /// accepted until there is.
     pub(crate) fn may_store(&self, cx: &Context) -> bool {
         self.unstored_bytes <= cx.config.stream_bytes && !self.retention.holds_back_sources() || self.failed.is_some()
     }
@@ -259,19 +262,19 @@ impl Storage {
         self.stored
     }
 
-    /// What all durable subscriptions want together.
+    /// The union of the filters of all durable subscriptions.
     pub(crate) fn durable_filter(&self, cx: &Context) -> Filter {
         let subscriptions = self.ledger.subscriptions.values();
         let wanted = subscriptions.flat_map(|it| it.filter.conjunctions().iter().cloned());
         Filter::any_of(wanted, &cx.config.limits).unwrap_or_else(|_| Filter::always())
     }
 
-    /// Whether much waits for the disk.
+    /// Whether the disk is falling behind, so that feeds and backfills should pause.
     pub(crate) fn is_disk_behind(&self, cx: &Context) -> bool {
         4 * self.unstored_bytes > cx.config.stream_bytes || self.retention.holds_back_sources()
     }
 
-    /// The log takes nothing more. What waits for it is refused.
+    /// Marks the log as failed, and refuses all requests that wait for it.
     pub(crate) fn on_storage_failed(&mut self, reason: String, cx: &mut Context) {
         self.failed = Some(reason.as_str().into());
         self.unstored_bytes = 0;
@@ -293,7 +296,7 @@ impl Storage {
         }
     }
 
-    /// Reads on in the log. Gives the number of the reading.
+    /// Starts a read from the log, and returns its number.
     pub(crate) fn fetch(&mut self, purpose: ReadPurpose, after: After, cx: &mut Context) -> u64 {
         self.fetch_bytes(purpose, after, READ_BYTES, cx)
     }
@@ -306,8 +309,8 @@ impl Storage {
         read
     }
 
-    /// A stream is read to its end. If the log does not know it yet, a crash would make all that has been in it come for durable
-    /// subscriptions.
+    /// Stores the first position in a stream that the log does not know yet. Without it, a crash would make the durable
+    /// subscriptions receive that stream's whole history.
     pub(crate) fn store_new_stream(&mut self, origin: Origin, offset: Position, cx: &mut Context) {
         let is_new = !self.subscriptions.is_empty() && !self.ledger.offset.contains_key(&origin);
         if is_new && self.failed.is_none() {
@@ -326,7 +329,7 @@ impl Storage {
         cx.uptime().since(stored) + downtime.saturating_sub(history.downtime_before(at).unwrap_or(*downtime))
     }
 
-    /// For how long somebody here has been interested in events, at the longest.
+    /// The time since the oldest local subscription can have been created.
     pub(crate) fn interested_since(&self, cx: &Context) -> Duration {
         match self.has_old_subscriptions {
             true => cx.uptime().since(Time(0)) + self.ledger.downtime,
@@ -334,7 +337,7 @@ impl Storage {
         }
     }
 
-    /// The names of the durable subscriptions that want an event.
+    /// The names of the durable subscriptions that match an event.
     pub(crate) fn matching_durable_names(&mut self, event: &Event) -> Vec<String> {
         self.subscriptions.matches(event).iter().map(ToString::to_string).collect()
     }
@@ -343,7 +346,7 @@ impl Storage {
         !self.subscriptions.is_empty()
     }
 
-    /// An event has come; if a durable subscription wants it, it is stored. Says for how many.
+    /// Stores an incoming event if a durable subscription matches it. Returns the number of such subscriptions.
     pub(crate) fn store_for_durable(
         &mut self,
         id: EventId,
@@ -431,7 +434,7 @@ impl Storage {
 }
 
 impl Streams {
-    /// There is a log, and this is what stands in it.
+    /// Restores the state from the log's last checkpoint and the entries after it.
     pub(crate) fn on_recovered(&mut self, recovered: Recovered, local: &mut Recipients, net: &mut Network) {
         let Recovered { checkpoint, entries, stored, ran, away: downtime } = recovered;
         let Some(ledger) = Ledger::from_checkpoint(&checkpoint) else {
@@ -459,7 +462,7 @@ impl Streams {
         }
         if self.storage.ledger.publishes {
             self.resume_after(stored, &net.cx);
-            // Of what others want nothing is known but that it may be in the log.
+            // The scope of the stored events is unknown, so other brokers must announce all their filters.
             net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
         }
         self.recount_all(local, net);
@@ -469,7 +472,7 @@ impl Streams {
         }
     }
 
-    /// All up to a position is stored. `is_full` asks for a checkpoint.
+    /// Handles the report that the log is stored up to a position. `is_full` asks for a checkpoint.
     pub(crate) fn on_stored(&mut self, upto: Position, is_full: bool, local: &mut Recipients, net: &mut Network) {
         self.commit_upto(upto, local, net);
         self.acknowledge_feed(1, net);
@@ -484,7 +487,7 @@ impl Streams {
         }
     }
 
-    /// Does something when all that has been appended is stored, perhaps at once.
+    /// Runs an action when all appended entries are stored, which may be immediately.
     fn when_stored(&mut self, action: OnCommit, local: &mut Recipients, net: &mut Network) {
         match self.storage.unstored.back() {
             Some((at, _)) => self.storage.unstored.push_back((*at, action)),
@@ -492,7 +495,7 @@ impl Streams {
         }
     }
 
-    /// Does what had to wait until all up to a position is stored.
+    /// Runs the actions that waited for the log to be stored up to a position.
     fn commit_upto(&mut self, upto: Position, local: &mut Recipients, net: &mut Network) {
         while let Some((at, action)) = self.storage.unstored.pop_front_if(|(at, _)| *at <= upto) {
             self.storage.stored = at;
@@ -509,7 +512,7 @@ impl Streams {
             OnCommit::DeadLetter(event, names) => self.publish_stored(at, None, &event, &names, local, net),
             OnCommit::Receipt(client, request) => self.storage.acknowledge_duplicate(client, request, &mut net.cx),
             OnCommit::Deliver(id, age, event, names) => self.storage.deliver_stored(at, id, age, &event, &names, net),
-            // Nobody waits for the answer of a client that has gone meanwhile.
+            // The client has disconnected meanwhile, so no reply is needed.
             OnCommit::Confirm(client, ..) if !self.storage.clients.contains_key(&client) => {}
             OnCommit::Confirm(client, request, filter) => {
                 net.interest.await_propagation(Requester::Client(client, request), filter, &net.router, &mut net.cx)
@@ -522,7 +525,7 @@ impl Streams {
         }
     }
 
-    /// Something has been read. What is stored, but not yet said to be, comes later.
+    /// Handles the result of a read. Entries that have not been reported as stored yet are left for a later read.
     pub(crate) fn on_fetched(&mut self, read: u64, fetched: Fetched, local: &mut Recipients, net: &mut Network) {
         let Some(purpose) = self.storage.reads.remove(&read) else { return };
         let (mut entries, last) = (Vec::with_capacity(fetched.entries.len()), self.storage.stored);
@@ -555,7 +558,7 @@ impl Streams {
         }
     }
 
-    /// Stores how far the streams of others have been read, since a durable subscription depends on it.
+    /// Stores the cursors in other brokers' streams, from which durable subscriptions resume after a restart.
     pub(crate) fn store_cursors(&mut self, cx: &mut Context) {
         let stored = &self.storage.ledger.offset;
         let offset: Vec<_> = self.offset().filter(|(origin, at)| stored.get(origin) != Some(at)).collect();

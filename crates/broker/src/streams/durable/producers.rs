@@ -1,5 +1,5 @@
-//! Durable publications: stored first, then sent. A publisher that has a name numbers them, so that none comes twice when it
-//! publishes again what it has no receipt for.
+//! Durable publishing: an event is stored first and then sent. A publisher with a producer id numbers its events, so
+//! that a retry after a missing receipt creates no duplicate.
 
 use super::Storage;
 use super::{LogRecord, OnCommit};
@@ -14,7 +14,7 @@ use enroute_filter::Event;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Names of publishers that a broker knows.
+/// The most producer ids at one broker.
 const MAX_PRODUCERS: usize = 65_536;
 
 impl Storage {
@@ -41,12 +41,12 @@ impl Storage {
         let name = self.clients.get(&client).and_then(|user| user.producer_id.clone()).unwrap_or_default();
         match self.producers.get(&name) {
             Some(producers) if *producers == client => Ok(name),
-            // Whoever took it over may have gone since.
+            // The client that took the id over may have disconnected since.
             _ => Err(Refusal::TakenOver { name }),
         }
     }
 
-    /// An event that is published again is stored already. Its id is not known any more.
+    /// Sends the receipt for a duplicate. The id of the original event is no longer known.
     pub(super) fn acknowledge_duplicate(&self, client: ClientId, request: RequestId, cx: &mut Context) {
         let id = EventId { origin: cx.identity.id, incarnation: cx.identity.incarnation, sequence: 0 };
         let receipt = Receipt { id, destinations: 0, complete: true };
@@ -55,7 +55,7 @@ impl Storage {
 }
 
 impl Streams {
-    /// A client publishes under a name from now on; whoever did so before does not any more.
+    /// Gives a producer id to a client, and takes it from its previous holder.
     pub(crate) fn on_claim_producer(
         &mut self,
         client: ClientId,
@@ -76,7 +76,7 @@ impl Streams {
         }
         self.storage.clients.entry(client).or_default().producer_id = Some(name.clone());
         self.storage.producers.insert(name, client);
-        // The publisher goes on behind the last one: that must be stored.
+        // The publisher resumes after the last sequence number, so that number must be stored first.
         self.when_stored(OnCommit::Reply(client, request, Reply::Publisher { last: known.unwrap_or(0) }), local, net);
     }
 
@@ -98,7 +98,7 @@ impl Streams {
         Ok(())
     }
 
-    /// Stores an event; it goes out when that is done. Of a publisher that has a name, one with a number that the broker has
+    /// Appends a durable event, which is sent when it is stored. An event whose sequence number the broker already has
     /// is not stored again.
     pub(crate) fn publish_durably(
         &mut self,
@@ -143,7 +143,7 @@ impl Streams {
         Ok(())
     }
 
-    /// An own event is stored: it goes out, and its receipt if a client has published it.
+    /// Sends a local event that has been stored, and the receipt if a client published it.
     pub(super) fn publish_stored(
         &mut self,
         at: Position,

@@ -109,7 +109,7 @@ impl Storage {
         net.cx.counters.given_up += 1;
         if event.get(FAILED).is_none() {
             let letter = dead_letter_of(name, id, event, reason, &net.cx.config.limits);
-            // Brokers that were told that nothing like it is published here have not said whether they want it.
+            // The scope did not include dead letters, so other brokers have not announced their filters for them.
             if !std::mem::replace(&mut self.has_dead_letters, true) {
                 net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
             }

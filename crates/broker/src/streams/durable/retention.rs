@@ -238,7 +238,7 @@ impl Streams {
         }
     }
 
-    /// Whether another broker may still need own events up to a position.
+    /// Whether another broker may still need this broker's events up to a position.
     fn is_needed_elsewhere(&mut self, upto: Position, net: &Network) -> bool {
         self.update_remote_homes(net);
         let ledger = &self.storage.ledger;
