@@ -21,7 +21,6 @@ use crate::envelope::{MAX_UPSTREAM_HOPS, ReplyKind, ReplyMessage, ResponderCount
 use crate::interest::Network;
 use crate::routing::SentCopies;
 use crate::subscribers::DeliveryCounts;
-
 use crate::{ClientId, EventId, LinkId, Output};
 use bytes::Bytes;
 use enroute_filter::Event;
@@ -113,7 +112,7 @@ impl Requests {
 
     /// Routes a reply that originates at or below this broker. Returns whether there is a route to the requester.
     pub(crate) fn route_reply(&mut self, reply: ReplyMessage, hop_limit: u16, net: &mut Network) -> bool {
-        let (id, request_id) = (reply.next_control_id(), reply.request);
+        let (id, request_id) = (reply.frame_id(), reply.request);
         if let Some(open) = self.open.get_mut(&request_id) {
             // This leaf broker waits for the answer, and its core broker waits for the group's count.
             if reply.kind == ReplyKind::GroupResponders
@@ -161,7 +160,7 @@ impl Requests {
             let requester = open.requester;
             open.unanswered -= 1;
             if Event::from_bytes(body.clone(), &net.cx.config.limits).is_ok() {
-                self.send_answer(requester, request_id, body, net);
+                send_answer(requester, request_id, body, net);
             }
         } else if let Some(count) = ResponderCount::read(&body) {
             open.unanswered += i64::from(count.responders);
@@ -178,25 +177,64 @@ impl Requests {
         {
             let requester = open.requester;
             self.open.remove(&id);
-            self.send_answer(requester, id, Bytes::new(), net);
+            send_answer(requester, id, Bytes::new(), net);
         }
     }
+}
 
-    /// Passes an answer to the requester. An empty event means that no more answers will come.
-    fn send_answer(&self, requester: Requester, to: EventId, event: Bytes, net: &mut Network) {
-        match requester {
-            Requester::Client(client) => net.cx.out.push(Output::Answer { client, to, event }),
-            Requester::Leaf(link) => {
-                // To the leaf, this broker is a single recipient, which now has no responders left.
-                let empty = ResponderCount::new(net.cx.identity.id.0, 0, 0);
-                let (kind, body) = if event.is_empty() {
-                    (ReplyKind::Responders, empty.to_bytes())
-                } else {
-                    (ReplyKind::Answer, event)
-                };
-                let reply = ReplyMessage { request: to, kind, body };
-                net.interest.leaves.send_to_child(link, reply.next_control_id(), reply.body, &mut net.cx);
-            }
+/// Passes an answer to the requester. An empty event means that no more answers will come.
+fn send_answer(requester: Requester, to: EventId, event: Bytes, net: &mut Network) {
+    match requester {
+        Requester::Client(client) => net.cx.out.push(Output::Answer { client, to, event }),
+        Requester::Leaf(link) => {
+            // To the leaf, this broker is a single recipient, which now has no responders left.
+            let empty = ResponderCount::new(net.cx.identity.id.0, 0, 0);
+            let (kind, body) =
+                if event.is_empty() { (ReplyKind::Responders, empty.to_bytes()) } else { (ReplyKind::Answer, event) };
+            let reply = ReplyMessage { request: to, kind, body };
+            net.interest.leaves.send_to_child(link, reply.frame_id(), reply.body, &mut net.cx);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{BrokerId, Config};
+
+    /// An open request with one local responder, which has also been sent to these brokers.
+    fn open(brokers: &[BrokerId]) -> (Requests, Network, EventId) {
+        let (mut requests, mut net) = (Requests::default(), Network::for_test("here", Config::default()));
+        let (id, mut sent) = (EventId::of_request(net.cx.identity.id, 5), SentCopies::default());
+        sent.sum = brokers.iter().map(|broker| broker.0).sum();
+        requests.begin(id, Requester::Client(ClientId(1)));
+        requests.await_answers(id, 1, sent, true, &mut net);
+        (requests, net, id)
+    }
+
+    /// For each output to the requester, whether it is the end of the answers.
+    fn ends(net: &Network) -> Vec<bool> {
+        let end =
+            |output: &Output| if let Output::Answer { event, .. } = output { Some(event.is_empty()) } else { None };
+        net.cx.out.iter().filter_map(end).collect()
+    }
+
+    #[test]
+    fn a_request_closes_after_its_last_responder() {
+        let ((mut requests, mut net, id), answer) = (open(&[]), Event::builder().build().expect("an event"));
+        assert!(requests.answer_request(id, &answer, &mut net));
+        assert!(!requests.answer_request(id, &answer, &mut net));
+        assert_eq!(ends(&net), [false, true]);
+    }
+
+    #[test]
+    fn a_request_stays_open_until_every_broker_has_sent_its_count() {
+        let (mut requests, mut net, id) = open(&[BrokerId(2), BrokerId(3)]);
+        requests.answer_request(id, &Event::builder().build().expect("an event"), &mut net);
+        for (broker, expected) in [(3, &[false][..]), (2, &[false, true])] {
+            let body = ResponderCount::new(broker, 0, 0).to_bytes();
+            requests.on_reply(ReplyMessage { request: id, kind: ReplyKind::Responders, body }, &mut net);
+            assert_eq!(ends(&net), expected);
         }
     }
 }

@@ -10,6 +10,12 @@ pub(crate) const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff(Duration);
 
+impl Default for Backoff {
+    fn default() -> Backoff {
+        Backoff::INITIAL
+    }
+}
+
 impl Backoff {
     pub(crate) const INITIAL: Backoff = Backoff(INITIAL_RETRY_DELAY);
 

@@ -73,7 +73,9 @@ impl<K: Ord + Clone> FilterIndex<K> {
 
     fn unregister(&mut self, removed: Option<(SubscriptionId, Arc<Filter>)>) -> Option<(SubscriptionId, Arc<Filter>)> {
         if let Some((id, _)) = &removed {
-            self.matcher.iter_mut().for_each(|matcher| _ = matcher.engine.remove(*id));
+            if let Some(matcher) = &mut self.matcher {
+                matcher.engine.remove(*id);
+            }
             self.keys.remove(id);
         }
         if self.is_empty() {

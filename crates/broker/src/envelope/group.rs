@@ -11,9 +11,9 @@
 //! - the number of brokers that have returned it as unwanted, in one byte, and their ids, with eight bytes each;
 //! - the event.
 //!
-//! A [keyed](crate::groups) assignment that is to be confirmed has its own two kinds, and eight bytes of the key's hash before
-//! the event. A confirmation has the id of the event, the chooser, and then the group's name. A probe and
-//! its answer have the key's hash, and then the bytes of a confirmation.
+//! A [keyed](crate::groups) assignment that is to be confirmed has its own two kinds, and eight bytes of the key's hash
+//! before the event. A confirmation has the id of the event, the chooser, and then the group's name. A probe and its
+//! answer have the key's hash, and then the bytes of a confirmation.
 
 use super::reserved::CONTROL_MARKER;
 use super::reserved::group_kind::*;
@@ -54,7 +54,7 @@ pub(crate) enum Run {
     Continue,
 }
 
-/// Identifies an assignment without its event. On the wire it is the confirmation of that share.
+/// Identifies an assignment without its event. On the wire it is the confirmation of that assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ticket {
     pub(crate) id: EventId,
@@ -143,11 +143,11 @@ impl Assignment {
         bytes.extend([CONTROL_MARKER, kind]);
         let EventId { origin, incarnation, sequence } = self.id;
         let numbers = [origin.0, incarnation, sequence, self.chooser.0, self.chosen.0];
-        numbers.iter().for_each(|number| bytes.extend(number.to_le_bytes()));
+        bytes.extend(numbers.iter().flat_map(|number| number.to_le_bytes()));
         bytes.extend([self.attempts, name.len() as u8]);
         bytes.extend(name);
         bytes.push(self.unwanted_at.len() as u8);
-        self.unwanted_at.iter().for_each(|broker| bytes.extend(broker.0.to_le_bytes()));
+        bytes.extend(self.unwanted_at.iter().flat_map(|broker| broker.0.to_le_bytes()));
         bytes.extend(keyed.into_iter().flat_map(|(_, key)| key.to_le_bytes()));
         bytes.extend(event);
         bytes.into()
@@ -233,7 +233,9 @@ mod tests {
         for (assignment_kind, assignment) in plain.into_iter().chain(keyed) {
             let bytes = assignment.to_bytes(assignment_kind);
             assert_eq!(Assignment::read(&bytes, &limits), Some((assignment_kind, assignment.clone())));
-            (0..bytes.len()).for_each(|length| assert_eq!(Assignment::read(&bytes.slice(..length), &limits), None));
+            for length in 0..bytes.len() {
+                assert_eq!(Assignment::read(&bytes.slice(..length), &limits), None);
+            }
         }
         assert_eq!(Assignment::read(&Bytes::from_static(&[CONTROL_MARKER, 0]), &limits), None);
     }

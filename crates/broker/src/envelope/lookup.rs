@@ -1,6 +1,7 @@
 //! Lookups of the broker that stores a durable subscription.
 //!
-//! The body is the control marker, the kind, the lookup's number in eight bytes, and then the name or one byte of answer.
+//! The body is the control marker, the kind, the lookup's number in eight bytes, and then the name or one byte of
+//! answer.
 
 use super::reserved::CONTROL_MARKER;
 use super::reserved::lookup_kind::{ANSWER, QUERY};

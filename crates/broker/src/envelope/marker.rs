@@ -21,8 +21,8 @@ pub(crate) struct GroupMarker {
     pub(crate) members: u32,
     /// The group's ordering key.
     pub(crate) ordering_key: Option<Arc<str>>,
-    /// Whether the broker confirms [keyed](crate::groups) assignments. It is written as a leading zero of `members`, which
-    /// brokers of release 0.1.1 read as the same number.
+    /// Whether the broker confirms [keyed](crate::groups) assignments. It is written as a leading zero of `members`,
+    /// which brokers of release 0.1.1 read as the same number.
     pub(crate) confirms: bool,
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct ReplyMessage {
 
 impl ReplyMessage {
     /// The id of the frame that carries this message.
-    pub(crate) fn next_control_id(&self) -> EventId {
+    pub(crate) fn frame_id(&self) -> EventId {
         EventId { sequence: self.request.sequence + self.kind as u64, ..self.request }
     }
 }

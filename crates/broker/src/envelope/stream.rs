@@ -7,12 +7,12 @@
 //!
 //! | [kind](super::reserved::stream_kind) | numbers |
 //! | --- | --- |
-//! | invite, away | invitation |
-//! | fetch | invitation, request, after, microseconds |
+//! | invite, proxy ended | invitation |
+//! | fetch | invitation, fetch id, after, microseconds |
 //! | live | previous |
-//! | fetch response, replay response | request, previous, at, microseconds |
+//! | fetch response, replay response | fetch id, previous, at, microseconds |
 //! | ack | upto |
-//! | replay | request, after, microseconds; then the filter |
+//! | replay fetch | fetch id, after, microseconds; then the filter |
 //! | offer | invitation, head |
 //! | feed, relay | feed, microseconds, number of sources; the id and position of each; then the filter |
 //! | feed event | feed, number, microseconds |
@@ -181,17 +181,15 @@ pub(crate) struct FetchResponse {
 }
 
 impl FetchResponse {
+    /// A message without an event or an age.
+    pub(crate) fn empty(fetch_id: Position, previous: Position, at: Position, status: FetchStatus) -> FetchResponse {
+        FetchResponse { fetch_id, previous, at, age: Duration::ZERO, status, event: Bytes::new() }
+    }
+
     /// A message without a position, which announces the source's downtime since the following events.
     pub(crate) fn of_downtime(fetch_id: Position, downtime: Duration) -> FetchResponse {
         let nowhere = Position::default();
-        FetchResponse {
-            fetch_id,
-            previous: nowhere,
-            at: nowhere,
-            age: downtime,
-            status: FetchStatus::Continues,
-            event: Bytes::new(),
-        }
+        FetchResponse { age: downtime, ..FetchResponse::empty(fetch_id, nowhere, nowhere, FetchStatus::Continues) }
     }
 
     /// The inverse of [`FetchResponse::of_downtime`].
@@ -227,13 +225,13 @@ pub(crate) enum StreamMessage {
     Offer { invitation: Position, head: Position },
     /// The sender of this invitation is no longer the leaf broker's proxy.
     ProxyEnded { invitation: Position },
-    /// A leaf broker requests a [feed](super::feed) for its durable subscriptions.
+    /// A leaf broker requests a feed for its durable subscriptions.
     Feed(FeedRequest),
     /// A numbered event of a feed or relay. The frame carries the event's id.
     FeedEvent { feed: Position, number: u64, age: Duration, event: Bytes },
     /// A numbered gap in a feed or relay. The frame carries the id of the last lost event.
     FeedGap { feed: Position, number: u64, after: Position },
-    /// A leaf broker requests a [relay](super::relay), which is served like a feed. A filter that matches nothing ends
+    /// A leaf broker requests a relay, which is served like a feed. A filter that matches nothing ends
     /// it.
     Relay(FeedRequest),
     /// The leaf has room for more than the messages of a relay up to this number.
@@ -364,7 +362,9 @@ impl Header {
         bytes.extend([CONTROL_MARKER, kind + self.stream_flag + if self.named.is_some() { NAMED_FLAG } else { 0 }]);
         let numbers = positions.iter().flat_map(|position| [position.incarnation, position.number]);
         let named = self.named.map(|broker| broker.0).into_iter();
-        named.chain(numbers).chain(more).for_each(|number| bytes.extend(number.to_le_bytes()));
+        for number in named.chain(numbers).chain(more) {
+            bytes.extend(number.to_le_bytes());
+        }
         bytes.extend(rest);
         bytes.into()
     }
@@ -434,7 +434,9 @@ mod tests {
                     StreamMessage::read(&bytes),
                     Some(StreamEnvelope { stream, named, message: message.clone() })
                 );
-                (0..18).for_each(|length| assert_eq!(StreamMessage::read(&bytes.slice(..length)), None));
+                for length in 0..18 {
+                    assert_eq!(StreamMessage::read(&bytes.slice(..length)), None);
+                }
             }
         }
         assert_eq!(StreamMessage::read(&Bytes::from_static(&[CONTROL_MARKER, 15, 0, 0, 0, 0, 0, 0, 0, 0])), None);

@@ -5,13 +5,12 @@
 
 use super::Groups;
 use super::hashing::{hash_group, hash_key, highest_score};
+use super::members::{count_lost, discard};
 use crate::common::FilterIndex;
 use crate::envelope::{Assignment, AssignmentKind, GroupMarker, max_group_event_bytes};
 use crate::interest::Network;
 use crate::requests::Requests;
-use crate::routing::SentCopies;
-
-use crate::routing::{LONG_WAY, Route};
+use crate::routing::{LONG_WAY, Route, SentCopies};
 use crate::{AnnouncedFilter, BrokerId, EventId, Time};
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
@@ -86,8 +85,9 @@ impl RemoteMembers {
         *refcounts -= 1;
         if *refcounts == 0 {
             self.refcounts.remove(filter);
-            let marker = GroupMarker::detach(filter);
-            marker.into_iter().for_each(|(marker, _)| _ = self.index.remove(&(marker, filter.clone())));
+            if let Some((marker, _)) = GroupMarker::detach(filter) {
+                self.index.remove(&(marker, filter.clone()));
+            }
         }
     }
 
@@ -156,7 +156,7 @@ impl Groups {
             };
             match event.as_bytes().len() <= max_group_event_bytes() {
                 true => self.dispatch(assignment, &candidates, requests, net),
-                false => self.count_lost(&assignment, requests, net),
+                false => count_lost(&assignment, requests, net),
             }
         }
         sent
@@ -208,7 +208,7 @@ impl Groups {
         }
         let Some(broker) = self.choose(&assignment, candidates, net).filter(|_| assignment.attempts < MAX_ATTEMPTS)
         else {
-            return self.count_lost(&assignment, requests, net);
+            return count_lost(&assignment, requests, net);
         };
         self.send_to_chosen(broker, assignment, requests, net);
     }
@@ -282,9 +282,9 @@ impl Groups {
         if !candidates.is_empty() {
             self.dispatch(assignment, &candidates, requests, net);
         } else if kind == AssignmentKind::Unwanted {
-            self.discard(&assignment, requests, net);
+            discard(&assignment, requests, net);
         } else if assignment.attempts >= MAX_ATTEMPTS {
-            self.count_lost(&assignment, requests, net);
+            count_lost(&assignment, requests, net);
         } else {
             assignment.attempts += 1;
             self.enqueue(assignment, &mut net.cx);

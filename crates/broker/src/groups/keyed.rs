@@ -1,26 +1,24 @@
 //! Per-key order in groups with an ordering key, also while members join and leave.
 //!
-//! An assignment makes up to two kinds of hop: from the chooser to a broker, and from a broker to a client or a leaf broker.
-//! Each sender keeps a [queue](super::queues) for each key and follows the same rules.
+//! An assignment makes up to two kinds of hop: from the chooser to a broker, and from a broker to a client or a leaf
+//! broker. Each sender keeps a [queue](super::queues) for each key and follows the same rules.
 //!
-//! 1. The recipient of a key's unconfirmed assignments is its **holder**. The key moves to another recipient only after the
-//!    holder has confirmed or returned all of them. Other keys are not held up.
+//! 1. The recipient of a key's unconfirmed assignments is its **holder**. The key moves to another recipient only after
+//!    the holder has confirmed or returned all of them. Other keys are not held up.
 //! 2. A returned assignment goes back to its old place in the queue, and the sender stops until the holder has drained.
-//! 3. A broker that returns an assignment also returns the key's later assignments, including those still on their way to it,
-//!    until the sender starts a new [run](Run). An assignment that no member there wants is returned alone.
+//! 3. A broker that returns an assignment also returns the key's later assignments, including those still on their way
+//!    to it, until the sender starts a new [run](Run). An assignment that no member there wants is returned alone.
 //! 4. A sender stops waiting for a holder that is unreachable or confirms nothing for [`DRAIN_TIMEOUT`].
 //! 5. An assignment or its confirmation can be lost although the holder stays reachable. So while a key is held up, the
 //!    chooser [probes](Probe) the holder, and stops waiting for the assignments that the holder does not have.
 //!
 //! Brokers of release 0.1.1 confirm nothing. They get ordinary assignments, and never hold a key.
 
-use super::Consumer;
-use super::Groups;
 use super::chooser::MAX_ATTEMPTS;
-use super::members::{MAX_QUEUE_TIME, TICK_INTERVAL};
+use super::members::{MAX_QUEUE_TIME, TICK_INTERVAL, count_lost, discard};
 use super::queues::{DRAIN_TIMEOUT, InFlight, KeyId, KeyQueues, Place};
-use crate::context::Context;
-use crate::context::Timer;
+use super::{Consumer, Groups};
+use crate::context::{Context, Timer};
 use crate::envelope::{Assignment, AssignmentKind, MAX_UNWANTED, Probe, Run, Ticket};
 use crate::interest::Network;
 use crate::requests::Requests;
@@ -56,8 +54,8 @@ impl Groups {
         requests: &mut Requests,
         net: &mut Network,
     ) {
-        if self.exceeds_backlog(&self.keyed.outbound, &assignment, &net.cx) {
-            return self.count_lost(&assignment, requests, net);
+        if exceeds_backlog(&self.keyed.outbound, &assignment, &net.cx) {
+            return count_lost(&assignment, requests, net);
         }
         let key = (assignment.group.clone(), key);
         self.keyed.outbound.push(&key, assignment, net.cx.now + DELIVERY_TIMEOUT);
@@ -124,9 +122,9 @@ impl Groups {
             return self.keyed.outbound.recall(&key);
         }
         if self.candidates_for(&assignment, net).is_empty() {
-            self.discard(&assignment, requests, net);
+            discard(&assignment, requests, net);
         } else if assignment.unwanted_at.len() >= MAX_UNWANTED {
-            self.count_lost(&assignment, requests, net);
+            count_lost(&assignment, requests, net);
         } else {
             self.keyed.outbound.insert(&key, place, assignment);
         }
@@ -158,10 +156,6 @@ impl Groups {
             net.router.send_control(smallvec![from], Probe { is_answer: true, ..probe }.to_bytes(), &mut net.cx);
         }
     }
-
-    fn exceeds_backlog<T: Copy + Eq>(&self, queues: &KeyQueues<T>, assignment: &Assignment, cx: &Context) -> bool {
-        queues.backlog(&assignment.group).bytes + assignment.event.as_bytes().len() > cx.config.waiting_bytes / 4
-    }
 }
 
 /// The members' side.
@@ -171,10 +165,10 @@ impl Groups {
         let key = (assignment.group.clone(), key);
         net.cx.timers.start(Timer::AssignmentDeadline, net.cx.now + TICK_INTERVAL);
         if assignment.run == Some(Run::Start) {
-            let fence = self.fence_of(&key, &assignment, net);
+            let fence = fence_of(&key, &assignment, net);
             self.keyed.fences.remove(&fence);
         }
-        if self.is_fenced(&key, &assignment, net) || self.exceeds_backlog(&self.keyed.inbound, &assignment, &net.cx) {
+        if self.is_fenced(&key, &assignment, net) || exceeds_backlog(&self.keyed.inbound, &assignment, &net.cx) {
             return self.return_with_fence(&key, assignment, AssignmentKind::Full, requests, net);
         }
         self.keyed.inbound.push(&key, assignment, net.cx.now + MAX_QUEUE_TIME);
@@ -294,19 +288,14 @@ impl Groups {
         net: &mut Network,
     ) {
         if assignment.run.is_some() {
-            let fence = self.fence_of(key, &assignment, net);
+            let fence = fence_of(key, &assignment, net);
             self.keyed.fences.insert(fence, net.cx.now + DRAIN_TIMEOUT);
         }
         self.return_assignment(assignment, kind, requests, net);
     }
 
     fn is_fenced(&self, key: &KeyId, assignment: &Assignment, net: &Network) -> bool {
-        assignment.run.is_some() && self.keyed.fences.contains_key(&self.fence_of(key, assignment, net))
-    }
-
-    /// A leaf broker gets the assignments of all choosers from one sender, its parent.
-    fn fence_of(&self, key: &KeyId, assignment: &Assignment, net: &Network) -> (KeyId, BrokerId) {
-        (key.clone(), if net.interest.uplink.is_some() { net.cx.identity.id } else { assignment.chooser })
+        assignment.run.is_some() && self.keyed.fences.contains_key(&fence_of(key, assignment, net))
     }
 
     /// Applies all timeouts. Returns whether another tick is needed.
@@ -346,7 +335,7 @@ impl Groups {
         self.keyed.outbound.tick(now, |broker| broker == own || topology.route(broker).is_some());
         for key in self.keyed.outbound.expired_keys(now) {
             while let Some(assignment) = self.keyed.outbound.pop_expired(&key, now) {
-                self.count_lost(&assignment, requests, net);
+                count_lost(&assignment, requests, net);
             }
         }
         for (holder, probe) in self.keyed.outbound.due_probes(now) {
@@ -358,4 +347,13 @@ impl Groups {
             self.dispatch_key(&key, requests, net);
         }
     }
+}
+
+fn exceeds_backlog<T: Copy + Eq>(queues: &KeyQueues<T>, assignment: &Assignment, cx: &Context) -> bool {
+    queues.backlog(&assignment.group).bytes + assignment.event.as_bytes().len() > cx.config.waiting_bytes / 4
+}
+
+/// A leaf broker gets the assignments of all choosers from one sender, its parent.
+fn fence_of(key: &KeyId, assignment: &Assignment, net: &Network) -> (KeyId, BrokerId) {
+    (key.clone(), if net.interest.uplink.is_some() { net.cx.identity.id } else { assignment.chooser })
 }

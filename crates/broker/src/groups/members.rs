@@ -1,15 +1,12 @@
 //! The members' side: selects the member that gets an assignment, and queues assignments while all members are full.
 
-use super::Groups;
 use super::hashing::{hash_group, hash_key, highest_score};
-use super::{Consumer, FilterKey};
-use crate::context::Context;
-use crate::context::Timer;
+use super::{Consumer, FilterKey, Groups};
+use crate::context::{Context, Timer};
 use crate::envelope::{
     Assignment, AssignmentKind, GroupMarker, GroupMessage, MAX_GROUP_NAME_BYTES, MAX_UNWANTED, uses_reserved_attribute,
 };
-use crate::interest::Network;
-use crate::interest::{MemberFilter, Requester};
+use crate::interest::{MemberFilter, Network, Requester};
 use crate::requests::Requests;
 use crate::{
     AnnouncedFilter, BrokerId, ClientId, Delivery, GroupStatus, LinkId, Output, Position, Refusal, RequestId, Sharing,
@@ -214,7 +211,9 @@ impl Groups {
             ordering_key,
         };
         self.add_filter(name, consumer, number, member_filter, max_in_flight, net);
-        before.into_iter().for_each(|number| self.remove_filter(name, consumer, number, net));
+        for number in before {
+            self.remove_filter(name, consumer, number, net);
+        }
         net.interest.await_propagation(Requester::Client(client, request), Arc::new(filter), &net.router, &mut net.cx);
         self.serve(name, requests, net);
         self.rebalance(name, requests, net);
@@ -286,7 +285,9 @@ impl Groups {
             let requeue =
                 |(_, assignment)| self.requeue_inbound(consumer, AssignmentKind::Gone, assignment, requests, net);
             let unkeyed: Vec<Assignment> = in_flight.into_iter().filter_map(requeue).collect();
-            unkeyed.into_iter().for_each(|assignment| self.offer(assignment, requests, net));
+            for assignment in unkeyed {
+                self.offer(assignment, requests, net);
+            }
             self.remove_group_if_empty(name, requests, net);
             self.rebalance(name, requests, net);
         }
@@ -316,7 +317,9 @@ impl Groups {
         if self.local.get(name).is_some_and(|group| group.members.is_empty()) {
             let group = self.local.remove(name);
             let waiting = group.into_iter().flat_map(|mut group| group.take_waiting());
-            waiting.for_each(|(_, assignment)| self.return_assignment(assignment, AssignmentKind::Gone, requests, net));
+            for (_, assignment) in waiting {
+                self.return_assignment(assignment, AssignmentKind::Gone, requests, net);
+            }
         }
     }
 
@@ -366,7 +369,9 @@ impl Groups {
         let held = self.local.values_mut().filter(|group| group.members.is_empty());
         let held: Vec<Assignment> =
             held.flat_map(|group| group.take_waiting()).map(|(_, assignment)| assignment).collect();
-        held.into_iter().for_each(|assignment| self.return_assignment(assignment, AssignmentKind::Full, requests, net));
+        for assignment in held {
+            self.return_assignment(assignment, AssignmentKind::Full, requests, net);
+        }
         self.remove_empty_groups();
     }
 
@@ -427,7 +432,7 @@ impl Groups {
             }
             Consumer::Client(client) => {
                 self.deliveries += 1;
-                let at = Position { incarnation: net.cx.identity.incarnation, number: self.deliveries };
+                let at = net.cx.own_position(self.deliveries);
                 let (id, group, event) =
                     (assignment.id, hash_group(&assignment.group), assignment.event.as_bytes().clone());
                 let delivery = Delivery { id, event, subscriptions: [assignment.group.clone()].into() };
@@ -510,7 +515,9 @@ impl Groups {
                 }
             }
         }
-        due.into_iter().for_each(|assignment| self.return_assignment(assignment, AssignmentKind::Full, requests, net));
+        for assignment in due {
+            self.return_assignment(assignment, AssignmentKind::Full, requests, net);
+        }
         self.remove_empty_groups();
         if self.tick_keyed(requests, net) || self.local.values().any(|group| !group.waiting.is_empty()) {
             net.cx.timers.start(Timer::AssignmentDeadline, now + TICK_INTERVAL);
@@ -535,19 +542,6 @@ impl Groups {
         }
     }
 
-    /// Counts an assignment as lost: members want it, but none has accepted it.
-    pub(super) fn count_lost(&self, assignment: &Assignment, requests: &mut Requests, net: &mut Network) {
-        net.cx.counters.lost_shares += 1;
-        self.discard(assignment, requests, net);
-    }
-
-    /// Ends an assignment that no member has received.
-    pub(super) fn discard(&self, assignment: &Assignment, requests: &mut Requests, net: &mut Network) {
-        if assignment.id.is_request() {
-            requests.report_group_responders(assignment.id, hash_group(&assignment.group), 0, net);
-        }
-    }
-
     /// Handles a group message from another core broker or from the parent.
     pub(crate) fn on_group_message(
         &mut self,
@@ -563,7 +557,7 @@ impl Groups {
                 if assignment.run.is_some() {
                     self.confirm(&assignment.ticket(), requests, net);
                 }
-                self.discard(&assignment, requests, net);
+                discard(&assignment, requests, net);
             }
             GroupMessage::Assignment(AssignmentKind::Deliver, assignment) => self.offer(assignment, requests, net),
             GroupMessage::Assignment(kind, assignment) => self.reassign(kind, assignment, requests, net),
@@ -597,8 +591,11 @@ impl Groups {
             _ => {
                 kind = AssignmentKind::Full;
                 let until = net.cx.now + FULL_LEAF_BACKOFF;
-                let member = self.local.get_mut(&assignment.group).and_then(|group| group.members.get_mut(&consumer));
-                member.into_iter().for_each(|member| member.full_until = until);
+                if let Some(member) =
+                    self.local.get_mut(&assignment.group).and_then(|group| group.members.get_mut(&consumer))
+                {
+                    member.full_until = until;
+                }
             }
         }
         if let Some(assignment) = self.requeue_inbound(consumer, kind, assignment, requests, net) {
@@ -641,5 +638,18 @@ impl Groups {
         for group in changed {
             self.rebalance(&group, requests, net);
         }
+    }
+}
+
+/// Counts an assignment as lost: members want it, but none has accepted it.
+pub(super) fn count_lost(assignment: &Assignment, requests: &mut Requests, net: &mut Network) {
+    net.cx.counters.lost_shares += 1;
+    discard(assignment, requests, net);
+}
+
+/// Ends an assignment that no member has received.
+pub(super) fn discard(assignment: &Assignment, requests: &mut Requests, net: &mut Network) {
+    if assignment.id.is_request() {
+        requests.report_group_responders(assignment.id, hash_group(&assignment.group), 0, net);
     }
 }

@@ -7,14 +7,14 @@
 //! a time and is never copied, so no failure can duplicate it.
 //!
 //! - The [envelope](crate::envelope) defines how brokers announce their members and how assignments travel.
-//! - [`order`] assigns the values of an ordering key to members, and [`keyed`] keeps their order when members change.
-//! - `choice.rs` is the chooser's part, `members.rs` the members' broker's.
-//! - A leaf broker is to its parent so many members. What is published at or below one goes up, and is shared out by the core.
+//! - [`hashing`] maps the values of an ordering key to members, and [`keyed`] keeps their order when members change.
+//! - [`chooser`] is the chooser's side, and [`members`] is the side of the members' broker.
+//! - To its parent, a leaf broker counts as the members at and below it. Events that are published at or below a leaf
+//!   go upstream, and the core assigns them.
 
 mod chooser;
-mod keyed;
-
 mod hashing;
+mod keyed;
 mod members;
 mod queues;
 mod rights;
@@ -82,10 +82,61 @@ impl Groups {
     /// Applies changes in the interest of other brokers to the remote members.
     pub(crate) fn update_remote_members(&mut self, changes: &Changes, requests: &mut Requests, net: &mut Network) {
         let before = self.remote_members.count();
-        changes.added.iter().for_each(|(filter, _)| self.remote_members.insert(filter));
+        for (filter, _) in &changes.added {
+            self.remote_members.insert(filter);
+        }
         if self.remote_members.count() > before && !self.local.is_empty() {
             self.reassign_orphans(requests, net);
         }
-        changes.removed.iter().for_each(|(filter, _)| self.remote_members.remove(filter));
+        for (filter, _) in &changes.removed {
+            self.remote_members.remove(filter);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Config, Output, RequestId, Sharing};
+
+    /// A group of two members with room for one event each, after three events.
+    fn busy_group() -> (Groups, Requests, Network) {
+        let (mut groups, mut requests) = (Groups::default(), Requests::default());
+        let mut net = Network::for_test("here", Config::default());
+        for client in [ClientId(1), ClientId(2)] {
+            let sharing = Sharing { at_once: 1, by: None };
+            groups.on_join((client, RequestId(1)), &"jobs".into(), Filter::always(), sharing, &mut requests, &mut net);
+        }
+        for _ in 0..3 {
+            let (id, event) = (net.cx.next_event_id(), Event::builder().build().expect("an event"));
+            groups.assign(id, &event, &mut requests, &mut net);
+        }
+        (groups, requests, net)
+    }
+
+    /// The client and the event's sequence number of each delivery.
+    fn deliveries(net: &Network) -> Vec<(u64, u64)> {
+        let delivery = |output: &Output| match output {
+            Output::DeliverDurably { client, delivery, .. } => Some((client.0, delivery.id.sequence)),
+            _ => None,
+        };
+        net.cx.out.iter().filter_map(delivery).collect()
+    }
+
+    #[test]
+    fn an_event_waits_until_a_member_has_room() {
+        let (mut groups, mut requests, mut net) = busy_group();
+        assert_eq!(deliveries(&net), [(1, 1), (2, 2)]);
+        groups.acknowledge_assignment(ClientId(2), &"jobs".into(), net.cx.own_position(2), &mut requests, &mut net);
+        assert_eq!(deliveries(&net), [(1, 1), (2, 2), (2, 3)]);
+    }
+
+    #[test]
+    fn a_member_that_leaves_returns_its_event_and_one_that_disconnects_loses_it() {
+        let (mut groups, mut requests, mut net) = busy_group();
+        groups.leave_group(ClientId(1), &"jobs".into(), &mut requests, &mut net);
+        assert_eq!((groups.status()[0].waiting, net.cx.counters.lost_with_member), (2, 0));
+        groups.leave_groups(ClientId(2), &mut requests, &mut net);
+        assert_eq!(net.cx.counters.lost_with_member, 1);
     }
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 /// How long a holder that confirms nothing keeps a key. It is longer than it takes to detect a dead client.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long an assignment is in flight before its holder is probed, and the time between probes. The delay makes it unlikely
-/// that a probe overtakes the assignment on a new route.
+/// How long an assignment is in flight before its holder is probed, and the time between probes. The delay makes it
+/// unlikely that a probe overtakes the assignment on a new route.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The most assignments of one key that are probed at a time.
@@ -186,7 +186,8 @@ impl<T: Copy + Eq> KeyQueues<T> {
         let key = (group.clone(), *self.keys.get(&(id, group.clone()))?);
         let queue = self.queues.get_mut(&key).filter(|queue| queue.holder == Some(holder))?;
         let index = queue.in_flight.iter().position(|in_flight| in_flight.ticket.id == id)?;
-        // Only the oldest assignment counts as progress. Otherwise an assignment that was lost on the way would never time out.
+        // Only the oldest assignment counts as progress. Otherwise an assignment that was lost on the way would never
+        // time out.
         if index == 0 {
             queue.drain_deadline = now + DRAIN_TIMEOUT;
         }
@@ -223,8 +224,8 @@ impl<T: Copy + Eq> KeyQueues<T> {
             || self.queues.get(key).is_some_and(|queue| queue.waiting.iter().any(|(_, assignment)| assignment.id == id))
     }
 
-    /// Ends all pauses, and stops waiting for holders that are gone or stalled. Returns the assignments that are no longer
-    /// awaited, and the keys that may now be able to send.
+    /// Ends all pauses, and stops waiting for holders that are gone or stalled. Returns the assignments that are no
+    /// longer awaited, and the keys that may now be able to send.
     pub(super) fn tick(&mut self, now: Time, is_reachable: impl Fn(T) -> bool) -> (Vec<InFlight>, Vec<KeyId>) {
         let (mut abandoned, mut resumed) = (Vec::new(), Vec::new());
         for (key, queue) in &mut self.queues {

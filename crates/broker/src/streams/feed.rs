@@ -6,13 +6,10 @@
 //!
 //! Durable events for the leaf's other subscriptions arrive separately, and count only for those.
 
-use super::Streams;
 use super::replay::Target;
-use super::{FOREVER, event_id, gap_between};
-use crate::context::Context;
-use crate::context::Timer;
-use crate::envelope::{FeedRequest, StreamMessage};
-use crate::envelope::{Origin, Stream};
+use super::{FOREVER, Streams, event_id, gap_between};
+use crate::context::{Context, Timer};
+use crate::envelope::{FeedRequest, Origin, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, Time};
 use bytes::Bytes;
@@ -54,7 +51,7 @@ fn feed_key(leaf: BrokerId) -> (ClientId, Arc<str>) {
 /// The leaf broker's side.
 impl Streams {
     fn feed(&self, cx: &Context) -> Position {
-        Position { incarnation: cx.identity.incarnation, number: self.feed.number }
+        cx.own_position(self.feed.number)
     }
 
     /// Adapts the feed to changed durable subscriptions. Changes in quick succession share one request.
@@ -126,7 +123,7 @@ impl Streams {
             // A message without an event carries only a position.
             if let Ok(event) = Event::from_bytes(event, &net.cx.config.limits) {
                 let (latest, age) = (net.cx.latest_publish_time(age), age.saturating_add(self.feed.downtime));
-                self.storage.store_late_for_durable(id, Some(Stream::Durable), &event, latest, age, &mut net.cx);
+                self.storage.store_for_durable(id, Some(Stream::Durable), &event, latest, age, &mut net.cx);
             }
             self.storage.store_new_stream(origin, at, &mut net.cx);
         }

@@ -13,20 +13,18 @@
 //! 4. Leaves on the path deliver a live event to their matching subscribers, like any event. They forward all other
 //!    messages unchanged.
 
-use super::Response;
-use super::Streams;
 use super::relay::{Relayed, is_relay};
 use super::response::Page;
-use super::source::{Reader, Retained, Source};
+use super::source::{Retained, Source};
+use super::{Response, Streams};
 use crate::common::{INITIAL_RETRY_DELAY, is_expired};
+use crate::context::Timer;
 use crate::envelope::reserved::BARRIER_INCARNATION;
 use crate::envelope::{
     Age, FetchResponse, FetchStatus, MAX_UPSTREAM_HOPS, Origin, Stream, StreamEnvelope, StreamMessage,
 };
 use crate::interest::Network;
 use crate::recipients::Recipients;
-
-use crate::context::Timer;
 use crate::{BrokerId, ClientId, EventFrame, EventId, LinkId, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
@@ -88,7 +86,9 @@ impl Streams {
     }
 
     pub(crate) fn send_streams_upstream(&mut self, net: &mut Network) {
-        Stream::ALL.into_iter().for_each(|stream| _ = self.send_stream_upstream(stream, net));
+        for stream in Stream::ALL {
+            self.send_stream_upstream(stream, net);
+        }
     }
 
     /// Offers a stream if the path is new, and sends the unsent events that are still in memory. Waits until the parent
@@ -123,7 +123,7 @@ impl Streams {
                 net.interest
                     .send_stream_message_up(StreamMessage::FetchResponse(part).to_bytes(stream, None), &mut net.cx);
             }
-            let id = EventId { origin: net.cx.identity.id, incarnation: at.incarnation, sequence: at.number };
+            let id = net.cx.own_id(at);
             if is_old {
                 net.interest.send_event_up(id, MAX_UPSTREAM_HOPS, event, &mut net.cx);
             } else {
@@ -139,7 +139,7 @@ impl Streams {
     fn offer_stream(&mut self, stream: Stream, head: Position, net: &mut Network) {
         self.leaf_proxy.offers += 1;
         let number = self.leaf_proxy.offers << 32;
-        let invitation = Position { incarnation: net.cx.identity.incarnation, number };
+        let invitation = net.cx.own_position(number);
         net.interest
             .send_stream_message_up(StreamMessage::Offer { invitation, head }.to_bytes(stream, None), &mut net.cx);
     }
@@ -178,22 +178,14 @@ impl Streams {
                 let own = net.cx.own_stream(stream);
                 // The replay repeats a barrier that gets no response.
                 if self.sources[own].sent_up >= self.sources[own].head() {
-                    let (age, event) = (Duration::ZERO, Bytes::new());
-                    let part = FetchResponse {
-                        fetch_id,
-                        previous: after,
-                        at: after,
-                        age,
-                        status: FetchStatus::CaughtUp,
-                        event,
-                    };
+                    let part = FetchResponse::empty(fetch_id, after, after, FetchStatus::CaughtUp);
                     self.send_message(from, own, &StreamMessage::ReplayResponse(part), net);
                 }
             }
             StreamMessage::ReplayFetch { fetch_id, after, since, filter } => {
                 let own = net.cx.own_stream(stream);
                 self.sources[own].note_backlog(after, net.cx.now);
-                self.on_replay_fetch((from, own), fetch_id, (after, since), filter, net);
+                self.begin_response(Response::new(from, own, fetch_id, Some(filter), after), since, net);
             }
             _ => net.cx.counters.strays += 1,
         }
@@ -301,9 +293,10 @@ impl Streams {
         }
         // A live event has no age, so readers must fetch a delayed one that can expire.
         if is_missing || (!delay.is_zero() && is_expired(&event, Duration::MAX)) {
-            source.readers.values_mut().for_each(Reader::fall_behind);
-            let readers: Vec<BrokerId> = source.readers.keys().copied().collect();
-            readers.into_iter().for_each(|it| _ = self.reminders.start((it, origin), net.cx.now + INITIAL_RETRY_DELAY));
+            for (&broker, reader) in &mut source.readers {
+                reader.fall_behind();
+                self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
+            }
         }
         self.retain(origin, id, &event, net);
         self.send_live(origin, id, &event, net);
@@ -325,7 +318,7 @@ impl Streams {
             return;
         }
         leaf_proxy.last_fetch += 1;
-        let fetch_id = Position { incarnation: net.cx.identity.incarnation, number: leaf_proxy.last_fetch };
+        let fetch_id = net.cx.own_position(leaf_proxy.last_fetch);
         leaf_proxy.fetches.insert(
             leaf_proxy.last_fetch,
             PendingFetch { last_message_at: now, response, page: Page::default(), downtime: Duration::ZERO },
@@ -413,5 +406,48 @@ impl Streams {
             }
         }
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Config;
+    use crate::streams::event_id;
+
+    const LEAF: BrokerId = BrokerId(7);
+
+    fn at(number: u64) -> Position {
+        Position { incarnation: 1, number }
+    }
+
+    /// Otherwise a slow link would carry nothing but copies of the same response.
+    #[test]
+    fn a_retried_fetch_waits_for_the_pending_response_of_the_leaf() {
+        let (mut streams, mut net) = (Streams::default(), Network::for_test("proxy", Config::default()));
+        let mut fetches_after = |seconds: u64, number: u64, after: u64| {
+            net.cx.now = Time(0) + Duration::from_secs(seconds);
+            let response = Response::new(BrokerId(8), (LEAF, Stream::Durable), at(number), None, at(after));
+            streams.fetch_from_leaf(response, Duration::ZERO, &mut net);
+            streams.leaf_proxy.last_fetch
+        };
+        assert_eq!([fetches_after(0, 1, 7), fetches_after(1, 2, 7), fetches_after(2, 3, 8)], [1, 1, 2]);
+        assert_eq!(fetches_after(LEAF_FETCH_TIMEOUT.as_secs(), 4, 7), 3);
+    }
+
+    #[test]
+    fn a_proxy_reads_the_live_events_of_its_leaf_up_to_the_first_missing_one() {
+        let (mut streams, mut net) = (Streams::default(), Network::for_test("proxy", Config::default()));
+        let (origin, mut local) = ((LEAF, Stream::Reliable), Recipients::default());
+        let event = Event::builder().build().expect("an event").as_bytes().clone();
+        streams.start_proxy(origin, at(1 << 32), at(0), &mut net);
+        while streams.take_loopback(&mut local, &mut net) {}
+        let offsets = [1, 2, 4].map(|number| {
+            let id = event_id(LEAF, at(number));
+            streams.on_leaf_event(origin, id, at(number - 1), event.clone(), &mut local, &mut net);
+            while streams.take_loopback(&mut local, &mut net) {}
+            streams.cursors[&origin].offset()
+        });
+        assert_eq!(offsets, [at(1), at(2), at(2)]);
     }
 }

@@ -30,21 +30,19 @@
 mod durable;
 mod feed;
 mod leaf_proxy;
-mod response;
-
 mod positions;
 mod publish;
 mod reader;
 mod relay;
 mod replay;
+mod response;
 mod source;
 mod unreachable;
 
 pub(crate) use response::Response;
 
 use crate::common::PublicationQueue;
-use crate::context::Context;
-use crate::context::Timers;
+use crate::context::{Context, Timers};
 use crate::envelope::{Origin, Stream, StreamEnvelope, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -53,7 +51,6 @@ use crate::{BrokerId, ClientId, EventId, Gap, Position, ReliableStatus, RequestI
 use durable::Storage;
 use feed::Feed;
 use leaf_proxy::LeafProxy;
-
 use reader::Cursor;
 use relay::Relays;
 use replay::Replays;
@@ -173,31 +170,31 @@ impl Streams {
     ) {
         let from = id.origin;
         let theirs = (named.unwrap_or(from), stream);
-        let asked = (named.unwrap_or(net.cx.identity.id), stream);
-        let is_asked = matches!(
+        let requested = (named.unwrap_or(net.cx.identity.id), stream);
+        let is_request = matches!(
             message,
             StreamMessage::Fetch { .. } | StreamMessage::Ack { .. } | StreamMessage::ReplayFetch { .. }
         );
-        if is_asked && named.is_some() && self.sources[asked].evicted.is_none() {
+        if is_request && named.is_some() && self.sources[requested].evicted.is_none() {
             if let StreamMessage::Fetch { invitation, .. } = message {
-                self.send_message(from, asked, &StreamMessage::ProxyEnded { invitation }, net);
+                self.send_message(from, requested, &StreamMessage::ProxyEnded { invitation }, net);
             }
             return;
         }
-        if matches!(message, StreamMessage::Fetch { .. }) && asked == net.cx.own_stream(Stream::Durable) {
+        if matches!(message, StreamMessage::Fetch { .. }) && requested == net.cx.own_stream(Stream::Durable) {
             // The reader knows a stream that this log does not: it was restored from before the stream's first event.
             self.resume_own_stream(net);
         }
         match message {
             StreamMessage::Invite { invitation } => self.on_invitation(theirs, from, invitation, local, net),
             StreamMessage::Fetch { invitation, fetch_id, after, since } => {
-                self.on_fetch((from, asked), invitation, fetch_id, (after, since), net);
+                self.on_fetch(Response::new(from, requested, fetch_id, None, after), invitation, since, net);
             }
             StreamMessage::Live { previous, event } => self.on_live_event(id, stream, previous, event, local, net),
             StreamMessage::FetchResponse(part) => self.on_fetch_response(theirs, part, local, net),
-            StreamMessage::Ack { upto } => self.on_ack(from, asked, upto, local, net),
+            StreamMessage::Ack { upto } => self.on_ack(from, requested, upto, local, net),
             StreamMessage::ReplayFetch { fetch_id, after, since, filter } => {
-                self.on_replay_fetch((from, asked), fetch_id, (after, since), filter, net);
+                self.begin_response(Response::new(from, requested, fetch_id, Some(filter), after), since, net);
             }
             StreamMessage::ReplayResponse(part) => self.on_replay_response(part, net),
             StreamMessage::ProxyEnded { invitation } => self.on_proxy_ended(theirs, invitation, net),

@@ -5,11 +5,9 @@
 //! that are known to be lost. Both get a response with [`FetchStatus::Gap`], which leads to the position where the log
 //! continues. That position is lower than the reader's if the source's clock has gone back as well.
 
-use super::Response;
-use super::Streams;
+use super::{Response, Streams};
 use crate::context::Context;
-use crate::envelope::Stream;
-use crate::envelope::{Age, FetchStatus};
+use crate::envelope::{Age, FetchStatus, Stream};
 use crate::interest::Network;
 use crate::streams::durable::{ReadPurpose, ReadResult};
 use crate::{After, BrokerId, Position};
@@ -60,7 +58,7 @@ impl Streams {
             self.respond_with_gap(response, Position { incarnation, number: 0 }, Age::default(), net);
         }
         while is_durable && let Some(until) = self.end_of_log_gap_at(response.at) {
-            self.respond_with_gap(response, until, self.age_of_log_gaps(&net.cx), net);
+            self.respond_with_gap(response, until, age_of_log_gaps(&net.cx), net);
         }
     }
 
@@ -92,11 +90,6 @@ impl Streams {
         self.storage.log_history().next_gap(at).filter(|(after, _)| *after <= at).map(|(_, until)| until)
     }
 
-    /// Losses are found at startup, so the lost events are at least as old as this run.
-    fn age_of_log_gaps(&self, cx: &Context) -> Age {
-        Age::uptime(cx.now.since(cx.started_at))
-    }
-
     /// Ends a response if a lost range lies before `next`, and returns whether it did. The reader's next fetch starts
     /// at the range. A leaf's proxy handles a loss correctly only at the start of a response.
     pub(super) fn stops_at_log_gap(&mut self, response: &mut Response, next: Position, net: &mut Network) -> bool {
@@ -123,7 +116,7 @@ impl Streams {
         let first = found.entries.first().map(|entry| entry.at).filter(|_| found.lost.is_none());
         let set_cursor = match response.probe.take() {
             Some(probe) if first == Some(probe.first) => {
-                self.respond_with_gap(&mut response, probe.until, self.age_of_log_gaps(&net.cx), net);
+                self.respond_with_gap(&mut response, probe.until, age_of_log_gaps(&net.cx), net);
                 return Some(response);
             }
             Some(probe) => {
@@ -141,4 +134,9 @@ impl Streams {
         self.storage.fetch(ReadPurpose::Response(response), After::Position(set_cursor), &mut net.cx);
         None
     }
+}
+
+/// Losses are found at startup, so the lost events are at least as old as this run.
+fn age_of_log_gaps(cx: &Context) -> Age {
+    Age::uptime(cx.now.since(cx.started_at))
 }

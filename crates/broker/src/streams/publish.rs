@@ -3,13 +3,14 @@
 
 use super::Streams;
 use crate::context::Timer;
-use crate::envelope::{Stream, max_event_bytes};
+use crate::envelope::{Age, Stream, max_event_bytes};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::subscribers::{ANY_TIME, DeliveryCounts};
 use crate::{ClientId, EventId, LinkId, Refusal, RequestId};
 use bytes::Bytes;
 use enroute_filter::Event;
+use std::time::Duration;
 
 impl Streams {
     /// Publishes a reliable event, or queues it until the stream has room.
@@ -66,7 +67,7 @@ impl Streams {
         self.publications.len()
     }
 
-    /// Hands an event to the clients and the leaves that want it, but not back to where it came from.
+    /// Delivers an event to the matching clients and leaves, except over the link that it came from.
     pub(crate) fn deliver(
         &mut self,
         id: EventId,
@@ -77,20 +78,20 @@ impl Streams {
     ) -> DeliveryCounts {
         let durable = match self.has_durable_consumers() {
             true => {
-                self.storage.store_for_durable(id, None, event, &mut net.cx)
-                    + self.deliver_to_replays(id, None, event, net)
+                self.storage.store_for_durable(id, None, event, ANY_TIME, Duration::ZERO, &mut net.cx)
+                    + self.deliver_to_replays(id, None, event, Age::default(), net)
             }
             false => 0,
         };
         DeliveryCounts { durable, ..local.clients.deliver_published_by((id, None), event, from, ANY_TIME, net) }
     }
 
-    /// Whether anybody here takes events that must not be missed.
+    /// Whether this broker has durable subscriptions or replays.
     fn has_durable_consumers(&self) -> bool {
         self.storage.has_durable_subscriptions() || self.replays.has_replays()
     }
 
-    /// An event passes on its way up, with others to follow it: those here and below get it like any event.
+    /// Delivers a live event of a leaf broker that passes through this leaf on its way to the core.
     pub(crate) fn deliver_in_transit(
         &mut self,
         link: LinkId,
@@ -109,7 +110,7 @@ impl Streams {
         }
     }
 
-    /// A durable event has come down. For durable subscriptions [it comes besides](crate::streams).
+    /// Handles a durable event from the parent. Durable subscriptions get their copy from the [feed](super::feed).
     pub(crate) fn on_durable_from_parent(
         &mut self,
         stream: Stream,

@@ -1,10 +1,8 @@
 //! The reader's side: a cursor in each stream of another broker, and the fetches that bring it up to date.
 
-use super::Streams;
-use super::{FOREVER, gap_between};
+use super::{FOREVER, Streams, event_id, gap_between};
 use crate::common::Backoff;
-use crate::context::Context;
-use crate::context::Timer;
+use crate::context::{Context, Timer};
 use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -19,7 +17,7 @@ const ACK_DELAY: Duration = Duration::from_millis(200);
 const ACK_THRESHOLD_BYTES: usize = 1 << 20;
 
 /// A reader's progress in one stream.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Cursor {
     /// The broker to fetch from: the source itself, or the proxy of a leaf. `None` while there is no such broker.
     proxy: Option<BrokerId>,
@@ -54,22 +52,8 @@ pub(super) struct Cursor {
 impl Cursor {
     /// A cursor that has to catch up from a position.
     pub(super) fn after(offset: Position) -> Cursor {
-        Cursor {
-            proxy: None,
-            invitation: Position::default(),
-            invited_in: offset.incarnation,
-            offset,
-            needs_catch_up: true,
-            last_fetch: 0,
-            first_valid_fetch: 1,
-            retry: Backoff::INITIAL,
-            bytes: 0,
-            downtime: Default::default(),
-            lower_invitation: None,
-            has_been_live: offset != Position::default(),
-            is_given_up: false,
-            is_outage_counted: false,
-        }
+        let (invited_in, has_been_live) = (offset.incarnation, offset != Position::default());
+        Cursor { invited_in, offset, needs_catch_up: true, first_valid_fetch: 1, has_been_live, ..Cursor::default() }
     }
 
     pub(super) fn invitation(&self) -> Position {
@@ -280,7 +264,7 @@ impl Streams {
             return net.cx.timers.set(Timer::RetryFetch(source, stream), None);
         };
         cursor.last_fetch += 1;
-        let fetch_id = Position { incarnation: net.cx.identity.incarnation, number: cursor.last_fetch };
+        let fetch_id = net.cx.own_position(cursor.last_fetch);
         let (invitation, after, retry) = (cursor.invitation, cursor.offset, cursor.retry.advance());
         net.cx.timers.set(Timer::RetryFetch(source, stream), Some(net.cx.now + retry));
         self.send_message(proxy, origin, &StreamMessage::Fetch { invitation, fetch_id, after, since }, net);
@@ -350,16 +334,7 @@ impl Streams {
                 }
             }
             if !part.event.is_empty() {
-                let Position { incarnation, number: sequence } = part.at;
-                self.deliver_fetched(
-                    EventId { origin: source, incarnation, sequence },
-                    stream,
-                    part.event,
-                    latest,
-                    age,
-                    local,
-                    net,
-                );
+                self.deliver_fetched(event_id(source, part.at), stream, part.event, latest, age, local, net);
             }
         }
         let is_here = is_next || part.at <= before;
@@ -403,7 +378,9 @@ impl Streams {
         if let Some(cursor) = self.cursors.get_mut(&origin) {
             cursor.bytes = 0;
             let (upto, proxy) = (cursor.offset, cursor.proxy);
-            proxy.into_iter().for_each(|proxy| self.send_message(proxy, origin, &StreamMessage::Ack { upto }, net));
+            if let Some(proxy) = proxy {
+                self.send_message(proxy, origin, &StreamMessage::Ack { upto }, net);
+            }
         }
     }
 
@@ -434,8 +411,8 @@ impl Streams {
                 let offset = (!is_old)
                     .then(|| local.clients.deliver_published_by((id, Some(stream)), &event, None, latest, net));
                 let mut durable =
-                    self.storage.store_late_for_durable(id, Some(stream), &event, latest, age.total(), &mut net.cx);
-                durable += self.deliver_late_to_replays(id, Some(stream), &event, age, net);
+                    self.storage.store_for_durable(id, Some(stream), &event, latest, age.total(), &mut net.cx);
+                durable += self.deliver_to_replays(id, Some(stream), &event, age, net);
                 if let Some(mut offset) = offset {
                     offset.durable = durable;
                     net.cx.count_arrival(offset.total());

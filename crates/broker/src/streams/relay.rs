@@ -7,13 +7,10 @@
 //! If there is no path, or the core broker is too old to answer, the relay reports the sources as unreachable.
 //! It then gets new durable events as they pass, and a later relay skips those.
 
-use super::Streams;
 use super::replay::{Key, Target};
-use super::{event_id, gap_between};
-use crate::envelope::Stream;
+use super::{Streams, event_id, gap_between};
 use crate::envelope::reserved::FIRST_RELAY_NUMBER;
-use crate::envelope::uses_reserved_attribute;
-use crate::envelope::{Age, FeedRequest, StreamMessage};
+use crate::envelope::{Age, FeedRequest, Stream, StreamMessage, uses_reserved_attribute};
 use crate::interest::Network;
 use crate::{BrokerId, ClientId, EventId, Gap, Output, Position, Time};
 use bytes::Bytes;
@@ -252,7 +249,8 @@ impl Streams {
     fn on_relay_unavailable(&mut self, key: &Key, net: &mut Network) {
         let own = net.cx.identity.id;
         let path = net.interest.uplink.as_ref().map_or(&[][..], |uplink| uplink.last_path());
-        // The core broker stands for the sources that are not known here. A leaf that has never had a path names itself.
+        // The core broker stands for the sources that are not known here. A leaf that has never had a path names
+        // itself.
         let stand_in = path.last().copied().unwrap_or(own);
         let mut sources: BTreeSet<BrokerId> = self.durable_sources(&net.cx).filter(|it| *it != own).collect();
         sources.insert(stand_in);

@@ -1,16 +1,14 @@
 //! A source's responses to fetches. Recent events come from memory, and older ones from the log. A proxy gets the older
 //! events of a leaf broker's stream from that leaf.
 
-use super::FOREVER;
-use super::Streams;
 use super::positions::Probe;
 use super::source::{ReaderState, Retained};
+use super::{FOREVER, Streams};
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, MAX_RETRY_DELAY, is_expired};
 use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::durable::{Entry, LogRecord, ReadPurpose, ReadResult};
 use crate::{After, BrokerId, Position, Time};
-use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,8 +52,10 @@ pub(super) struct Page {
 }
 
 impl Response {
-    fn new(
-        (to, origin): (BrokerId, Origin),
+    /// A response that starts after the position `at`.
+    pub(super) fn new(
+        to: BrokerId,
+        origin: Origin,
         fetch_id: Position,
         filter: Option<Arc<Filter>>,
         at: Position,
@@ -68,12 +68,6 @@ impl Response {
         self.events >= MAX_RESPONSE_EVENTS || self.bytes >= MAX_RESPONSE_BYTES
     }
 
-    /// A response to the fetch with this number, starting after a position.
-    #[cfg(test)]
-    pub(super) fn to_fetch(to: BrokerId, origin: Origin, number: u64, at: Position) -> Response {
-        Response::new((to, origin), Position { incarnation: 1, number }, None, at)
-    }
-
     /// Whether both responses need the same page.
     pub(super) fn needs_same_page(&self, other: &Response) -> bool {
         (self.to, self.origin, self.at) == (other.to, other.origin, other.at) && self.filter == other.filter
@@ -82,41 +76,21 @@ impl Response {
 
 impl Streams {
     /// Handles a reader's fetch of the events after a position. A first fetch has no position and reaches back by time.
-    pub(super) fn on_fetch(
-        &mut self,
-        (from, origin): (BrokerId, Origin),
-        invitation: Position,
-        fetch_id: Position,
-        (after, since): (Position, Duration),
-        net: &mut Network,
-    ) {
-        let answered = from == net.cx.identity.id || net.interest.knows_interest_of(from, &net.router);
+    pub(super) fn on_fetch(&mut self, response: Response, invitation: Position, since: Duration, net: &mut Network) {
+        let Response { to: from, origin, fetch_id, at: after, .. } = response;
+        let is_synced = from == net.cx.identity.id || net.interest.knows_interest_of(from, &net.router);
         let Some(reader) = self.sources[origin].readers.get_mut(&from) else { return };
-        if reader.invitation != invitation || fetch_id <= reader.fetch_id || !answered {
+        if reader.invitation != invitation || fetch_id <= reader.fetch_id || !is_synced {
             return;
         }
         reader.fetch_id = fetch_id;
         reader.retry = Backoff::INITIAL;
-        reader.take(after);
+        reader.acknowledge(after);
         reader.fall_behind();
-        // The answer may have to wait for a leaf or the log. A reminder in that time would make the reader ask again, and
-        // that question would meet the next reminder, without end. The late reminder covers an answer that is lost.
+        // The response may have to wait for a leaf or the log. A reminder in that time would make the reader fetch
+        // again, and that fetch would meet the next reminder, without end. The late reminder covers a lost response.
         self.reminders.set((from, origin), Some(net.cx.now + MAX_RETRY_DELAY));
-        let response = Response::new((from, origin), fetch_id, None, after);
-        self.begin_response(response, (after == Position::default()).then_some(since + TRANSIT_MARGIN), net);
-    }
-
-    /// Handles a replay's fetch of the events that match a filter, after a position or, without one, by time.
-    pub(super) fn on_replay_fetch(
-        &mut self,
-        (to, origin): (BrokerId, Origin),
-        fetch_id: Position,
-        (after, since): (Position, Duration),
-        filter: Arc<Filter>,
-        net: &mut Network,
-    ) {
-        let response = Response::new((to, origin), fetch_id, Some(filter), after);
-        self.begin_response(response, (after == Position::default()).then_some(since), net);
+        self.begin_response(response, since + TRANSIT_MARGIN, net);
     }
 
     /// Sends one message of a response.
@@ -128,9 +102,10 @@ impl Streams {
         }
     }
 
-    /// Finds the start of a response, by time if `since` is set and otherwise by position. Events that are no longer in
-    /// memory are read from the log, or reported as a gap if the stream has no log.
-    fn begin_response(&mut self, mut response: Response, since: Option<Duration>, net: &mut Network) {
+    /// Finds the start of a response, by position or, if it has none, by reaching back `since`. Events that are no
+    /// longer in memory are read from the log, or reported as a gap if the stream has no log.
+    pub(super) fn begin_response(&mut self, mut response: Response, since: Duration, net: &mut Network) {
+        let since = (response.at == Position::default()).then_some(since);
         let (origin, is_own) = (response.origin, response.origin.0 == net.cx.identity.id);
         self.move_past_log_gaps(&net.cx);
         if since.is_none() && is_own {
@@ -166,16 +141,12 @@ impl Streams {
     /// Reports that the events up to a position are lost.
     pub(super) fn respond_with_gap(&mut self, response: &mut Response, at: Position, age: Age, net: &mut Network) {
         self.announce_downtime(response, age.downtime, net);
-        let (fetch_id, previous, age) = (response.fetch_id, response.previous, age.running);
-        self.send_response_message(
-            response,
-            FetchResponse { fetch_id, previous, at, age, status: FetchStatus::Gap, event: Bytes::new() },
-            net,
-        );
+        let gap = FetchResponse::empty(response.fetch_id, response.previous, at, FetchStatus::Gap);
+        self.send_response_message(response, FetchResponse { age: age.running, ..gap }, net);
         (response.previous, response.at) = (at, at);
     }
 
-    /// Announces the downtime separately from the age of a step. Readers use that age to skip subscriptions that are
+    /// Announces the downtime separately from the age in a message. Readers use that age to skip subscriptions that are
     /// newer than an event, so a wrong clock must not add to it.
     fn announce_downtime(&mut self, response: &mut Response, downtime: Duration, net: &mut Network) {
         if std::mem::replace(&mut response.downtime, downtime) != downtime {
@@ -205,23 +176,16 @@ impl Streams {
             response.events += 1;
             response.bytes += event.len();
             response.previous = at;
-            self.send_response_message(
-                response,
-                FetchResponse { fetch_id, previous, at, age: age.running, status: FetchStatus::Continues, event },
-                net,
-            );
+            let part =
+                FetchResponse { fetch_id, previous, at, age: age.running, status: FetchStatus::Continues, event };
+            self.send_response_message(response, part, net);
         }
-    }
-
-    /// Whether this is a leaf broker's response to its proxy, and not to one of its own replays.
-    fn responds_to_proxy(&self, response: &Response, net: &Network) -> bool {
-        net.interest.uplink.is_some() && response.to != net.cx.identity.id
     }
 
     /// Sends the matching events in memory from index `start`, up to the size limit of a response.
     fn respond_from_memory(&mut self, mut response: Response, start: usize, net: &mut Network) {
         let source = &self.sources[response.origin];
-        let visible_head = source.visible_head(self.responds_to_proxy(&response, net));
+        let visible_head = source.visible_head(responds_to_proxy(&response, net));
         let last = source.events.partition_point(|kept| kept.at <= visible_head);
         let end = last.min(start + MAX_RESPONSE_EVENTS);
         let mut next = start;
@@ -240,17 +204,13 @@ impl Streams {
 
     pub(super) fn end_response(&mut self, response: &Response, status: FetchStatus, net: &mut Network) {
         let Response { to, origin, fetch_id, previous, at, bytes, .. } = *response;
-        self.send_response_message(
-            response,
-            FetchResponse { fetch_id, previous, at, age: Duration::ZERO, status, event: Bytes::new() },
-            net,
-        );
+        self.send_response_message(response, FetchResponse::empty(fetch_id, previous, at, status), net);
         if response.filter.is_some() {
             return;
         }
         if let Some(reader) = self.sources[origin].readers.get_mut(&to) {
             let state = if status == FetchStatus::CaughtUp { ReaderState::Live } else { ReaderState::Behind };
-            reader.answered(at, bytes, state);
+            reader.note_response(at, bytes, state);
         }
         self.reminders.set((to, origin), Some(net.cx.now + INITIAL_RETRY_DELAY));
     }
@@ -288,14 +248,14 @@ impl Streams {
         }
         if let Some((until, age)) = page.lost {
             // The leaf's proxy would put the loss before the events, and so skip them.
-            if self.responds_to_proxy(&response, net) && response.events > 0 {
+            if responds_to_proxy(&response, net) && response.events > 0 {
                 return self.end_response(&response, FetchStatus::HasMore, net);
             }
             self.respond_with_gap(&mut response, until, age, net);
         }
         // Entries without an event never move the position past the last event. A leaf hides the events that it has not
         // sent upstream yet.
-        let (source, is_upwards) = (&self.sources[response.origin], self.responds_to_proxy(&response, net));
+        let (source, is_upwards) = (&self.sources[response.origin], responds_to_proxy(&response, net));
         let (head, visible_head) = (source.head(), source.visible_head(is_upwards));
         for (at, event) in page.items.iter().filter(|(at, _)| !is_upwards || *at <= visible_head) {
             if self.stops_at_log_gap(&mut response, *at, net) {
@@ -326,12 +286,8 @@ impl Streams {
     fn read_next_page(&mut self, mut response: Response, net: &mut Network) {
         let (fetch_id, previous, at) = (response.fetch_id, response.previous, response.at);
         if previous < at {
-            let age = Duration::ZERO;
-            self.send_response_message(
-                &response,
-                FetchResponse { fetch_id, previous, at, age, status: FetchStatus::Continues, event: Bytes::new() },
-                net,
-            );
+            let progress = FetchResponse::empty(fetch_id, previous, at, FetchStatus::Continues);
+            self.send_response_message(&response, progress, net);
             response.previous = at;
         }
         if response.origin.0 == net.cx.identity.id {
@@ -340,4 +296,9 @@ impl Streams {
             self.fetch_from_leaf(response, Duration::ZERO, net);
         }
     }
+}
+
+/// Whether this is a leaf broker's response to its proxy, and not to one of its own replays.
+fn responds_to_proxy(response: &Response, net: &Network) -> bool {
+    net.interest.uplink.is_some() && response.to != net.cx.identity.id
 }

@@ -5,13 +5,11 @@
 
 use super::Streams;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY};
-use crate::context::Context;
-use crate::context::Timer;
+use crate::context::{Context, Timer};
 use crate::envelope::{FetchResponse, FetchStatus, Origin, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::{BrokerId, EventId, Position, ReliableStatus, Time};
-use bytes::Bytes;
 use enroute_filter::Event;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
@@ -38,9 +36,10 @@ pub(super) struct Retained {
 }
 
 /// The state of a reader, as its source sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum ReaderState {
     /// The reader has not fetched yet.
+    #[default]
     Invited,
     /// The reader has to fetch again.
     Behind,
@@ -49,7 +48,7 @@ pub(super) enum ReaderState {
 }
 
 /// A source's record of one reader.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Reader {
     pub(super) invitation: Position,
     /// The id of the last accepted fetch.
@@ -66,21 +65,6 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    fn new(invitation: Position) -> Reader {
-        let start = Position::default();
-        Reader {
-            invitation,
-            fetch_id: start,
-            state: ReaderState::Invited,
-            sent: start,
-            acked: start,
-            reminded: start,
-            retry: Backoff::INITIAL,
-            unacked_bytes: [0, 0],
-            mark: start,
-        }
-    }
-
     /// Stops live events until the reader has fetched again.
     pub(super) fn fall_behind(&mut self) {
         if self.state == ReaderState::Live {
@@ -99,13 +83,13 @@ impl Reader {
     }
 
     /// Records a response of this size that ended at a position.
-    pub(super) fn answered(&mut self, at: Position, bytes: usize, state: ReaderState) {
+    pub(super) fn note_response(&mut self, at: Position, bytes: usize, state: ReaderState) {
         self.state = state;
         (self.unacked_bytes, self.mark) = ([0, 0], at);
         self.sent(at, bytes);
     }
 
-    pub(super) fn take(&mut self, upto: Position) {
+    pub(super) fn acknowledge(&mut self, upto: Position) {
         self.acked = self.acked.max(upto.min(self.sent));
         if self.acked >= self.mark {
             self.unacked_bytes = [self.unacked_bytes[1], 0];
@@ -152,7 +136,9 @@ impl Source {
     pub(super) fn miss(&mut self, upto: Position, now: Time) {
         self.events.clear();
         (self.bytes, self.evicted) = (0, Some((upto, now)));
-        self.readers.values_mut().for_each(Reader::fall_behind);
+        for reader in self.readers.values_mut() {
+            reader.fall_behind();
+        }
     }
 
     pub(super) fn status(&self, is_reachable: impl Fn(&BrokerId) -> bool) -> ReliableStatus {
@@ -284,8 +270,8 @@ impl Streams {
     /// The position up to which all reachable readers have acknowledged the reliable stream.
     fn acked_by_all(&self, net: &Network) -> Position {
         let source = &self.sources[net.cx.own_stream(Stream::Reliable)];
-        let is_reachable = source.readers.iter().filter(|(broker, _)| net.router.topology().route(**broker).is_some());
-        let acked = is_reachable.map(|(_, reader)| if reader.is_due() { reader.acked } else { source.head() });
+        let reachable = source.readers.iter().filter(|(broker, _)| net.router.topology().route(**broker).is_some());
+        let acked = reachable.map(|(_, reader)| if reader.is_due() { reader.acked } else { source.head() });
         acked.min().unwrap_or(source.head())
     }
 
@@ -327,14 +313,16 @@ impl Streams {
     /// Starts one of this broker's streams at its first event, and invites the other brokers.
     fn begin_stream(&mut self, stream: Stream, net: &mut Network) {
         let own = net.cx.own_stream(stream);
-        let beginning = Position { incarnation: net.cx.identity.incarnation, number: 0 };
+        let beginning = net.cx.own_position(0);
         self.sources[own].evicted = Some((beginning, net.cx.uptime()));
         self.invite_all(own, net);
     }
 
     pub(super) fn invite_all(&mut self, origin: Origin, net: &mut Network) {
         let others: Vec<BrokerId> = net.router.topology().reachable().collect();
-        others.into_iter().for_each(|broker| self.invite_to(origin, broker, net));
+        for broker in others {
+            self.invite_to(origin, broker, net);
+        }
     }
 
     /// Stops live events for the readers that have not answered a scope that covers this event, until they have.
@@ -387,7 +375,9 @@ impl Streams {
     /// Invites a broker that has answered the current scope, or reminds it to fetch if it has fallen behind.
     pub(crate) fn invite(&mut self, broker: BrokerId, net: &mut Network) {
         let origins: SmallVec<[Origin; 2]> = self.sources.origins().collect();
-        origins.into_iter().for_each(|origin| self.invite_to(origin, broker, net));
+        for origin in origins {
+            self.invite_to(origin, broker, net);
+        }
     }
 
     pub(super) fn invite_to(&mut self, origin: Origin, broker: BrokerId, net: &mut Network) {
@@ -400,7 +390,10 @@ impl Streams {
         let incarnation = source.leaf_incarnation.unwrap_or(net.cx.identity.incarnation);
         if !source.readers.contains_key(&broker) {
             source.invited += 1;
-            source.readers.insert(broker, Reader::new(Position { incarnation, number: source.invited }));
+            source.readers.insert(
+                broker,
+                Reader { invitation: Position { incarnation, number: source.invited }, ..Reader::default() },
+            );
         }
         if source.readers.get(&broker).is_some_and(|reader| reader.state != ReaderState::Live) {
             self.remind(origin, broker, net);
@@ -456,16 +449,7 @@ impl Streams {
     fn remind(&mut self, origin: Origin, broker: BrokerId, net: &mut Network) {
         let Some(reader) = self.sources[origin].readers.get_mut(&broker) else { return };
         let (fetch_id, at) = (reader.fetch_id, reader.sent);
-        let part = |status| {
-            StreamMessage::FetchResponse(FetchResponse {
-                fetch_id,
-                previous: at,
-                at,
-                age: Duration::ZERO,
-                status,
-                event: Bytes::new(),
-            })
-        };
+        let part = |status| StreamMessage::FetchResponse(FetchResponse::empty(fetch_id, at, at, status));
         let message = match reader.state {
             ReaderState::Invited => StreamMessage::Invite { invitation: reader.invitation },
             ReaderState::Behind => part(FetchStatus::HasMore),
@@ -486,7 +470,7 @@ impl Streams {
         net: &mut Network,
     ) {
         if let Some(reader) = self.sources[origin].readers.get_mut(&from) {
-            reader.take(upto);
+            reader.acknowledge(upto);
             self.publish_queued(local, net);
         }
     }
@@ -516,14 +500,7 @@ impl Streams {
             let Some(reader) = self.sources[origin].readers.get_mut(&broker) else { continue };
             let (fetch_id, previous) = (reader.fetch_id, reader.sent);
             reader.sent(upto, 0);
-            let part = FetchResponse {
-                fetch_id,
-                previous,
-                at: upto,
-                age: Duration::ZERO,
-                status: FetchStatus::Continues,
-                event: Bytes::new(),
-            };
+            let part = FetchResponse::empty(fetch_id, previous, upto, FetchStatus::Continues);
             self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
             self.send_message(broker, origin, &StreamMessage::FetchResponse(part), net);
         }

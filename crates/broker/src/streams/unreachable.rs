@@ -3,10 +3,8 @@
 //! A reader cannot know whether a source published anything after their last contact, so it reports a gap without an
 //! end. It keeps its position: if the source returns, the events still arrive, once and in order.
 
-use super::Streams;
-use super::event_id;
-use crate::context::Context;
-use crate::context::Timer;
+use super::{Streams, event_id};
+use crate::context::{Context, Timer};
 use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
 use crate::recipients::Recipients;

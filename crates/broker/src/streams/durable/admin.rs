@@ -1,10 +1,9 @@
 //! The extension commands: administration of durable subscriptions and producer ids.
 
-use super::OnCommit;
-use super::Storage;
 use super::entry::{Seek, Settings};
 use super::inspect::{Caller, Located};
 use super::subscriptions::check_readable;
+use super::{OnCommit, Storage};
 use crate::context::Context;
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -47,8 +46,8 @@ fn unsupported() -> Refusal {
 }
 
 impl Storage {
-    /// Whether an attachment drops nothing from a subscription but the dead letters that its client may not read. Filters
-    /// that release 0.1.1 stored lack that guard, and their consumers must still be able to resume.
+    /// Whether an attachment drops nothing from a subscription but the dead letters that its client may not read.
+    /// Filters that release 0.1.1 stored lack that guard, and their consumers must still be able to resume.
     fn only_guards_dead_letters(&self, name: &str, attachment: &Attachment, readable: &Filter, cx: &Context) -> bool {
         let Some((new, old)) = attachment.filter.as_ref().zip(self.ledger.subscriptions.get(name)) else {
             return false;

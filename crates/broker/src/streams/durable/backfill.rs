@@ -5,11 +5,11 @@
 //! only from the replay, which keeps each source in order. The ledger has the last event of each source, so a restart
 //! resumes there.
 //!
-//! An unreachable source is reported as a gap. If its stream has passed events that the subscription left to the replay,
-//! nothing else can bring them, so the backfill stays open until that source returns, and then catches up again.
+//! An unreachable source is reported as a gap. If its stream has passed events that the subscription left to the
+//! replay, nothing else can bring them, so the backfill stays open until that source returns, and then catches up
+//! again.
 
-use super::Storage;
-use super::{LogRecord, OnCommit};
+use super::{LogRecord, OnCommit, Storage};
 use crate::envelope::reserved::LAST_BACKFILL_CLIENT;
 use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
@@ -22,7 +22,8 @@ use std::time::Duration;
 
 /// Reaches back beyond any log.
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
-/// After a restart, a backfill waits this long, so that brokers which are about to be linked do not count as unreachable.
+/// After a restart, a backfill waits this long, so that brokers which are about to be linked do not count as
+/// unreachable.
 pub(super) const RESUME_DELAY: Duration = Duration::from_secs(5);
 
 /// The backfills that run.
@@ -119,7 +120,8 @@ impl Streams {
         }
     }
 
-    /// Takes the outputs of the backfills' replays. Returns whether there were any, or a backfill has ended or restarted.
+    /// Takes the outputs of the backfills' replays. Returns whether there were any, or a backfill has ended or
+    /// restarted.
     pub(crate) fn take_backfill_outputs(&mut self, net: &mut Network) -> bool {
         let running = &self.storage.backfills.running;
         if running.is_empty() {
@@ -170,8 +172,8 @@ impl Streams {
         has_outputs || has_changes
     }
 
-    /// Ends the backfills that are complete, and restarts those whose missing source has returned. Returns whether there
-    /// were any.
+    /// Ends the backfills that are complete, and restarts those whose missing source has returned. Returns whether
+    /// there were any.
     fn conclude_backfills(&mut self, net: &mut Network) -> bool {
         let mut concluded = Vec::new();
         for (client, backfill) in self.storage.backfills.running.iter().filter(|(_, it)| it.is_caught_up) {

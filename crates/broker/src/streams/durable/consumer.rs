@@ -1,8 +1,8 @@
 //! The consumers of one durable subscription, and the state of each event from being read until it is acknowledged.
 //!
-//! An **open** event is in one of four states: ready for a consumer, in flight at one, waiting for its backoff, or queued
-//! after an earlier event with the same ordering key. Only the first open event of a key is ever ready or in flight, so a
-//! key may move to another consumer at any time without changing its order.
+//! An **open** event is in one of four states: ready for a consumer, in flight at one, waiting for its backoff, or
+//! queued after an earlier event with the same ordering key. Only the first open event of a key is ever ready or in
+//! flight, so a key may move to another consumer at any time without changing its order.
 
 use super::acked::before;
 use super::entry::{Entry, Settings};

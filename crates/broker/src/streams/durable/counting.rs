@@ -1,12 +1,11 @@
 //! Counts a backlog again after its filter or cursor has changed, or after a part of the log was lost.
 //!
-//! One scan serves all subscriptions that need it. They open no events meanwhile, so the result is exact: the events that
-//! the scan finds, those that were open at its start and still are unacknowledged, and those appended since.
+//! One scan serves all subscriptions that need it. They open no events meanwhile, so the result is exact: the events
+//! that the scan finds, those that were open at its start and still are unacknowledged, and those appended since.
 
-use super::Storage;
 use super::redelivery::{DISK_RETRY_DELAY, ScheduledTask};
 use super::scan::{Outcome, Scan, Task};
-use super::{Entry, LogRecord, OnCommit};
+use super::{Entry, LogRecord, OnCommit, Storage};
 use crate::context::Context;
 use crate::interest::Network;
 use crate::recipients::Recipients;

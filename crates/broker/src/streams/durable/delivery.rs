@@ -3,11 +3,10 @@
 //! A consumer that has caught up gets new events as soon as they are stored. One without room falls back to reading the
 //! log. Entries that were read and not needed yet are kept, so the cost of an event does not depend on the backlog.
 
-use super::Storage;
 use super::acked::before;
 use super::consumer::{KEY_HANDOVER_DELAY, OpenEvent};
 use super::redelivery::ScheduledTask;
-use super::{LogRecord, OnCommit, READ_BYTES, ReadPurpose, ReadResult};
+use super::{LogRecord, OnCommit, READ_BYTES, ReadPurpose, ReadResult, Storage};
 use crate::common::is_expired;
 use crate::context::Context;
 use crate::interest::Network;

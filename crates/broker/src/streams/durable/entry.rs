@@ -19,7 +19,8 @@ const MAX_CLAIM: usize = 1 << 30;
 const CONFIGURATION: Configuration<LittleEndian, Varint, Limit<MAX_CLAIM>> =
     bincode::config::standard().with_limit::<MAX_CLAIM>();
 
-/// The record in an entry. A `name` is that of a durable subscription, and an `age` is the event's when it was appended.
+/// The record in an entry. A `name` is that of a durable subscription, and an `age` is the event's when it was
+/// appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum LogRecord {
     /// A durable event was published here. Its id has the entry's position.
@@ -41,8 +42,8 @@ pub(crate) enum LogRecord {
     GapForAll(Gap),
     /// A subscription was created or got another filter. Only release 0.1.1 wrote this; see [`LogRecord::Defined`].
     Subscribed { name: Arc<str>, filter: Filter },
-    /// A consumer acknowledged everything up to a position, and in early logs the positions in `acked`. That shortened the
-    /// backlog by `events`, and the oldest remaining event was stored at `next`.
+    /// A consumer acknowledged everything up to a position, and in early logs the positions in `acked`. That shortened
+    /// the backlog by `events`, and the oldest remaining event was stored at `next`.
     Acknowledged { name: Arc<str>, upto: Position, acked: Vec<Position>, events: u64, next: Option<Time> },
     /// A subscription was deleted.
     Deleted { name: Arc<str> },
@@ -52,7 +53,8 @@ pub(crate) enum LogRecord {
     AckedRange { name: Arc<str>, range: (Position, Position), events: u64, next: Option<Time> },
     /// A range of this log is lost, through damage or a restore.
     Lost { after: Position, until: Position },
-    /// As [`LogRecord::InterestReceiver`], for an event that was delayed on its way. Its time to live includes that delay.
+    /// As [`LogRecord::InterestReceiver`], for an event that was delayed on its way. Its time to live includes that
+    /// delay.
     ReceivedLate { id: EventId, stream: Option<Stream>, excluded: Vec<Arc<str>>, age: Duration },
     /// A subscription was created, changed or moved. This is one entry, so that a crash cannot leave half of it.
     Defined { name: Arc<str>, filter: Filter, settings: Settings, seek: Option<Seek> },

@@ -1,13 +1,14 @@
 //! Which other brokers are the home of which durable subscription.
 //!
 //! A broker announces a name when it creates or deletes the subscription, and all its names to a broker that becomes
-//! reachable. The others remember the hashes in memory. That lets them refuse to create a second subscription while the home
-//! is unreachable, and lets two homes of one name find each other.
+//! reachable. The others remember the hashes in memory. That lets them refuse to create a second subscription while the
+//! home is unreachable, and lets two homes of one name find each other.
 //!
 //! An announcement is an ordinary [lookup](super::lookup) whose number has one of the two top bits set, and the name's
 //! hash in the rest. Release 0.1.1 answers it like any other lookup.
 
 use super::Storage;
+use super::lookup::send_query;
 use super::redelivery::ScheduledTask;
 use crate::BrokerId;
 use crate::context::Context;
@@ -80,12 +81,6 @@ impl Homes {
 }
 
 impl Storage {
-    /// Tells all reachable brokers that a subscription exists here, or has been deleted.
-    pub(super) fn announce_home(&self, name: &str, exists: bool, net: &mut Network) {
-        let others = net.router.topology().reachable().filter(|broker| net.router.supports_streams(*broker)).collect();
-        self.send_query(if exists { HOME_BIT } else { DELETED_BIT } | hash_of(name), name, &others, net);
-    }
-
     /// Starts to announce all names to a broker that has become reachable.
     pub(crate) fn announce_homes_to(&mut self, broker: BrokerId, cx: &mut Context) {
         if self.ledger.subscriptions.is_empty() {
@@ -106,7 +101,7 @@ impl Storage {
             let names = self.ledger.subscriptions.range::<Arc<str>, _>(rest).map(|(name, _)| name.clone());
             let mut names: Vec<Arc<str>> = names.take(BATCH_SIZE).collect();
             for name in &names {
-                self.send_query(HOME_BIT | hash_of(name), name, &[broker].into(), net);
+                send_query(HOME_BIT | hash_of(name), name, &[broker].into(), net);
             }
             if names.len() == BATCH_SIZE {
                 self.homes.progress.insert(broker, names.pop());
@@ -123,4 +118,10 @@ impl Storage {
         let rival = |name: &Arc<str>| Some((name.clone(), self.homes.of(name).find(is_reachable)?));
         self.ledger.subscriptions.keys().filter_map(rival).collect()
     }
+}
+
+/// Tells all reachable brokers that a subscription exists here, or has been deleted.
+pub(super) fn announce_home(name: &str, exists: bool, net: &mut Network) {
+    let others = net.router.topology().reachable().filter(|broker| net.router.supports_streams(*broker)).collect();
+    send_query(if exists { HOME_BIT } else { DELETED_BIT } | hash_of(name), name, &others, net);
 }

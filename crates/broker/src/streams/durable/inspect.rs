@@ -1,10 +1,9 @@
 //! Commands that read the log: peek, seek and redelivery of dead letters.
 
-use super::Storage;
 use super::acked::before;
 use super::entry::{BackfillRange, Seek, Settings};
 use super::scan::{Outcome, Scan, Task};
-use super::{Entry, LogRecord, OnCommit, ReadPurpose};
+use super::{Entry, LogRecord, OnCommit, ReadPurpose, Storage};
 use crate::common::is_expired;
 use crate::context::Context;
 use crate::envelope::Stream;
@@ -93,13 +92,6 @@ impl Storage {
             peek.events.push(PeekedEvent::new(id, age, event.unshared().as_bytes().clone()));
         }
         peek.events.len() < peek.limit && peek.bytes < MAX_PEEKED_BYTES
-    }
-
-    pub(super) fn finish_peek(&self, Peek { caller, events, .. }: Peek, outcome: Outcome, cx: &mut Context) {
-        match check_outcome(outcome) {
-            Ok(()) => cx.reply_ext(caller.client, caller.request, ReplyExt::Events(events)),
-            Err(refusal) => cx.refuse(caller.client, caller.request, refusal),
-        }
     }
 
     pub(super) fn visit_for_locate(&self, locate: &mut Locate, entry: &Entry, cx: &Context) -> bool {
@@ -324,5 +316,12 @@ impl Streams {
             }
             Err(refusal) => net.cx.refuse(caller.client, caller.request, refusal),
         }
+    }
+}
+
+pub(super) fn finish_peek(Peek { caller, events, .. }: Peek, outcome: Outcome, cx: &mut Context) {
+    match check_outcome(outcome) {
+        Ok(()) => cx.reply_ext(caller.client, caller.request, ReplyExt::Events(events)),
+        Err(refusal) => cx.refuse(caller.client, caller.request, refusal),
     }
 }

@@ -7,11 +7,9 @@
 
 use super::Storage;
 use super::homes::{is_announcement, is_claim};
-use crate::context::Context;
+use crate::context::{Context, Timer};
 use crate::envelope::{Location, LookupMessage};
 use crate::interest::Network;
-
-use crate::context::Timer;
 use crate::{BrokerId, ClientId, Home, Refusal, RejectionKind, Reply, RequestId, Time};
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +69,9 @@ impl Storage {
     /// Sends the lookups that clients have started while this broker was joining the network.
     pub(crate) fn send_pending_lookups(&mut self, net: &mut Network) {
         let numbers: Vec<u64> = self.lookups.open.keys().copied().collect();
-        numbers.into_iter().for_each(|number| self.query_all(number, net));
+        for number in numbers {
+            self.query_all(number, net);
+        }
     }
 
     fn query_all(&mut self, number: u64, net: &mut Network) {
@@ -91,14 +91,7 @@ impl Storage {
         lookup.pending = Some(others.clone());
         match others.is_empty() {
             true => self.end_lookup(number, net),
-            false => self.send_query(number, &name, &others, net),
-        }
-    }
-
-    pub(super) fn send_query(&self, number: u64, name: &str, to: &BTreeSet<BrokerId>, net: &mut Network) {
-        if !to.is_empty() && net.interest.uplink.is_none() {
-            let query = LookupMessage::Query { number, name: name.into() };
-            net.router.send_control(to.iter().copied().collect(), query.to_bytes(), &mut net.cx);
+            false => send_query(number, &name, &others, net),
         }
     }
 
@@ -212,5 +205,12 @@ impl Storage {
     /// Cancels the lookups of a client that has disconnected.
     pub(super) fn cancel_lookups(&mut self, client: ClientId) {
         self.lookups.open.retain(|_, lookup| lookup.client != client);
+    }
+}
+
+pub(super) fn send_query(number: u64, name: &str, to: &BTreeSet<BrokerId>, net: &mut Network) {
+    if !to.is_empty() && net.interest.uplink.is_none() {
+        let query = LookupMessage::Query { number, name: name.into() };
+        net.router.send_control(to.iter().copied().collect(), query.to_bytes(), &mut net.cx);
     }
 }

@@ -32,14 +32,11 @@ pub(crate) use entry::{Entry, LogRecord};
 pub(crate) use history::History;
 
 use crate::common::FilterIndex;
-use crate::context::Context;
-use crate::context::Timer;
+use crate::context::{Context, Timer};
 use crate::envelope::{Origin, Stream};
-use crate::interest::Network;
-use crate::interest::Requester;
+use crate::interest::{Network, Requester};
 use crate::recipients::Recipients;
-use crate::streams::Response;
-use crate::streams::Streams;
+use crate::streams::{Response, Streams};
 use crate::{
     After, BrokerId, ClientId, EventId, Fetched, Gap, Notice, Output, Position, Recovered, Refusal, Reply, ReplyExt,
     RequestId, Time,
@@ -51,6 +48,7 @@ use enroute_filter::{Event, Filter};
 use homes::Homes;
 use ledger::Ledger;
 use lookup::Lookups;
+use producers::acknowledge_duplicate;
 use redelivery::ScheduledTask;
 use retention::Retention;
 use scan::Scan;
@@ -209,11 +207,6 @@ impl Storage {
         self.ledger.apply(at, record, event);
     }
 
-    fn report_unreadable_entry(&self, at: Position, cx: &mut Context) {
-        let what = format!("entry {}.{} of its log", at.incarnation, at.number);
-        cx.out.push(Output::Notice(Notice::Unreadable { broker: cx.identity.id, what }));
-    }
-
     /// Appends an entry. The first entry of an incarnation records the broker's downtime, which can be measured only
     /// until the log is next written.
     fn append(&mut self, record: &LogRecord, event: Option<&Event>, action: OnCommit, cx: &mut Context) {
@@ -346,20 +339,9 @@ impl Storage {
         !self.subscriptions.is_empty()
     }
 
-    /// Stores an incoming event if a durable subscription matches it. Returns the number of such subscriptions.
+    /// Stores an incoming event for the matching durable subscriptions, and returns their number. Subscriptions created
+    /// after `latest`, the latest possible time of publication, do not get it. `age` counts towards its time to live.
     pub(crate) fn store_for_durable(
-        &mut self,
-        id: EventId,
-        stream: Option<Stream>,
-        event: &Event,
-        cx: &mut Context,
-    ) -> usize {
-        self.store_late_for_durable(id, stream, event, Time(u64::MAX), Duration::ZERO, cx)
-    }
-
-    /// As [`Storage::store_for_durable`], but not for subscriptions that are newer than the event, which was published at `latest`.
-    /// Its time to live counts from `age` ago.
-    pub(crate) fn store_late_for_durable(
         &mut self,
         id: EventId,
         stream: Option<Stream>,
@@ -449,7 +431,7 @@ impl Streams {
                 Some((record, event)) => {
                     self.storage.recover_entry(entry.at, Time(0) + entry.ran, &record, event.as_ref(), net)
                 }
-                None => self.storage.report_unreadable_entry(entry.at, &mut net.cx),
+                None => report_unreadable_entry(entry.at, &mut net.cx),
             }
         }
         self.storage.ledger.downtime += downtime;
@@ -510,7 +492,7 @@ impl Streams {
                 self.publish_stored(at, Some((client, request)), &event, &names, local, net);
             }
             OnCommit::DeadLetter(event, names) => self.publish_stored(at, None, &event, &names, local, net),
-            OnCommit::Receipt(client, request) => self.storage.acknowledge_duplicate(client, request, &mut net.cx),
+            OnCommit::Receipt(client, request) => acknowledge_duplicate(client, request, &mut net.cx),
             OnCommit::Deliver(id, age, event, names) => self.storage.deliver_stored(at, id, age, &event, &names, net),
             // The client has disconnected meanwhile, so no reply is needed.
             OnCommit::Confirm(client, ..) if !self.storage.clients.contains_key(&client) => {}
@@ -534,7 +516,7 @@ impl Streams {
             match entry::read(&entry.bytes) {
                 Some((record, event)) => entries.push(Entry { at: entry.at, stored, record, event }),
                 None => {
-                    self.storage.report_unreadable_entry(entry.at, &mut net.cx);
+                    report_unreadable_entry(entry.at, &mut net.cx);
                     entries.push(Entry {
                         at: entry.at,
                         stored,
@@ -573,4 +555,9 @@ impl Streams {
             self.store_cursors(cx);
         }
     }
+}
+
+fn report_unreadable_entry(at: Position, cx: &mut Context) {
+    let what = format!("entry {}.{} of its log", at.incarnation, at.number);
+    cx.out.push(Output::Notice(Notice::Unreadable { broker: cx.identity.id, what }));
 }

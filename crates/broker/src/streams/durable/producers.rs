@@ -1,10 +1,9 @@
 //! Durable publishing: an event is stored first and then sent. A publisher with a producer id numbers its events, so
 //! that a retry after a missing receipt creates no duplicate.
 
-use super::Storage;
-use super::{LogRecord, OnCommit};
+use super::{LogRecord, OnCommit, Storage};
 use crate::context::Context;
-use crate::envelope::{Stream, max_event_bytes};
+use crate::envelope::{Age, Stream, max_event_bytes};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
@@ -44,13 +43,6 @@ impl Storage {
             // The client that took the id over may have disconnected since.
             _ => Err(Refusal::TakenOver { name }),
         }
-    }
-
-    /// Sends the receipt for a duplicate. The id of the original event is no longer known.
-    pub(super) fn acknowledge_duplicate(&self, client: ClientId, request: RequestId, cx: &mut Context) {
-        let id = EventId { origin: cx.identity.id, incarnation: cx.identity.incarnation, sequence: 0 };
-        let receipt = Receipt { id, destinations: 0, complete: true };
-        cx.reply(client, request, Reply::Published(receipt));
     }
 }
 
@@ -153,14 +145,21 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
-        let id = EventId { origin: net.cx.identity.id, incarnation: at.incarnation, sequence: at.number };
+        let id = net.cx.own_id(at);
         let here = local.clients.deliver_published_by((id, Some(Stream::Durable)), event, None, ANY_TIME, net);
         let beyond = self.publish_in_stream(Stream::Durable, id, event, net)
             + local.groups.assign(id, event, &mut local.requests, net).copies;
         self.storage.deliver_stored(at, id, Duration::ZERO, event, names, net);
-        self.deliver_to_replays(id, Some(Stream::Durable), event, net);
+        self.deliver_to_replays(id, Some(Stream::Durable), event, Age::default(), net);
         if let Some(publisher) = publisher {
             net.cx.send_receipt(publisher, id, here.leaves.copies + beyond, true);
         }
     }
+}
+
+/// Sends the receipt for a duplicate. The id of the original event is no longer known.
+pub(super) fn acknowledge_duplicate(client: ClientId, request: RequestId, cx: &mut Context) {
+    let id = EventId { origin: cx.identity.id, incarnation: cx.identity.incarnation, sequence: 0 };
+    let receipt = Receipt { id, destinations: 0, complete: true };
+    cx.reply(client, request, Reply::Published(receipt));
 }

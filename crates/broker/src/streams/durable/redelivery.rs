@@ -1,13 +1,11 @@
 //! Redelivery and dead letters of shared durable subscriptions.
 //!
-//! An event is redelivered immediately if its consumer disconnects or times out, and after a backoff if it is rejected, so
-//! that whatever the work depends on can recover. When a consumer disconnects, only its oldest event counts as failed.
-//! After the subscription's `max_attempts` failures, the event is published again as a **dead letter**.
+//! An event is redelivered immediately if its consumer disconnects or times out, and after a backoff if it is rejected,
+//! so that whatever the work depends on can recover. When a consumer disconnects, only its oldest event counts as
+//! failed. After the subscription's `max_attempts` failures, the event is published again as a **dead letter**.
 
-use super::Storage;
-use super::{LogRecord, OnCommit};
-use crate::context::Context;
-use crate::context::Timer;
+use super::{LogRecord, OnCommit, Storage};
+use crate::context::{Context, Timer};
 use crate::envelope::max_event_bytes;
 use crate::envelope::reserved::attribute::{EVENT, FAILED, ORIGINAL_PREFIX, REASON};
 use crate::interest::Network;

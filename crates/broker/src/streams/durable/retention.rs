@@ -1,15 +1,15 @@
 //! Retention, as far as it concerns unacknowledged events.
 //!
-//! The driver decides when the oldest segment exceeds a limit. Before it may delete the segment, the core **sweeps** it:
-//! it reads the segment and counts each subscription's unacknowledged events. Under [`RetentionPolicy::Evict`] those are
-//! recorded as lost. Under [`RetentionPolicy::Refuse`] they keep the segment, and a full log refuses publishers. Either way,
-//! the cursors of subscriptions that had nothing in the segment move past it, so they see no false gap.
+//! The driver decides when the oldest segment exceeds a limit. Before it may delete the segment, the core **sweeps**
+//! it: it reads the segment and counts each subscription's unacknowledged events. Under [`RetentionPolicy::Evict`]
+//! those are recorded as lost. Under [`RetentionPolicy::Refuse`] they keep the segment, and a full log refuses
+//! publishers. Either way, the cursors of subscriptions that had nothing in the segment move past it, so they see no
+//! false gap.
 
-use super::Storage;
 use super::entry::Eviction;
 use super::ledger::Subscription;
 use super::scan::{Outcome, Scan, Task};
-use super::{Entry, LogRecord, OnCommit};
+use super::{Entry, LogRecord, OnCommit, Storage};
 use crate::common::is_expired;
 use crate::context::Context;
 use crate::interest::Network;

@@ -1,10 +1,9 @@
 //! Scans: reads of a range of the log, piece by piece, for tasks other than delivery.
 
-use super::Storage;
 use super::counting::Count;
-use super::inspect::{Locate, Peek, Redeliver};
+use super::inspect::{Locate, Peek, Redeliver, finish_peek};
 use super::retention::Sweep;
-use super::{Entry, READ_BYTES, ReadPurpose, ReadResult};
+use super::{Entry, READ_BYTES, ReadPurpose, ReadResult, Storage};
 use crate::context::Context;
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -118,7 +117,7 @@ impl Streams {
         match task {
             Task::Count(count) => self.finish_count(count, outcome, local, net),
             Task::Sweep(sweep) => self.finish_sweep(sweep, outcome, net),
-            Task::Peek(peek) => self.storage.finish_peek(peek, outcome, &mut net.cx),
+            Task::Peek(peek) => finish_peek(peek, outcome, &mut net.cx),
             Task::Locate(locate) => self.finish_locate(locate, outcome, local, net),
             Task::Redeliver(redeliver) => self.finish_redelivery(redeliver, outcome, local, net),
         }

@@ -1,10 +1,9 @@
 //! The other brokers that have durable events, remembered across restarts.
 //!
-//! A replay has to report a source that is down, also if this broker has restarted since it last saw that source. A broker
-//! without a log has nowhere to record them, and knows only the sources of its current incarnation.
+//! A replay has to report a source that is down, also if this broker has restarted since it last saw that source. A
+//! broker without a log has nowhere to record them, and knows only the sources of its current incarnation.
 
-use super::Storage;
-use super::{LogRecord, OnCommit};
+use super::{LogRecord, OnCommit, Storage};
 use crate::context::Context;
 use crate::envelope::Stream;
 use crate::interest::Network;
@@ -12,7 +11,8 @@ use crate::streams::Streams;
 use crate::{BrokerId, Position};
 use std::time::Duration;
 
-/// A remembered source is forgotten after this running time without contact, so that a retired broker stops causing gaps.
+/// A remembered source is forgotten after this running time without contact, so that a retired broker stops causing
+/// gaps.
 const SOURCE_MEMORY: Duration = Duration::from_secs(7 * 86_400);
 
 impl Storage {

@@ -1,13 +1,12 @@
 //! Creating, changing and deleting durable subscriptions, and attaching consumers to them.
 
-use super::Storage;
 use super::consumer::ConsumerSet;
 use super::entry::{Seek, Settings};
+use super::homes::announce_home;
 use super::ledger::Subscription;
-use super::{LogRecord, OnCommit};
+use super::{LogRecord, OnCommit, Storage};
 use crate::context::Context;
-use crate::interest::Network;
-use crate::interest::Requester;
+use crate::interest::{Network, Requester};
 use crate::recipients::Recipients;
 use crate::streams::Streams;
 use crate::{Attachment, ClientId, FilterChange, Output, Portion, Refusal, RejectionKind, Reply, RequestId, Time};
@@ -252,7 +251,8 @@ impl Streams {
         Ok(())
     }
 
-    /// Creates, changes or moves a subscription. Another ordering key, or a move other than to the end, ends its consumers.
+    /// Creates, changes or moves a subscription. Another ordering key, or a move other than to the end, ends its
+    /// consumers.
     pub(super) fn define(
         &mut self,
         name: &Arc<str>,
@@ -287,7 +287,7 @@ impl Streams {
             self.update_feed(net);
         }
         if is_new {
-            self.storage.announce_home(name, true, net);
+            announce_home(name, true, net);
         }
         if let Some(subscription) = self.storage.ledger.subscriptions.get(name)
             && let Some(consumer) = self.storage.consumers.get_mut(name)
@@ -332,7 +332,7 @@ impl Streams {
             &mut net.cx,
         );
         self.recount(name, true, local, net);
-        self.storage.announce_home(name, false, net);
+        announce_home(name, false, net);
         self.update_feed(net);
     }
 }

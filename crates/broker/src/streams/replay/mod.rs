@@ -6,19 +6,17 @@
 //!
 //! A replay is complete or says what it lacks. It has caught up when every reachable source is live, and each known
 //! source that is unreachable at that moment is first reported as a gap. At a leaf broker, a [relay](super::relay)
-//! brings the events of other sources. A source that is a leaf broker must first answer a [`barrier`].
+//! brings the events of other sources. A source that is a leaf broker must first answer a
+//! [barrier](super::leaf_proxy::barrier).
 
-use super::Streams;
-use super::leaf_proxy::barrier;
-use super::reader::Cursor;
+mod fetch;
+
 use super::relay::Relay;
-use super::{FOREVER, event_id, gap_between};
+use super::{FOREVER, Streams, event_id, gap_between};
 use crate::common::{Backoff, FilterIndex, Window};
-use crate::context::Context;
-use crate::context::Timer;
-use crate::envelope::{Age, FetchResponse, FetchStatus, Stream, StreamMessage};
-use crate::interest::Network;
-use crate::interest::Requester;
+use crate::context::{Context, Timer};
+use crate::envelope::{Age, Stream, StreamMessage};
+use crate::interest::{Network, Requester};
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, OutputExt, Position, RequestId, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
@@ -104,7 +102,8 @@ impl Replay {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
+/// The progress of a replay in the stream of one source.
+#[derive(Clone, Copy, Debug, Default)]
 struct Progress {
     offset: Position,
     /// The number of the pending fetch.
@@ -122,9 +121,10 @@ struct Progress {
     barrier: Barrier,
 }
 
-/// The state of the [`barrier`] that precedes the first fetch from a leaf broker's stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The state of the [barrier](super::leaf_proxy::barrier) that precedes the first fetch from a leaf broker's stream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Barrier {
+    #[default]
     NotSent,
     /// The first attempt was made at this time.
     Sent(Time),
@@ -133,40 +133,11 @@ enum Barrier {
 
 impl Progress {
     fn after(offset: Position) -> Progress {
-        Progress {
-            offset,
-            fetch_id: None,
-            retry: Backoff::INITIAL,
-            is_live: false,
-            passed: Position::default(),
-            downtime: Duration::ZERO,
-            is_before_window: offset == Position::default(),
-            is_reported: false,
-            barrier: Barrier::NotSent,
-        }
+        Progress { offset, is_before_window: offset == Position::default(), ..Progress::default() }
     }
 }
 
 impl Replays {
-    /// Reports a leaf broker that does not answer its barrier, and continues with the events that its proxy has.
-    fn expire_barrier(&mut self, key: &Key, source: BrokerId, net: &mut Network) {
-        let progress = self.replays.get_mut(key).and_then(|replay| replay.sources.get_mut(&source));
-        if let Some(progress) = progress
-            && matches!(progress.barrier, Barrier::Sent(at) if net.cx.now.since(at) >= net.cx.config.subscribe_wait)
-        {
-            progress.barrier = Barrier::Done;
-            self.report_unreachable(key, source, net);
-        }
-    }
-
-    fn close_fetch(&mut self, fetch_id: u64, cx: &mut Context) -> Option<(Key, BrokerId)> {
-        cx.timers.set(Timer::RetryReplay(fetch_id), None);
-        let (key, source) = self.fetches.remove(&fetch_id)?;
-        let progress = self.replays.get_mut(&key)?.sources.get_mut(&source)?;
-        progress.fetch_id = None;
-        Some((key, source))
-    }
-
     pub(super) fn check_replay_soon(&mut self, key: &Key, cx: &mut Context) {
         self.waiting.insert(key.clone());
         cx.timers.start(Timer::CheckReplays, cx.now + CHECK_INTERVAL);
@@ -210,13 +181,8 @@ impl Replays {
                 self.send_mark(key, event_id(id.origin, Position::default()), age.downtime, net);
             }
             let bytes = event.len();
-            return self.send_to_feed(
-                key,
-                id,
-                bytes,
-                |feed, number| StreamMessage::FeedEvent { feed, number, age: age.running, event },
-                net,
-            );
+            let message = |feed, number| StreamMessage::FeedEvent { feed, number, age: age.running, event };
+            return self.send_to_feed(key, id, bytes, message, net);
         }
         let at = replay.track_delivery(key, event.len());
         net.cx.counters.delivered += 1;
@@ -341,14 +307,8 @@ impl Streams {
         after: Vec<EventId>,
         net: &mut Network,
     ) {
-        let filter = self.begin_replay(
-            &key,
-            Target::Client,
-            filter,
-            since,
-            after.into_iter().map(|id| (id.origin, id.into())).collect(),
-            net,
-        );
+        let after = after.into_iter().map(|id| (id.origin, id.into())).collect();
+        let filter = self.begin_replay(&key, Target::Client, filter, since, after, net);
         net.interest.await_propagation(Requester::Client(key.0, request), filter, &net.router, &mut net.cx);
         self.request_relay(&key, net);
         self.resume_replay(&key, net);
@@ -416,29 +376,6 @@ impl Streams {
         own.into_iter().chain(others.filter(|source| *source != cx.identity.id))
     }
 
-    /// Adds a newly discovered source of durable events to all replays.
-    pub(super) fn add_replay_source(&mut self, source: BrokerId, net: &mut Network) {
-        let others = |it: &&mut Replay| it.target.leaf().is_none_or(|(leaf, _)| leaf != source);
-        for replay in self.replays.replays.values_mut().filter(others) {
-            replay.sources.entry(source).or_insert(Progress::after(Position::default()));
-        }
-        self.fetch_for_replays(source, net);
-    }
-
-    /// Lets all replays fetch from a source that may have become available.
-    pub(super) fn fetch_for_replays(&mut self, source: BrokerId, net: &mut Network) {
-        let keys: Vec<Key> = self.replays.replays.keys().cloned().collect();
-        keys.iter().for_each(|key| self.fetch_for_replay(key, source, net));
-    }
-
-    /// Fetches from all available sources, and checks whether the replay has caught up.
-    pub(super) fn resume_replay(&mut self, key: &Key, net: &mut Network) {
-        let sources = self.replays.replays.get(key).map(|replay| replay.sources.keys().copied().collect());
-        let sources: Vec<BrokerId> = sources.unwrap_or_default();
-        sources.into_iter().for_each(|source| self.fetch_for_replay(key, source, net));
-        self.check_caught_up(key, net);
-    }
-
     fn is_reachable(&self, source: BrokerId, net: &Network) -> bool {
         let proxy = self.proxy_or_source((source, Stream::Durable));
         if proxy != net.cx.identity.id {
@@ -446,135 +383,6 @@ impl Streams {
         }
         // A leaf broker's stream may still have to be offered here.
         source == proxy || self.sources[(source, Stream::Durable)].evicted.is_some()
-    }
-
-    fn fetch_for_replay(&mut self, key: &Key, source: BrokerId, net: &mut Network) {
-        let origin = (source, Stream::Durable);
-        let proxy = self.proxy_or_source(origin);
-        let may_ask = self.is_reachable(source, net) && net.interest.can_fetch_from(proxy, &net.router, &net.cx);
-        let replays = &mut self.replays;
-        let Some(replay) = replays.replays.get_mut(key).filter(|replay| may_ask && replay.window.has_room()) else {
-            return;
-        };
-        let (window, is_feed) = (replay.window_length(net.cx.now), replay.target.is_feed());
-        let filter = replay.filter.clone();
-        let needs_barrier = proxy != source && !is_feed && !replay.is_caught_up;
-        let idle = |it: &&mut Progress| !it.is_live && it.fetch_id.is_none();
-        let Some(progress) = replay.sources.get_mut(&source).filter(idle) else { return };
-        replays.last_fetch += 1;
-        (progress.fetch_id, progress.downtime) = (Some(replays.last_fetch), Duration::ZERO);
-        replays.fetches.insert(replays.last_fetch, (key.clone(), source));
-        let (number, retry) = (replays.last_fetch, progress.retry.advance());
-        progress.barrier = match progress.barrier {
-            _ if !needs_barrier => Barrier::Done,
-            Barrier::NotSent => Barrier::Sent(net.cx.now),
-            unchanged => unchanged,
-        };
-        let after = if progress.barrier == Barrier::Done { progress.offset } else { barrier(number) };
-
-        net.cx.timers.set(Timer::RetryReplay(number), Some(net.cx.now + retry));
-        // The source measures the window from the fetch's arrival, which is before the retry if the response counts.
-        // Events that the margin adds are skipped here.
-        let since = if is_feed || source == net.cx.identity.id { window } else { window + retry };
-        let fetch_id = Position { incarnation: net.cx.identity.incarnation, number };
-        match proxy == net.cx.identity.id {
-            true => self.on_replay_fetch((proxy, origin), fetch_id, (after, since), filter, net),
-            false => {
-                self.send_message(proxy, origin, &StreamMessage::ReplayFetch { fetch_id, after, since, filter }, net)
-            }
-        }
-    }
-
-    /// Retries a fetch that has got no response.
-    pub(crate) fn on_replay_due(&mut self, fetch_id: u64, net: &mut Network) {
-        if let Some((key, source)) = self.replays.close_fetch(fetch_id, &mut net.cx) {
-            let origin = (source, Stream::Durable);
-            if self.proxy_or_source(origin) != source {
-                // A former proxy reports its end only to a reader of the stream.
-                self.confirm_proxy(origin, net);
-            }
-            self.replays.expire_barrier(&key, source, net);
-            self.fetch_for_replay(&key, source, net);
-            self.check_caught_up(&key, net);
-        }
-    }
-
-    /// Handles one message of a response to a replay's fetch.
-    pub(super) fn on_replay_response(&mut self, part: FetchResponse, net: &mut Network) {
-        let Position { incarnation, number } = part.fetch_id;
-        let replays = &mut self.replays;
-        let Some((key, source)) = replays.fetches.get(&number).filter(|_| incarnation == net.cx.identity.incarnation)
-        else {
-            return;
-        };
-        let (key, source) = (key.clone(), *source);
-        let Some(replay) = replays.replays.get_mut(&key) else { return };
-        // No wall clock decides what durable subscriptions get.
-        let window = if replay.target.is_feed() { Duration::MAX } else { replay.window_length(net.cx.now) };
-        let is_relay = matches!(replay.target, Target::Relay(..));
-        let Some(progress) = replay.sources.get_mut(&source) else { return };
-        if progress.barrier != Barrier::Done {
-            if matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp) {
-                (progress.barrier, progress.retry) = (Barrier::Done, Backoff::INITIAL);
-                self.replays.close_fetch(number, &mut net.cx);
-                self.fetch_for_replay(&key, source, net);
-            }
-            return;
-        }
-        if let Some(downtime) = part.downtime() {
-            progress.downtime = downtime;
-            return;
-        }
-        let before = progress.offset;
-        if part.previous > before {
-            return self.on_replay_due(number, net);
-        }
-        if part.follows(before) {
-            (progress.offset, progress.retry) = (part.at, Backoff::INITIAL);
-            let (id, age) = (event_id(source, part.at), Age { running: part.age, downtime: progress.downtime });
-            let is_too_old = progress.is_before_window && age.total() > window;
-            progress.is_before_window &= is_too_old || part.event.is_empty();
-            if is_too_old {
-                // The event or the loss precedes the window.
-            } else if part.status == FetchStatus::Gap {
-                self.replays.report_gap(&key, before, id, net);
-            } else if part.event.is_empty() {
-                self.replays.send_mark(&key, id, Duration::ZERO, net);
-            } else if let Ok(event) = Event::from_bytes(part.event, &net.cx.config.limits)
-                && net.interest.is_authorized(self.proxy_or_source((source, Stream::Durable)), &event, &mut net.cx)
-            {
-                self.replays.deliver(&key, id, &event, true, age, net);
-            }
-        }
-        if is_relay && part.status == FetchStatus::CaughtUp && part.at != Position::default() {
-            // The leaf has no other way to learn that a source without new events is reachable.
-            self.replays.send_mark(&key, event_id(source, part.at.max(before)), Duration::ZERO, net);
-        }
-        if matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp) {
-            self.on_replay_response_end(&key, source, number, part.status == FetchStatus::CaughtUp, net);
-        }
-    }
-
-    /// Handles the end of a response. If the source has sent all that it had, it becomes live, unless this broker's
-    /// cursor has moved further meanwhile. In that case the replay fetches again after a delay.
-    fn on_replay_response_end(&mut self, key: &Key, source: BrokerId, fetch_id: u64, is_all: bool, net: &mut Network) {
-        let cursor = self.cursors.get(&(source, Stream::Durable));
-        let read = cursor.map_or(Position::default(), Cursor::offset);
-        let replay = self.replays.replays.get_mut(key);
-        if let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source)) {
-            // If the cursor has not moved since the previous response, the range up to it holds no event.
-            let had_passed = std::mem::replace(&mut progress.passed, read);
-            progress.is_live = is_all && (read <= progress.offset || read == had_passed);
-            if is_all {
-                (progress.is_before_window, progress.is_reported) = (false, false);
-            }
-            if is_all && !progress.is_live {
-                return net.cx.timers.set(Timer::RetryReplay(fetch_id), Some(net.cx.now + progress.retry.delay()));
-            }
-            self.replays.close_fetch(fetch_id, &mut net.cx);
-            self.fetch_for_replay(key, source, net);
-            self.check_caught_up(key, net);
-        }
     }
 
     /// Notifies the client when it has received all earlier events, after reporting the unreachable sources.
@@ -639,18 +447,7 @@ impl Streams {
 
     /// Delivers a new event to the matching replays for which its source is live. Returns the number of matching
     /// replays.
-    pub(crate) fn deliver_to_replays(
-        &mut self,
-        id: EventId,
-        stream: Option<Stream>,
-        event: &Event,
-        net: &mut Network,
-    ) -> usize {
-        self.deliver_late_to_replays(id, stream, event, Age::default(), net)
-    }
-
-    /// As [`Streams::deliver_to_replays`], for an event that was delayed on its way here.
-    pub(super) fn deliver_late_to_replays(
+    pub(super) fn deliver_to_replays(
         &mut self,
         id: EventId,
         stream: Option<Stream>,
@@ -686,43 +483,10 @@ impl Streams {
                 self.replays.deliver(key, id, event, stream == Some(Stream::Durable), age, net);
             }
         }
-        late.into_iter().for_each(|key| self.fetch_for_replay(key, id.origin, net));
+        for key in late {
+            self.fetch_for_replay(key, id.origin, net);
+        }
         keys.len()
-    }
-
-    /// Makes the live replays of a source fetch from it again, because this broker's cursor has crossed a gap. The
-    /// source then reports to each replay what it lacks.
-    pub(super) fn resume_live_replays(&mut self, source: BrokerId, read: Position, net: &mut Network) {
-        let until = self.cursors.get(&(source, Stream::Durable)).map_or(read, Cursor::offset);
-        let mut ahead = Vec::new();
-        for (key, replay) in self.replays.replays.iter().filter(|_| until < read) {
-            let progress = replay.sources.get(&source).filter(|it| it.is_live && it.passed == read);
-            ahead.extend(progress.filter(|it| it.offset < read).map(|it| (key.clone(), it.offset)));
-        }
-        // The source has gone back to a lower position, and these replays already follow its new log. It cannot tell
-        // them of the loss, because it knows their positions.
-        for (key, offset) in ahead {
-            self.replays.report_gap(&key, read, event_id(source, until), net);
-            self.replays.send_mark(&key, event_id(source, offset.max(until)), Duration::ZERO, net);
-        }
-        self.replays.suspend_live_replays(source, read);
-        self.fetch_for_replays(source, net);
-    }
-
-    /// Makes the replays that are ahead of this broker's position `read` fetch from a restarted source again. The
-    /// source may have lost the events in between, and it validates only the positions in fetches. Pending fetches are
-    /// replaced if the source `was_known` in an earlier incarnation, whose responses may still arrive.
-    pub(super) fn revalidate_replays(&mut self, source: BrokerId, read: Position, was_known: bool, net: &mut Network) {
-        let keys: Vec<Key> = self.replays.replays.keys().cloned().collect();
-        for key in keys {
-            let replay = self.replays.replays.get_mut(&key);
-            let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source)) else { continue };
-            progress.is_live &= progress.offset <= read;
-            if let Some(fetch_id) = progress.fetch_id.filter(|_| was_known) {
-                self.replays.close_fetch(fetch_id, &mut net.cx);
-            }
-            self.fetch_for_replay(&key, source, net);
-        }
     }
 
     /// Handles the acknowledgement of a replay's deliveries up to a position. Returns false if there is no such replay.
@@ -759,6 +523,8 @@ impl Streams {
 
     pub(crate) fn end_replays(&mut self, client: ClientId, net: &mut Network) {
         let keys: Vec<Key> = self.replays.replays_of(client).cloned().collect();
-        keys.iter().for_each(|key| _ = self.end_replay(key, net));
+        for key in &keys {
+            self.end_replay(key, net);
+        }
     }
 }
