@@ -2,8 +2,8 @@
 
 use crate::raw::{RawPeer, goodbyes, hello_of, link_in, refused_hello, send_messages};
 use crate::support::{
-    address, assert_delivers, can_reach, client, event, filter, linked, loopback, now, plain, refusal_of, start, take,
-    unresponsive, until, within,
+    address, assert_delivers, can_reach, client, event, fast_forward, filter, linked, loopback, now, plain, refusal_of,
+    start, take, unresponsive, until, within,
 };
 use enroute_broker::{
     BrokerId, BrokerIncarnation, CloseReason, ControlBatch, Digest, Interest, InterestPart, LinkEnd, LinkState,
@@ -16,9 +16,12 @@ use enroute_wire::{
 };
 use libp2p::identity::Keypair;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Brokers of version 0.1.0, which sign nothing.
 const OLD: VersionRange = VersionRange { min: 1, max: 1 };
+/// A forger never synchronizes its link, and subscriptions wait for it until that link times out.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
 
 async fn start_with(signatures: Signatures, peer: Option<&Node>) -> Node {
     let mut settings = Settings::default();
@@ -87,6 +90,7 @@ async fn unsigned_records_are_ignored_if_signatures_are_required() {
     let status = until(&node, "all lies", |status| status.refused_records == 4).await;
     assert!(status.refused.iter().any(|refused| refused.peer_id == forger.id.to_string()), "{:?}", status.refused);
     assert_eq!((status.broker.brokers.len(), status.broker.unsigned), (2, 0));
+    fast_forward(&node, HEARTBEAT_TIMEOUT).await;
     linked(&victim, &[&node]).await;
     assert_delivers(&client(&node).await, &client(&victim).await, 1).await;
 }
@@ -162,6 +166,7 @@ async fn invented_members_are_kept_out_or_of_no_consequence() {
         // In an open network they become known, but only real neighbours enter the address book.
         let members = status.await.members;
         assert!(members.iter().all(|member| member.peer_id == friend_id), "{members:?}");
+        fast_forward(&node, HEARTBEAT_TIMEOUT).await;
         assert_delivers(&client(&node).await, &client(&friend).await, 1).await;
     }
 }

@@ -50,6 +50,8 @@ async fn garbage_on_the_streams_of_a_link() {
         let goodbyes = goodbyes(&mut control).await;
         assert!(matches!(goodbyes[..], [Goodbye::Unreadable(_)]), "{goodbyes:?}");
         refusal_of(&node, peer.id).await;
+        // The peer keeps its streams open, so the link ends only when draining times out.
+        fast_forward(&node, Duration::from_secs(3)).await;
         linked(&node, &[&neighbour]).await;
     }
     assert_delivers(&client(&node).await, &client(&neighbour).await, 1).await;
