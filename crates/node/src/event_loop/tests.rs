@@ -268,8 +268,8 @@ async fn insertions_go_to_another_thread_unless_events_flow() {
 fn prefetched_events_are_handled_or_left_in_the_batch() {
     let (mut event_loop, subscriber) = event_loop(1_000);
     let mut inputs = (0..100).map(|number| publication(PUBLISHER, number));
-    event_loop.handle_expected(inputs.by_ref(), Instant::now());
+    event_loop.handle_prefetched(inputs.by_ref(), Instant::now());
     assert_eq!((subscriber.outbox.counts().waiting, inputs.len()), (Broker::EXPECTED, 100 - Broker::EXPECTED));
-    event_loop.handle_expected(inputs, Instant::now() + Duration::from_secs(3_600));
+    event_loop.handle_prefetched(inputs, Instant::now() + Duration::from_secs(3_600));
     assert_eq!(subscriber.outbox.counts().waiting, 100);
 }

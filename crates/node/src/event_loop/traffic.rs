@@ -175,11 +175,11 @@ impl EventLoop {
         // Insertions are deferred only while no events flow. Events need the matcher immediately, and the other CPUs
         // too.
         if requests.len() >= Broker::EXPECTED && !self.has_recent_events() && has_several_workers() {
-            self.broker.put_off_insertions();
+            self.broker.defer_insertions();
         }
         while requests.len() > 0 {
             let coming = requests.as_slice().iter().take(Broker::EXPECTED).filter_map(ClientRequest::subscription);
-            self.broker.expect_subscriptions(client, &coming.collect::<Vec<_>>());
+            self.broker.prefetch_subscriptions(client, &coming.collect::<Vec<_>>());
             // Any other command may take milliseconds.
             let some = requests.take(Broker::EXPECTED).map(|request| request.into_input(client));
             if !self.handle_until::<1>(some, Some(started_at + TIME_SLICE)) {
@@ -192,24 +192,24 @@ impl EventLoop {
     }
 
     fn handle_events(&mut self, inputs: impl ExactSizeIterator<Item = Input>, started_at: Instant) {
-        if self.threads > 1 && self.broker.may_look_ahead(inputs.len()) {
+        if self.threads > 1 && self.broker.should_match_batch(inputs.len()) {
             let inputs: Vec<Input> = inputs.collect();
-            self.broker.look_ahead(&inputs, self.threads);
+            self.broker.match_batch(&inputs, self.threads);
             // The batch is not interrupted, because another source's turn would discard the results of the threads.
             self.handle_until::<EVENTS_PER_CLOCK_CHECK>(inputs.into_iter(), None);
-        } else if inputs.len() > 1 && self.broker.expects_events() {
-            self.handle_expected(inputs, started_at + TIME_SLICE);
+        } else if inputs.len() > 1 && self.broker.should_prefetch_events() {
+            self.handle_prefetched(inputs, started_at + TIME_SLICE);
         } else {
             self.handle_until::<EVENTS_PER_CLOCK_CHECK>(inputs, Some(started_at + TIME_SLICE));
         }
     }
 
     /// Prefetches for a group of events and then handles it, repeatedly until `end`.
-    pub(super) fn handle_expected(&mut self, mut inputs: impl ExactSizeIterator<Item = Input>, end: Instant) {
+    pub(super) fn handle_prefetched(&mut self, mut inputs: impl ExactSizeIterator<Item = Input>, end: Instant) {
         let mut woken = Instant::now();
         while inputs.len() > 0 {
             let some: Vec<Input> = inputs.by_ref().take(Broker::EXPECTED).collect();
-            self.broker.expect_events(&some);
+            self.broker.prefetch_events(&some);
             self.handle_until::<EVENTS_PER_CLOCK_CHECK>(some.into_iter(), None);
             if !self.has_time(Some(end), &mut woken) {
                 break;
