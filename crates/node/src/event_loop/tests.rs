@@ -258,7 +258,7 @@ async fn insertions_go_to_another_thread_unless_events_flow() {
             command: Command::Subscribe { name: number.to_string().into(), filter: Filter::always() },
         };
         let permit = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
-        let requests = (0..Broker::EXPECTED).map(subscribe).collect();
+        let requests = (0..Broker::PREFETCH_BATCH).map(subscribe).collect();
         event_loop.on_traffic(Traffic::Requests { client: SUBSCRIBER, requests, permit });
         assert_eq!(event_loop.inserter.0.is_some(), !has_recent_events);
     }
@@ -269,7 +269,10 @@ fn prefetched_events_are_handled_or_left_in_the_batch() {
     let (mut event_loop, subscriber) = event_loop(1_000);
     let mut inputs = (0..100).map(|number| publication(PUBLISHER, number));
     event_loop.handle_prefetched(inputs.by_ref(), Instant::now());
-    assert_eq!((subscriber.outbox.counts().waiting, inputs.len()), (Broker::EXPECTED, 100 - Broker::EXPECTED));
+    assert_eq!(
+        (subscriber.outbox.counts().waiting, inputs.len()),
+        (Broker::PREFETCH_BATCH, 100 - Broker::PREFETCH_BATCH)
+    );
     event_loop.handle_prefetched(inputs, Instant::now() + Duration::from_secs(3_600));
     assert_eq!(subscriber.outbox.counts().waiting, 100);
 }

@@ -174,14 +174,15 @@ impl EventLoop {
         }
         // Insertions are deferred only while no events flow. Events need the matcher immediately, and the other CPUs
         // too.
-        if requests.len() >= Broker::EXPECTED && !self.has_recent_events() && has_several_workers() {
+        if requests.len() >= Broker::PREFETCH_BATCH && !self.has_recent_events() && has_several_workers() {
             self.broker.defer_insertions();
         }
         while requests.len() > 0 {
-            let coming = requests.as_slice().iter().take(Broker::EXPECTED).filter_map(ClientRequest::subscription);
+            let coming =
+                requests.as_slice().iter().take(Broker::PREFETCH_BATCH).filter_map(ClientRequest::subscription);
             self.broker.prefetch_subscriptions(client, &coming.collect::<Vec<_>>());
             // Any other command may take milliseconds.
-            let some = requests.take(Broker::EXPECTED).map(|request| request.into_input(client));
+            let some = requests.take(Broker::PREFETCH_BATCH).map(|request| request.into_input(client));
             if !self.handle_until::<1>(some, Some(started_at + TIME_SLICE)) {
                 break;
             }
@@ -208,7 +209,7 @@ impl EventLoop {
     pub(super) fn handle_prefetched(&mut self, mut inputs: impl ExactSizeIterator<Item = Input>, end: Instant) {
         let mut woken = Instant::now();
         while inputs.len() > 0 {
-            let some: Vec<Input> = inputs.by_ref().take(Broker::EXPECTED).collect();
+            let some: Vec<Input> = inputs.by_ref().take(Broker::PREFETCH_BATCH).collect();
             self.broker.prefetch_events(&some);
             self.handle_until::<EVENTS_PER_CLOCK_CHECK>(some.into_iter(), None);
             if !self.has_time(Some(end), &mut woken) {
