@@ -293,7 +293,7 @@ impl Streams {
             cursor.offset = at;
             cursor.bytes += event.len();
             let much = cursor.bytes >= ACK_THRESHOLD_BYTES;
-            self.deliver_fetched(id, stream, event, Time(u64::MAX), Age::default(), local, net);
+            self.deliver_fetched(id, stream, event, None, local, net);
             if much {
                 self.send_ack(origin, net);
             } else {
@@ -334,7 +334,7 @@ impl Streams {
                 }
             }
             if !part.event.is_empty() {
-                self.deliver_fetched(event_id(source, part.at), stream, part.event, latest, age, local, net);
+                self.deliver_fetched(event_id(source, part.at), stream, part.event, Some(age), local, net);
             }
         }
         let is_here = is_next || part.at <= before;
@@ -385,37 +385,38 @@ impl Streams {
     }
 
     /// This broker's position in each stream of another broker.
-    pub(crate) fn offset(&self) -> impl Iterator<Item = (Origin, Position)> {
+    pub(crate) fn offsets(&self) -> impl Iterator<Item = (Origin, Position)> {
         self.cursors.iter().map(|(&origin, cursor)| (origin, cursor.offset))
     }
 
     /// Delivers an event to the local subscriptions that existed when it was published. An event from before this
     /// broker's start goes only to durable subscriptions, unless it is very recent: leaf brokers may have received it
-    /// before, and their duplicate detection is short.
+    /// before, and their duplicate detection is short. A live event has no `age`.
     fn deliver_fetched(
         &mut self,
         id: EventId,
         stream: Stream,
         event: Bytes,
-        latest: Time,
-        age: Age,
+        age: Option<Age>,
         local: &mut Recipients,
         net: &mut Network,
     ) {
+        let latest = age.map_or(Time(u64::MAX), |age| net.cx.latest_publish_time(age.running));
+        let age = age.unwrap_or_default();
         let is_old = latest < net.cx.started_at && net.cx.now.since(latest) >= net.cx.config.seen;
         match Event::from_bytes(event, &net.cx.config.limits) {
             // The cursor has moved past it, so it is not fetched again.
             Ok(event)
                 if !net.interest.is_authorized(self.proxy_or_source((id.origin, stream)), &event, &mut net.cx) => {}
             Ok(event) => {
-                let offset = (!is_old)
+                let counts = (!is_old)
                     .then(|| local.clients.deliver_published_by((id, Some(stream)), &event, None, latest, net));
                 let mut durable =
                     self.storage.store_for_durable(id, Some(stream), &event, latest, age.total(), &mut net.cx);
                 durable += self.deliver_to_replays(id, Some(stream), &event, age, net);
-                if let Some(mut offset) = offset {
-                    offset.durable = durable;
-                    net.cx.count_arrival(offset.total());
+                if let Some(mut counts) = counts {
+                    counts.durable = durable;
+                    net.cx.count_arrival(counts.total());
                 }
             }
             Err(error) => {

@@ -79,7 +79,7 @@ impl Streams {
     /// Starts the replay that a subscription's ledger asks for, if it asks for one and none runs. With
     /// `is_harmless`, it replaces no unacknowledged events, so those that a source has deleted already are no loss.
     pub(super) fn resume_backfill(&mut self, name: &Arc<str>, is_harmless: bool, net: &mut Network) {
-        let sources = self.offset().filter(|((_, stream), _)| is_harmless && *stream == Stream::Durable);
+        let sources = self.offsets().filter(|((_, stream), _)| is_harmless && *stream == Stream::Durable);
         let requested_at = sources.map(|((source, _), at)| (source, at)).collect();
         self.start_backfill(name, requested_at, net);
     }
@@ -207,7 +207,7 @@ impl Streams {
                 && backfill.unreachable.contains(source)
                 && *read > covered.copied().unwrap_or_default()
         };
-        self.offset().filter(is_awaited).map(|((source, _), _)| source).collect()
+        self.offsets().filter(is_awaited).map(|((source, _), _)| source).collect()
     }
 
     /// Lets the replays continue, if the disk keeps up.

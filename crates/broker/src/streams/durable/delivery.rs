@@ -66,8 +66,7 @@ impl Storage {
             net.cx.counters_ext.discarded += 1;
             self.end_event(name, at, &mut net.cx);
         } else if open.failures >= subscription.details.settings.max_attempts {
-            let reason = open.reason.clone().unwrap_or_default();
-            self.dead_letter(name, at, id, &event, age, &reason, net);
+            self.dead_letter(name, at, &event, age, net);
         } else {
             if let Some(consumer) = self.consumers.get_mut(name) {
                 consumer.mark_in_flight(at, client, net.cx.now);

@@ -272,7 +272,7 @@ impl Streams {
                 let is_remote = id.origin != cx.identity.id;
                 // An existing subscription would have received the event by now, if it existed.
                 let is_new = !ledger.subscriptions.contains_key(&locate.caller.name);
-                let is_known_source = self.offset().any(|(origin, offset)| {
+                let is_known_source = self.offsets().any(|(origin, offset)| {
                     origin == (id.origin, Stream::Durable) && (is_new || Position::from(id) <= offset)
                 });
                 if found.is_none() && !(is_remote && is_known_source) {

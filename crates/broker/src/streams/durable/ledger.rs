@@ -187,7 +187,7 @@ pub(crate) struct Ledger {
     pub(crate) publishers: BTreeMap<Arc<str>, u64>,
     pub(crate) subscriptions: BTreeMap<Arc<str>, Subscription>,
     /// The positions up to which the streams of other brokers have been read.
-    pub(crate) offset: BTreeMap<Origin, Position>,
+    pub(crate) offsets: BTreeMap<Origin, Position>,
     /// The broker's total downtime, by the wall clock.
     pub(crate) downtime: Duration,
     #[serde(skip)]
@@ -248,10 +248,10 @@ impl Ledger {
             }
             LogRecord::InterestReceiver { id, stream, .. } | LogRecord::ReceivedLate { id, stream, .. } => {
                 if let Some(stream) = stream {
-                    self.offset.insert((id.origin, *stream), (*id).into());
+                    self.offsets.insert((id.origin, *stream), (*id).into());
                 }
             }
-            LogRecord::Cursors(positions) => self.offset.extend(positions.iter().copied()),
+            LogRecord::Cursors(positions) => self.offsets.extend(positions.iter().copied()),
             LogRecord::GapForAll(gap) => {
                 self.history.note_missing(*gap);
                 self.last_missing = at;

@@ -305,7 +305,7 @@ impl Storage {
     /// Stores the first position in a stream that the log does not know yet. Without it, a crash would make the durable
     /// subscriptions receive that stream's whole history.
     pub(crate) fn store_new_stream(&mut self, origin: Origin, offset: Position, cx: &mut Context) {
-        let is_new = !self.subscriptions.is_empty() && !self.ledger.offset.contains_key(&origin);
+        let is_new = !self.subscriptions.is_empty() && !self.ledger.offsets.contains_key(&origin);
         if is_new && self.failed.is_none() {
             self.append(&LogRecord::Cursors(vec![(origin, offset)]), None, OnCommit::Nothing, cx);
         }
@@ -435,7 +435,7 @@ impl Streams {
             }
         }
         self.storage.ledger.downtime += downtime;
-        for (origin, offset) in self.storage.ledger.offset.clone() {
+        for (origin, offset) in self.storage.ledger.offsets.clone() {
             self.set_cursor(origin, offset);
         }
         if !self.storage.subscriptions.is_empty() {
@@ -461,8 +461,8 @@ impl Streams {
         self.acknowledge_backfills(net);
         self.storage.record_sources(&mut net.cx);
         if is_full {
-            let offset: Vec<_> = self.offset().collect();
-            self.storage.ledger.offset.extend(offset);
+            let offsets: Vec<_> = self.offsets().collect();
+            self.storage.ledger.offsets.extend(offsets);
             self.update_remote_homes(net);
             self.refresh_sources(net);
             net.cx.out.push(Output::Checkpoint(self.storage.ledger.to_checkpoint()));
@@ -542,10 +542,10 @@ impl Streams {
 
     /// Stores the cursors in other brokers' streams, from which durable subscriptions resume after a restart.
     pub(crate) fn store_cursors(&mut self, cx: &mut Context) {
-        let stored = &self.storage.ledger.offset;
-        let offset: Vec<_> = self.offset().filter(|(origin, at)| stored.get(origin) != Some(at)).collect();
-        if !offset.is_empty() && self.storage.failed.is_none() {
-            self.storage.append(&LogRecord::Cursors(offset), None, OnCommit::Nothing, cx);
+        let stored = &self.storage.ledger.offsets;
+        let offsets: Vec<_> = self.offsets().filter(|(origin, at)| stored.get(origin) != Some(at)).collect();
+        if !offsets.is_empty() && self.storage.failed.is_none() {
+            self.storage.append(&LogRecord::Cursors(offsets), None, OnCommit::Nothing, cx);
         }
         cx.timers.set(Timer::StoreOffsets, Some(cx.now + CURSOR_STORE_INTERVAL));
     }

@@ -91,10 +91,8 @@ impl Storage {
         &mut self,
         name: &Arc<str>,
         at: Position,
-        id: EventId,
         event: &Event,
         age: Duration,
-        reason: &str,
         net: &mut Network,
     ) {
         let has_room = self.check_storage(2 * event.as_bytes().len(), &net.cx).is_ok();
@@ -103,10 +101,12 @@ impl Storage {
             consumer.postpone(at);
             return self.schedule(net.cx.now + DISK_RETRY_DELAY, name, ScheduledTask::Retry(at), &mut net.cx);
         }
+        let Some(open) = consumer.get(at) else { return };
+        let (id, reason) = (open.id, open.reason.clone().unwrap_or_default());
         consumer.given_up += 1;
         net.cx.counters.given_up += 1;
         if event.get(FAILED).is_none() {
-            let letter = dead_letter_of(name, id, event, reason, &net.cx.config.limits);
+            let letter = dead_letter_of(name, id, event, &reason, &net.cx.config.limits);
             // The scope did not include dead letters, so other brokers have not announced their filters for them.
             if !std::mem::replace(&mut self.has_dead_letters, true) {
                 net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
@@ -115,12 +115,8 @@ impl Storage {
             let record = LogRecord::Published { publisher: None };
             self.append(&record, Some(&letter.clone()), OnCommit::DeadLetter(letter, names), &mut net.cx);
         }
-        self.append(
-            &LogRecord::DeadLettered { name: name.clone(), id, age },
-            Some(event),
-            OnCommit::Nothing,
-            &mut net.cx,
-        );
+        let record = LogRecord::DeadLettered { name: name.clone(), id, age };
+        self.append(&record, Some(event), OnCommit::Nothing, &mut net.cx);
         self.end_event(name, at, &mut net.cx);
     }
 }

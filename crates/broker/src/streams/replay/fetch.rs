@@ -64,9 +64,9 @@ impl Streams {
     pub(super) fn fetch_for_replay(&mut self, key: &Key, source: BrokerId, net: &mut Network) {
         let origin = (source, Stream::Durable);
         let proxy = self.proxy_or_source(origin);
-        let may_ask = self.is_reachable(source, net) && net.interest.can_fetch_from(proxy, &net.router, &net.cx);
+        let can_fetch = self.is_reachable(source, net) && net.interest.can_fetch_from(proxy, &net.router, &net.cx);
         let replays = &mut self.replays;
-        let Some(replay) = replays.replays.get_mut(key).filter(|replay| may_ask && replay.window.has_room()) else {
+        let Some(replay) = replays.replays.get_mut(key).filter(|replay| can_fetch && replay.window.has_room()) else {
             return;
         };
         let (window, is_feed) = (replay.window_length(net.cx.now), replay.target.is_feed());
