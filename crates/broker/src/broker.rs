@@ -1,4 +1,4 @@
-//! The broker itself: its parts, the one entry point, and what follows from changes.
+//! The public API of the broker. Its methods delegate to the subsystems.
 
 use crate::common::{EVENTS_PER_THREAD, PREFETCH_BATCH, PublicationQueue};
 use crate::context::Context;
@@ -17,7 +17,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A broker without sockets, clock or randomness of its own: see [`Broker::handle`].
+/// A broker as a deterministic state machine, without sockets, a clock or randomness. See [`Broker::handle`].
 pub struct Broker {
     pub(crate) net: Network,
     pub(crate) local: Recipients,
@@ -27,12 +27,12 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// A broker that starts at `now`.
+    /// Creates a broker that starts at `now`.
     pub fn new(identity: Identity, config: Config, now: Time) -> Broker {
         Broker::with_filters(identity, config, now, Box::new(PrivateFilters::default()))
     }
 
-    /// As [`Broker::new`], with a place for the filters of other brokers, in which there are none yet.
+    /// As [`Broker::new`], with a custom store for the filters of other brokers. The store must be empty.
     pub fn with_filters(identity: Identity, config: Config, now: Time, filters: Box<dyn RemoteFilters>) -> Broker {
         Broker {
             net: Network::new(Context::new(identity, config, now), filters),
@@ -42,34 +42,34 @@ impl Broker {
         }
     }
 
-    /// The own id.
+    /// This broker's id.
     pub fn id(&self) -> BrokerId {
         self.net.cx.identity.id
     }
 
-    /// The present incarnation, for hellos; it may grow while the broker lives.
+    /// The current incarnation, for handshakes. It can increase while the broker runs.
     pub fn incarnation(&self) -> u64 {
         self.net.cx.identity.incarnation
     }
 
-    /// The link states of all brokers that are known, this one among them, in order of their ids, each with whether
-    /// there is a path to it. A driver that chooses neighbours by itself chooses from these.
+    /// The link states of all known brokers, including this one, ordered by id. Each comes with whether the broker is
+    /// reachable. A driver that selects neighbours automatically selects them from this list.
     pub fn members(&self) -> impl Iterator<Item = (&Arc<LinkState>, bool)> {
         self.net.router.topology().link_states()
     }
 
-    /// What a broker has last said of itself, if it is known.
+    /// The latest known link state of a broker.
     pub fn link_state(&self, of: BrokerId) -> Option<&Arc<LinkState>> {
         self.net.router.topology().link_state(of)
     }
 
-    /// When [`Input::Timer`] is wanted next, if nothing else happens before.
+    /// The time at which the broker needs the next [`Input::Timer`], unless another input comes first.
     pub fn wake_at(&self) -> Option<Time> {
         self.net.cx.timers.next().into_iter().chain(self.streams.next_reminder()).min()
     }
 
-    /// Takes in one thing that happened at `now`, which never runs backwards, and appends to `out` what is to be done,
-    /// in order. The same inputs at the same times give the same outputs.
+    /// Handles one input that happened at `now`, and appends the resulting outputs to `out` in order. Time never runs
+    /// backwards. The same inputs at the same times give the same outputs.
     pub fn handle(&mut self, input: Input, now: Time, out: &mut Vec<Output>) {
         self.net.cx.now = self.net.cx.now.max(now);
         std::mem::swap(&mut self.net.cx.out, out);
@@ -77,8 +77,8 @@ impl Broker {
         std::mem::swap(&mut self.net.cx.out, out);
     }
 
-    /// As [`Broker::handle`] with one input after the other, which takes less time. Stops early when `out` has a few dozen outputs. Says how
-    /// many inputs it has taken.
+    /// As [`Broker::handle`] for each input, but faster. Stops early when `out` has a few dozen outputs. Returns the
+    /// number of inputs that it has consumed.
     #[inline]
     pub fn handle_some(&mut self, inputs: impl Iterator<Item = Input>, now: Time, out: &mut Vec<Output>) -> usize {
         const MAX_OUTPUTS: usize = 64;
@@ -117,17 +117,17 @@ impl Broker {
         self.net.cx.out_ext.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// So many subscriptions are best [expected](Broker::prefetch_subscriptions) at a time: what they need stays in the processor's cache.
+    /// The best batch size for [`Broker::prefetch_subscriptions`]. The memory of such a batch stays in the CPU cache.
     pub const PREFETCH_BATCH: usize = PREFETCH_BATCH;
 
-    /// Whether it pays to [look ahead](Broker::match_batch) at so many inputs.
+    /// Whether [`Broker::match_batch`] is worthwhile for this number of inputs.
     pub fn should_match_batch(&self, inputs: usize) -> bool {
         inputs >= 2 * EVENTS_PER_THREAD
             && (self.local.clients.index.should_match_batch() || self.net.interest.remote.filters.looking_ahead_pays())
     }
 
-    /// Matches the events of inputs that will be handled next, by several threads. The outputs are the same without; they come sooner where
-    /// events are compared with very many filters, and processors have nothing else to do.
+    /// Matches the events of the next inputs on several threads. This does not change the outputs. It saves time if
+    /// events are compared with many filters and CPU cores are idle.
     pub fn match_batch(&mut self, inputs: &[Input], threads: usize) {
         let published: Vec<Event> = inputs.iter().filter_map(published_event).cloned().collect();
         self.net.interest.remote.filters.look_ahead(&published, threads);
@@ -136,12 +136,12 @@ impl Broker {
         self.local.clients.index.match_batch(&events, threads);
     }
 
-    /// Whether it pays to [expect events](Broker::prefetch_events).
+    /// Whether [`Broker::prefetch_events`] is worthwhile.
     pub fn should_prefetch_events(&self) -> bool {
         self.local.clients.index.should_prefetch_events() || self.net.interest.remote.filters.expects_events()
     }
 
-    /// Asks the processor for what matching the events of a few dozen inputs will need. The outputs are the same without.
+    /// Prefetches the memory for matching the events of the next few dozen inputs. This does not change the outputs.
     pub fn prefetch_events(&mut self, inputs: &[Input]) {
         if self.net.interest.remote.filters.expects_events() {
             self.net
@@ -159,28 +159,28 @@ impl Broker {
         }
     }
 
-    /// The event that comes here by a link.
+    /// The event of a frame that is addressed to this broker.
     fn arriving_event(&self, input: &Input) -> Option<Event> {
         let Input::Event { frame, .. } = input else { return None };
         let is_here = frame.destinations.contains(&self.net.cx.identity.id);
         is_here.then(|| Event::from_bytes(frame.event.clone(), &self.net.cx.config.limits).ok()).flatten()
     }
 
-    /// Puts off a third of what placing subscriptions takes, until [`Broker::take_insertions`]. The outputs are the same without. They come
-    /// sooner where dozens of subscriptions come together, and a processor has nothing else to do.
+    /// Defers matcher insertions, about a third of the cost of a subscription, until [`Broker::take_insertions`]. This
+    /// does not change the outputs. It saves time if dozens of subscriptions arrive together and a CPU core is idle.
     pub fn defer_insertions(&mut self) {
         if !cfg!(enroute_small) {
             self.local.clients.index.matcher.deferred.get_or_insert_default();
         }
     }
 
-    /// What was put off, for another thread. Nothing more is put off then. It waits until what was taken last is done.
+    /// Returns the deferred insertions for another thread, and stops deferring. Waits for the previous batch to finish.
     pub fn take_insertions(&mut self) -> Option<Insertions> {
         if cfg!(enroute_small) { None } else { self.local.clients.index.matcher.lend() }
     }
 
-    /// Asks the processor for what some subscriptions will need that a client places next. The outputs are the same without; they
-    /// come sooner among very many subscriptions.
+    /// Prefetches the memory for a client's next subscriptions. This does not change the outputs. It saves time if the
+    /// broker has many subscriptions.
     pub fn prefetch_subscriptions(&mut self, client: ClientId, coming: &[(&str, &Filter)]) {
         self.local.clients.prefetch_subscriptions(client, coming, &mut self.net);
     }
@@ -190,56 +190,57 @@ impl Broker {
         self.net.router.link_nonce_of(neighbour)
     }
 
-    /// Tells the latest incarnation that another broker can have at `now`: the Unix time in milliseconds, and as much
-    /// more as clocks may differ by. Later ones are refused in unsigned records.
+    /// Sets the highest plausible incarnation of other brokers at `now`: the Unix time in milliseconds plus the
+    /// tolerated clock skew. Unsigned records with a higher incarnation are rejected.
     ///
-    /// To be called before the first input, and again every minute or when the clock has been set. The limit moves on
-    /// with the time by itself and never falls, so that a clock that is set back shuts out nobody. A driver without a
-    /// usable clock never calls this.
+    /// Call this before the first input, and again every minute or when the clock has been set. The limit advances with
+    /// time and never falls, so setting the clock back locks no broker out. A driver without a usable clock never calls
+    /// it.
     pub fn set_latest_incarnation(&mut self, latest: u64, now: Time) {
         self.net.router.limit_incarnations(latest, now)
     }
 
-    /// In a core broker that has said and heard nothing yet: has all its links at once and in sync, and is not starting
-    /// any more. Returns the link state that says so; when all brokers have theirs, [`Broker::know_settled`] must
-    /// follow.
+    /// Gives a new core broker all its links, already synchronised, and ends its start phase. Returns its link state.
+    /// Call [`Broker::know_settled`] when all brokers have theirs. Simulations use this to skip convergence.
     pub fn link_settled(&mut self, links: impl IntoIterator<Item = (LinkId, Neighbour)>) -> Option<&Arc<LinkState>> {
         self.net.router.add_synced_links(links, &mut self.net.cx)
     }
 
-    /// Changes [`Config::gather`](crate::Config::gather). A simulation turns batching off while it builds a converged network.
+    /// Changes [`Config::gather`](crate::Config::gather). A simulation turns batching off while it builds a converged
+    /// network.
     pub fn gather_for(&mut self, time: Duration) {
         self.net.cx.config.gather = time;
     }
 
-    /// Knows all members of the network at once, itself among them, and the ways to them. Most of what it holds of
-    /// them, it shares with the others that begin with these, until that changes.
+    /// Loads the link states of all brokers, including this one, and computes the routes. Brokers that load the same
+    /// `members` share most of that memory until it changes.
     pub fn know_settled(&mut self, members: &Members) {
         self.net.router.load_members(members, &self.net.cx);
         self.net.interest.reset_view(&self.net.router, &self.net.cx);
     }
 
-    /// Begins to watch a filter; the first answer comes with the next [`Broker::take_watched`].
+    /// Starts watching a filter. The next [`Broker::take_watched`] returns the first result.
     pub fn watch(&mut self, watch: WatchId, filter: Filter) {
         self.net.interest.add_watch(watch, filter)
     }
 
-    /// Forgets a watched filter.
+    /// Stops watching a filter.
     pub fn unwatch(&mut self, watch: WatchId) {
         self.net.interest.remove_watch(watch)
     }
 
-    /// The answers that have changed since they were last taken: whether anybody may want some event that matches the
-    /// filter. It is no only for a filter within the scope, since beyond that others do not say what they want. To be
-    /// asked after one input or several; costs nothing if nothing has changed.
+    /// Returns the watched filters whose result has changed since the last call. The result says whether any subscriber
+    /// may want an event that matches the filter. It is [`Interested::No`] only for a filter within this broker's
+    /// scope, because other brokers announce no interest outside it. Call this after one or more inputs. It is free if
+    /// nothing has changed.
     pub fn take_watched(&mut self) -> Vec<(WatchId, Interested)> {
         self.net.interest.take_watch_updates(&self.net.router, &self.net.cx)
     }
 
-    /// Whether anybody wants an event, should it be published here now: a client or leaf here, or somebody beyond.
-    /// `now` is as for [`Broker::handle`].
+    /// Whether any client, leaf or remote broker would receive this event if it were published here now. `now` is as
+    /// for [`Broker::handle`].
     ///
-    /// Costs what matching the event costs.
+    /// This costs as much as matching the event.
     pub fn interested(&mut self, event: &Event, now: Time) -> Interested {
         let Broker { net, local, .. } = self;
         net.cx.now = net.cx.now.max(now);
@@ -255,19 +256,18 @@ impl Broker {
         }
     }
 
-    /// Where what goes to another broker goes next, and the sum of the link costs of the whole path; none without a
-    /// path.
+    /// The next hop towards a broker and the total cost of the path, or `None` if the broker is unreachable.
     pub fn route_to(&self, broker: BrokerId) -> Option<(BrokerId, u64)> {
         self.net.router.topology().route(broker).map(|route| (route.next_hop, route.distance.cost))
     }
 
-    /// How many filters of other brokers are held here, and how many have been told others, each as often as there are
-    /// brokers.
+    /// The number of filters that other brokers have announced to this one, and the number that it has announced to
+    /// them. A filter counts once per broker.
     pub fn interest_held_and_told(&self) -> [u64; 2] {
         [self.net.interest.remote().total(), self.net.interest.announcements().total_announced()]
     }
 
-    /// How many filters of clients and of other brokers an event is matched against.
+    /// The number of local and remote filters that an event is matched against.
     pub fn filter_count(&self) -> u64 {
         let remote = self.net.interest.remote();
         self.local.clients.index.len() as u64 + remote.total() + remote.count(PARENT)
@@ -310,7 +310,7 @@ impl Broker {
     }
 }
 
-/// The event that is published, if it is matched at once.
+/// The event of a publication that is matched immediately.
 fn published_event(input: &Input) -> Option<&Event> {
     match input {
         Input::Publish { event, .. }

@@ -59,7 +59,7 @@ impl Broker {
             Command::Refuse { name, at, reason } => {
                 self.streams.storage.on_nack(client, request, &name, at, &reason, &mut self.net)
             }
-            // The driver has the rules, if there are any, and keeps such questions to itself.
+            // The driver owns the access rules. If it has any, it handles this command itself.
             Command::ReloadAccess => {
                 self.net.cx.reply(client, request, Reply::Reloaded { rules: 0 });
             }
@@ -89,8 +89,8 @@ impl Broker {
         }
     }
 
-    /// A picture of the state. O(links + brokers + their links), and some milliseconds for the predicates of a large
-    /// forest.
+    /// A snapshot of the broker's state. It takes O(links + brokers + their links), plus a few milliseconds for the
+    /// predicates of a large forest.
     pub fn status(&mut self) -> Status {
         Status {
             brokers: self.net.router.topology().brokers().map(|broker| broker_status(broker, &self.net)).collect(),
@@ -99,7 +99,7 @@ impl Broker {
         }
     }
 
-    /// As [`Broker::status`], but without what is known of other brokers.
+    /// As [`Broker::status`], without the list of other brokers.
     pub fn own_status(&mut self) -> Status {
         Status {
             predicates: self.net.interest.local().predicates().into_iter().map(predicate_status).collect(),
@@ -117,7 +117,7 @@ impl Broker {
         }
     }
 
-    /// As [`Broker::own_status`], but without what the forest is made of, which takes time.
+    /// As [`Broker::own_status`], without the predicates and roots of the forest, which are slow to collect.
     pub fn brief_status(&mut self) -> Status {
         let (subscriptions, advertisements) = self.local.clients.filters();
         Status {
@@ -164,9 +164,9 @@ impl Broker {
         status
     }
 
-    /// Where an event would go if it were published here now. `now` is as for [`Broker::handle`].
+    /// Explains where an event would go if it were published here now. `now` is as for [`Broker::handle`].
     ///
-    /// Costs what matching the event costs, and looking through some 30,000 filters at most for those that come close.
+    /// This costs one match, plus a search for near misses in at most about 30,000 filters.
     pub fn trace(&mut self, event: &Event, now: Time) -> Trace {
         self.net.cx.now = self.net.cx.now.max(now);
         let brokers = self.net.router.topology().brokers().count() + self.net.interest.leaves.interests().count();

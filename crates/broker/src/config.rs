@@ -1,4 +1,4 @@
-//! Who a broker is, its times and its bounds.
+//! A broker's identity, timeouts and limits.
 
 use crate::BrokerId;
 use bytes::Bytes;
@@ -7,107 +7,113 @@ use enroute_filter::Limits;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Who a broker is, in this life.
+/// A broker's identity in its current incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// Hash of the peer id.
+    /// The hash of the peer id.
     pub id: BrokerId,
     /// The peer id in text form.
     pub peer_id: Arc<str>,
-    /// Larger than in any earlier life; stored before the first hello.
+    /// Higher than in any earlier run. The driver stores it before the first handshake.
     pub incarnation: u64,
-    /// Drawn at random at this start, by way of [`start_nonce`](crate::start_nonce).
+    /// A random number for this run, made with [`start_nonce`](crate::start_nonce).
     pub start_nonce: u64,
-    /// Multiaddresses at which it can be dialled, told to all; [`Input::Addresses`](crate::Input::Addresses) changes
-    /// them.
+    /// The multiaddresses at which the broker can be dialled. They are flooded to all brokers, and
+    /// [`Input::Addresses`](crate::Input::Addresses) changes them.
     pub addresses: Vec<String>,
-    /// What it shows others to be let in, told to all; opaque here. At most [`MAX_INVITATION`](crate::MAX_INVITATION)
-    /// bytes.
+    /// The credential that admits the broker to a closed network. The core floods it without reading it. It has at most
+    /// [`MAX_INVITATION`](crate::MAX_INVITATION) bytes.
     pub invitation: Option<Bytes>,
-    /// The public key of this life for [letters](crate::Routed), told to all; opaque here.
+    /// This run's public key for authenticating [control messages](crate::Routed). The core floods it without reading
+    /// it.
     pub letter_key: Option<[u8; 32]>,
 }
 
-/// Times and bounds of the core. The defaults are right for most; tests and simulations shorten or tighten them.
+/// The timeouts and limits of the core. The defaults suit most networks. Tests and simulations reduce them.
 ///
-/// Some times hold only together: `narrowing` must exceed `publish_wait`, or a scope could shrink under a publication
-/// that waits; `grace` must exceed `unreachable`, and that the time it takes to find a dead link, or a broker would be
-/// forgotten while others still count on its being told; `publish_wait` must exceed `scope_pause`, or an advertisement
-/// could be answered, and an event go out, before anybody has been told that such events are published here.
+/// Some timeouts depend on each other:
+///
+/// - `narrowing` must exceed `publish_wait`, or a scope could shrink while a publication waits.
+/// - `grace` must exceed `unreachable`, which must exceed the time to detect a dead link. Otherwise a broker could be
+///   purged while confirmations still depend on it.
+/// - `publish_wait` must exceed `scope_pause`, or an advertisement could be confirmed and an event published before the
+///   scope has been announced.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
-    /// Whether this is a leaf broker: it hangs off one uplink at a time and has no links to core brokers else.
+    /// Whether this is a leaf broker, which has one uplink at a time and no other links to core brokers.
     pub leaf: bool,
-    /// Whether links cost what their measured round trips say. Otherwise each costs what its driver says, and where
-    /// that is the same for all, paths are those with the fewest links.
+    /// Whether link costs follow measured round trips. Otherwise the driver sets them, and with equal costs the paths
+    /// have the fewest hops.
     pub measured: bool,
-    /// Whether fewer filters are announced than there are roots.
+    /// How the roots of the covering forest are merged into fewer announced filters.
     pub merging: MergingConfig,
-    /// How long after the start the broker counts as starting at most.
+    /// The maximum duration of the start phase.
     pub starting: Duration,
-    /// How long an unreachable broker keeps its interest.
+    /// How long the state of an unreachable broker is kept.
     pub grace: Duration,
-    /// Publications wait at most this long for a complete view of what others want.
+    /// The longest time that a publication waits for a complete view of the other brokers' interest.
     pub publish_wait: Duration,
-    /// A subscription or advertisement is answered at the latest after this.
+    /// The longest time until a subscription or advertisement is confirmed.
     pub subscribe_wait: Duration,
-    /// A broker leaves a wait after it has been unreachable for this long (longer than it takes to find a dead link).
+    /// Confirmations stop waiting for a broker that has been unreachable for this long. It must exceed the time to
+    /// detect a dead link.
     pub unreachable: Duration,
-    /// An event without a next hop waits at most this long for one.
+    /// The longest time that an event waits for a next hop.
     pub park: Duration,
-    /// A scope that could be narrowed is, after this.
+    /// The delay before an unused part of the scope is withdrawn.
     pub narrowing: Duration,
-    /// Changes of the own link state after a first one are told together after this.
+    /// The minimum interval between two floods of this broker's link state. Changes within it are coalesced.
     pub coalesce: Duration,
-    /// Changes of the own scope after a first one are told together after this: each makes all other brokers answer.
+    /// The minimum interval between two announcements of this broker's scope, each of which all other brokers must
+    /// answer.
     pub scope_pause: Duration,
-    /// Where much is told from end to end over one link, it is gathered for this long: what many say to one, or one to
-    /// many, then goes over the link together.
+    /// How long routed control messages are collected into one batch on a busy link.
     pub gather: Duration,
-    /// Unacknowledged control is sent again after this, then after twice as long, up to [`Config::resend_max`].
+    /// The initial retransmission delay of control messages. It doubles up to [`Config::resend_max`].
     pub resend: Duration,
-    /// See [`Config::resend`].
+    /// The maximum retransmission delay of control messages.
     pub resend_max: Duration,
-    /// How long a leaf broker stays with a parent that has lost its path to the core; and how long one without an
-    /// uplink lets a subscription wait for one.
+    /// How long a leaf stays with a parent that has lost its path to the core. Also how long a subscription at a leaf
+    /// waits for an uplink.
     pub path_wait: Duration,
-    /// How long a leaf broker may rely on what its parent last told it of others' interest.
+    /// How long a leaf may rely on the interest that its parent has announced.
     pub lease: Duration,
-    /// How long after a lease was asked for the parent goes on reckoning with it; must exceed `lease`, by more than
+    /// How long the parent honours a lease after it has handled the request. It must exceed `lease` by more than the
     /// clocks drift apart in that time.
     pub lease_margin: Duration,
-    /// How long the ids of events are remembered that came from a leaf or an uplink, to know them again; longer than an
-    /// event may wait on its way.
+    /// How long the ids of events from leaves and uplinks are remembered for deduplication. It must exceed the time
+    /// that an event can wait in transit.
     pub seen: Duration,
-    /// Publications that may wait, in all.
+    /// The maximum number of waiting publications.
     pub waiting_publications: usize,
-    /// Bytes of events that may wait for a complete view, and again as many, destinations included, that may be parked
-    /// for a next hop.
+    /// The maximum bytes of events that wait for a complete view. The same limit applies separately to parked events,
+    /// including their destinations.
     pub waiting_bytes: usize,
-    /// Bytes of reliable events that are kept for readers. When there are more, publishers wait for those in reach, for
-    /// [`Config::publish_wait`] at most.
+    /// The maximum bytes of reliable events that are retained for readers. At the limit, publishers wait for the
+    /// reachable readers for at most [`Config::publish_wait`].
     pub stream_bytes: usize,
-    /// How long reliable events are kept at least, if there is room.
+    /// The minimum retention time of reliable events, as long as they fit.
     pub stream_age: Duration,
-    /// Events that a leaf broker keeps while it has no uplink; beyond, the oldest go.
+    /// The maximum number of events that a leaf buffers without an uplink. At the limit, the oldest are dropped.
     pub kept_events: usize,
-    /// Bytes of these events.
+    /// The maximum bytes in that buffer.
     pub kept_bytes: usize,
-    /// Subscriptions and advertisements of one client.
+    /// The maximum number of subscriptions and advertisements per client.
     pub names_per_client: usize,
-    /// Clients at a time.
+    /// The maximum number of connected clients.
     pub clients: usize,
-    /// Links at a time.
+    /// The maximum number of links to core brokers.
     pub links: usize,
-    /// Leaf brokers that may hang off this broker at a time.
+    /// The maximum number of attached leaf brokers.
     pub leaves: usize,
-    /// Filters that a leaf broker can hold of what others want; if there are more it is told "anything".
+    /// The maximum number of remote filters that a leaf stores. Above that, its parent announces one filter that
+    /// matches everything.
     pub leaf_table: u32,
-    /// Brokers in the network.
+    /// The maximum number of known brokers.
     pub brokers: usize,
-    /// Filters that one other broker, or a leaf broker below, may have announced here.
+    /// The maximum number of filters that one core broker or leaf may announce to this broker.
     pub filters_per_broker: usize,
-    /// Limits on events that come from neighbours.
+    /// The limits for events from neighbours.
     pub limits: Limits,
 }
 

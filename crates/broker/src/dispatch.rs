@@ -19,7 +19,7 @@ use crate::broker::Broker;
 impl Broker {
     #[cfg_attr(not(enroute_small), inline(always))]
     pub(super) fn dispatch(&mut self, input: Input) {
-        // Nothing more goes over a link that is gone, also not what is due.
+        // A dead link is removed before the due timers run, so that they send nothing on it.
         let gone = matches!(input, Input::LinkDown { .. });
         if !gone {
             self.on_timers();
@@ -61,7 +61,7 @@ impl Broker {
         if gone {
             self.on_timers();
         }
-        // Most events leave nothing to do.
+        // Most events leave no deferred work.
         if !self.net.router.is_settled()
             || !self.net.interest.is_settled()
             || self.streams.has_loopback()
@@ -141,18 +141,18 @@ impl Broker {
             return self.net.interest.queue_unsent(unsent, &mut self.net.cx);
         }
         if self.net.interest.leaves.has_link(id) {
-            // What has to do with streams is asked for again.
+            // Stream messages are not lost, because their readers fetch them again.
             self.net.cx.counters.lost_with_leaf +=
                 unsent.iter().filter(|frame| !is_control(&frame.event)).count() as u64;
             return self.on_leaf_gone(id);
         }
         self.net.router.remove_link(id);
         if self.net.interest.uplink.is_some() {
-            // Of a link that was closed here. What was on its way up, not down, still is.
+            // This leaf closed the link itself. Frames that were going up still have to, and only they have hops left.
             let up = unsent.into_iter().filter(|frame| frame.hop_limit > 0).collect();
             return self.net.interest.queue_unsent(up, &mut self.net.cx);
         }
-        // The tables first, so that the events find their new way.
+        // The routes are updated first, so that the events take their new paths.
         self.settle();
         for frame in unsent {
             self.net.router.split(frame, None, &mut self.net.cx);
@@ -236,7 +236,7 @@ impl Broker {
         }
     }
 
-    /// Forgets a piece of what those wanted who have gone, and does so again until nothing is left.
+    /// Runs one step of removing the filters of departed subscribers, and schedules the next if any remain.
     pub(super) fn collect_garbage(&mut self) {
         if !self.net.interest.local().is_settled() {
             self.net.interest.settle_forests(&mut self.net.router, &mut self.net.cx);

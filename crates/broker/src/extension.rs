@@ -1,8 +1,9 @@
-//! The extensible counterparts of [`Input`](crate::Input), [`Output`] and [`Config`](crate::Config), which are
-//! exhaustive and therefore frozen.
+//! The extensible counterparts of [`Input`](crate::Input), [`Output`](crate::Output) and [`Config`](crate::Config),
+//! which are exhaustive and therefore frozen.
 //!
-//! A driver opts in with [`Broker::configure`]. It then passes each [`InputExt`] to [`Broker::handle_ext`], and drains
-//! [`Broker::take_outputs_ext`] after it has dispatched the ordinary outputs of any input.
+//! A driver opts in with [`configure`](crate::Broker::configure). It then passes each [`InputExt`] to
+//! [`handle_ext`](crate::Broker::handle_ext), and drains [`take_outputs_ext`](crate::Broker::take_outputs_ext) after it
+//! has dispatched the ordinary outputs of any input.
 
 use crate::{ClientId, CommandExt, LinkId, Position, ReplyExt, RequestId};
 use enroute_filter::Filter;
@@ -70,7 +71,7 @@ pub enum InputExt {
     },
 }
 
-/// An output that [`Output`] has no variant for.
+/// An output that [`Output`](crate::Output) has no variant for.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum OutputExt {

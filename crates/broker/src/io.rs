@@ -1,4 +1,4 @@
-//! What goes into the core and what comes out: two closed enums.
+//! The inputs and outputs of the core. Both enums are exhaustive and frozen.
 
 use crate::{
     Bound, BrokerId, ClientId, CloseReason, Command, Delivery, EventFrame, EventId, Gap, LinkId, Message, Position,
@@ -10,176 +10,175 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Everything that can happen to a broker.
+/// Something that has happened to a broker.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// A connection to another broker stands, both hellos are exchanged.
+    /// A connection to another broker has completed its handshake.
     LinkUp {
         /// The new link.
         link: LinkId,
-        /// Who is at the other end.
+        /// The broker at the other end.
         neighbour: Neighbour,
     },
     /// A connection has ended.
     LinkDown {
-        /// The link that was.
+        /// The closed link.
         link: LinkId,
-        /// Events given to this link of which no byte has gone to the transport, in order: they find another way.
+        /// The events for this link that the transport had not started to send, in order. They are rerouted.
         unsent: Vec<EventFrame>,
     },
-    /// Something has gone to the other end of a link and its answer has come back.
+    /// The driver has measured a round trip on a link.
     RoundTrip {
-        /// The link; one that is gone does not matter.
+        /// The link. A closed link is ignored.
         link: LinkId,
-        /// How long that took. The shortest of a minute counts, so that it need not have gone undisturbed.
+        /// The measured time. Only the minimum of each minute counts, so load may delay individual samples.
         took: Duration,
     },
-    /// The broker can be reached at other addresses than before.
+    /// The broker's addresses have changed.
     Addresses(Vec<String>),
-    /// A control message has come.
+    /// A control message has arrived.
     Message {
-        /// Over this link.
+        /// The link on which it arrived.
         link: LinkId,
         /// The message.
         message: Message,
     },
-    /// An event has come from a neighbour.
+    /// An event has arrived from a neighbour.
     Event {
-        /// Over this link.
+        /// The link on which it arrived.
         link: LinkId,
         /// The event.
         frame: EventFrame,
     },
-    /// A client's connection stands.
+    /// A client has connected.
     ClientConnected {
         /// The client.
         client: ClientId,
     },
-    /// A client's connection has ended: its subscriptions and advertisements go with it.
+    /// A client has disconnected, which ends its subscriptions and advertisements.
     ClientDisconnected {
         /// The client.
         client: ClientId,
     },
-    /// A client asks for something.
+    /// A client has sent a command.
     Command {
         /// The client.
         client: ClientId,
-        /// The number of the request; the reply bears it.
+        /// The request number, which the reply repeats.
         request: RequestId,
-        /// What it asks.
+        /// The command.
         command: Command,
     },
-    /// A client publishes; answered with [`Reply::Published`] when the event is on its way.
+    /// A client publishes a best-effort event. The reply is [`Reply::Published`] once the event has been sent.
     Publish {
         /// The client.
         client: ClientId,
-        /// The number of the request; the reply bears it.
+        /// The request number, which the reply repeats.
         request: RequestId,
-        /// The event, checked.
+        /// The validated event.
         event: Event,
     },
-    /// As [`Input::Publish`], with a promise or as part of a conversation.
+    /// As [`Input::Publish`], with a delivery guarantee or as a request or reply.
     PublishAs {
         /// The client.
         client: ClientId,
-        /// The number of the request; the reply bears it.
+        /// The request number, which the reply repeats.
         request: RequestId,
-        /// What the event is.
+        /// The kind of publication.
         purpose: Purpose,
-        /// The event, checked.
+        /// The validated event.
         event: Event,
     },
-    /// The broker has a log, and this is what stands in it. Comes first of all, or never.
+    /// The recovered content of the broker's log. It is the first input if there is a log, and absent otherwise.
     Recovered(Recovered),
-    /// All that was to be appended is stored, up to a position.
+    /// The appended entries are durable up to a position.
     Stored {
-        /// This one.
+        /// The position of the last durable entry.
         upto: Position,
-        /// Whether a [checkpoint](Output::Checkpoint) is wanted, so that the log can begin a new part.
+        /// Whether the log needs a [checkpoint](Output::Checkpoint) to start a new segment.
         is_full: bool,
     },
-    /// The answer to [`Output::Fetch`].
+    /// The response to [`Output::Fetch`].
     Fetched {
         /// The number of the request.
         read: u64,
-        /// What stands in the log.
+        /// The entries that were read.
         fetched: Fetched,
     },
-    /// Something could not be stored, and nothing more will be in this life.
+    /// A write has failed. The log accepts no more entries until the broker restarts.
     StorageFailed {
-        /// What the system said.
+        /// The error message.
         reason: String,
     },
-    /// Each configured peer has been dialled once, and is linked or failed; for a leaf broker, one of its uplinks is
-    /// linked or all have failed once. The broker goes on without this when [`Config::starting`](crate::Config) is
-    /// over.
+    /// Each configured peer has been dialled once, successfully or not. For a leaf, one uplink is connected or all have
+    /// failed once. The broker stops waiting for this input after [`Config::starting`](crate::Config::starting).
     PeersTried,
-    /// A broker of which others speak is no member as far as this one goes: nothing that it says is let in, and nothing
-    /// need wait for it.
+    /// A broker that appears in the link states of others is not admitted here. The driver drops its messages, so the
+    /// core does not wait for it.
     Outsider(BrokerId),
-    /// Another broker may publish and get only so much, by its invitation for one. That comes before anything that the broker says.
+    /// Another broker is restricted, for example by its invitation. This input precedes all messages from that broker.
     Bound {
         /// The broker.
         broker: BrokerId,
-        /// What it may do; none if all.
+        /// Its restriction, or `None` to lift it.
         bound: Option<Arc<Bound>>,
     },
-    /// The moment that [`Broker::wake_at`](crate::Broker::wake_at) named has come (or just some time has passed).
+    /// Time has passed, typically up to [`Broker::wake_at`](crate::Broker::wake_at).
     Timer,
 }
 
-/// What a broker's log has kept of earlier lives.
+/// The state that a broker's log has from earlier runs.
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
-    /// The last checkpoint; empty if there is none.
+    /// The last checkpoint. It is empty if there is none.
     pub checkpoint: Bytes,
-    /// What was appended after that.
+    /// The entries after that checkpoint.
     pub entries: Vec<LogEntry>,
     /// The position of the last entry.
     pub stored: Position,
-    /// For how long the broker had run when that was stored, in all its lives.
+    /// The broker's total running time when the last entry was stored.
     pub ran: Duration,
-    /// How long ago that was; better too long than too short.
+    /// The time since the last entry was stored. If it is uncertain, overestimate it.
     pub away: Duration,
 }
 
 /// An entry of the log.
 #[derive(Clone, Debug)]
 pub struct LogEntry {
-    /// The position that it was appended with.
+    /// Its position.
     pub at: Position,
-    /// For how long the broker had run when it was stored.
+    /// The broker's total running time when it was stored.
     pub ran: Duration,
-    /// What was appended.
+    /// Its content.
     pub bytes: Bytes,
 }
 
-/// Where to read on in the log.
+/// The start of a log read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum After {
-    /// Behind this position.
+    /// After this position.
     Position(Position),
-    /// With the first entry that was stored when the broker had run for so long.
+    /// At the first entry that was stored at or after this total running time.
     Ran(Time),
 }
 
-/// What was read.
+/// The result of a log read.
 #[derive(Clone, Debug, Default)]
 pub struct Fetched {
     /// The entries, in order.
     pub entries: Vec<LogEntry>,
-    /// Whether nothing was behind them.
+    /// Whether they reach the end of the log.
     pub end: bool,
-    /// If the log does not reach back so far: up to where it has forgotten what was asked for.
+    /// If retention has deleted the start of the requested range, the last deleted position.
     pub lost: Option<Position>,
 }
 
-/// Who is at the other end of a new link, from its hello.
+/// The broker at the other end of a new link, as described by its handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Neighbour {
     /// Its id.
     pub broker: BrokerId,
-    /// What it is on this link.
+    /// Its role on this link.
     pub role: Role,
     /// Its peer id in text form.
     pub peer_id: Arc<str>,
@@ -187,176 +186,177 @@ pub struct Neighbour {
     pub incarnation: u64,
     /// Its start nonce.
     pub start_nonce: u64,
-    /// Who dialled this connection.
+    /// The broker that dialled this connection.
     pub dialled_by: BrokerId,
-    /// Counts the dials of the one who dialled; of two connections dialled by one side the later wins.
+    /// The dialler's count of its dials. The later of two connections from the same side wins.
     pub dial: u64,
     /// The cost of the link, at least 1, until a round trip is measured.
     pub cost: u32,
-    /// The own incarnation as our hello on this connection told it ([`Broker::incarnation`](crate::Broker::incarnation)
-    /// then).
+    /// The [incarnation](crate::Broker::incarnation) that this broker sent in its own handshake on this connection.
     pub told_incarnation: u64,
 }
 
-/// Everything a broker asks of its driver.
+/// An action that the broker requests from its driver.
 #[derive(Clone, Debug)]
 pub enum Output {
     /// Send a control message.
     Send {
-        /// Over this link.
+        /// The link.
         link: LinkId,
         /// The message.
         message: Message,
     },
     /// Send an event to a neighbour.
     Forward {
-        /// Over this link.
+        /// The link.
         link: LinkId,
         /// The event.
         frame: EventFrame,
     },
-    /// Hand an event to a client.
+    /// Deliver an event to a client.
     Deliver {
         /// The client.
         client: ClientId,
-        /// The event and why it is delivered.
+        /// The event and the subscriptions that it matches.
         delivery: Delivery,
     },
-    /// Hand an event to a client that takes a durable subscription. It must not be dropped: the client gets no more than it
-    /// has room for.
+    /// Deliver an event that the client acknowledges, such as one of a durable subscription. The driver must not drop
+    /// it. The core limits the number of unacknowledged deliveries.
     DeliverDurably {
         /// The client.
         client: ClientId,
-        /// The event's place in the log, to be acknowledged.
+        /// The position with which the client acknowledges the event.
         at: Position,
         /// The event, and the name of the durable subscription.
         delivery: Delivery,
-        /// Whether the event is durable, so that a subscription can begin behind it.
+        /// Whether the event is durable, so that a replay can resume after it.
         durable: bool,
-        /// How long ago it was published, as far as is known here.
+        /// The time since its publication, as far as this broker knows.
         age: Duration,
-        /// How often it has been handed over before, to this client or others that share the subscription; perhaps so often, if that was
-        /// in an earlier life.
+        /// The number of earlier deliveries to any consumer of the subscription. After a restart, this includes
+        /// deliveries that may not have happened.
         tries: u8,
     },
-    /// Hand a client an answer to its request. Only if very much waits for the client may it be dropped.
+    /// Deliver a reply to a client's request. The driver may drop it only if the client's queue is very long.
     Answer {
         /// The client.
         client: ClientId,
         /// The request.
         to: EventId,
-        /// The answer, checked; empty if there will be no more.
+        /// The validated reply. It is empty if no more replies will follow.
         event: Bytes,
     },
-    /// Tell a client that somebody else takes its durable subscription, or has ended it.
+    /// Notify a client that another client has taken over or deleted its durable subscription.
     TakenOver {
         /// The client.
         client: ClientId,
         /// The durable subscription.
         name: Arc<str>,
     },
-    /// Tell a client that a subscription which began in the past has brought all that was published before, as far as it can be had.
+    /// Notify a client that its replay has delivered all available earlier events.
     CaughtUp {
         /// The client.
         client: ClientId,
         /// The subscription.
         name: Arc<str>,
     },
-    /// Append to the log, in this order; [`Input::Stored`] says when it is stored.
+    /// Append an entry to the log, in the order of the outputs. [`Input::Stored`] reports when it is durable.
     Append {
-        /// The position, which is greater than that of the entry before.
+        /// The entry's position, which is greater than the previous one.
         at: Position,
-        /// What to append.
+        /// The entry's content.
         entry: Bytes,
     },
-    /// Begin a new part of the log, behind all that was to be appended so far. It begins with this, and the parts before it need
-    /// not be read when the broker starts again.
+    /// Start a new log segment with this checkpoint, after all earlier appends. Recovery need not read the earlier
+    /// segments.
     Checkpoint(Bytes),
-    /// Read some of the log; [`Input::Fetched`] brings it.
+    /// Read from the log, and return the entries in [`Input::Fetched`].
     Fetch {
         /// The number of the request.
         read: u64,
-        /// From where on.
+        /// The start of the read.
         after: After,
-        /// So many bytes, or a little more.
+        /// The number of bytes to read. The result may be slightly larger.
         bytes: usize,
     },
-    /// Tell a client that reliable events which it may have wanted cannot be had any more.
+    /// Notify a client that reliable or durable events which may match its subscriptions are unavailable.
     Gap {
         /// The client.
         client: ClientId,
-        /// Which ones.
+        /// The range of those events.
         gap: Gap,
     },
-    /// Answer a request.
+    /// Reply to a client's command or publication.
     Reply {
         /// The client.
         client: ClientId,
         /// The number of its request.
         request: RequestId,
-        /// The answer.
+        /// The reply.
         reply: Reply,
     },
-    /// Close a link; the driver reports no [`Input::LinkDown`] for it. What was sent on it before still goes out.
+    /// Close a link after sending its queued messages. The driver reports no [`Input::LinkDown`] for it.
     CloseLink {
         /// The link.
         link: LinkId,
-        /// Why; told to the other end.
+        /// The reason, which the driver sends to the other end.
         reason: CloseReason,
     },
     /// Store this incarnation so that the next start exceeds it.
     StoreIncarnation(u64),
-    /// Somebody keeps speaking as this broker. It may be a second one with the same key, or a liar, and nothing that is
-    /// said tells which. A driver that knows of a second one goes down; any other one goes on, as the core does.
+    /// Another party keeps using this broker's identity. The messages do not show whether it is a second broker with
+    /// the same key or a forger. A driver that knows of a second broker shuts down. Otherwise it continues, as the core
+    /// does.
     IdentityInUse,
-    /// Something that a person should know.
+    /// Report a problem to the operator.
     Notice(Notice),
 }
 
-/// Appends an output that is made in its place. To make it first and move it there takes twice as long, which counts for each event.
+/// Constructs an output in place. Constructing it first and then moving it takes twice as long, which matters for each
+/// event.
 #[inline(always)]
 pub(crate) fn put(out: &mut Vec<Output>, make: impl FnOnce() -> Output) {
     out.extend(std::iter::once_with(make));
 }
 
-/// Whether anybody wants an event; see [`Broker::interested`](crate::Broker::interested).
+/// Whether any subscriber wants an event. See [`Broker::interested`](crate::Broker::interested).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Interested {
-    /// Somebody does.
+    /// At least one subscription matches.
     Yes,
-    /// Nobody does.
+    /// No subscription matches.
     No,
-    /// Nobody here does, and what others want is not known well enough to say.
+    /// No local subscription matches, and the view of the remote ones is incomplete.
     Unknown,
 }
 
-/// Something that a person should know.
+/// A problem that the operator should know about.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Notice {
-    /// Somebody else speaks under this broker's name; it has jumped above it.
+    /// Another party has used this broker's identity, so the broker has moved to a higher incarnation.
     #[error("another broker has used this broker's identity; continuing with incarnation {incarnation}")]
     Impersonated {
-        /// The incarnation taken.
+        /// The new incarnation.
         incarnation: u64,
     },
-    /// Two whole syncs of an interest did not come out right.
+    /// Two consecutive full syncs of an interest have failed their digest.
     #[error("the subscriptions of broker {broker} do not match their digest after two full syncs; retrying later")]
     DigestMismatch {
-        /// Whose interest.
+        /// The broker that sent the interest.
         broker: BrokerId,
     },
-    /// A filter or event that cannot be read, from far away.
+    /// Data from a remote broker cannot be decoded or accepted.
     #[error("cannot decode data from broker {broker}: {what}")]
     Unreadable {
-        /// Who sent it.
+        /// The sender.
         broker: BrokerId,
-        /// What it was.
+        /// A description of the data.
         what: String,
     },
-    /// A record clashes with another broker of the same id.
+    /// Two peers have the same broker id.
     #[error("broker id {id} belongs to peer {held_by}, so the records of peer {refused} with that id are refused")]
     IdClash {
-        /// The id both have.
+        /// That id.
         id: BrokerId,
         /// The peer that has it already.
         held_by: Arc<str>,

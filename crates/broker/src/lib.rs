@@ -1,90 +1,92 @@
-//! The protocol core of an Enroute broker: no sockets, no clock, no async.
+//! The protocol core of an Enroute broker, without sockets, a clock or async code.
 //!
-//! A [`Broker`] takes in one [`Input`] after another, each with the moment it happens at, and says what is to be done
-//! as [`Output`]s. The same inputs at the same moments give the same outputs. `enroute-node` drives it over libp2p,
+//! A [`Broker`] handles one [`Input`] at a time, each with its timestamp, and returns the actions to take as
+//! [`Output`]s. The same inputs at the same times give the same outputs. `enroute-node` drives it over libp2p, and
 //! `netsim` in virtual time.
 //!
 //! # The protocol
 //!
-//! **Link states** tell all brokers of all links. Each broker floods a [`LinkState`]: who it is, its links, whether it
-//! is still starting. A newer version replaces an older one; versions are (incarnation, sequence), so that a new life
-//! outdates all that an earlier one said. When two brokers connect they offer each other the versions they hold, send
-//! what the other lacks, and list the link only when both directions are in sync; a link exists when both its ends list
-//! it, speaking of the same lives of the two. Every broker computes shortest paths over the links that exist. Costs are
-//! compared first and then a sum of hashes that leaves no ties, so that all agree on each path, in either direction and
-//! in its parts. A link costs the round trip that its driver measures, to the nearest power of two milliseconds, and
-//! seldom changes that ([`Input::RoundTrip`]).
+//! **Link states** give every broker the whole topology. Each broker floods a [`LinkState`] with its identity, its
+//! links and whether it is still starting. A newer version replaces an older one. A version is (incarnation, sequence),
+//! so a restart supersedes all records of earlier runs. When two brokers connect, they exchange the versions that they
+//! hold and send each other the missing records. Each lists the link only when both directions are in sync. A link
+//! exists when both ends list it for the same pair of incarnations.
 //!
-//! **Scopes** say who publishes what. A broker floods, in a [`ScopeRecord`] of its own version, the roots of the
-//! covering forest over its clients' advertisements; "anything" once a client publishes without having advertised;
-//! "nobody" otherwise. A scope grows at once (though after one change the next waits a moment, for more) and shrinks
-//! ten minutes late, or at once by an advertisement that is withdrawn before its client has published anything.
+//! Every broker computes shortest paths over the existing links. Ties between equal costs are broken by a sum of
+//! hashes, so all brokers agree on each path, in both directions and on every subpath. A link's cost is its measured
+//! round trip ([`Input::RoundTrip`]), rounded to a power of two milliseconds, and rarely changes.
 //!
-//! **Interest** goes from each broker to those whose scope it overlaps. It is a set: the roots of the covering forest
-//! over all local subscriptions, or fewer filters made of them ([`Config::merging`]). A publishing broker is told the
-//! whole for each version of its scope (be it nothing), then changes, adds before removes, each step with a [`Digest`]
-//! of the whole set that results. A digest that does not come out makes the receiver ask for the whole again; the
-//! origin is always right.
+//! **Scopes** describe the events that each broker may publish. A broker floods its scope in a separately versioned
+//! [`ScopeRecord`]. The scope consists of the roots of the covering forest over its clients' advertisements. It is
+//! "anything" once a client publishes without an advertisement, and empty if there are no publishers. A scope widens
+//! immediately, although changes in quick succession are coalesced. It narrows after ten minutes, or immediately if a
+//! client withdraws an advertisement without having published.
 //!
-//! Interest travels as [`Routed`] control: from broker to broker along the shortest path, ordered, acknowledged, sent
-//! again until it has arrived. The brokers in between hold nothing of it, but what many tell one, or one tells many,
-//! goes over a link together, and what is the same in it once ([`ControlBatch`]). The two ends number their channel; who has
-//! forgotten the other, or begins a new life, begins a new one.
+//! A broker's **interest** is the set of roots of the covering forest over its subscriptions, optionally merged into
+//! fewer filters ([`Config::merging`]). It is announced to the brokers whose scope it overlaps. A publishing broker
+//! gets a full sync, possibly empty, for each version of its scope. Incremental steps follow, with additions before
+//! removals and a [`Digest`] of the resulting set. On a digest mismatch the receiver requests another full sync,
+//! because the origin is always right.
 //!
-//! **Subscribing.** A subscription is answered when every broker whose scope it overlaps has acknowledged the *current*
-//! interest, whether or not this subscription changed it: it may be covered by one that is still under way. From then
-//! on an event published anywhere with a path to here is delivered.
+//! Interest travels in [`Routed`] control messages along the shortest path. They are ordered, acknowledged and
+//! retransmitted from end to end. Transit brokers keep no state for them, but batch the messages on each link and send
+//! shared content once ([`ControlBatch`]). Each channel has an epoch. A broker starts a new one when it has restarted
+//! or has purged the other end.
 //!
-//! **Publishing.** An event is matched once, at its publisher's broker: against the local subscriptions, and against
-//! the interest of all others. The view of these is complete when the present scope has been told, every reachable
-//! broker has answered it, and none is starting; until then publications wait, in order and for a bounded time, but for
-//! those within the scope that was told before if all have answered that. The event then carries the set of brokers
-//! that want it.
+//! **Subscribing.** A subscription is confirmed when every broker with an overlapping scope has acknowledged the
+//! *current* interest. That applies even if the subscription has not changed the interest, because the filter that
+//! covers it may still be in flight. After the confirmation, matching events from all reachable brokers are delivered.
 //!
-//! **Forwarding.** A broker takes itself out of an event's destinations and delivers; it splits the others by next hop
-//! and sends each neighbour one copy with its share. Copies have disjoint destinations, so nothing is ever delivered
-//! twice. An event without a next hop is parked until the tables change, for a second at most.
+//! **Publishing.** The publisher's broker matches an event once, against its own subscriptions and the interest of all
+//! other brokers. Its view of that interest is complete when its current scope has been announced, every reachable
+//! broker has answered it, and none is starting. Until then publications wait, in order and for a limited time. Events
+//! within the previously announced scope need not wait if all brokers have answered that one. The event then carries
+//! the set of matching brokers as its destinations.
 //!
-//! **Bounds** ([`Bound`]) say what a broker may publish and get. The others keep to them, whatever the broker announces: an event is sent to it
-//! only if its bound matches too, and what it publishes beyond that goes to nobody elsewhere. Nor does anything that is for others go
-//! through it while there is another way.
+//! **Forwarding.** A broker that is a destination removes itself from the set and delivers the event. It splits the
+//! remaining destinations by next hop, and sends one copy to each of those neighbours. The copies have disjoint
+//! destinations, so no event is delivered twice. An event without a next hop is parked until the routes change, for at
+//! most a second.
+//!
+//! A **[`Bound`]** restricts the events that a broker may publish and receive. The other brokers enforce it, whatever
+//! the restricted broker announces. They send it only permitted events, and discard its other publications. They also
+//! route around it while another path exists.
 //!
 //! # Leaf brokers
 //!
-//! A leaf broker is no member of the mesh. It runs the same [`Broker`] with an uplink in place of links: a core broker,
-//! or another leaf broker, so that trees of leaves hang off the core ([`LeafMessage`]). To its parent a leaf is much
+//! A leaf broker takes no part in routing. It runs the same [`Broker`] with one uplink instead of links. Its parent is
+//! a core broker or another leaf, so leaves form trees below the core ([`LeafMessage`]). A parent treats a leaf much
 //! like a client.
 //!
-//! **Attaching.** A leaf asks one uplink to take it in. The parent answers with its path to the core, and tells every
-//! change of it. No path, or one that leads through the leaf itself, will not do: the driver dials the next uplink.
-//! Attachments are numbered; the new parent sends word along the old path, so that the old parent lets go at once, and
-//! the leaf listens to nobody but the present one.
+//! **Attaching.** A leaf asks one parent at a time to accept it. The parent responds with its path to the core, and
+//! announces every change of that path. If there is no path, or it leads through the leaf itself, the driver dials the
+//! next uplink. Attachments are numbered. The new parent sends a notice along the old path, so that the old parent
+//! detaches the leaf immediately. The leaf accepts messages only from its current parent.
 //!
-//! **Interest** goes up hop by hop: a parent's forest is over what its clients and the leaves below want, and only its
-//! roots are told. A step is acknowledged when it is in force at the parent and everywhere beyond; so is the
-//! subscription then. **Scopes** go up likewise.
+//! **Interest** goes up hop by hop. A parent's forest covers the filters of its clients and its leaves, and only the
+//! roots are announced. A step is acknowledged, and its subscriptions are confirmed, when it has reached the parent and
+//! all relevant brokers beyond. **Scopes** go up in the same way.
 //!
-//! **Events** keep the id that they were given where they were published. Upwards an event is published anew at each
-//! parent, which hands it to its clients, its other leaves, and on; downwards go only those that match what is wanted
-//! below. Since an event can come over two uplinks while a leaf changes, each broker remembers for a while what came
-//! over links to leaves and parents, and delivers none of it again.
+//! **Events** keep the id from their first broker. On the way up, each parent publishes an event again, to its clients,
+//! its other leaves and the rest of the network. Only events that match a leaf's interest go down to it. A leaf that
+//! changes its parent can receive an event over both uplinks, so every broker deduplicates the events from leaves and
+//! parents for a limited time.
 //!
-//! **Quenching.** A leaf that publishes holds what everybody else wants of that, in steps like any interest, and sends
-//! only what is wanted. It may do so while it has a lease: as long as that lasts, its parent acknowledges nobody's
-//! interest and answers no subscription before the leaf holds it too. A lease is given only while the parent's own view
-//! is complete, and not for longer than the parent's own. Without one publications wait, as in any broker whose view is
-//! not complete.
+//! **Quenching.** A publishing leaf receives the interest of all others in its scope, in the usual steps, and sends up
+//! only matching events. This requires a lease. While the lease lasts, the parent acknowledges no interest and confirms
+//! no subscription until the leaf has it too. A parent grants a lease only while its own view is complete, and never
+//! beyond its own lease. Without a lease, publications wait as they do at any broker with an incomplete view.
 //!
-//! **Without an uplink** a leaf goes on for its clients and the leaves below; what is to go up is kept, within bounds,
-//! and goes when a parent has given a lease. For two seconds subscriptions wait for the next uplink; after that they
-//! are answered at once, as partly in force.
+//! **Without an uplink**, a leaf keeps serving its clients and its own leaves. It buffers a limited number of events,
+//! and sends them when a parent has granted a lease. Subscriptions wait for an uplink during the first two seconds.
+//! After that they get a partial confirmation immediately.
 //!
-//! **The driver** of a leaf broker dials one uplink of its list at a time, and the next one when a dial fails, when the
-//! core closes the link ([`CloseReason::NoPath`], [`CloseReason::Cycle`]) or when it dies; a parent never dials. A
-//! second uplink at a time is refused. Leases are asked for and given by the core; the driver need only find dead links
-//! in the time that it wants a failover to take.
+//! **The driver** of a leaf dials one uplink from its list at a time. It moves to the next one when a dial fails, the
+//! link dies or the core closes it ([`CloseReason::NoPath`], [`CloseReason::Cycle`]). A parent never dials, and a
+//! second simultaneous uplink is refused. The core handles leases itself. The driver only has to detect dead links
+//! within the desired failover time.
 //!
-//! The files of `tests/transcripts` show all this message by message.
+//! The files in `tests/transcripts` show these protocols message by message.
 
 mod broker;
 mod commands;

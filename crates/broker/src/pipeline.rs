@@ -1,15 +1,14 @@
 //! The path of an event through the subsystems: publication, arrival and forwarding.
 //!
-//! An event is matched once, at its publisher's broker, against the own subscriptions and against what all others want, and then
-//! only follows its destinations.
+//! An event is matched once, at its publisher's broker, against the local subscriptions and the remote interest. After
+//! that it only follows its destinations.
 //!
-//! While the [view](crate::interest) of what others want is not complete for the first of them, publications wait, in
-//! order; one that has waited for [`Config::publish_wait`](crate::Config) goes out all the same and its receipt says
-//! so. The brokers it waited for are not waited for again until they answer; a scope that is still to be told is, for
-//! it soon will be.
+//! Publications wait in order while the view of the remote interest is incomplete for the first of them. After
+//! [`Config::publish_wait`](crate::Config::publish_wait) a publication goes out anyway, and its receipt says so. The
+//! brokers that it waited for are not awaited again until they respond. A pending scope announcement is always awaited,
+//! because its delay is short.
 //!
-//! What a leaf broker cannot match against all that others want goes up, unless it has a lease that says that nobody
-//! wants it.
+//! A leaf sends every event up, unless it has a lease and no remote filter matches.
 
 use crate::broker::Broker;
 use crate::envelope::{Envelope, MAX_UPSTREAM_HOPS};
@@ -25,27 +24,28 @@ use crate::{BrokerId, ClientId, EventId, LinkId, Mode, Output, Purpose, Receipt,
 use enroute_filter::Event;
 use smallvec::SmallVec;
 
-/// Who has published an event, as far as this broker knows.
+/// The publisher of an event, from this broker's point of view.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Publisher {
-    /// An own client, which waits for the receipt.
+    /// A local client, which gets a receipt.
     Client(ClientId, RequestId),
-    /// An own client that has drawn this token, and waits for answers too.
+    /// A local client that sends a request with this token, and also gets the replies.
     Request(ClientId, RequestId, u64),
-    /// Somebody below a leaf broker.
+    /// A client at or below a leaf.
     Leaf(LeafOrigin),
 }
 
-/// What comes with an event from a leaf broker below.
+/// The metadata of an event from a leaf.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LeafOrigin {
     /// The link to the leaf.
     pub(super) link: LinkId,
-    /// The id that it got where it was published.
+    /// The id from the broker where it was first published.
     pub(super) id: EventId,
-    /// How often it may go further up.
+    /// The remaining number of hops up.
     pub(super) hop_limit: u16,
-    /// Whether it has been here, but not beyond: who was below is above now, and kept it.
+    /// Whether the event has been delivered here but has not gone further up. That happens if a former parent buffered
+    /// it and is now a child of this broker.
     pub(super) is_duplicate: bool,
 }
 
@@ -81,7 +81,7 @@ impl Broker {
         }
     }
 
-    /// Gives a client its receipt.
+    /// Sends the receipt if the publisher is a local client.
     fn acknowledge(&mut self, publisher: Publisher, id: EventId, destinations: usize, complete: bool) {
         if let Publisher::Client(client, request) | Publisher::Request(client, request, _) = publisher {
             self.net.cx.send_receipt((client, request), id, destinations, complete);
@@ -121,9 +121,9 @@ impl Broker {
         self.net.cx.timers.set(Timer::PublishDeadline, waiting.into_iter().chain(awaited).min());
     }
 
-    /// The events that wait here on their way up: those come up from leaves for the view to be complete, then those
-    /// kept for an uplink. A crash now would lose them; what own clients have published and got no receipt for is not
-    /// among them.
+    /// The ids of the events that wait here on their way up, and that a crash would lose. Events from leaves that wait
+    /// for a complete view come first, then those buffered for an uplink. Local publications without a receipt are not
+    /// included.
     pub fn waiting_to_go_up(&self) -> impl Iterator<Item = EventId> {
         let from_below = self.waiting.publishers().filter_map(|publisher| match publisher {
             Publisher::Client(..) | Publisher::Request(..) => None,
@@ -132,12 +132,12 @@ impl Broker {
         from_below.chain(self.net.interest.uplink.iter().flat_map(Uplink::queued_events))
     }
 
-    /// Publishes what waits, as far as the view or the time it has waited allows.
+    /// Publishes the waiting events whose view is complete or whose timeout has expired.
     pub(crate) fn publish_waiting(&mut self) {
         if self.waiting.is_empty() && self.net.interest.uplink.is_none() {
             return;
         }
-        // What is kept was let go before, so that a scope that holds it has been told.
+        // Buffered events have been published once already, so a scope that contains them has been announced.
         if !self.net.interest.waits_for_answers(&self.net.router, &self.net.cx) {
             self.net.interest.send_queued(&mut self.net.cx);
         }
@@ -188,7 +188,7 @@ impl Broker {
         }
     }
 
-    /// If it is a request, answers are for the client or leaf that it has come from. They may come before it has been sent to all.
+    /// Registers a request before it is sent, because replies can arrive before all its copies have gone out.
     fn begin_request(&mut self, publisher: Publisher) {
         let Broker { net, local, .. } = self;
         match publisher {
@@ -203,7 +203,7 @@ impl Broker {
         }
     }
 
-    /// Sends an event to the core brokers that want it, and says to which.
+    /// Sends an event to the core brokers with a matching filter.
     fn send_to_interested(&mut self, id: EventId, event: &Event) -> SentCopies {
         let (mut destinations, mut sent) = (SmallVec::new(), SentCopies::default());
         for owner in self.net.interest.interested(event) {
@@ -222,7 +222,7 @@ impl Broker {
         } else if self.net.interest.is_uplink(link) {
             self.on_event_from_parent(link, frame);
         } else if self.net.interest.uplink.is_some() || self.net.interest.leaves.has_link(link) {
-            // Of an attachment that is over, or not yet made.
+            // The link's attachment has ended or has not been made yet.
             self.net.cx.counters.strays += 1;
         } else {
             self.on_event_from_core(link, frame);
@@ -260,7 +260,7 @@ impl Broker {
         }
     }
 
-    /// An event is at its destination: only here is it looked into.
+    /// Decodes and delivers an event at its destination. Transit brokers never decode it.
     fn decode_and_deliver(&mut self, id: EventId, event: Bytes) {
         match Event::from_bytes(event, &self.net.cx.config.limits) {
             Ok(event) => {
@@ -285,8 +285,8 @@ impl Broker {
         }
     }
 
-    /// An event has come up: it is published here too. Of each event there is one copy on its way up anywhere; what a
-    /// leaf broker has seen before goes on up all the same, and a core broker does not see it twice.
+    /// Handles a frame from a leaf. Only one copy of an event travels up at a time. A leaf therefore forwards a
+    /// duplicate without delivering it, whereas a core broker drops it.
     fn on_event_from_leaf(&mut self, link: LinkId, frame: EventFrame) {
         self.net.interest.leaves.count_event_received(link);
         match Envelope::read(&frame, &self.net.cx.config.limits) {
@@ -309,13 +309,13 @@ impl Broker {
 
     fn republish(&mut self, link: LinkId, frame: &EventFrame) {
         let origin = frame.id.origin;
-        // A leaf cannot speak for the core, but to have requests answered there. In a leaf broker, events may come round while paths
-        // are being told.
+        // A leaf may name a core broker as the origin only for a request, whose replies go there. At a leaf broker this
+        // is not checked, because events can loop while paths change.
         let claims_core_origin = self.net.interest.uplink.is_none()
             && !frame.id.is_request()
             && (origin == self.net.cx.identity.id || self.net.router.topology().route(origin).is_some());
         match self.decode_own_event(frame) {
-            // Whoever sends it may have been sent it by the one who lies.
+            // The link stays open, because this leaf may only have forwarded the forgery.
             Some(_) if self.net.interest.uplink.is_none() && self.net.interest.leaves.is_spoofed(link, frame.id) => {
                 self.net.cx.counters.strays += 1
             }
@@ -332,7 +332,8 @@ impl Broker {
         }
     }
 
-    /// An event has come down: it goes to those here and below that want it, unless it has been here before.
+    /// Handles a frame from the parent. An event is delivered to the matching clients and leaves, unless it is a
+    /// duplicate.
     fn on_event_from_parent(&mut self, link: LinkId, frame: EventFrame) {
         if let Some(uplink) = &mut self.net.interest.uplink {
             uplink.count_event_received();
@@ -362,7 +363,7 @@ impl Broker {
         }
     }
 
-    /// The event of a frame that comes from a leaf or parent, if it is one and for this broker.
+    /// Decodes a frame from a leaf or parent. Returns `None` if it is malformed or addressed to another broker.
     fn decode_own_event(&self, frame: &EventFrame) -> Option<Event> {
         let event = Event::from_bytes(frame.event.clone(), &self.net.cx.config.limits).ok()?;
         (frame.destinations[..] == [self.net.cx.identity.id]).then_some(event)

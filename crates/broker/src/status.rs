@@ -1,16 +1,15 @@
-//! What a broker says of itself when asked: plain numbers for people and programs.
+//! Helpers that build a broker's [`Status`](crate::Status).
 
 use crate::interest::Network;
 use crate::{BrokerId, BrokerStatus, ImperfectStatus, MergingStatus, PredicateStatus, RootStatus};
 use enroute_covering::{Budget, MergingConfig, PredicateSummary, RootSummary};
 use std::fmt;
 
-/// Roots that the status lists.
 pub(super) const MAX_LISTED_ROOTS: usize = 8;
-/// Characters of a filter that are told: some filters have megabytes.
+/// The number of characters of a filter that are shown. A filter can have megabytes.
 const MAX_FILTER_CHARS: usize = 500;
 
-/// What somebody wants, or the beginning of it.
+/// Formats a filter, truncated to [`MAX_FILTER_CHARS`].
 pub(crate) fn abbreviate(what: &impl fmt::Display) -> String {
     format!("{what:.MAX_FILTER_CHARS$}")
 }

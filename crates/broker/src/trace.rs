@@ -1,4 +1,4 @@
-//! Where an event would go, and why not elsewhere. Nothing is sent or counted.
+//! Explains where an event would go, and why other filters reject it. Tracing sends and counts nothing.
 
 use crate::envelope::reserved::PARENT;
 use crate::envelope::uses_reserved_attribute;
@@ -11,11 +11,12 @@ use enroute_filter::{Conjunction, Event, Filter, Test, Timestamp, Value, ValueRe
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-/// Conjunctions that are looked through for those that match or come close: of clients here, and as many of other brokers.
+/// The maximum number of conjunctions that are searched for matches and near misses. It applies separately to local
+/// clients and to other brokers.
 pub(super) const MAX_COMPARED: usize = 1 << 14;
-/// Subscriptions that do not match, and are told.
+/// The maximum number of non-matching subscriptions in a trace.
 const MAX_NEAR_MISSES: usize = 10;
-/// Subscriptions, and brokers, that are told.
+/// The maximum numbers of matching subscriptions and of brokers in a trace.
 const MAX_LISTED: usize = 10_000;
 
 pub(super) fn trace_brokers(wanting: &BTreeSet<BrokerId>, tracer: &mut Tracer<'_>, net: &Network) -> Vec<BrokerTrace> {
@@ -39,7 +40,7 @@ pub(super) fn trace_leaves(wanting: &BTreeSet<LinkId>, tracer: &mut Tracer<'_>, 
     net.interest.leaves.interests().take(MAX_LISTED).map(trace).collect()
 }
 
-/// Without a lease all goes up, whoever wants it.
+/// Without a lease, every event goes to the parent.
 pub(super) fn trace_parent(
     wanting: &BTreeSet<BrokerId>,
     tracer: &mut Tracer<'_>,
@@ -51,26 +52,26 @@ pub(super) fn trace_parent(
     Some(BrokerTrace { path: vec![id.clone()], id, verdict })
 }
 
-/// Says why an event is wanted or not, as long as that does not take too long.
+/// Explains why filters match an event or not, within a budget.
 pub(super) struct Tracer<'e> {
     pub(super) event: &'e Event,
-    /// Conjunctions that may still be looked at.
+    /// The number of conjunctions that may still be examined.
     pub(super) left: usize,
-    /// Brokers that are still to be judged. Each has its share of what is left, and one at least.
+    /// The number of brokers still to be traced. Each gets an equal share of `left`, and at least one conjunction.
     pub(super) brokers: usize,
 }
 
-/// How far a conjunction is from matching: how much of it does not hold, and then by how much. The latter is the bits of a float, which from 0
-/// on are in the order of the floats.
+/// The distance of a conjunction from a match: the number of failing predicates, and then their total distance. The
+/// latter is stored as the bits of a float, which sort like the float if it is not negative.
 type Distance = (usize, u64);
 
 impl Tracer<'_> {
-    /// By the conjunction that matches, or else comes closest.
+    /// The verdict for the matching or closest conjunction.
     fn verdict(&mut self, wants: bool, conjunctions: impl Iterator<Item = Conjunction>) -> (Distance, Verdict) {
         let looked_at = conjunctions.inspect(|_| self.left = self.left.saturating_sub(1));
         let judged = looked_at.map(|one| (distance(&one, self.event), one));
         let closest = judged.min_by_key(|(distance, _)| *distance);
-        // The one that matches may not have been looked at.
+        // The budget may have run out before the matching conjunction.
         let Some((distance, closest)) = closest.filter(|((fails, _), _)| !wants || *fails == 0) else {
             return ((usize::MAX, 0), Verdict { wants, ..Verdict::default() });
         };
@@ -81,7 +82,7 @@ impl Tracer<'_> {
     fn broker(&mut self, wants: bool, filters: impl Iterator<Item = Conjunction>) -> Verdict {
         let share = self.left / self.brokers.max(1);
         self.brokers = self.brokers.saturating_sub(1);
-        // Those of groups say more than what their members want.
+        // The filters of groups are skipped, because they contain a marker besides the members' filter.
         let filters = filters.filter(|one| !uses_reserved_attribute(&Filter::from(one.clone())));
         self.verdict(wants, filters.take(share.max(1))).1
     }
@@ -96,7 +97,7 @@ impl Tracer<'_> {
         (distance, SubscriptionTrace { client: client.0, name: name.text().to_string(), verdict })
     }
 
-    /// All that match, and some that come close.
+    /// Traces all matching subscriptions and the nearest misses.
     pub(super) fn subscriptions<'a>(
         &mut self,
         matching: Vec<&Subscription>,
@@ -118,7 +119,7 @@ fn distance(conjunction: &Conjunction, event: &Event) -> Distance {
     (count, by.to_bits())
 }
 
-/// What of a conjunction does not hold for an event, and by how much.
+/// The predicates of a conjunction that an event fails, each with its distance.
 fn failing<'a>(conjunction: &'a Conjunction, event: &'a Event) -> impl Iterator<Item = (&'a dyn Display, f64)> {
     let constraints = conjunction.own_constraints().filter_map(|one| {
         let value = event.get(one.attribute());
@@ -132,7 +133,7 @@ fn failing<'a>(conjunction: &'a Conjunction, event: &'a Event) -> impl Iterator<
     constraints.chain(formulas)
 }
 
-/// How far a value is from those that are wanted: less than 1 for a number or a time, else 1, and 2 if there is no value.
+/// The distance of a value from a set: less than 1 for a number or a time, 2 for a missing value, and otherwise 1.
 fn value_distance(wanted: Option<&ValueSet>, value: Option<ValueRef<'_>>) -> f64 {
     let Some(value) = value else { return 2.0 };
     let gap = wanted.and_then(|wanted| match value {
@@ -149,7 +150,7 @@ fn number_distance(wanted: &ValueSet, number: f64) -> Option<f64> {
     ends.map(|end| (end.to_f64_rounded() - number).abs()).min_by(f64::total_cmp)
 }
 
-/// In seconds.
+/// The distance in seconds.
 fn time_distance(wanted: &ValueSet, time: Timestamp) -> Option<f64> {
     let ends = wanted.times().intervals().flat_map(|(first, last)| [first, last]);
     ends.map(|end| end.0.abs_diff(time.0) as f64 / 1e9).min_by(f64::total_cmp)

@@ -1,9 +1,10 @@
-//! Events that came together are matched together, by several threads, before they are handled one after the other.
+//! Matches a batch of events on several threads before the broker handles them one by one.
 //!
-//! Nothing else changes: an answer is that which the matcher would give when the event's turn comes. So what subscribes or goes
-//! in between voids the answers that are left.
+//! A cached result must equal the one that the matcher would give when the event is handled. Any change of the filters
+//! therefore invalidates the remaining results.
 //!
-//! Events that take too little work for threads may still wait for memory, among very many filters. Those wait together.
+//! Events that are too cheap for threads can still stall on memory if there are many filters. They are prefetched
+//! together instead.
 
 use bytes::Bytes;
 use enroute_filter::Event;
@@ -12,18 +13,18 @@ use std::collections::VecDeque;
 
 /// Filters or events that are prefetched together. The memory that they need then stays in the CPU cache.
 pub(crate) const PREFETCH_BATCH: usize = 32;
-/// An event that is compared with fewer filters is matched too fast for other threads to pay.
+/// An event that is compared with fewer filters is matched too quickly to benefit from threads.
 const MIN_COMPARISONS: usize = if cfg!(test) { 1 } else { 500 };
-/// A thread is worth starting for so many events, if they are compared with so many filters in all.
+/// Starting a thread is worthwhile for this many events, if they need [`COMPARISONS_PER_THREAD`] in total.
 pub(crate) const EVENTS_PER_THREAD: usize = if cfg!(test) { 2 } else { 8 };
 const COMPARISONS_PER_THREAD: usize = 2 * EVENTS_PER_THREAD * MIN_COMPARISONS;
 
-/// What a matcher has answered ahead.
+/// The match results of events that have not been handled yet.
 #[derive(Debug)]
 pub(crate) struct MatchCache<T> {
-    /// One for each thread. The first one is for events that are matched one by one, too.
+    /// One per thread. The first one also serves events that are matched individually.
     scratches: Vec<Scratch>,
-    /// By event, in the order in which they will be asked for.
+    /// The events and their results, in the order in which they will be handled.
     results: VecDeque<(Bytes, Vec<T>)>,
 }
 
@@ -34,22 +35,22 @@ impl<T> Default for MatchCache<T> {
 }
 
 impl<T: Send> MatchCache<T> {
-    /// For an event that nothing was answered for.
+    /// The scratch space for matching an event without a cached result.
     pub(crate) fn scratch(&mut self) -> &mut Scratch {
         &mut self.scratches[0]
     }
 
-    /// Whether the last events took so much work that threads pay.
+    /// Whether the recent events were expensive enough to benefit from threads.
     pub(crate) fn should_batch(&self) -> bool {
         self.scratches[0].tested() >= MIN_COMPARISONS
     }
 
-    /// Whether it pays to tell the matcher of the events that come next.
+    /// Whether prefetching the next events is worthwhile.
     pub(crate) fn should_prefetch(&self, matcher: &Enindex) -> bool {
         matcher.expects_events(&self.scratches[0])
     }
 
-    /// Has the events answered in place of what there was, if that pays.
+    /// Replaces the cached results with those of `events`, or with none if threads are not worthwhile.
     pub(crate) fn fill(
         &mut self,
         events: &[Event],
@@ -67,14 +68,14 @@ impl<T: Send> MatchCache<T> {
         }
     }
 
-    /// The answer for an event, if there is one.
+    /// Removes and returns the cached result for an event.
     #[inline]
     pub(crate) fn take(&mut self, event: &Event) -> Option<Vec<T>> {
         if self.results.is_empty() { None } else { self.take_up_to(event) }
     }
 
     fn take_up_to(&mut self, event: &Event) -> Option<Vec<T>> {
-        // The same place in memory, which is not used again while the answer is there.
+        // An event is identified by its address, which cannot be reused while the cache holds its bytes.
         let is_it = |bytes: &Bytes| bytes.as_ptr_range() == event.as_bytes().as_ptr_range();
         let place = self.results.iter().position(|(bytes, _)| is_it(bytes))?;
         self.results.drain(..place);
@@ -86,7 +87,7 @@ impl<T: Send> MatchCache<T> {
         self.results.len()
     }
 
-    /// The filters have changed.
+    /// Drops all results. Call this whenever the filters change.
     pub(crate) fn invalidate(&mut self) {
         self.results.clear();
     }

@@ -3,28 +3,28 @@
 use crate::envelope::reserved::attribute::REVOCATION_PREFIX;
 use enroute_filter::{Event, Filter};
 
-/// What a broker may publish and get, with its clients and the leaf brokers below it.
+/// The events that a restricted broker may publish and receive. It also covers the broker's clients and leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bound {
-    /// Others take only events from it that match this.
+    /// Other brokers accept only its events that match this filter.
     pub publish: Filter,
-    /// Others send it only events that match this.
+    /// Other brokers send it only events that match this filter.
     pub subscribe: Filter,
 }
 
 impl Bound {
-    /// Whether an event may come from the broker.
+    /// Whether the broker may publish an event.
     pub fn may_publish(&self, event: &Event) -> bool {
         self.publish.matches(event) || is_revocation(event)
     }
 
-    /// Whether an event may go to the broker.
+    /// Whether the broker may receive an event.
     pub fn may_get(&self, event: &Event) -> bool {
         self.subscribe.matches(event) || is_revocation(event)
     }
 }
 
-/// Whether an event only tells brokers who is out of the network, or asks for that.
+/// Whether an event only announces or requests revocations. Such events bypass every [`Bound`].
 pub fn is_revocation(event: &Event) -> bool {
     let mut names = event.attributes().map(|(name, _)| name).peekable();
     names.peek().is_some() && names.all(|name| name.starts_with(REVOCATION_PREFIX))

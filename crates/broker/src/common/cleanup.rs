@@ -1,14 +1,13 @@
-//! Forgetting what those wanted who have gone: clients, leaf brokers below, other core brokers.
+//! The budget for removing the filters of departed clients, leaves and core brokers.
 //!
-//! They get nothing more from the moment that they go. What they wanted is cleared away in pieces, one after the other, so that nobody
-//! who is still there waits long, however much it was. In between the forests complete the changes that take long.
+//! A departed subscriber stops receiving events immediately. Its filters are removed in small steps, so that other work
+//! never waits long, however many there are. Between those steps, the forests finish their long-running changes.
 
-/// Bytes of filters that are forgotten at a time; each conjunction counts as [`CONJUNCTION_OVERHEAD`] more.
+/// The bytes of filters that one step removes. Each conjunction counts as [`CONJUNCTION_OVERHEAD`] more.
 const CLEANUP_STEP_BYTES: usize = 64 << 10;
-/// See [`CLEANUP_STEP_BYTES`].
 const CONJUNCTION_OVERHEAD: usize = 256;
 
-/// How much more may be forgotten in this piece.
+/// The remaining budget of one cleanup step.
 #[derive(Debug)]
 pub struct CleanupBudget(usize);
 
@@ -23,7 +22,7 @@ impl CleanupBudget {
         self.0 == 0
     }
 
-    /// Some conjunctions are forgotten, which have so many bytes.
+    /// Charges the removal of some conjunctions with a total size of `bytes`.
     pub(crate) fn spend(&mut self, conjunctions: usize, bytes: usize) {
         self.0 = self.0.saturating_sub(CONJUNCTION_OVERHEAD * conjunctions + bytes);
     }

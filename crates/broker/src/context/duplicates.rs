@@ -1,32 +1,32 @@
-//! The window against duplicates: events that came from a leaf or from an uplink are known again if they come once more.
+//! Deduplicates the events that arrive from leaves and uplinks.
 //!
-//! A leaf that changes its uplink can be sent one event over both, and while paths in a tree of leaves are being told,
-//! an event can come round to where it was. For each life of an origin the sequences seen are kept as bits. What is
-//! older than the last [`WINDOW_SEQUENCES`] of them counts as seen: it is dropped rather than delivered twice.
+//! A leaf that changes its uplink can receive an event over both. An event can also loop while the paths in a tree of
+//! leaves are changing. The window keeps a bitmap of sequences for each incarnation of an origin. A sequence before the
+//! last [`WINDOW_SEQUENCES`] counts as seen, because dropping an event is better than delivering it twice.
 
 use crate::{EventId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Sequences of one origin that are told apart.
+/// The number of recent sequences that are tracked per origin.
 const WINDOW_SEQUENCES: u64 = 65_536;
 
-/// Words of 64 bits that all origins may take together; beyond, the origins that have been silent longest are
-/// forgotten.
+/// The maximum number of bitmap words for all origins. At the limit, the origins that have been idle longest are
+/// evicted.
 const MAX_WORDS: usize = 131_072;
 
-/// The life of a broker in which it published: id and incarnation.
+/// The id and incarnation of a publishing broker.
 type OriginKey = (u64, u64);
 
-/// One life of an origin.
+/// The sequences seen from one incarnation of an origin.
 #[derive(Debug, Default)]
 struct SeenSequences {
-    /// Bits by sequence / 64.
+    /// The bitmap words, keyed by sequence / 64.
     words: BTreeMap<u64, u64>,
     last: Time,
 }
 
-/// What has been seen.
+/// The recently seen event ids.
 #[derive(Debug, Default)]
 pub(super) struct DuplicateWindow {
     origins: BTreeMap<OriginKey, SeenSequences>,
@@ -35,7 +35,7 @@ pub(super) struct DuplicateWindow {
 }
 
 impl DuplicateWindow {
-    /// Notes an event, and says whether it is new. Origins that have been silent for `retention` are forgotten.
+    /// Records an event id and returns whether it is new. Origins that have been idle for `retention` are dropped.
     pub(super) fn is_new(&mut self, id: EventId, now: Time, retention: Duration) -> bool {
         self.expire_idle(now, retention);
         let key = (id.origin.0, id.incarnation);

@@ -89,7 +89,7 @@ impl Context {
         }
     }
 
-    /// Answers a client's request.
+    /// Replies to a client's request.
     pub(crate) fn reply(&mut self, client: ClientId, request: RequestId, reply: Reply) {
         self.out.push(Output::Reply { client, request, reply });
     }
@@ -98,12 +98,12 @@ impl Context {
         self.emit(OutputExt::Reply { client, request, reply });
     }
 
-    /// Answers a request with a refusal.
+    /// Refuses a client's request.
     pub(crate) fn refuse(&mut self, client: ClientId, request: RequestId, refusal: Refusal) {
         self.reply(client, request, Reply::Refused(refusal));
     }
 
-    /// A number for something that is not a client's ordinary subscription, and wants events like one.
+    /// Allocates an id for a filter that is not a client's plain subscription.
     pub(crate) fn new_subscription_id(&mut self) -> SubscriptionId {
         self.ids.last_filter += 1;
         SubscriptionId(self.ids.last_filter)
@@ -131,7 +131,7 @@ impl Context {
         id
     }
 
-    /// What a leaf broker publishes may come back down when the uplink has changed.
+    /// Records the id of a locally published event at a leaf, because it can come back down after a change of uplink.
     pub(crate) fn record_own_event(&mut self, id: EventId) {
         if self.config.leaf {
             self.is_new_event(id);
@@ -143,14 +143,14 @@ impl Context {
         self.duplicates.is_new(id, self.now, self.config.seen)
     }
 
-    /// An id for a frame that bears no new event: no event has it.
+    /// Allocates an id that no event has, for a frame without a new event.
     pub(crate) fn next_control_id(&mut self) -> EventId {
         self.ids.control_frames += 1;
         let sequence = LAST_CONTROL_SEQUENCE - self.ids.control_frames;
         EventId { origin: self.identity.id, incarnation: self.identity.incarnation, sequence }
     }
 
-    /// For how long this broker has run, in all its lives that the log knows of.
+    /// The total running time of all incarnations that the log knows.
     pub(crate) fn uptime(&self) -> Time {
         Time(0) + self.earlier_uptime + self.now.since(self.started_at)
     }
@@ -164,7 +164,7 @@ impl Context {
         self.out.push(Output::Notice(Notice::Unreadable { broker, what }));
     }
 
-    /// The id of the own durable event at a position.
+    /// The id of this broker's durable event at a position.
     pub(crate) fn own_id(&self, at: Position) -> EventId {
         EventId { origin: self.identity.id, incarnation: at.incarnation, sequence: at.number }
     }
@@ -174,13 +174,13 @@ impl Context {
         Position { incarnation: self.identity.incarnation, number }
     }
 
-    /// When an event was published at the latest that is said to be so old: the way here took some time, and clocks
-    /// differ in their pace by far less than one in a hundred.
+    /// The latest time at which an event of this age can have been published. Transit only adds to the age, and clock
+    /// rates differ by far less than 1 %.
     pub(crate) fn latest_publish_time(&self, age: Duration) -> Time {
         Time(self.now.0.saturating_sub((age - age / 100).as_micros() as u64))
     }
 
-    /// There is more to forget, or to complete. Not in this moment, which lasts until all that is due has been done.
+    /// Schedules the next cleanup step. The delay of one microsecond ends the current input, which runs all due timers.
     pub(crate) fn schedule_cleanup(&mut self) {
         self.timers.start(Timer::Cleanup, self.now + Duration::from_micros(1));
     }

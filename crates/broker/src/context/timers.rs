@@ -4,56 +4,56 @@ use crate::envelope::{Origin, Stream};
 use crate::{BrokerId, LinkId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a timer is for; each runs at most once at a time.
+/// The purpose of a timer. Each value is scheduled at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// The broker stops counting as starting.
+    /// The start phase times out.
     StartPhaseEnd,
-    /// The own link state has changes that are not flooded yet.
+    /// Coalesced changes of this broker's link state are due to be flooded.
     FloodLinkState,
-    /// Somebody else speaks under this broker's name and is to be outdone once more.
+    /// The delay before this broker supersedes an impersonator again has passed.
     JumpIncarnation,
-    /// A neighbour is asked again for its records, some of which were not believed.
+    /// A neighbour is asked for its records again, because some had an implausible incarnation.
     ResendOffer(LinkId),
-    /// Unacknowledged messages of a channel go out again.
+    /// The unacknowledged messages of a channel are due for retransmission.
     Resend(BrokerId),
-    /// The batch of control that has gathered for a link goes.
+    /// A link's batch of control messages is due.
     SendBatch(LinkId),
-    /// An interest that did not come out right, or has not come, is asked for.
+    /// A broker's interest is missing or has failed its digest, so a full sync is requested.
     Resync(BrokerId),
-    /// A broker has been unreachable for so long that no wait is for it any more.
+    /// Confirmations stop waiting for an unreachable broker.
     Unreachable(BrokerId),
-    /// A broker has been unreachable for so long that it is forgotten.
+    /// The grace period of an unreachable broker ends.
     Purge(BrokerId),
-    /// The first waiting publication has waited long enough.
+    /// The first waiting publication times out.
     PublishDeadline,
-    /// The first waiting subscription or advertisement has.
+    /// The first pending confirmation of a subscription or advertisement times out.
     ConfirmDeadline,
-    /// The first parked event has.
+    /// The first parked event times out.
     ParkDeadline,
-    /// The first part of the scope that is no longer needed is given up.
+    /// The oldest retired part of the scope is withdrawn.
     NarrowScope,
-    /// The own scope has changes that are not told yet.
+    /// Coalesced changes of this broker's scope are due to be announced.
     AnnounceScope,
-    /// A leaf below has no lease any more, whatever it heard.
+    /// The lease of the leaf on this link has certainly expired.
     LeafLeaseEnd(LinkId),
-    /// More is forgotten of what those wanted who have gone, or more is done of a change of the forests.
+    /// The next step of removing departed filters, or of a long change of the forests, is due.
     Cleanup,
-    /// A lease of others' interest is to be asked for again.
+    /// This leaf requests its next lease.
     RenewLease,
-    /// The lease of others' interest has run out.
+    /// This leaf's lease expires.
     LeaseEnd,
-    /// What has gathered for the parent is told it, though much is not acknowledged.
+    /// Queued interest changes go to the parent, although many steps are unacknowledged.
     AnnounceUp,
-    /// Events of a stream are old enough to be forgotten.
+    /// The old events of a stream are evicted from memory.
     EvictEvents(Origin),
-    /// The first reliable publication has waited long enough for room.
+    /// The first reliable publication that waits for buffer space times out.
     StreamBufferDeadline,
-    /// A source has not answered a question.
+    /// A fetch from a source has no response.
     RetryFetch(BrokerId, Stream),
-    /// A source is told what has been taken of its stream.
+    /// A reader acknowledges its offset in a stream.
     SendAck(BrokerId, Stream),
-    /// A question of a subscription that begins in the past has no answer.
+    /// A fetch of a replay has no response.
     RetryReplay(u64),
     /// Replays that wait for something, or have dropped events, are checked.
     CheckReplays,
@@ -61,19 +61,19 @@ pub(crate) enum Timer {
     SourceUnreachable(Origin),
     /// A leaf broker requests the feed for its changed durable subscriptions.
     RequestFeed,
-    /// How far the durable events of others have been read is stored again.
+    /// The offsets in other brokers' durable streams are stored.
     StoreOffsets,
-    /// An event that was refused is to be tried again, or somebody takes too long for one.
+    /// A nacked event is due for redelivery, or a consumer's ack timeout expires.
     Redelivery,
-    /// Some broker has not said whether it has a durable subscription.
+    /// A lookup of a durable subscription times out.
     LookupDeadline,
-    /// Events that wait for a member of a group have perhaps waited for long enough.
+    /// Events that wait for a group member may have timed out.
     AssignmentDeadline,
-    /// The parent has been without a path to the core for long enough.
+    /// This leaf has waited long enough for a path to the core.
     PathDeadline,
 }
 
-/// The timers that run. Large networks have very many at a time, so each should be small.
+/// The scheduled timers. Large networks have many at a time, so `T` should be small.
 #[derive(Debug)]
 pub(crate) struct Timers<T = Timer> {
     by_timer: BTreeMap<T, Time>,
@@ -87,12 +87,12 @@ impl<T> Default for Timers<T> {
 }
 
 impl<T: Copy + Ord> Timers<T> {
-    /// When the first one runs out.
+    /// The earliest expiry time.
     pub(crate) fn next(&self) -> Option<Time> {
         self.by_time.first().map(|&(at, _)| at)
     }
 
-    /// Starts or moves a timer; `None` stops it.
+    /// Starts or reschedules a timer, or cancels it with `None`.
     pub(crate) fn set(&mut self, timer: T, at: Option<Time>) {
         let before = match at {
             Some(at) => self.by_timer.insert(timer, at),
@@ -106,7 +106,7 @@ impl<T: Copy + Ord> Timers<T> {
         }
     }
 
-    /// Starts a timer unless it runs already, and says whether it did not.
+    /// Starts a timer unless it is already running. Returns whether it was started.
     pub(crate) fn start(&mut self, timer: T, at: Time) -> bool {
         let starts = !self.by_timer.contains_key(&timer);
         if starts {
@@ -115,7 +115,7 @@ impl<T: Copy + Ord> Timers<T> {
         starts
     }
 
-    /// Stops and returns the first timer that has run out by `now`.
+    /// Removes and returns the earliest timer that has expired by `now`.
     pub(crate) fn pop(&mut self, now: Time) -> Option<T> {
         let &(at, timer) = self.by_time.first()?;
         if at > now {

@@ -1,8 +1,8 @@
-//! Interest, outgoing: what this broker tells each publishing broker that its clients want.
+//! Announces this broker's interest to the core brokers that publish.
 //!
-//! The interest is the set of the roots of the covering forest over all local subscriptions, or what merging makes of
-//! them. Of it, a publishing broker is told what overlaps its scope: the whole for each version of its scope,
-//! afterwards the changes ([`InterestSender`]).
+//! The interest is the set of roots of the covering forest over all local subscriptions, after merging. A publishing
+//! broker receives the part that overlaps its scope: a full sync for each version of that scope, and then incremental
+//! steps. See [`InterestSender`].
 
 use super::Interests;
 use super::local::LocalInterest;
@@ -19,49 +19,48 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-/// Bytes of filters that are encoded at once, where each counts as [`FILTER_OVERHEAD`] more.
+/// The largest full sync that is encoded in one go. Each filter counts as [`FILTER_OVERHEAD`] more.
 const MAX_INLINE_SYNC_BYTES: usize = 1 << 20;
 
-/// What others have been told of the own interest.
+/// The state of the announcements to all core brokers.
 #[derive(Debug, Default)]
 pub(crate) struct Announcements {
-    /// Counts the changes of the interest.
+    /// Incremented with each change of the interest.
     pub(super) version: u64,
-    /// What groups want, with their marks. All else that is announced is in the forests.
+    /// The marked filters of group members. All other announced filters are in the forests.
     marked: BTreeMap<AnnouncedFilter, Arc<Conjunction>>,
     senders: BTreeMap<BrokerId, InterestSender>,
-    /// The step that was last told, while it is held for somebody.
+    /// The parts of the last step, while a channel still holds them. Equal steps for other brokers share them.
     last: Vec<Weak<InterestPart>>,
-    /// The version of which that is the whole, if it is one.
+    /// The interest's version if `last` is an unrestricted full sync.
     full_sync_version: Option<u64>,
     snapshots: ChunkedSnapshots,
 }
 
 impl Announcements {
-    /// How many filters a broker has been told.
+    /// The number of filters announced to a broker.
     pub(crate) fn announced_to(&self, broker: BrokerId) -> u64 {
         self.senders.get(&broker).map_or(0, InterestSender::filters)
     }
 
-    /// How many filters all brokers have been told.
+    /// The sum of the filters announced to all brokers.
     pub(crate) fn total_announced(&self) -> u64 {
         self.senders.values().map(InterestSender::filters).sum()
     }
 
-    /// Whether a broker holds the interest as it was at `version`, and as much of it as its present scope wants.
+    /// Whether a broker has acknowledged the interest up to `version`, for this version of its scope.
     pub(super) fn holds(&self, broker: BrokerId, version: u64, scope_version: u64) -> bool {
         self.senders
             .get(&broker)
             .is_some_and(|senders| senders.scope_version == scope_version && senders.holds(version))
     }
 
-    /// Takes in a change of what groups want.
     pub(super) fn update_group_filters(&mut self, marked: &RootChange) {
         self.marked.extend(marked.added.iter().map(|it| (AnnouncedFilter::of(it), it.clone())));
         marked.removed.iter().for_each(|it| drop(self.marked.remove(&AnnouncedFilter::of(it))));
     }
 
-    /// The parts of a step, those that were last told to somebody if they are the same.
+    /// Wraps the parts of a step for sending, and reuses those of the last step if they are equal.
     fn share(&mut self, parts: Vec<InterestPart>) -> Vec<Arc<InterestPart>> {
         let last: Vec<_> = self.last.iter().filter_map(Weak::upgrade).collect();
         if last.iter().map(|part| &**part).eq(&parts) {
@@ -72,7 +71,7 @@ impl Announcements {
         parts
     }
 
-    /// All that is announced, sorted.
+    /// All announced filters, sorted.
     pub(super) fn all(&self, local: &LocalInterest) -> Vec<AnnouncedFilter> {
         let mut announced: Vec<_> = local.announced().map(AnnouncedFilter::of).collect();
         announced.extend(self.marked.keys().cloned());
@@ -85,10 +84,10 @@ impl Announcements {
         self.drop_unused_snapshots();
     }
 
-    /// Drops the long wholes that nobody is told any more.
+    /// Drops the snapshots that are no longer being sent to any broker.
     fn drop_unused_snapshots(&mut self) {
         if !self.snapshots.is_empty() {
-            // Not collected, which would add a sort to the code of small nodes.
+            // `collect` would add a sort to the binary of small nodes.
             let mut senders = BTreeSet::new();
             senders.extend(self.senders.values().filter_map(InterestSender::snapshot_in_progress).map(|(of, _)| of));
             self.snapshots.retain(|of| senders.contains(of));
@@ -97,19 +96,19 @@ impl Announcements {
 }
 
 impl Interests {
-    /// How many filters are announced.
+    /// The number of announced filters.
     pub(crate) fn announced_count(&self) -> usize {
         self.local.announced_count() + self.announcements.marked.len()
     }
 }
 
-/// The filters of the parts that make up a whole, if all are still held for somebody.
+/// The filters of a full sync, if all its parts are still alive.
 fn filters_of_full_sync(parts: &[Weak<InterestPart>]) -> Option<Vec<AnnouncedFilter>> {
     let parts: Vec<_> = parts.iter().map(Weak::upgrade).collect::<Option<_>>()?;
     Some(parts.iter().flat_map(|part| part.added.iter().cloned()).collect())
 }
 
-/// All that is announced and wanted, in no order that means anything.
+/// The announced conjunctions that overlap a scope, in arbitrary order.
 fn overlapping<'a>(
     local: &'a LocalInterest,
     marked: &'a BTreeMap<AnnouncedFilter, Arc<Conjunction>>,
@@ -119,7 +118,7 @@ fn overlapping<'a>(
     all.filter(|conjunction| scope.overlaps(conjunction))
 }
 
-/// These as others are told them, sorted; none if to encode them all would hold up others.
+/// Encodes and sorts conjunctions. Returns `None` if there are enough to stall the broker.
 fn encode_if_small<'a>(wanted: impl Iterator<Item = &'a Conjunction>) -> Option<Vec<AnnouncedFilter>> {
     let (mut budget, mut all) = (MAX_INLINE_SYNC_BYTES, Vec::new());
     for filter in wanted.map(AnnouncedFilter::of) {
@@ -131,7 +130,7 @@ fn encode_if_small<'a>(wanted: impl Iterator<Item = &'a Conjunction>) -> Option<
 }
 
 impl Interests {
-    /// Tells a change of the interest, under the present version, to all whose scope it overlaps, and to the uplink.
+    /// Announces a change under the current version, to the brokers whose scope it overlaps and to the parent.
     pub(super) fn announce_change(&mut self, change: &RootChange, router: &mut Router, cx: &mut Context) {
         if change.is_empty() {
             return;
@@ -150,14 +149,14 @@ impl Interests {
             }
         }
         let mut brokers: Vec<BrokerId> = self.announcements.senders.keys().copied().collect();
-        // Step by step, as many are told the same.
+        // One step per broker and round, so that equal steps follow each other and share their parts.
         while !brokers.is_empty() {
             brokers.retain(|broker| self.announce_step(*broker, router, cx));
         }
         self.announce_up(cx);
     }
 
-    /// Tells a broker all that its scope wants, from nothing, if it publishes and not too much is under way.
+    /// Starts a full sync with a broker if it publishes. The sync waits while the step window is full.
     pub(crate) fn start_full_sync(&mut self, to: BrokerId, router: &mut Router, cx: &mut Context) {
         if matches!(router.topology().scope(to), ScopeView::Nobody) {
             return self.withdraw_announcement(to, router, cx);
@@ -167,12 +166,12 @@ impl Interests {
         self.announce_next(to, router, cx);
     }
 
-    /// Sends a broker the next steps, if there are any, until much is under way.
+    /// Sends steps to a broker until none is left or the window is full.
     fn announce_next(&mut self, to: BrokerId, router: &mut Router, cx: &mut Context) {
         while self.announce_step(to, router, cx) {}
     }
 
-    /// Sends a broker the next step, and says whether there was one and not too much under way.
+    /// Sends the next step to a broker. Returns whether another step may follow immediately.
     fn announce_step(&mut self, to: BrokerId, router: &mut Router, cx: &mut Context) -> bool {
         let Interests { local, announcements, .. } = self;
         let Announcements { version, marked, senders, last, full_sync_version, snapshots } = announcements;
@@ -209,7 +208,7 @@ impl Interests {
         true
     }
 
-    /// Goes on with a whole that is too long to be told at once, as far as the channel lets its parts go.
+    /// Sends the next parts of a chunked full sync, as far as the channel's window allows.
     fn send_snapshot_parts(&mut self, to: BrokerId, router: &mut Router, cx: &mut Context) {
         while router.unacknowledged(to) < CHANNEL_WINDOW
             && let Announcements { senders, snapshots, .. } = &mut self.announcements
@@ -227,7 +226,7 @@ impl Interests {
         }
     }
 
-    /// A broker does not publish any more: what is still under way to it is void.
+    /// Stops announcing to a broker that no longer publishes, and drops the steps in flight.
     fn withdraw_announcement(&mut self, to: BrokerId, router: &mut Router, cx: &mut Context) {
         if self.announcements.senders.remove(&to).is_some_and(|senders| senders.in_flight() > 0) {
             self.announcements.drop_unused_snapshots();
@@ -237,8 +236,8 @@ impl Interests {
         }
     }
 
-    /// A broker has acknowledged something: perhaps whole steps, so that gathered changes can go and waits can end.
-    /// Returns false if nothing was announced to that broker.
+    /// Handles a broker's acknowledgement, which can open the step window and complete confirmations. Returns false if
+    /// nothing was announced to that broker.
     pub(crate) fn on_acknowledged(&mut self, by: BrokerId, router: &mut Router, cx: &mut Context) -> bool {
         let Some(acknowledged) = router.acknowledged(by) else { return false };
         let Some(senders) = self.announcements.senders.get_mut(&by) else { return false };
@@ -248,8 +247,7 @@ impl Interests {
         true
     }
 
-    /// Whether a broker holds all that is wanted here of what it publishes; if it has said that this is nothing, it need
-    /// not.
+    /// Whether a broker has acknowledged the current interest, or has announced that it publishes nothing.
     pub(crate) fn has_current_interest(&self, broker: BrokerId, router: &Router) -> bool {
         let Announcements { version, .. } = self.announcements;
         let topology = router.topology();
@@ -258,7 +256,7 @@ impl Interests {
         publishes_nothing || self.announcements.holds(broker, version, scope_version.sequence)
     }
 
-    /// Tells a broker the whole if its present scope has not been answered.
+    /// Starts a full sync with a broker unless its current scope has had one.
     pub(crate) fn sync_if_scope_changed(&mut self, of: BrokerId, router: &mut Router, cx: &mut Context) {
         let version = router.topology().scope_version(of).sequence;
         let answered = self.announcements.senders.get(&of).is_some_and(|senders| senders.scope_version == version);
@@ -268,8 +266,8 @@ impl Interests {
         }
     }
 
-    /// Whether a broker can be asked for what comes next: it knows all that is wanted here. One that speaks for a leaf broker may be this
-    /// one.
+    /// Whether a broker can serve a fetch, which requires that it knows the current interest. This broker always can,
+    /// as the proxy of its leaves.
     pub(crate) fn can_fetch_from(&self, speaker: BrokerId, router: &Router, cx: &Context) -> bool {
         speaker == cx.identity.id
             || router.topology().route(speaker).is_some() && self.has_current_interest(speaker, router)

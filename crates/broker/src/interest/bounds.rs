@@ -1,7 +1,8 @@
-//! What other brokers may publish and get, whatever they say: their bounds, of which the driver tells.
+//! Enforces the [`Bound`]s of restricted brokers, which the driver provides.
 //!
-//! Whoever publishes sends a broker only what its bound permits, whatever filters it has announced. Whoever gets an event holds it to the
-//! bound of the broker that answers for it. So a broker that does not keep to its bound gives away little more than its own part.
+//! A publisher's broker sends a restricted broker only permitted events, whatever filters it has announced. A receiving
+//! broker checks each event against the bound of the core broker that is responsible for it. A restricted broker that
+//! ignores its bound can therefore leak little more than the events it is entitled to.
 
 use super::Interests;
 use crate::BrokerId;
@@ -13,7 +14,7 @@ use enroute_matcher::Owner;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The bounds of all brokers that have one. They are not forgotten with what a broker says of itself: its events may come without that.
+/// The bounds of all restricted brokers. They outlive a broker's records, because its events can arrive without those.
 #[derive(Debug, Default)]
 pub(crate) struct Bounds(BTreeMap<BrokerId, Arc<Bound>>);
 
@@ -22,12 +23,12 @@ impl Bounds {
         self.0.get(&broker).map(|bound| &**bound)
     }
 
-    /// Whether an event may go to a broker.
+    /// Whether a broker may receive an event.
     pub(crate) fn may_get(&self, broker: BrokerId, event: &Event) -> bool {
         self.of(broker).is_none_or(|bound| bound.may_get(event))
     }
 
-    /// Of the brokers that want an event, leaves those that may get it.
+    /// Removes the brokers that may not receive an event from its destinations.
     pub(super) fn narrow(&self, wanting: &mut Vec<Owner>, event: &Event) {
         if !self.0.is_empty() {
             wanting.retain(|owner| self.may_get(BrokerId(owner.0), event));
@@ -36,7 +37,7 @@ impl Bounds {
 }
 
 impl Interests {
-    /// Others are to hold a broker to this from now on, or to nothing.
+    /// Sets or lifts a broker's bound.
     pub(crate) fn on_bound(&mut self, broker: BrokerId, bound: Option<Arc<Bound>>, router: &mut Router) {
         router.set_restricted(broker, bound.is_some());
         let bounds = &mut self.bounds.0;
@@ -46,7 +47,7 @@ impl Interests {
         }
     }
 
-    /// Whether an event may come from the broker that answers for it. One that may not is counted, and nobody here gets it.
+    /// Whether the broker that is responsible for an event may publish it. Counts the event if not.
     pub(crate) fn is_authorized(&self, from: BrokerId, event: &Event, cx: &mut Context) -> bool {
         let is_permitted = self.bounds.of(from).is_none_or(|bound| bound.may_publish(event));
         cx.counters.not_permitted += u64::from(!is_permitted);

@@ -1,5 +1,8 @@
-//! Answers that wait: a subscription is answered when every publishing broker that it concerns holds it, an
-//! advertisement when every reachable broker has said what it wants of it. Either is answered in bounded time.
+//! Pending confirmations of subscriptions and advertisements.
+//!
+//! A subscription is confirmed when every broker with an overlapping scope has acknowledged it. An advertisement is
+//! confirmed when every reachable broker has announced its interest in it. After a timeout, either gets a partial
+//! confirmation.
 
 use super::Interests;
 use crate::context::Context;
@@ -14,22 +17,24 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What an answer waits for.
+/// The condition for a confirmation.
 #[derive(Debug)]
 enum Condition {
-    /// Every broker whose scope overlaps the filter holds the interest of this version.
+    /// Every broker whose scope overlaps the filter has acknowledged this version of the interest.
     Propagated { filter: Arc<Filter>, version: u64, missing: BTreeSet<BrokerId> },
-    /// The view of what others want is complete for this version of the own scope.
+    /// The view is complete for this version of the scope.
     ViewComplete { scope_version: u64 },
 }
 
-/// Who waits for an answer.
+/// The recipient of a confirmation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requester {
-    /// A client, for the answer to its request.
     Client(ClientId, RequestId),
-    /// A leaf broker, for the acknowledgement of a step of its interest.
-    Leaf { link: LinkId, step: u64 },
+    /// A leaf, which gets the acknowledgement of one step of its interest.
+    Leaf {
+        link: LinkId,
+        step: u64,
+    },
 }
 
 #[derive(Debug)]
@@ -39,22 +44,21 @@ struct Wait {
     condition: Condition,
 }
 
-/// All answers that wait, in the order of their requests.
+/// All pending confirmations, numbered in the order of their requests.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
     waits: BTreeMap<u64, Wait>,
-    /// Waits by a broker they miss: those for a lower version end first, and they are in the order of versions.
+    /// The waits for each missing broker. They are in version order, so they complete from the front.
     by_missing: BTreeMap<BrokerId, BTreeSet<u64>>,
-    /// How many acknowledgements each leaf waits for.
+    /// The number of waits of each leaf.
     by_leaf: BTreeMap<LinkId, usize>,
     deadlines: BTreeSet<(Time, u64)>,
-    /// Until when subscriptions wait for those who do not hold them.
+    /// Limits how long subscriptions wait for each broker.
     response_deadlines: ResponseDeadlines,
     last: u64,
 }
 
 impl Waits {
-    /// How many acknowledgements a leaf waits for.
     pub(super) fn pending_acks_of_leaf(&self, link: LinkId) -> usize {
         self.by_leaf.get(&link).copied().unwrap_or(0)
     }
@@ -88,7 +92,7 @@ impl Waits {
         Some(wait)
     }
 
-    /// A wait does not miss a broker any more.
+    /// Removes a wait from the index of a broker.
     fn unindex(&mut self, broker: BrokerId, number: u64) {
         if let Some(numbers) = self.by_missing.get_mut(&broker) {
             numbers.remove(&number);
@@ -98,7 +102,7 @@ impl Waits {
         }
     }
 
-    /// Replaces the set of brokers that a wait misses.
+    /// Replaces the set of brokers that a wait depends on.
     fn set_missing(&mut self, number: u64, now_missing: BTreeSet<BrokerId>) {
         let Some(Wait { condition: Condition::Propagated { missing, .. }, .. }) = self.waits.get_mut(&number) else {
             return;
@@ -116,7 +120,7 @@ impl Waits {
         cx.timers.set(Timer::ConfirmDeadline, self.deadlines.first().map(|&(at, _)| at));
     }
 
-    /// A leaf is gone: nobody waits for its acknowledgements.
+    /// Drops the waits of a departed leaf.
     pub(crate) fn drop_waits_of_leaf(&mut self, link: LinkId, cx: &mut Context) {
         self.drop_waits(|requester| matches!(requester, Requester::Leaf { link: asks, .. } if asks == link), cx);
     }
@@ -132,7 +136,7 @@ impl Waits {
 }
 
 impl Interests {
-    /// Answers a subscription when it is in force.
+    /// Confirms a subscription once it has propagated.
     pub(crate) fn await_propagation(
         &mut self,
         requester: Requester,
@@ -142,7 +146,7 @@ impl Interests {
     ) {
         let wait = match requester {
             Requester::Client(..) => cx.config.subscribe_wait,
-            // So that a leaf hears who is missing before its own wait runs out.
+            // The shorter timeout lets a leaf learn the missing brokers before its own timeout expires.
             Requester::Leaf { .. } => cx.config.subscribe_wait * 3 / 4,
         };
         let deadline = cx.now + wait;
@@ -162,7 +166,7 @@ impl Interests {
         self.waits.schedule_deadline(cx);
     }
 
-    /// Answers an advertisement when others have said what they want of it.
+    /// Confirms an advertisement once the other brokers have announced their interest in it.
     pub(crate) fn await_view(&mut self, requester: Requester, router: &Router, cx: &mut Context) {
         let deadline = cx.now + cx.config.publish_wait;
         let condition = Condition::ViewComplete { scope_version: self.scope.version() };
@@ -171,12 +175,12 @@ impl Interests {
         self.waits.schedule_deadline(cx);
     }
 
-    /// A client is gone: nobody waits for its answers.
+    /// Drops the waits of a departed client.
     pub(crate) fn drop_waits_of_client(&mut self, client: ClientId, cx: &mut Context) {
         self.waits.drop_waits(|requester| matches!(requester, Requester::Client(asks, _) if asks == client), cx);
     }
 
-    /// Topology, scopes or the view have changed: every wait is judged anew.
+    /// Checks all waits again, after the topology, a scope or the view has changed.
     pub(crate) fn check_waits(&mut self, router: &Router, cx: &mut Context) {
         let numbers: Vec<u64> = self.waits.waits.keys().copied().collect();
         for number in numbers {
@@ -209,9 +213,9 @@ impl Interests {
         }
     }
 
-    /// The brokers that might publish what the filter matches and do not hold the interest of this version yet: core
-    /// brokers, leaves that rely on what they hold, and for a leaf broker the uplink, which speaks for all beyond. A
-    /// leaf broker without an uplink is missing itself.
+    /// The brokers that may publish matching events and have not acknowledged this version. They are core brokers,
+    /// leased leaves and, at a leaf, the parent, which represents all brokers beyond it. A leaf without a parent lists
+    /// itself.
     fn unacknowledged_publishers(
         &self,
         filter: &Filter,
@@ -227,7 +231,7 @@ impl Interests {
         all.filter(move |&broker| !self.holds(broker, version, router, cx))
     }
 
-    /// Whether a wait is over that misses these: none of them is waited for any more.
+    /// Whether none of the missing brokers is awaited any longer.
     fn can_confirm(&self, missing: &BTreeSet<BrokerId>, router: &Router, cx: &Context) -> bool {
         let is_awaited = |broker: BrokerId| match broker == cx.identity.id {
             true => self.waits_for_uplink(),
@@ -236,17 +240,17 @@ impl Interests {
         !router.is_starting() && !missing.iter().any(|&broker| is_awaited(broker))
     }
 
-    /// Whether this is a leaf broker that has been without a way up for a short while only.
+    /// Whether this is a leaf that has only just lost its path to the core.
     fn waits_for_uplink(&self) -> bool {
         self.uplink.as_ref().is_some_and(Uplink::waits_for_path)
     }
 
-    /// Whether an advertisement waits for others to say what they want of it.
+    /// Whether an advertisement still waits for the interest of other brokers.
     fn waits_for_view(&mut self, router: &Router, cx: &Context) -> bool {
         self.scope.is_pending() || self.waits_for_uplink() || self.waits_for_answers(router, cx)
     }
 
-    /// Whether another broker holds the interest of this version, or does not rely on what it holds.
+    /// Whether a broker has acknowledged this version of the interest, or is a leaf without a lease.
     fn holds(&self, broker: BrokerId, version: u64, router: &Router, cx: &Context) -> bool {
         if let Some(holds) = self.leaves.holds(broker, version, cx.now) {
             return holds;
@@ -257,7 +261,7 @@ impl Interests {
         }
     }
 
-    /// The brokers whose scope overlaps the filter, but for those long out of reach.
+    /// The brokers whose scope overlaps a filter, except those that have long been unreachable.
     fn overlapping_publishers(&self, filter: &Filter, router: &Router, cx: &Context) -> impl Iterator<Item = BrokerId> {
         let is_reachable = |broker: BrokerId| match router.topology().unreachable_since(broker) {
             None => true,
@@ -269,13 +273,13 @@ impl Interests {
         router.topology().publishers().filter(concerned).map(|(broker, _)| broker)
     }
 
-    /// A broker holds more than before.
+    /// Handles a broker's acknowledgement of the interest.
     pub(crate) fn on_interest_acked(&mut self, broker: BrokerId, router: &Router, cx: &mut Context) {
         self.waits.response_deadlines.answered(broker);
         self.end_waits_for(broker, router, cx);
     }
 
-    /// A broker, leaf or parent has gone away: its time does not run while it is not there.
+    /// Pauses the response deadlines of a core broker, leaf or parent that has become unreachable.
     pub(crate) fn pause_deadlines(&mut self, broker: BrokerId, cx: &Context) {
         for response_deadlines in [&mut self.waits.response_deadlines, &mut self.view.response_deadlines] {
             response_deadlines.pause(broker, cx.now);
@@ -283,7 +287,7 @@ impl Interests {
         self.leaves.pause(broker, cx.now);
     }
 
-    /// Ends the waits that missed only a broker which holds what they are for.
+    /// Removes a broker from the waits that it has satisfied, and confirms those that depend on no other.
     pub(crate) fn end_waits_for(&mut self, broker: BrokerId, router: &Router, cx: &mut Context) {
         let Some(numbers) = self.waits.by_missing.get(&broker) else { return };
         let numbers: Vec<u64> = numbers.iter().copied().collect();
@@ -309,7 +313,7 @@ impl Interests {
         self.waits.schedule_deadline(cx);
     }
 
-    /// Ends a wait with the answer that is true now.
+    /// Ends a wait with a full or partial confirmation, according to the current state.
     fn finish_wait(&mut self, number: u64, router: &Router, cx: &mut Context) {
         if let Some(wait) = self.waits.remove(number) {
             self.confirm(wait, router, cx);
@@ -343,7 +347,7 @@ impl Interests {
         }
     }
 
-    /// Answers all whose time is up.
+    /// Ends all waits that have timed out.
     pub(crate) fn on_confirmations_due(&mut self, router: &Router, cx: &mut Context) {
         while let Some(&(at, number)) = self.waits.deadlines.first()
             && at <= cx.now

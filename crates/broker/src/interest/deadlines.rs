@@ -1,36 +1,36 @@
-//! For how long a broker is waited for that does not answer.
+//! Limits how long a broker that does not respond can delay others.
 //!
-//! Whoever has let a wait run out is not waited for again before it answers, whatever it does meanwhile. If it goes
-//! away before that, it has the rest of its time when it is back, be it in another life: who begins one life after the
-//! other wins nothing by it. A [stranger](ResponseDeadlines::note_newcomer) gets no time before its first answer: who comes under one
-//! name after the other wins nothing either.
+//! After one timeout, a broker is not awaited again until it responds. Its deadline pauses while it is away and resumes
+//! when it returns, even in a new incarnation, so repeated restarts gain it no time. A
+//! [newcomer](ResponseDeadlines::note_newcomer) gets no time before its first response, so changing identities gains
+//! none either.
 
 use crate::{BrokerId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Brokers that are remembered; beyond, one is forgotten for each.
+/// The maximum size of each set. At the limit, a new entry evicts another.
 const MAX_BROKERS: usize = 65_536;
 
-/// What is known of the brokers that something has waited for. Most of them have answered.
+/// The brokers that have been awaited, most of which have responded.
 #[derive(Debug, Default)]
 pub(crate) struct ResponseDeadlines {
     silent: BTreeMap<BrokerId, Deadline>,
-    /// The next wait for these may last as long as any.
+    /// The brokers that get the full timeout next time.
     answered: BTreeSet<BrokerId>,
 }
 
-/// For how long a broker is still waited for.
+/// The remaining time of a silent broker.
 #[derive(Clone, Copy, Debug)]
 enum Deadline {
-    /// Until then.
     Until(Time),
-    /// So long when it is back.
+    /// The broker is away, and has this much time left when it returns.
     Paused(Duration),
 }
 
 impl ResponseDeadlines {
-    /// Something waits for a broker until `end` at most. Gives until when it is waited for: the earliest such end.
+    /// Starts waiting for a broker until `end`. Returns the effective deadline, which is earlier if one is already
+    /// running.
     pub(crate) fn wait_for(&mut self, broker: BrokerId, now: Time, end: Time) -> Time {
         let until = match self.silent.get(&broker) {
             None => end,
@@ -41,7 +41,7 @@ impl ResponseDeadlines {
         until
     }
 
-    /// A broker has come while others are at work. If it is a stranger, nothing waits for it before it has answered.
+    /// Records a broker that has joined a running network. If it is unknown, it is overdue until its first response.
     pub(crate) fn note_newcomer(&mut self, broker: BrokerId, now: Time) {
         if !self.silent.contains_key(&broker) && !self.answered.contains(&broker) {
             self.remember(broker, Deadline::Until(now));
@@ -56,7 +56,7 @@ impl ResponseDeadlines {
         self.silent.insert(broker, left);
     }
 
-    /// A broker has gone away.
+    /// Pauses the deadline of a broker that has become unreachable.
     pub(crate) fn pause(&mut self, broker: BrokerId, now: Time) {
         if let Some(left) = self.silent.get_mut(&broker)
             && let Deadline::Until(until) = *left
@@ -65,7 +65,7 @@ impl ResponseDeadlines {
         }
     }
 
-    /// A broker has answered.
+    /// Clears the deadline of a broker that has responded.
     pub(crate) fn answered(&mut self, broker: BrokerId) {
         self.silent.remove(&broker);
         if self.answered.len() >= MAX_BROKERS && !self.answered.contains(&broker) {
@@ -74,7 +74,7 @@ impl ResponseDeadlines {
         self.answered.insert(broker);
     }
 
-    /// Whether a broker is not waited for any more.
+    /// Whether a broker has used up its time.
     pub(crate) fn is_overdue(&self, broker: BrokerId, now: Time) -> bool {
         self.silent.get(&broker).is_some_and(|left| match left {
             Deadline::Until(until) => *until <= now,

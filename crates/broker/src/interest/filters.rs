@@ -1,4 +1,4 @@
-//! Where the filters of other brokers stand, and which brokers an event matches.
+//! Stores the filters of other brokers, and finds the brokers that an event matches.
 
 use crate::common::{CleanupBudget, MatchCache, PREFETCH_BATCH};
 use crate::interest::sync::receiver::{Changes, FilterSet, Step};
@@ -7,25 +7,26 @@ use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch};
 use std::collections::{BTreeMap, VecDeque};
 
-/// What a broker holds of what others want: of each origin a set of filters. How the sets came about, and whether they
-/// are right, the broker knows by itself. A leaf broker holds one set, of the origin 0: what its parent tells of all others.
+/// A store with one set of filters for each remote broker, called its origin. The broker itself tracks versions and
+/// digests. A leaf has a single set with origin 0, in which its parent announces the interest of all others.
 ///
-/// A broker has its own, [`Broker::new`](crate::Broker::new) sees to that. Many brokers in one process may be given
-/// ones that keep equal sets once ([`Broker::with_filters`](crate::Broker::with_filters)); each answers as if it were
-/// alone.
+/// [`Broker::new`](crate::Broker::new) creates a private store. Many brokers in one process can instead be given stores
+/// that share equal sets, with [`Broker::with_filters`](crate::Broker::with_filters). Each store must behave as if it
+/// were private.
 pub trait RemoteFilters: Send {
-    /// How many filters there are of an origin.
+    /// The number of filters of an origin.
     fn count(&self, origin: BrokerId) -> usize;
 
     /// Whether a filter is in the set of an origin.
     fn contains(&self, origin: BrokerId, filter: &AnnouncedFilter) -> bool;
 
-    /// The set of an origin, for people who ask why it does not want an event; nothing if it is not kept as such.
+    /// The filters of an origin, for tracing. A store that cannot list them returns none.
     fn of(&self, _origin: BrokerId) -> Box<dyn Iterator<Item = AnnouncedFilter> + '_> {
         Box::new(std::iter::empty())
     }
 
-    /// Adds to the set of an origin what is not there, then removes what is; of a `whole`, all goes that is not added.
+    /// Adds the new filters to an origin's set, and then removes those in `removed`. With `whole`, it instead removes
+    /// all filters that are not in `added`.
     fn change(
         &mut self,
         origin: BrokerId,
@@ -34,44 +35,44 @@ pub trait RemoteFilters: Send {
         removed: Vec<AnnouncedFilter>,
     ) -> Changes;
 
-    /// Forgets the set of an origin, which wants nothing any more. What was in it is cleared away by
-    /// [`forget_some`](RemoteFilters::forget_some).
+    /// Discards an origin's set, which stops matching immediately. [`forget_some`](RemoteFilters::forget_some) frees
+    /// its filters later.
     fn forget(&mut self, origin: BrokerId);
 
-    /// Clears away filters of sets that are forgotten, as many as there is room for or more, and says which.
+    /// Frees filters of discarded sets, at least until the budget is spent, and returns them.
     fn forget_some(&mut self, budget: &mut CleanupBudget) -> Changes;
 
-    /// Forgets everything.
+    /// Removes all sets.
     fn clear(&mut self);
 
-    /// All filters, as often as they are in sets, also in forgotten ones until they are cleared away.
+    /// The filters of all sets, with repetitions. This includes the filters of discarded sets that have not been freed.
     fn filters(&self) -> Box<dyn Iterator<Item = AnnouncedFilter> + '_>;
 
-    /// Appends the origins that want an event, in order of their ids.
+    /// Appends the origins that have a matching filter, ordered by id.
     fn interested(&mut self, event: &Event, origins: &mut Vec<Owner>);
 
-    /// Finds out by several threads who wants what will be asked for next. Need do nothing.
+    /// Matches the next events on several threads. This is an optional optimisation.
     fn look_ahead(&mut self, _events: &[Event], _threads: usize) {}
 
-    /// Whether that takes less time than to find it out event by event.
+    /// Whether [`look_ahead`](RemoteFilters::look_ahead) is faster than matching the events one by one.
     fn looking_ahead_pays(&self) -> bool {
         false
     }
 
-    /// Asks the processor for what finding out who wants these events will need. Need do nothing.
+    /// Prefetches the memory for matching these events. This is an optional optimisation.
     fn expect_events(&mut self, _events: &[&Event]) {}
 
-    /// Whether that saves time.
+    /// Whether [`expect_events`](RemoteFilters::expect_events) saves time.
     fn expects_events(&self) -> bool {
         false
     }
 }
 
-/// The filters of others, and a matcher over them, of one broker alone.
+/// The default [`RemoteFilters`], with its own matcher.
 #[derive(Default)]
 pub(crate) struct PrivateFilters {
     sets: BTreeMap<BrokerId, FilterSet>,
-    /// Sets that are forgotten, and not yet cleared away.
+    /// The discarded sets whose filters have not been freed yet.
     garbage: VecDeque<FilterSet>,
     matcher: Enindex,
     cache: MatchCache<Owner>,
@@ -146,7 +147,7 @@ impl RemoteFilters for PrivateFilters {
         if let Some(answer) = self.cache.take(event) {
             *origins = answer;
         } else if !self.matcher.is_empty() {
-            // Not even reading the event pays where nobody else wants anything.
+            // Without remote filters, the event need not even be read.
             self.matcher.interested(event, self.cache.scratch(), origins);
         }
         if !self.garbage.is_empty() {

@@ -1,5 +1,4 @@
-//! The own interest: what the clients and the leaves below want of the rest of the network, and who is told of a
-//! change.
+//! The local interest, which consists of the filters of clients and leaves, and the propagation of its changes.
 
 use super::Interests;
 use super::{Subscribed, announced};
@@ -13,26 +12,26 @@ use enroute_matcher::SubscriptionId;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// Where interest comes from.
+/// The origin of a filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// The own clients.
+    /// This broker's clients.
     Clients,
-    /// The leaf broker at the other end of this link, and all below it.
+    /// The leaf on this link, and all leaves below it.
     Leaf(LinkId),
     /// The rest of the network.
     Remote,
 }
 
-/// Covering, hop by hop: a forest over what the clients want, and one over what the leaves below want. The roots of both
-/// together are announced, merged or as they are.
+/// One covering forest for the filters of clients, and one for those of leaves. Their joint roots are announced, after
+/// optional merging.
 #[derive(Debug)]
 pub(crate) struct LocalInterest {
     forests: Joined,
     merging: Option<Merging>,
 }
 
-/// Where the clients' forest is, which may be much the larger one.
+/// The clients' forest comes first, because it can be much larger.
 const CLIENTS: Part = Part::First;
 const LEAVES: Part = Part::Second;
 
@@ -47,12 +46,12 @@ impl LocalInterest {
         self.forests.forest(CLIENTS)
     }
 
-    /// How many roots there are over all.
+    /// The number of joint roots.
     pub(crate) fn root_count(&self) -> usize {
         self.forests.root_count()
     }
 
-    /// What is announced, but for what groups want.
+    /// The announced conjunctions, without those of groups.
     pub(super) fn announced(&self) -> Box<dyn Iterator<Item = &Conjunction> + '_> {
         match &self.merging {
             Some(merging) => Box::new(merging.announced()),
@@ -60,27 +59,27 @@ impl LocalInterest {
         }
     }
 
-    /// How many filters that are.
+    /// The length of [`LocalInterest::announced`].
     pub(super) fn announced_count(&self) -> usize {
         self.merging.as_ref().map_or_else(|| self.forests.root_count(), |merging| merging.announced().len())
     }
 
-    /// What the roots over all say of their attributes.
+    /// A summary of the predicates of the joint roots, per attribute.
     pub(crate) fn predicates(&self) -> Vec<PredicateSummary> {
         self.forests.predicates()
     }
 
-    /// The share of the seen events that match what is announced though nobody wants them, as merging estimates it.
+    /// The estimated share of sampled events that match an announced filter but no subscription.
     pub(crate) fn false_interest(&self) -> Option<f64> {
         self.merging.as_ref()?.false_interest()
     }
 
-    /// An event has been matched here. Says whether something else is to be announced for what it teaches.
+    /// Samples a matched event for merging. Returns whether the merged filters should change.
     pub(super) fn observe(&mut self, event: &Event) -> bool {
         self.merging.as_mut().is_some_and(|merging| merging.observe(event))
     }
 
-    /// What a change of the roots over all changes for others.
+    /// Converts a change of the joint roots to a change of the announced filters.
     fn merge<'a>(&mut self, roots: &'a RootChange) -> Cow<'a, RootChange> {
         match &mut self.merging {
             Some(merging) if !roots.is_empty() => Cow::Owned(merging.apply(roots)),
@@ -88,7 +87,7 @@ impl LocalInterest {
         }
     }
 
-    /// Clients want some of this, each by the subscription with that id, and do not want the rest any more.
+    /// Adds and removes client subscriptions. Returns the change of the roots of the clients' forest.
     pub(super) fn change(&mut self, added: &[Subscribed], removed: &[Subscribed]) -> RootChange {
         let [added, removed] = [added, removed].map(|subscriptions| {
             subscriptions.iter().map(|(id, filter)| (id.0, announced(filter))).collect::<Vec<_>>()
@@ -102,12 +101,12 @@ impl LocalInterest {
         self.forests.forest_mut(CLIENTS).expect(conjunctions);
     }
 
-    /// Whether all changes are complete.
+    /// Whether the forests have finished all incremental changes.
     pub(crate) fn is_settled(&self) -> bool {
         self.forests.is_settled()
     }
 
-    /// A leaf wants some of this, and does not want the rest any more.
+    /// Adds and removes filters of a leaf. Returns the change of the joint roots.
     pub(super) fn change_leaf_filters(
         &mut self,
         added: &[(Arc<Conjunction>, SubscriptionId)],
@@ -121,7 +120,7 @@ impl LocalInterest {
 }
 
 impl Interests {
-    /// Goes on with changes of what is wanted here and below that took too long.
+    /// Continues the incremental changes of the forests.
     pub(crate) fn settle_forests(&mut self, router: &mut Router, cx: &mut Context) {
         let change = self.local.forests.forest_mut(CLIENTS).settle();
         self.clients_interest_changed(&change, router, cx);
@@ -134,7 +133,7 @@ impl Interests {
         }
     }
 
-    /// The roots of the clients' forest have changed.
+    /// Propagates a change of the roots of the clients' forest.
     pub(crate) fn clients_interest_changed(&mut self, change: &RootChange, router: &mut Router, cx: &mut Context) {
         if !change.is_empty() {
             let roots = self.local.forests.apply(CLIENTS, change);
@@ -143,14 +142,15 @@ impl Interests {
         self.schedule_settling(cx);
     }
 
-    /// Sees to it that what a change leaves to be done is done.
+    /// Schedules a cleanup step if the forests have unfinished changes.
     pub(crate) fn schedule_settling(&self, cx: &mut Context) {
         if !self.local.is_settled() {
             cx.schedule_cleanup();
         }
     }
 
-    /// What one source wants has changed, and with it the roots over all: who is concerned is told.
+    /// Propagates a `change` of one source's filters to watches and leaves, and the resulting change of the joint
+    /// `roots` to other brokers.
     pub(crate) fn propagate_change(
         &mut self,
         source: Source,
@@ -168,8 +168,8 @@ impl Interests {
         self.announce_to_leaves(source, change, cx);
     }
 
-    /// Members of groups here want something else. Others are told by marked filters, and the leaves below what those let through: what
-    /// they publish goes up, also for their own members, since the core shares it out.
+    /// Announces a change of the local group members. Other brokers get the marked filters. Leaves get the plain ones,
+    /// so their events go up even for their own members, because the core assigns events to members.
     pub(crate) fn announce_group_change(
         &mut self,
         marked: &RootChange,
@@ -185,7 +185,7 @@ impl Interests {
         }
     }
 
-    /// What the rest of the network wants has changed.
+    /// Propagates a change of the remote interest to watches, leaves and higher layers.
     pub(crate) fn remote_interest_changed(&mut self, changes: Changes, router: &mut Router, cx: &mut Context) {
         if self.leaves.are_quenched() || !self.watches.is_empty() {
             let all = |list: &[(AnnouncedFilter, _)]| {
@@ -197,7 +197,7 @@ impl Interests {
         self.changes.remote.push(changes);
     }
 
-    /// Events have shown that the same roots should be announced otherwise.
+    /// Announces the changes that merging has derived from sampled events.
     pub(super) fn announce_remerged(&mut self, router: &mut Router, cx: &mut Context) {
         let Some(merging) = &mut self.local.merging else { return };
         let change = merging.apply(&RootChange::default());

@@ -9,17 +9,17 @@ use enroute_filter::{Conjunction, Filter};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What some members want.
+/// The filter of one or more group members.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberFilter {
-    /// The part of `requested` that they may read.
+    /// The part of `requested` that the members may read.
     pub(crate) filter: Filter,
     pub(crate) requested: Filter,
-    /// Whether they confirm keyed shares.
+    /// Whether the members acknowledge keyed assignments.
     pub(crate) confirms: bool,
-    /// How many they are.
+    /// The number of members with this filter.
     pub(crate) members: usize,
-    /// The attribute that orders their events.
+    /// The attribute that is their ordering key.
     pub(crate) ordering_key: Option<Arc<str>>,
 }
 
@@ -27,7 +27,7 @@ pub(crate) struct MemberFilter {
 pub(super) type MemberCounts = BTreeMap<(Arc<str>, Option<Arc<str>>, Conjunction), usize>;
 
 impl Interests {
-    /// A member has a filter more or less, which so many others have too.
+    /// Adds or removes a member filter, and announces the change.
     pub(crate) fn update_member_filter(
         &mut self,
         group: &Arc<str>,

@@ -1,4 +1,5 @@
-//! Interest: what clients want, here and elsewhere, what they may publish, and who has been told of either.
+//! The interest subsystem: local and remote subscriptions, scopes, and their exchange with core brokers, leaves and the
+//! parent. The [crate documentation](crate) describes the protocol.
 
 mod announce;
 mod bounds;
@@ -50,8 +51,7 @@ use std::sync::Arc;
 use view::View;
 use watch::Watches;
 
-/// All interests that a broker knows, and its own scope. Other rooms read them, and change them by methods of the
-/// broker.
+/// The state of the interest subsystem.
 pub(crate) struct Interests {
     /// The leaf brokers below this one.
     pub(crate) leaves: Leaves,
@@ -87,19 +87,19 @@ impl InterestChanges {
     }
 }
 
-/// What has changed and has consequences that are still to be drawn, once, at the end of an input.
+/// Changes whose consequences are deferred to the end of an input, so that each is applied once.
 #[derive(Debug, Default)]
 struct Unsettled {
-    /// What the completeness of the view depends on.
+    /// The completeness of the view may have changed.
     view: bool,
-    /// Scopes of others.
+    /// The scope or reachability of another broker has changed.
     scopes: bool,
-    /// What events have taught about what to announce.
+    /// Sampled events call for other merged filters.
     merging: bool,
 }
 
 impl Interests {
-    /// Whether no consequence is still to be drawn.
+    /// Whether no deferred work is pending.
     #[inline]
     pub(crate) fn is_settled(&self) -> bool {
         let Unsettled { view, scopes, merging } = self.unsettled;
@@ -111,7 +111,7 @@ impl Interests {
         (!self.changes.is_empty()).then(|| std::mem::take(&mut self.changes))
     }
 
-    /// None yet. `filters` is where those of others will stand.
+    /// Creates an empty interest. `filters` stores the filters of other brokers.
     pub(crate) fn new(config: &Config, filters: Box<dyn RemoteFilters>) -> Interests {
         Interests {
             leaves: Leaves::default(),
@@ -130,62 +130,58 @@ impl Interests {
         }
     }
 
-    /// What the clients here and the leaves below want.
     pub(crate) fn local(&self) -> &LocalInterest {
         &self.local
     }
 
-    /// What others have been told of that.
     pub(crate) fn announcements(&self) -> &Announcements {
         &self.announcements
     }
 
-    /// What others want.
     pub(crate) fn remote(&self) -> &RemoteInterest {
         &self.remote
     }
 
-    /// What others may publish and get, whatever they say.
     pub(crate) fn bounds(&self) -> &Bounds {
         &self.bounds
     }
 
-    /// What may be published here and below.
     pub(crate) fn scope(&self) -> &OwnScope {
         &self.scope
     }
 
-    /// The version of the own interest.
+    /// The version of the local interest.
     pub(crate) fn version(&self) -> u64 {
         self.announcements.version
     }
 
-    /// Clients want some of this, and do not want the rest any more.
+    /// Adds and removes client subscriptions. The caller propagates the returned change.
     pub(crate) fn change(&mut self, added: &[Subscribed], removed: &[Subscribed]) -> RootChange {
         self.local.change(added, removed)
     }
 
-    /// Clients will want these next: see [`enroute_covering::Forest::expect`].
+    /// Prefetches the memory for inserting these conjunctions into the clients' forest.
     pub(crate) fn prefetch(&mut self, conjunctions: &[&Conjunction]) {
         self.local.prefetch(conjunctions);
     }
 
-    /// An event has been matched here: merging learns from it.
+    /// Samples a matched event for merging.
     pub(crate) fn observe(&mut self, event: &Event) {
         self.unsettled.merging |= self.local.observe(event);
     }
 
-    /// The core brokers that want an event and may get it, sorted; in a leaf broker [`PARENT`] stands for all others.
+    /// The sorted core brokers that match an event and may receive it. At a leaf,
+    /// [`PARENT`](crate::envelope::reserved::PARENT) represents all other brokers.
     pub(crate) fn interested(&mut self, event: &Event) -> &[Owner] {
         self.remote.interested(event, &self.bounds)
     }
 
-    /// The reachable brokers that have not said what they want of what may be published here.
+    /// The reachable brokers that have not announced their interest for the current scope.
     pub(crate) fn silent(&self) -> impl Iterator<Item = BrokerId> {
         self.view.silent()
     }
 
-    /// Forgets the parts of a step whose other parts will not come: their channel has begun anew.
+    /// Discards a broker's incomplete step, because its channel has restarted.
     pub(crate) fn discard_partial_step(&mut self, broker: BrokerId) {
         self.remote.discard_partial_step(broker);
     }
@@ -195,22 +191,22 @@ impl Interests {
         self.remote.lose_parent();
     }
 
-    /// Publications wait for a broker as long as for any, since it has answered.
+    /// Resets the time for which publications wait for a broker, because it has responded.
     pub(crate) fn answered(&mut self, broker: BrokerId) {
         self.view.response_deadlines.answered(broker);
     }
 
-    /// How many acknowledgements a leaf waits for.
+    /// The number of a leaf's steps that this broker has not acknowledged yet.
     pub(crate) fn pending_acks_of_leaf(&self, link: LinkId) -> usize {
         self.waits.pending_acks_of_leaf(link)
     }
 }
 
-/// A client's filter, with the number of the subscription.
+/// A client's filter with its subscription id.
 pub(crate) type Subscribed = (SubscriptionId, Arc<Filter>);
 
-/// What others are told of a filter: all but what it says of formulas, which some brokers could not read. That is wider, so that more events
-/// come; they are matched here with the filter itself.
+/// The conjunctions that are announced for a filter. Expressions are left out, because some releases cannot read them.
+/// The result is wider, and this broker matches the additional events against the full filter.
 fn announced(filter: &Filter) -> Cow<'_, [Conjunction]> {
     let conjunctions = filter.conjunctions();
     if conjunctions.iter().all(|conjunction| conjunction.formulas().is_empty()) {
@@ -220,8 +216,8 @@ fn announced(filter: &Filter) -> Cow<'_, [Conjunction]> {
 }
 
 impl Interests {
-    /// Announces what merging has learnt, and answers the requests that no longer wait. Returns whether the view may have
-    /// changed, so that waiting publications and leases have to be checked.
+    /// Announces what merging has learnt, and answers the requests that no longer wait. Returns whether the view may
+    /// have changed, so that waiting publications and leases have to be checked.
     pub(crate) fn settle_interest(&mut self, router: &mut Router, cx: &mut Context) -> bool {
         if std::mem::take(&mut self.unsettled.merging) {
             self.announce_remerged(router, cx);
@@ -237,7 +233,7 @@ impl Interests {
         view
     }
 
-    /// Scopes of others have changed, or who can be reached.
+    /// Notes that the scope or reachability of another broker has changed.
     pub(crate) fn scopes_changed(&mut self) {
         self.unsettled.scopes = true;
     }
@@ -256,7 +252,7 @@ impl Interests {
         self.start_full_sync(broker, router, cx);
     }
 
-    /// Such things are wanted now in place of others.
+    /// Adds and removes client subscriptions, and propagates the change.
     pub(crate) fn replace_subscriptions(
         &mut self,
         added: &[Subscribed],

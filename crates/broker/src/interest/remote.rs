@@ -1,4 +1,4 @@
-//! Interest, incoming: what other brokers want of the events published here.
+//! Receives the interest of other brokers in the events that are published here.
 
 use super::Interests;
 use super::bounds::Bounds;
@@ -15,27 +15,27 @@ use enroute_matcher::Owner;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Full syncs that may fail before both sides rest.
+/// The number of consecutive full syncs that may fail their digest before the next one is delayed.
 const MAX_FAILED_SYNCS: u32 = 2;
 
-/// How long they rest.
+/// The length of that delay.
 const RESYNC_DELAY: Duration = Duration::from_secs(60);
 
-/// How far what one broker announces here has come.
+/// The state of the sync with one remote broker.
 #[derive(Debug, Default)]
 struct PeerSync {
     interest: InterestReceiver,
-    /// Whether it has been asked for the whole, which has not come.
+    /// Whether a requested full sync is outstanding.
     is_resync_requested: bool,
-    /// Wholes that did not come out right, one after the other.
+    /// The number of consecutive full syncs that failed their digest.
     failures: u32,
 }
 
-/// What all other brokers want.
+/// The filters of all other brokers.
 pub(crate) struct RemoteInterest {
     peers: BTreeMap<BrokerId, PeerSync>,
     pub(crate) filters: Box<dyn RemoteFilters>,
-    /// Who wants the last event that was asked for; kept for its memory.
+    /// A reusable buffer for the result of [`RemoteInterest::interested`].
     interested: Vec<Owner>,
 }
 
@@ -44,33 +44,32 @@ impl RemoteInterest {
         RemoteInterest { peers: BTreeMap::new(), filters, interested: Vec::new() }
     }
 
-    /// How many filters a broker has announced.
+    /// The number of filters that a broker has announced.
     pub(crate) fn count(&self, of: BrokerId) -> u64 {
         self.filters.count(of) as u64
     }
 
-    /// What a broker has announced.
     pub(crate) fn filters_of(&self, broker: BrokerId) -> impl Iterator<Item = AnnouncedFilter> {
         self.filters.of(broker)
     }
 
-    /// How many filters all core brokers have announced.
+    /// The number of filters that all core brokers have announced.
     pub(crate) fn total(&self) -> u64 {
         self.peers.keys().filter(|broker| **broker != PARENT).map(|&broker| self.count(broker)).sum()
     }
 
-    /// Whether a broker has answered this version of the own scope, and rightly.
+    /// Whether a broker has announced its interest for this version of the scope, with a correct digest.
     pub(crate) fn answered(&self, by: BrokerId, scope_version: u64) -> bool {
         let answers = |interest: &InterestReceiver| interest.is_verified && interest.scope_version == scope_version;
         self.peers.get(&by).is_some_and(|peer| answers(&peer.interest))
     }
 
-    /// All filters that are announced, as often as brokers have announced them.
+    /// The filters of all brokers, with repetitions.
     pub(crate) fn filters(&self) -> impl Iterator<Item = AnnouncedFilter> {
         self.filters.filters()
     }
 
-    /// The brokers that want an event and may get it, sorted.
+    /// The sorted brokers that match an event and may receive it.
     pub(super) fn interested(&mut self, event: &Event, bounds: &Bounds) -> &[Owner] {
         self.interested.clear();
         self.filters.interested(event, &mut self.interested);
@@ -78,14 +77,14 @@ impl RemoteInterest {
         &self.interested
     }
 
-    /// Forgets the parts of a step whose other parts will not come: their channel has begun anew.
+    /// Discards a broker's incomplete step, because its channel has restarted.
     pub(super) fn discard_partial_step(&mut self, broker: BrokerId) {
         if let Some(peer) = self.peers.get_mut(&broker) {
             peer.interest.discard_partial_step();
         }
     }
 
-    /// Holds what the last parent told, and waits for the next one to say what is so.
+    /// Marks the parent's interest as outdated. Its filters stay until the next parent replaces them.
     pub(crate) fn lose_parent(&mut self) {
         self.discard_partial_step(PARENT);
         if let Some(peer) = self.peers.get_mut(&PARENT) {
@@ -95,8 +94,8 @@ impl RemoteInterest {
 }
 
 impl Interests {
-    /// Takes in a part of the interest of another core broker, or of [`PARENT`], which may have `limit` filters. Says how far the step has
-    /// come; nothing if the scope that it answers was given up meanwhile, since it may build on what is forgotten.
+    /// Applies a part of the interest of a core broker or of [`PARENT`], which may have at most `limit` filters.
+    /// Returns `None` if the part refers to an obsolete scope, because it may build on filters that were dropped.
     pub(crate) fn apply_interest(
         &mut self,
         from: BrokerId,
@@ -126,7 +125,7 @@ impl Interests {
         router: &mut Router,
         cx: &mut Context,
     ) -> bool {
-        // Where nobody publishes, nobody would take this interest back.
+        // Without publishers here, the sender would never withdraw this interest.
         if self.scope.is_nobody() {
             return false;
         }
@@ -143,19 +142,19 @@ impl Interests {
             }
         }
         if scope_version > before {
-            // However fast the scope changes: that is no fault of whoever answers.
+            // A response to any newer scope counts, because the sender is not to blame if the scope keeps changing.
             self.view.response_deadlines.answered(from);
         }
         true
     }
 
-    /// Forgets what a broker has announced.
+    /// Discards a broker's interest.
     pub(crate) fn drop_remote_interest(&mut self, broker: BrokerId) {
         self.remote.peers.remove(&broker);
         self.remote.filters.forget(broker);
     }
 
-    /// Clears away as much as there is room for of what brokers have announced that is forgotten.
+    /// Frees discarded remote filters until the budget is spent.
     pub(crate) fn collect_remote_filters(&mut self, budget: &mut CleanupBudget, router: &mut Router, cx: &mut Context) {
         let changes = self.remote.filters.forget_some(budget);
         if !changes.removed.is_empty() {
@@ -163,7 +162,8 @@ impl Interests {
         }
     }
 
-    /// Forgets what all others have announced, members of groups among it. It is heard anew, if anybody publishes here.
+    /// Drops the interest of all other brokers, including their group members. They announce it again if this broker
+    /// has a scope.
     pub(crate) fn clear_remote_interest(&mut self, router: &Router, cx: &mut Context) {
         self.remote.peers.clear();
         self.remote.filters.clear();
@@ -174,8 +174,8 @@ impl Interests {
         self.resync_leaves(cx);
     }
 
-    /// The origin arbitrates: if the digest is wrong it is asked for the whole, and after two that came out wrong both
-    /// rest.
+    /// Checks the digest after a step. On a mismatch the origin is right, so a full sync is requested. After two failed
+    /// full syncs, the next one is delayed.
     fn check_digest(
         &mut self,
         from: BrokerId,
@@ -191,7 +191,7 @@ impl Interests {
             cx.timers.set(Timer::Resync(from), None);
             return;
         }
-        // Changes that were under way before the whole that it has been asked for cannot come out right.
+        // Steps that were sent before the requested full sync cannot match their digest.
         if peer.is_resync_requested && !whole {
             return;
         }
@@ -205,8 +205,7 @@ impl Interests {
         }
     }
 
-    /// An interest that cannot be held as it is said is taken as all there is, for a while: more traffic, but nothing
-    /// lost.
+    /// Temporarily replaces an unusable interest with a match-all filter. This costs traffic but loses no event.
     fn assume_match_all(&mut self, from: BrokerId, scope_version: u64, router: &mut Router, cx: &mut Context) {
         self.drop_remote_interest(from);
         let mut budget = CleanupBudget::default();
@@ -222,15 +221,15 @@ impl Interests {
         cx.timers.start(Timer::Resync(from), cx.now + RESYNC_DELAY);
     }
 
-    /// There is a path to a broker again. If it does not say soon what it wants, it is asked: it may have been
-    /// forgotten here and not know it.
+    /// Requests a full sync from a broker unless its interest arrives soon. This broker may have purged it without its
+    /// knowledge.
     pub(crate) fn schedule_resync(&self, from: BrokerId, cx: &mut Context) {
         if !self.scope.is_nobody() && !self.remote.answered(from, self.scope.version()) {
             cx.timers.start(Timer::Resync(from), cx.now + 2 * cx.config.resend);
         }
     }
 
-    /// The rest after failed syncs is over, or an answer has not come.
+    /// Requests a full sync after the delay for failed syncs, or if a broker's interest is still missing.
     pub(crate) fn on_resync_due(&mut self, from: BrokerId, router: &mut Router, cx: &mut Context) {
         let had_failed = self.remote.peers.get_mut(&from).is_some_and(|peer| std::mem::take(&mut peer.failures) > 0);
         let answered = self.scope.is_nobody() || self.remote.answered(from, self.scope.version());

@@ -1,7 +1,9 @@
-//! The own scope: what the clients here, and the leaves below, may publish. It grows at once and shrinks late, since
-//! every change makes all other brokers answer. For the same reason changes that follow soon after one that was told
-//! are told together; until then the view of what others want is complete at most for events within the scope that was
-//! told. What a client withdraws that has published nothing leaves the scope at once.
+//! This broker's scope: the events that its clients and leaves may publish.
+//!
+//! The scope widens immediately and narrows late, because all other brokers must answer every change. For the same
+//! reason, changes in quick succession are announced together. Until then, the view can be complete only for events
+//! within the announced scope. An advertisement leaves the scope immediately if its client withdraws it without having
+//! published.
 
 use super::Interests;
 use crate::context::Context;
@@ -18,68 +20,67 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Parts of the scope that may wait to be given up; beyond, the oldest go early.
+/// The maximum number of retired parts. At the limit, the oldest are withdrawn early.
 const MAX_RETIRING: usize = 65_536;
 
-/// Parts that are given up together, so that nobody waits long.
+/// The number of parts that are withdrawn in one step, so that other work does not wait long.
 const NARROWING_BATCH: usize = 256;
 
-/// Something that widens the scope.
+/// A contribution to the scope.
 #[derive(Debug)]
 enum Part {
-    /// An advertised conjunction, under the number of its advertisement.
+    /// An advertised conjunction, with the number of its advertisement.
     Advertised(u64, Conjunction),
     /// A client that publishes without having advertised.
     Anything,
 }
 
-/// The own scope and what it is made of.
+/// This broker's scope and its parts.
 #[derive(Debug, Default)]
 pub(crate) struct OwnScope {
     forest: Forest,
-    /// Clients that publish without having advertised, and those that did until lately.
+    /// The number of sources that may publish anything, including retired ones.
     anything: usize,
     retiring: VecDeque<(Time, Part)>,
-    /// What is told.
+    /// The scope that other brokers know.
     announced: Scope,
     sequence: u64,
-    /// When it was last told.
+    /// The time of the last announcement.
     announced_at: Option<Time>,
-    /// Whether it has changed since and is still to be told.
+    /// Whether a change is waiting to be announced.
     pending: bool,
-    /// The sequence of the last scope with which all was forgotten that others want, as nobody published any more.
+    /// The last version that was empty. The remote interest was dropped at that version.
     last_empty_version: u64,
 }
 
 impl OwnScope {
-    /// The sequence of the scope record that is told.
+    /// The sequence of the announced scope record.
     pub(crate) fn version(&self) -> u64 {
         self.sequence
     }
 
-    /// Whether somebody publishes.
+    /// Whether the announced scope is empty.
     pub(crate) fn is_nobody(&self) -> bool {
         self.announced == Scope::Nobody
     }
 
-    /// Whether what others want of a version of the scope has been forgotten since. What is still under way of that,
-    /// wholes and changes, says nothing any more: a scope that came later is answered with a whole of its own.
+    /// Whether the remote interest for a version of the scope has been dropped. Steps for that version are ignored,
+    /// because each later scope gets its own full sync.
     pub(crate) fn is_obsolete(&self, version: u64) -> bool {
         version < self.last_empty_version
     }
 
-    /// Whether others have still to be told the scope as it is now, wider or narrower than what they know.
+    /// Whether the current scope differs from the announced one.
     pub(crate) fn is_pending(&self) -> bool {
         self.pending
     }
 
-    /// The scope that is told.
     pub(crate) fn announced(&self) -> &Scope {
         &self.announced
     }
 
     fn current(&self) -> Scope {
-        // Asked first, as collecting the roots costs a walk through the forest.
+        // This is checked first, because collecting the roots walks the forest.
         if self.anything > 0 || self.forest.root_count() > MAX_SCOPE_FILTERS {
             return Scope::Anything;
         }
@@ -124,7 +125,7 @@ impl OwnScope {
 }
 
 impl Interests {
-    /// A client advertises under a new number.
+    /// Adds an advertisement to the scope.
     pub(crate) fn widen_scope(
         &mut self,
         number: u64,
@@ -133,26 +134,26 @@ impl Interests {
         cx: &mut Context,
     ) {
         for conjunction in conjunctions {
-            // Others are told more than is published, as not all of them know formulas.
+            // Expressions are left out, because some releases cannot read them.
             self.scope.forest.insert(number, &conjunction.without_formulas());
         }
         self.announce_scope(router, cx);
     }
 
-    /// A client publishes without having advertised.
+    /// Widens the scope for a client that publishes without an advertisement.
     pub(crate) fn widen_scope_to_anything(&mut self, router: &mut Router, cx: &mut Context) {
         self.scope.anything += 1;
         self.announce_scope(router, cx);
     }
 
-    /// An advertisement is gone; the scope keeps it for a while.
+    /// Retires an advertisement, which stays in the scope for [`Config::narrowing`](crate::Config::narrowing).
     pub(crate) fn retire_advertisement(&mut self, number: u64, conjunctions: &[Conjunction], cx: &mut Context) {
         for conjunction in conjunctions {
             self.scope.retire(Part::Advertised(number, conjunction.clone()), cx);
         }
     }
 
-    /// An advertisement is withdrawn whose client has published nothing: no event under way needs it.
+    /// Removes an advertisement immediately. Its client has published nothing, so no event in flight needs it.
     pub(crate) fn drop_advertisement(
         &mut self,
         number: u64,
@@ -166,12 +167,12 @@ impl Interests {
         self.announce_scope(router, cx);
     }
 
-    /// A client that published without having advertised is gone, or has advertised now.
+    /// Retires the contribution of a client that published without an advertisement.
     pub(crate) fn retire_anything(&mut self, cx: &mut Context) {
         self.scope.retire(Part::Anything, cx);
     }
 
-    /// A leaf has another scope, which stands under another number. It has waited with what it does not need any more.
+    /// Replaces a leaf's scope immediately. The leaf has already delayed its own narrowing.
     pub(crate) fn replace_scope_of_leaf(
         &mut self,
         old: (u64, &ScopeView),
@@ -190,7 +191,7 @@ impl Interests {
         self.announce_scope(router, cx);
     }
 
-    /// A leaf is gone; its scope is kept for a while.
+    /// Retires the scope of a departed leaf.
     pub(crate) fn retire_scope_of_leaf(&mut self, number: u64, scope: &ScopeView, cx: &mut Context) {
         match scope {
             ScopeView::Nobody => {}
@@ -199,9 +200,8 @@ impl Interests {
         }
     }
 
-    /// Gives up the parts of the scope that have not been needed for long enough. A leaf broker needs them all as long
-    /// as it keeps events, and any broker while it keeps some for readers: others would say nothing of what they want of
-    /// these.
+    /// Withdraws the retired parts that are due. Nothing is withdrawn while a leaf buffers events or a stream retains
+    /// some, because other brokers would then stop announcing their interest in them.
     pub(crate) fn on_narrow(&mut self, retains_events: bool, router: &mut Router, cx: &mut Context) {
         if retains_events || self.uplink.as_ref().is_some_and(Uplink::has_queued_events) {
             return cx.timers.set(Timer::NarrowScope, Some(cx.now + cx.config.publish_wait));
@@ -210,13 +210,13 @@ impl Interests {
             let Some((_, part)) = self.scope.retiring.pop_front_if(|(at, _)| *at <= cx.now) else { break };
             self.scope.remove(&part);
         }
-        // What is left of those that are due is not given up in this moment, which lasts until all that is due has been done.
+        // The remaining due parts wait for a microsecond, because an input runs all timers that are due.
         let soon = cx.now + Duration::from_micros(1);
         cx.timers.set(Timer::NarrowScope, self.scope.retiring.front().map(|&(at, _)| at.max(soon)));
         self.announce_scope(router, cx);
     }
 
-    /// Tells the scope if it is another one: a first change at once, those that follow soon after together.
+    /// Announces the scope if it has changed. The first change goes out immediately, and those soon after it together.
     pub(crate) fn announce_scope(&mut self, router: &mut Router, cx: &mut Context) {
         let present = self.scope.current();
         let changed = present != self.scope.announced;
@@ -232,7 +232,7 @@ impl Interests {
         }
     }
 
-    /// Tells the own scope to all, under a new version.
+    /// Sends the announced scope to all brokers under a new version.
     pub(crate) fn announce_new_scope_version(&mut self, router: &mut Router, cx: &mut Context) {
         self.scope.sequence += 1;
         self.scope.announced_at = Some(cx.now);
@@ -243,7 +243,7 @@ impl Interests {
         if self.scope.is_nobody() {
             self.scope.last_empty_version = self.scope.sequence;
             self.clear_remote_interest(router, cx);
-            // Nobody need answer any more, so that nobody can show to be back.
+            // No broker has to respond to an empty scope, so an overdue one could never clear its deadline.
             self.view.response_deadlines = ResponseDeadlines::default();
         }
         router.flood(&Message::Scope(record), None, cx);

@@ -1,12 +1,12 @@
-//! The view of what others want, and whether it is complete.
+//! Tracks whether this broker's view of the remote interest is complete.
 //!
-//! It is complete when the present scope has been told and every reachable broker has answered it, none is still
-//! starting, and none is about to become reachable (a link to it is up, or listed by its other end alone). While
-//! another scope is still to be told, it can be complete for an event all the same: one within the scope that was told.
-//! Who has not answered is kept up to date, broker by broker: this is asked with each publication, and much of it
-//! changes with each record and each answer. Publications wait for an answer for a [while](crate::interest::deadlines), and then
-//! go without it. They do not wait for a broker that joins while something may be published here, and has never
-//! answered.
+//! The view is complete when the current scope has been announced and every reachable broker has answered it. Also, no
+//! broker may be starting or joining. A broker is joining if a link to it is up, or is listed only by the other end.
+//! While a new scope is pending, the view can still be complete for an event within the announced scope.
+//!
+//! Every publication checks the view, so the set of silent brokers is maintained incrementally. Publications wait for a
+//! silent broker until its [deadline](crate::interest::deadlines), and then go out without its answer. They do not wait
+//! for a broker that has never answered and joins while this one has a scope.
 
 use super::Interests;
 use crate::context::Context;
@@ -16,15 +16,15 @@ use crate::{BrokerId, Time};
 use enroute_filter::Event;
 use std::collections::BTreeSet;
 
-/// See the module's page.
+/// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(super) struct View {
-    /// The reachable brokers that have not said what they want of the present scope, or are still starting. Empty where
-    /// nobody publishes, and in a leaf broker.
+    /// The reachable brokers that have not answered the current scope or are still starting. It is empty at a leaf, and
+    /// while the scope is empty.
     silent: BTreeSet<BrokerId>,
-    /// Until when publications wait for those who do not answer.
+    /// Limits how long publications wait for each silent broker.
     pub(super) response_deadlines: ResponseDeadlines,
-    /// None if it has to be found out anew.
+    /// A cached result, or `None` if it must be recomputed.
     missing: Option<Missing>,
 }
 
@@ -34,21 +34,20 @@ impl View {
     }
 }
 
-/// The answers that are missing.
+/// A summary of the missing answers.
 #[derive(Clone, Copy, Debug)]
 struct Missing {
-    /// Until when some of them are waited for, if any are; later there may be others.
+    /// The deadline of one broker that is still awaited. After that time, others may still be.
     until: Option<Time>,
-    /// Whether there are any.
+    /// Whether any answer is missing.
     any: bool,
 }
 
 impl Interests {
-    /// The reachable brokers that have not said what they want of the present scope, or are still starting, and those
-    /// about to be reachable. For a leaf broker it is the uplink while it has no lease, or itself while it has none
-    /// with a path.
+    /// The reachable brokers that have not answered the current scope or are still starting, and the joining ones. For
+    /// a leaf without a lease, this is its parent, or the leaf itself if it has no path.
     ///
-    /// O(these), and O(all brokers) where nobody publishes: of a scope that has not been told nobody says anything.
+    /// This takes time proportional to the result. With an empty scope, which no broker answers, that is all brokers.
     pub(super) fn unanswered(&self, router: &Router, cx: &Context) -> BTreeSet<BrokerId> {
         if let Some(uplink) = &self.uplink {
             let above = uplink.path().first().copied().unwrap_or(cx.identity.id);
@@ -61,7 +60,7 @@ impl Interests {
         unanswered
     }
 
-    /// What [`Interests::unanswered`] must be, found by looking through all.
+    /// A slow reference implementation of [`Interests::unanswered`].
     fn unanswered_by_search(&self, router: &Router, cx: &Context) -> BTreeSet<BrokerId> {
         let listed = router.topology().link_states().filter(|(_, is_reachable)| *is_reachable);
         let listed = listed.flat_map(|(record, _)| record.links.iter().map(|link| link.neighbour));
@@ -71,50 +70,49 @@ impl Interests {
         router.topology().reachable().filter(|&broker| !self.has_answered(broker, router)).chain(joining).collect()
     }
 
-    /// Whether a broker is not starting and has answered the present scope.
+    /// Whether a broker has finished starting and has answered the current scope.
     fn has_answered(&self, broker: BrokerId, router: &Router) -> bool {
         let starting = router.topology().link_state(broker).is_some_and(|record| record.starting);
         !starting && self.remote.answered(broker, self.scope.version())
     }
 
-    /// The brokers about to be reachable; some perhaps more than once.
+    /// The brokers that are about to become reachable, possibly with repetitions.
     fn joining_brokers(&self, router: &Router) -> impl Iterator<Item = BrokerId> {
         let linked = router.neighbours().filter(|&neighbour| router.topology().route(neighbour).is_none());
         linked.chain(router.topology().about_to_be_reachable())
     }
 
-    /// Whether every reachable broker has said what it wants of all that may be published here.
+    /// Whether every reachable broker has announced its interest for the current scope.
     pub(crate) fn view_is_complete(&mut self, router: &Router, cx: &Context) -> bool {
         !self.scope.is_pending() && !self.missing_answers(router, cx).any
     }
 
-    /// Whether every reachable broker has said whether it wants an event.
+    /// Whether every reachable broker has announced its interest for a scope that contains this event.
     pub(crate) fn view_is_complete_for(&mut self, event: &Event, router: &Router, cx: &Context) -> bool {
         self.is_scope_announced_for(event, router, cx) && !self.missing_answers(router, cx).any
     }
 
-    /// Whether an event waits neither for a scope to be told nor for any answer.
+    /// Whether an event has to wait neither for a scope announcement nor for an answer.
     pub(crate) fn may_publish_now(&mut self, event: &Event, router: &Router, cx: &Context) -> bool {
         self.is_scope_announced_for(event, router, cx) && !self.waits_for_answers(router, cx)
     }
 
-    /// Whether a broker has said what it wants of all that may be published here; if that is nothing, it need not.
+    /// Whether a broker has announced its interest for the current scope. An empty scope needs no answer.
     pub(crate) fn knows_interest_of(&self, broker: BrokerId, router: &Router) -> bool {
         !self.scope.is_pending() && (self.scope.is_nobody() || self.has_answered(broker, router))
     }
 
-    /// Whether others know that an event may be published here: it is within the scope that was told, or that is the
-    /// present one.
+    /// Whether the announced scope is current or contains this event.
     pub(crate) fn is_scope_announced_for(&self, event: &Event, router: &Router, cx: &Context) -> bool {
         !self.scope.is_pending() || router.has_event_in_scope(event, cx)
     }
 
-    /// Whether answers to the scope that was told are waited for.
+    /// Whether any answer to the announced scope is still awaited.
     pub(crate) fn waits_for_answers(&mut self, router: &Router, cx: &Context) -> bool {
         self.answers_awaited_until(router, cx).is_some()
     }
 
-    /// Until when answers to the scope that was told are waited for, if they are; after that it is to be asked again.
+    /// The time at which to check again, if any answer to the announced scope is still awaited.
     pub(crate) fn answers_awaited_until(&mut self, router: &Router, cx: &Context) -> Option<Time> {
         self.missing_answers(router, cx).until
     }
@@ -130,8 +128,8 @@ impl Interests {
     #[cold]
     fn recompute_missing_answers(&mut self, router: &Router, cx: &Context) -> Missing {
         let any = router.is_starting() || !self.is_all_answered(router, cx);
-        // Of what nobody publishes here nobody is asked; an event comes all the same if a leaf below has kept it for
-        // long.
+        // An empty scope gets no answers, so none are awaited. An event that a leaf has buffered for long can still
+        // arrive.
         let until = match any && !self.scope.is_nobody() {
             _ if router.is_starting() => Some(cx.now + cx.config.starting),
             true => self.first_awaited(router, cx),
@@ -142,8 +140,7 @@ impl Interests {
         missing
     }
 
-    /// Until when one of those is waited for who have not answered, if any is. A leaf broker without a path to the core
-    /// goes on without one.
+    /// The deadline of one silent or joining broker that is not overdue. A leaf without a path waits for no broker.
     fn first_awaited(&mut self, router: &Router, cx: &Context) -> Option<Time> {
         let (now, end) = (cx.now, cx.now + cx.config.publish_wait);
         let mut joining: Vec<BrokerId> = self.joining_brokers(router).collect();
@@ -155,7 +152,6 @@ impl Interests {
         awaited.find(|&until| until > now)
     }
 
-    /// Whether nobody is unanswered.
     fn is_all_answered(&self, router: &Router, cx: &Context) -> bool {
         if self.uplink.is_some() {
             return self.is_leased(cx);
@@ -169,21 +165,21 @@ impl Interests {
         all
     }
 
-    /// Something has changed that the completeness of the view depends on, but no broker's answer.
+    /// Invalidates the cached result after a change other than a broker's answer.
     pub(crate) fn view_changed(&mut self) {
         self.view.missing = None;
         self.unsettled.view = true;
     }
 
-    /// A broker is linked, or others speak of it. If it is a stranger, and what may be published here has been told,
-    /// then nothing that its clients want is in force before it is known here: publications do not wait for it.
+    /// Notes a broker that is linked or appears in a link state. Publications do not wait for a newcomer if the scope
+    /// has been announced, because none of its subscriptions is confirmed before this broker knows it.
     pub(crate) fn note_newcomer(&mut self, broker: BrokerId, router: &Router, cx: &Context) {
         if self.tracks_silent_brokers() && !router.is_starting() && !self.scope.is_pending() {
             self.view.response_deadlines.note_newcomer(broker, cx.now);
         }
     }
 
-    /// A broker's answer, or whether it can be reached or is starting, may have changed.
+    /// Updates the view after a broker's answer, reachability or start phase may have changed.
     pub(crate) fn view_changed_by(&mut self, broker: BrokerId, router: &Router, cx: &Context) {
         let answered = self.has_answered(broker, router);
         if answered {
@@ -199,7 +195,7 @@ impl Interests {
         self.view_changed();
     }
 
-    /// The own scope is another one: all have to answer.
+    /// Rebuilds the set of silent brokers, for example after the scope has changed.
     pub(crate) fn reset_view(&mut self, router: &Router, cx: &Context) {
         self.view.silent.clear();
         if self.tracks_silent_brokers() {

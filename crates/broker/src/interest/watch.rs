@@ -1,8 +1,8 @@
-//! Watched filters: who would publish only what somebody wants is told when that changes, and need not even make the
-//! event.
+//! Watched filters notify a publisher when subscribers appear or disappear, so that it need not even create unwanted
+//! events.
 //!
-//! Of each it is kept whether anybody's interest overlaps it. What is added to an interest is compared by itself; only
-//! when something is gone that overlapped is everything looked through again, and only as far as the first that does.
+//! Each watch caches whether any subscription overlaps its filter. An added subscription is compared on its own. Only
+//! the removal of an overlapping one needs a rescan, which stops at the first overlap.
 
 use super::Interests;
 use super::local::Source;
@@ -14,17 +14,17 @@ use enroute_filter::{Conjunction, Filter};
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
-/// A watched filter; the driver numbers them.
+/// The id of a watched filter, which the driver chooses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WatchId(pub u64);
 
-/// What is known of a watched filter.
+/// The state of a watched filter.
 #[derive(Debug)]
 struct Watched {
     filter: Filter,
-    /// Whether a client or leaf here wants some of it; none if that has to be found out anew.
+    /// Whether a filter of a client or leaf overlaps it, or `None` if that needs a rescan.
     local: Option<bool>,
-    /// Likewise, of the rest of the network.
+    /// The same for the filters of remote brokers.
     remote: Option<bool>,
     reported: Option<Interested>,
 }
@@ -33,7 +33,7 @@ struct Watched {
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     watched: BTreeMap<WatchId, Watched>,
-    /// Whether an answer may be another one than was told.
+    /// Whether a result may differ from the reported one.
     stale: bool,
 }
 
@@ -42,7 +42,7 @@ impl Watches {
         self.watched.is_empty()
     }
 
-    /// An interest has changed.
+    /// Updates the watches for a change of one source's filters.
     pub(super) fn note<'a>(
         &mut self,
         source: Source,
@@ -61,12 +61,11 @@ impl Watches {
         self.stale = true;
     }
 
-    /// Something has changed that an answer depends on.
     pub(super) fn mark_stale(&mut self) {
         self.stale = true;
     }
 
-    /// What the rest of the network wants has been forgotten or replaced.
+    /// Invalidates the results that depend on the remote interest.
     pub(super) fn recheck_remote(&mut self) {
         self.watched.values_mut().for_each(|watched| watched.remote = None);
         self.stale = true;
@@ -117,7 +116,7 @@ impl Interests {
         answers
     }
 
-    /// Whether what is held of others' interest holds: a leaf broker needs a lease for that.
+    /// Whether the stored remote interest can be relied on. A leaf needs a lease for that.
     pub(crate) fn can_trust_remote_interest(&self, cx: &Context) -> bool {
         self.uplink.is_none() || self.is_leased(cx)
     }

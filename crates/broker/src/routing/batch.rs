@@ -1,8 +1,8 @@
-//! Routed control on its way: messages that leave over one link soon after each other leave in one batch.
+//! Forwards routed control messages, and batches those that leave on one link in quick succession.
 //!
-//! Few go at once. When many go over a link, since many answer a new publisher or a publisher acknowledges what many
-//! have said, the rest waits for a moment for what follows: what messages have in common then goes over the link once
-//! ([`ControlBatch`]).
+//! A few messages are sent immediately. A link gets busy when many brokers answer a new publisher, or a publisher
+//! acknowledges many of them. Further messages then wait briefly, so that their shared content crosses the link once in
+//! a [`ControlBatch`].
 
 use super::Router;
 use crate::context::Context;
@@ -13,35 +13,34 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Brokers that a message may pass; far more than on any path that tables would choose.
+/// The hop limit of a message. It is far above the length of any real path.
 const MAX_HOPS: u16 = 1_024;
 
-/// How often messages go at once over a link within [`Config::gather`](crate::Config::gather).
+/// The number of immediate sends on a link within [`Config::gather`](crate::Config::gather).
 const MAX_IMMEDIATE_SENDS: u32 = 4;
 
-/// Bytes of messages that go together, unless a single one has more. What comes together mostly goes on together, and
-/// that is never more than [`MAX_BATCH_BYTES`] with each part as often as it is named: who sends more than this makes
-/// nobody send over a link more than four times as much, and who sends less not more than twice as much.
+/// The maximum encoded size of a batch with several messages. A received batch is mostly forwarded together, and
+/// expands to at most [`MAX_BATCH_BYTES`] with its shared parts repeated. This limits amplification: a larger batch
+/// makes a broker send at most four times its size on a link, and a smaller one at most twice.
 const BATCH_BYTES: usize = 256 << 10;
 
-/// Messages that are about to go over a link.
+/// The messages that are waiting to be sent on a link.
 #[derive(Debug, Default)]
 pub(super) struct PendingBatch {
     messages: Vec<Routed>,
-    /// The most that they take as they are written, and would take with all that each says in it.
+    /// Upper bounds for the encoded size, and for the size with shared parts repeated.
     bytes: usize,
     unpacked: usize,
-    /// The most that the parts of interests in them take, by their addresses.
+    /// The size bound of each distinct interest part, keyed by its address.
     parts: BTreeMap<usize, usize>,
-    /// The end of the time of gathering, how often messages may still go at once before it, and whether some wait for
-    /// it.
+    /// The end of the batching interval, the immediate sends left in it, and whether messages are waiting for its end.
     until: Time,
     immediate_sends: u32,
     waiting: bool,
 }
 
 impl PendingBatch {
-    /// What a message would add.
+    /// The size that a message would add to this batch.
     fn size_of(&self, message: &Routed) -> MessageSize {
         let (alone, part) = (message.size_without_part(), message.body.part());
         let Some(part) = part else { return MessageSize { bytes: alone, unpacked: alone, part: None } };
@@ -69,11 +68,11 @@ impl PendingBatch {
         self.messages.push(message);
     }
 
-    /// When they are to go.
+    /// The time at which the batch should be sent.
     fn due(&mut self, now: Time, gather: Duration) -> Time {
         if now >= self.until {
             self.until = now + gather;
-            // After some that had to wait, more are likely to follow.
+            // If messages had to wait in the last interval, more are likely to follow.
             self.immediate_sends = if std::mem::take(&mut self.waiting) { 0 } else { MAX_IMMEDIATE_SENDS };
             return now;
         }
@@ -89,18 +88,18 @@ impl PendingBatch {
     }
 }
 
-/// What a message adds to others.
+/// The contribution of a message to the size of a batch.
 struct MessageSize {
-    /// The most that it adds to what is written. A part of an interest that others say too is written once.
+    /// An upper bound for the encoded size. A shared interest part counts only once.
     bytes: usize,
-    /// The most that it would add with all that it says in it.
+    /// An upper bound for the size including its interest part.
     unpacked: usize,
-    /// The part of an interest in it, if it is the first that has it: its address, and the most that it takes.
+    /// The address and size bound of its interest part, if the batch does not have that part yet.
     part: Option<(usize, usize)>,
 }
 
 impl Router {
-    /// Sends a message towards its destination. Without a next hop it is dropped: its source sends it again.
+    /// Queues a message for its next hop. Without a route it is dropped, and its source retransmits it.
     pub(super) fn forward_control(&mut self, message: Routed, cx: &mut Context) {
         let route = self.topology.route(message.destination.broker);
         let Some(id) = route.and_then(|route| self.links.to(route.next_hop)) else { return };
@@ -116,7 +115,6 @@ impl Router {
         }
     }
 
-    /// Sends what has gathered for a link.
     fn send_batch(&mut self, id: LinkId, cx: &mut Context) {
         let messages = self.links.get_mut(id).map(|link| link.batch.take()).unwrap_or_default();
         if !messages.0.is_empty() {
@@ -124,7 +122,7 @@ impl Router {
         }
     }
 
-    /// Sends what has gathered for links, or leaves it for a moment for what follows.
+    /// Sends the batches that are due, and schedules the others.
     pub(crate) fn send_batches(&mut self, cx: &mut Context) {
         let (now, gather) = (cx.now, cx.config.gather);
         while let Some(id) = self.unsettled.batches.pop_first() {
@@ -138,7 +136,7 @@ impl Router {
         }
     }
 
-    /// The time of gathering for a link is over.
+    /// Ends the batching interval of a link.
     pub(crate) fn on_batch_due(&mut self, link: LinkId) {
         self.unsettled.batches.insert(link);
     }
@@ -146,7 +144,8 @@ impl Router {
     /// Forwards a routed message, or passes it to its channel if it is addressed to this broker.
     pub(crate) fn on_routed(&mut self, mut message: Routed, cx: &mut Context) -> Option<ChannelEvent> {
         if message.destination.broker == cx.identity.id {
-            // A message that names this broker as its source is forged, but the neighbour that forwarded it is not to blame.
+            // A message that names this broker as its source is forged, but the neighbour that forwarded it is not to
+            // blame.
             return if message.source.broker == cx.identity.id { None } else { self.on_control(message, cx) };
         }
         if message.passed < MAX_HOPS {
@@ -183,7 +182,7 @@ mod tests {
         Arc::new(InterestPart { version: 1, whole: true, added, removed, last: true, digest: Digest::default() })
     }
 
-    /// Adds a message at a time, and says how many go then, or when they will.
+    /// Adds a message at `now`. Returns the number of messages that are sent, or the time at which they will be.
     fn add(batch: &mut PendingBatch, now: u64) -> Result<usize, u64> {
         let more = batch.size_of(&ack(now));
         batch.push(ack(now), more);
@@ -199,13 +198,13 @@ mod tests {
         }
         assert_eq!([104, 105, 109].map(|now| add(&mut batch, now)), [Err(110); 3]);
         assert_eq!((batch.due(Time(110), GATHER), batch.take().0.len()), (Time(110), 3));
-        // More follow, and wait; when none has had to, all is as it was.
+        // Further messages wait too. After an interval without waiting, immediate sends resume.
         assert_eq!([111, 119].map(|now| add(&mut batch, now)), [Err(120); 2]);
         assert_eq!(add(&mut batch, 120), Ok(3));
         assert_eq!([131, 132].map(|now| add(&mut batch, now)), [Ok(1); 2]);
     }
 
-    /// How many of these, over and over, are added before there is no room.
+    /// Adds these messages cyclically until the batch is full, and returns their number.
     fn fill(batch: &mut PendingBatch, messages: &[Routed]) -> usize {
         let mut messages = messages.iter().cycle().take(2 * MAX_BATCH_MESSAGES);
         let fits = |message: &&Routed| {
@@ -224,7 +223,7 @@ mod tests {
         let (mut batch, third) = (PendingBatch::default(), BATCH_BYTES / 3);
         assert_eq!(fill(&mut batch, &[interest(&part(2 * BATCH_BYTES))]), 1, "a single one may be large");
         batch.take();
-        // Each of the same two is written once, but what they say is all reckoned with.
+        // Each of the two parts is encoded once, but every use counts towards the expanded size.
         let two = [interest(&part(third)), interest(&part(third - 1_000))];
         assert_eq!(fill(&mut batch, &two), 12);
         batch.take();

@@ -1,10 +1,9 @@
-//! Routed, reliable control: from one broker to another over whatever lies between, in order, each message once.
+//! Reliable end-to-end channels between core brokers. They deliver control messages exactly once and in order.
 //!
-//! A channel is numbered (its epoch) by the broker that sends on it, and begins anew, with a larger number, when either
-//! broker begins a new life or has forgotten the other. What was under way is dropped then: whoever sends on the
-//! channel says the whole of it again. The receiver acknowledges all that it has in order, and that the leaves below it
-//! that rely on it have; the sender sends again what is not acknowledged in time, and at once when the way to the
-//! receiver changes.
+//! The sender numbers its channel with an epoch, and starts a higher one when either broker restarts or purges the
+//! other. That drops the messages in flight, so the channel's user must send its full state again. The receiver
+//! acknowledges cumulatively, once its leased leaves have the content too. The sender retransmits after a timeout, and
+//! immediately when the route changes.
 
 use super::Router;
 use crate::context::Context;
@@ -13,32 +12,33 @@ use crate::{BrokerId, BrokerIncarnation, Payload, Routed, RoutedBody};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Messages under way at a time on one channel; with frames of 64 KiB this bounds what a link's queue holds for it.
+/// The maximum number of messages in flight on a channel. With frames of 64 KiB, this limits its share of a link's
+/// queue.
 pub(crate) const CHANNEL_WINDOW: usize = 16;
 
-/// Both directions of the conversation with one other broker. There are as many as brokers, and most are silent most of
-/// the time: then none takes more than these numbers.
+/// Both directions of the channel with one broker. There is one per broker and most are idle, so an idle one holds only
+/// a few numbers.
 #[derive(Debug, Default)]
 pub(super) struct Channel {
-    /// The incarnation of the other broker that this is with.
+    /// The incarnation of the other broker.
     incarnation: u64,
     epoch: u64,
     sent: u64,
     their_epoch: u64,
     received: u64,
-    /// None while there is none.
+    /// `None` while the channel is idle.
     pending: Option<Box<Pending>>,
 }
 
-/// The messages of a channel that have been sent or have come, and that is not the end of it.
+/// The buffered messages of a channel.
 #[derive(Debug, Default)]
 struct Pending {
-    /// Not acknowledged: the first [`CHANNEL_WINDOW`] are under way, the others wait.
+    /// The unacknowledged messages. The first [`CHANNEL_WINDOW`] are in flight, and the others wait.
     unacknowledged: VecDeque<Payload>,
     in_flight: usize,
-    /// How long the first is waited for; nothing until it is.
+    /// The current retransmission delay. It is zero until the timer is set.
     resend_delay: Duration,
-    /// Came before one that was sent before them.
+    /// The received messages that wait for an earlier one.
     out_of_order: BTreeMap<u64, Payload>,
 }
 
@@ -48,7 +48,7 @@ impl Channel {
         self.sent - self.unacknowledged() as u64
     }
 
-    /// How many messages are not acknowledged, under way or waiting.
+    /// The number of unacknowledged messages, in flight or waiting.
     pub(super) fn unacknowledged(&self) -> usize {
         self.pending.as_ref().map_or(0, |pending| pending.unacknowledged.len())
     }
@@ -57,14 +57,14 @@ impl Channel {
         self.pending.as_ref().map_or(0, |pending| pending.in_flight)
     }
 
-    /// Puts a message behind the others and says its sequence.
+    /// Queues a message and returns its sequence.
     fn push(&mut self, payload: Payload) -> u64 {
         self.pending.get_or_insert_default().unacknowledged.push_back(payload);
         self.sent += 1;
         self.sent
     }
 
-    /// The messages that the window lets go now, as numbered bodies.
+    /// Moves waiting messages into the window, and returns them.
     fn next_messages(&mut self) -> Vec<RoutedBody> {
         let Some(pending) = &mut self.pending else { return Vec::new() };
         let from = pending.in_flight;
@@ -72,7 +72,7 @@ impl Channel {
         self.bodies(from)
     }
 
-    /// What is under way, from the message at that place on.
+    /// The messages in flight, starting at an index.
     fn bodies(&self, from: usize) -> Vec<RoutedBody> {
         let Some(pending) = &self.pending else { return Vec::new() };
         let (epoch, first) = (self.epoch, self.acknowledged() + 1);
@@ -84,7 +84,7 @@ impl Channel {
         (from..pending.in_flight).map(body).collect()
     }
 
-    /// Takes in an acknowledgement; false if it says nothing new.
+    /// Handles an acknowledgement. Returns false if it acknowledges nothing new.
     fn acknowledge(&mut self, received: u64) -> bool {
         let fresh = received.min(self.sent).saturating_sub(self.acknowledged()) as usize;
         if let Some(pending) = &mut self.pending {
@@ -95,7 +95,7 @@ impl Channel {
         fresh > 0
     }
 
-    /// Takes in a numbered message; gives those that are in order now.
+    /// Handles a message, and returns the payloads that are now in order.
     fn receive(&mut self, sequence: u64, payload: Payload) -> Vec<Payload> {
         if sequence <= self.received || sequence > self.received + CHANNEL_WINDOW as u64 {
             return Vec::new();
@@ -117,19 +117,18 @@ impl Channel {
         ready
     }
 
-    /// The next message is waited for as long as is usual.
     fn reset_backoff(&mut self) {
         self.pending.iter_mut().for_each(|pending| pending.resend_delay = Duration::ZERO);
     }
 
-    /// Their half begins anew: what came early of the old one is void.
+    /// Starts a new epoch of the incoming direction, and drops its buffered messages.
     fn restart_receiving(&mut self, epoch: u64) {
         (self.their_epoch, self.received) = (epoch, 0);
         self.pending.iter_mut().for_each(|pending| pending.out_of_order.clear());
         self.release_if_idle();
     }
 
-    /// The own half begins anew: what has not been acknowledged is dropped.
+    /// Starts a new epoch of the outgoing direction, and drops its unacknowledged messages.
     fn restart_sending(&mut self, epoch: u64) {
         (self.epoch, self.sent) = (epoch, 0);
         if let Some(pending) = &mut self.pending {
@@ -138,7 +137,6 @@ impl Channel {
         self.release_if_idle();
     }
 
-    /// Keeps no room for messages if there are none.
     fn release_if_idle(&mut self) {
         self.pending.take_if(|pending| pending.unacknowledged.is_empty() && pending.out_of_order.is_empty());
     }
@@ -158,14 +156,14 @@ pub(crate) enum ChannelEvent {
 }
 
 impl Router {
-    /// Sends a message on the channel to `to`, which must be known, and says its sequence.
+    /// Sends a message on the channel to a known broker, and returns its sequence.
     pub(crate) fn send_reliably(&mut self, to: BrokerId, payload: Payload, cx: &mut Context) -> u64 {
         let sequence = self.channel(to).push(payload);
         self.send_window(to, cx);
         sequence
     }
 
-    /// The channel with a broker, begun if there is none with its present life.
+    /// The channel with a broker's current incarnation, which is created if necessary.
     fn channel(&mut self, with: BrokerId) -> &mut Channel {
         let incarnation = self.topology.incarnation(with).unwrap_or(0);
         let channel = self.channels.entry(with).or_default();
@@ -176,7 +174,7 @@ impl Router {
         channel
     }
 
-    /// Begins the sending half of a channel anew; what it carried has to be told again.
+    /// Restarts the outgoing direction of a channel. The caller must send its full state again.
     pub(crate) fn restart_channel(&mut self, with: BrokerId, cx: &mut Context) {
         self.last_epoch += 1;
         let epoch = self.last_epoch;
@@ -205,8 +203,7 @@ impl Router {
         }
     }
 
-    /// Sends again all that is under way to a broker, if there is a path; [`Router::on_path_changed`] sees to it
-    /// otherwise.
+    /// Retransmits the messages in flight to a broker. Without a route, [`Router::on_path_changed`] does that later.
     pub(crate) fn resend(&mut self, to: BrokerId, cx: &mut Context) {
         cx.timers.set(Timer::Resend(to), None);
         let Some(channel) = self.channels.get_mut(&to) else { return };
@@ -230,10 +227,10 @@ impl Router {
         self.forward_control(Routed { source, destination, passed: 0, body, mac: None }, cx);
     }
 
-    /// Control for this broker, from another one.
+    /// Handles a control message that is addressed to this broker.
     pub(super) fn on_control(&mut self, message: Routed, cx: &mut Context) -> Option<ChannelEvent> {
         let from = message.source.broker;
-        // Words of another life, or of one not heard of yet: dropped, and sent again if they still hold.
+        // Messages from or for another incarnation are dropped. The sender retransmits those that are still valid.
         let present = message.destination.incarnation == cx.identity.incarnation
             && self.topology.incarnation(from) == Some(message.source.incarnation);
         if !present {
@@ -287,14 +284,13 @@ impl Router {
         Some(ChannelEvent::Acknowledged)
     }
 
-    /// Forgets the channel with a broker.
     pub(crate) fn drop_channel(&mut self, with: BrokerId, cx: &mut Context) {
         self.channels.remove(&with);
 
         cx.timers.set(Timer::Resend(with), None);
     }
 
-    /// The way to a broker is new or another one: what went down with the old one goes out again at once.
+    /// Retransmits immediately after the route to a broker has changed, because messages may be lost on the old one.
     pub(crate) fn on_path_changed(&mut self, to: BrokerId, cx: &mut Context) {
         if let Some(channel) = self.channels.get_mut(&to) {
             channel.reset_backoff();

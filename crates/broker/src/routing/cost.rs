@@ -1,73 +1,72 @@
-//! What a link costs: the round trips that its driver measures, made into powers of two that load does not move.
+//! Derives link costs from measured round trips, in a way that load does not affect.
 //!
-//! Of the round trips of the last minute the shortest counts: what is longer was held up by load, not by the way. Its
-//! milliseconds to the nearest power of two are the cost, so that small differences decide nothing. Once given, a cost
-//! stays until the measure is one and a half powers of two away from it, and of all links of a broker one changes in
-//! ten minutes at most: routes follow lasting changes and nothing else. In its first minute a link's cost may fall at
-//! any time, since a first measurement may have been held up, and nothing makes a round trip shorter than the way is.
+//! The minimum round trip of the last minute counts, because longer ones were delayed by load. The cost is that time in
+//! milliseconds, rounded to a power of two, so that small differences have no effect. A cost changes only when the
+//! measurement is one and a half powers of two away. A broker changes at most one cost in ten minutes, so routes follow
+//! only lasting changes. In a link's first minute the cost can fall at any time, because the first samples may have
+//! been delayed and no sample can be too short.
 
 use crate::Time;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How long a round trip counts.
+/// The time for which a sample counts.
 const SAMPLE_WINDOW: Duration = Duration::from_secs(60);
 
-/// Round trips are kept by the shortest in each span of so many microseconds: that bounds how many there are.
+/// At most one sample is kept per interval of this length, which limits their number.
 const SAMPLE_INTERVAL_US: u64 = 1_000_000;
 
-/// The cost of a link is at most 2 to the power of this.
+/// The maximum exponent of a cost.
 const MAX_LEVEL: u32 = 16;
 
-/// Of the links of one broker one may change its cost in this time.
+/// The minimum time between two cost changes of a broker's established links.
 pub(super) const COST_CHANGE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The cost of one link at this end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Cost {
-    /// The cost before anything is measured.
+    /// The cost before the first measurement.
     unmeasured: u32,
     measured: Option<Measured>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Measured {
-    /// The cost is 2 to the power of this.
+    /// The cost's exponent to base 2.
     level: u32,
-    /// Of the first round trip.
+    /// The time of the first sample.
     since: Time,
-    /// Of the last minute: the moment and the microseconds, both growing, so that the first is the shortest.
+    /// The times and microseconds of the last minute's samples. Both ascend, so the first sample is the minimum.
     shortest: VecDeque<(Time, u64)>,
 }
 
-/// What a round trip did.
+/// The effect of a sample on the cost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CostChange {
-    /// The cost is what it was.
     Same,
-    /// The cost is known, or known better: a young link.
+    /// The cost of a new link was set or lowered.
     Initial,
-    /// The cost of a link that has been in use for some time is another one.
+    /// The cost of an established link has changed.
     Changed,
 }
 
 impl Cost {
-    /// A link that costs this until a round trip is measured.
+    /// Creates a cost that applies until the first measurement.
     pub(super) fn new(unmeasured: u32) -> Cost {
         Cost { unmeasured: unmeasured.max(1), measured: None }
     }
 
-    /// At least 1.
+    /// The cost, which is at least 1.
     pub(super) fn get(&self) -> u32 {
         self.measured.as_ref().map_or(self.unmeasured, |measured| 1 << measured.level)
     }
 
-    /// The shortest round trip that still counts, in microseconds.
+    /// The minimum round trip in the window, in microseconds.
     pub(super) fn round_trip(&self) -> Option<u64> {
         self.measured.as_ref()?.shortest.front().map(|&(_, microseconds)| microseconds)
     }
 
-    /// Takes in a round trip; the cost of a link that is no longer young changes only if it may.
+    /// Adds a sample. The cost of an established link changes only with `may_change`.
     pub(super) fn measure(&mut self, round_trip: Duration, now: Time, may_change: bool) -> CostChange {
         let microseconds = u64::try_from(round_trip.as_micros()).unwrap_or(u64::MAX);
         let Some(measured) = &mut self.measured else {
@@ -90,7 +89,7 @@ impl Cost {
 }
 
 impl Measured {
-    /// Takes in a round trip and returns the shortest that counts.
+    /// Adds a sample and returns the minimum in the window.
     fn add_sample(&mut self, microseconds: u64, now: Time) -> u64 {
         while self.shortest.front().is_some_and(|&(at, _)| now.since(at) >= SAMPLE_WINDOW) {
             self.shortest.pop_front();
@@ -98,7 +97,7 @@ impl Measured {
         while self.shortest.back().is_some_and(|&(_, longer)| longer >= microseconds) {
             self.shortest.pop_back();
         }
-        // A longer one in the span of the last is no news before that one is forgotten, about then.
+        // A longer sample in the same interval as the last one would expire at about the same time, so it is skipped.
         if self.shortest.back().is_none_or(|&(at, _)| at.0 / SAMPLE_INTERVAL_US != now.0 / SAMPLE_INTERVAL_US) {
             self.shortest.push_back((now, microseconds));
         }
@@ -106,24 +105,24 @@ impl Measured {
     }
 }
 
-/// The cost that this round trip would give a link.
+/// The link cost that corresponds to a round trip.
 pub fn cost_of(round_trip: Duration) -> u32 {
     1 << nearest_level(u64::try_from(round_trip.as_micros()).unwrap_or(u64::MAX))
 }
 
-/// The level whose milliseconds are nearest, as factors go.
+/// The exponent whose power of two in milliseconds is nearest on a logarithmic scale.
 fn nearest_level(microseconds: u64) -> u32 {
     (0..MAX_LEVEL).find(|&level| !reaches(microseconds, 2 * level + 1)).unwrap_or(MAX_LEVEL)
 }
 
-/// Whether one and a half levels or more lie between a round trip and a level, within what levels there are.
+/// Whether a round trip is at least one and a half levels from `level`, and the scale continues in that direction.
 fn is_far(microseconds: u64, level: u32) -> bool {
     let above = level < MAX_LEVEL && reaches(microseconds, 2 * level + 3);
     let below = level > 0 && !reaches(microseconds.saturating_mul(4), 2 * level + 1);
     above || below
 }
 
-/// Whether this is at least as long as the square root of 2, to the power of `half_levels`, milliseconds.
+/// Whether a round trip is at least 2^(`half_levels` / 2) milliseconds.
 fn reaches(microseconds: u64, half_levels: u32) -> bool {
     let squared = u128::from(microseconds) * u128::from(microseconds);
     squared >= 1_000_000u128 << half_levels
@@ -187,7 +186,7 @@ mod tests {
 
     #[test]
     fn only_a_large_deviation_changes_the_cost_and_only_if_allowed() {
-        // One round trip a minute: each is the only one that counts.
+        // With one sample per minute, each is alone in the window.
         for (milliseconds, changed) in [(8.0, 8), (22.5, 8), (22.7, 32), (40.0, 32), (2.9, 8), (2.8, 2), (0.1, 1)] {
             let mut cost = Cost::new(1);
             cost.measure(ms(8.0), Time(0), true);
@@ -227,7 +226,7 @@ mod tests {
         }
         let kept = cost.measured.as_ref().map_or(0, |measured| measured.shortest.len());
         assert!(kept <= 61, "{kept}");
-        // The truth: the shortest of the last minute, to a second's grain.
+        // The result is the last minute's minimum, to within one sample interval.
         let last = 999_999 * 200;
         let shortest = cost.round_trip().unwrap();
         let expected = (last - SAMPLE_WINDOW.as_micros() as u64) / 200;

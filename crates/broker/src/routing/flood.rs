@@ -1,4 +1,4 @@
-//! Flooded records: link states and scopes, from their origin to all.
+//! Floods link states and scopes from their origin to all brokers.
 
 use super::Router;
 use super::topology::Accepted;
@@ -9,7 +9,7 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// Bytes of an address; the wire carries no longer text.
+/// The maximum length of an address that the wire format can carry.
 const MAX_ADDRESS_BYTES: usize = 256;
 
 /// The result of a flooded record, as far as it concerns other subsystems.
@@ -25,7 +25,7 @@ pub(crate) enum RecordUpdate {
 }
 
 impl Router {
-    /// Writes the own link state anew into the tables, under the next version.
+    /// Stores the next version of this broker's link state.
     pub(super) fn renew_link_state(&mut self, cx: &Context) {
         self.link_state_sequence += 1;
         let version = Version { incarnation: cx.identity.incarnation, sequence: self.link_state_sequence };
@@ -45,7 +45,8 @@ impl Router {
         self.unsettled.routes = true;
     }
 
-    /// Tells a change of the own links or addresses: a first one at once, those that follow soon after together.
+    /// Floods a change of this broker's links or addresses. The first change goes out immediately, and those soon after
+    /// it together.
     pub(super) fn update_link_state(&mut self, cx: &mut Context) {
         let unchanged = self.topology.link_state(cx.identity.id).is_some_and(|told| {
             told.starting == self.starting
@@ -107,16 +108,16 @@ impl Router {
         Ok(RecordUpdate::Ignored)
     }
 
-    /// A neighbour speaks of a broker that is out of reach here: it can reach it, and will not say the same once more
-    /// when this broker can too. So nothing is forgotten before the links in between are in sync.
+    /// Postpones the purge of an unreachable broker whose record a neighbour has just sent. That neighbour can reach it
+    /// and will not send the record again, so it must survive until the links in between are in sync.
     fn postpone_purge(&self, broker: BrokerId, cx: &mut Context) {
         if self.topology.unreachable_since(broker).is_some() {
             cx.timers.set(Timer::Purge(broker), Some(cx.now + cx.config.grace));
         }
     }
 
-    /// What is said under this broker's own name, and is not an echo of its own words, comes from another life: an
-    /// earlier one is outdone already; to a later one this broker must not yield.
+    /// Handles a link state in this broker's own name. An echo or an older version is harmless. Any other record is an
+    /// impersonation, which this broker must supersede.
     fn on_own_link_state(&self, record: &LinkState, cx: &Context) -> RecordUpdate {
         let Some(own) = self.topology.link_state(cx.identity.id) else { return RecordUpdate::Ignored };
         let is_foreign =
@@ -124,16 +125,16 @@ impl Router {
         if is_foreign { RecordUpdate::Impersonated(record.version.incarnation) } else { RecordUpdate::Ignored }
     }
 
-    /// Writes the own scope into the tables, which still has to be told.
+    /// Stores this broker's scope. The caller floods it.
     pub(crate) fn set_own_scope(&mut self, record: Arc<ScopeRecord>) {
         self.topology.accept_scope(record);
     }
 
-    /// As with link states.
+    /// As [`Router::on_own_link_state`], for a scope.
     fn on_own_scope(&self, record: &ScopeRecord, cx: &Context) -> RecordUpdate {
         let own = self.topology.scope_record(cx.identity.id);
         let version = own.map_or(Version { incarnation: cx.identity.incarnation, sequence: 0 }, |own| own.version);
-        // Who has no room for the filters says "anything".
+        // A broker without room for the filters forwards the scope as "anything".
         let differs = |own: &Arc<ScopeRecord>| record.scope != own.scope && record.scope != Scope::Anything;
         let is_foreign = record.version > version || (record.version == version && own.is_some_and(differs));
         if is_foreign { RecordUpdate::Impersonated(record.version.incarnation) } else { RecordUpdate::Ignored }
@@ -154,7 +155,7 @@ impl Router {
             Accepted::New { is_new_incarnation, links_changed: _ } => {
                 self.unsettled.routes |= is_new_incarnation;
 
-                // As it is held here: perhaps there was no room for all of it.
+                // The stored record is flooded, which is "anything" if there was no room for the filters.
                 let record = self.topology.scope_record(origin).cloned().unwrap_or(record);
                 self.flood(&Message::Scope(record), Some(link), cx);
                 RecordUpdate::Accepted { has_restarted: false }
@@ -163,12 +164,12 @@ impl Router {
     }
 }
 
-/// Of a broker's own addresses those that it can tell: with more, nobody would take its link state.
+/// The addresses that fit into a link state. Other brokers would reject one with more or longer addresses.
 fn announceable(addresses: &[String]) -> Vec<String> {
     addresses.iter().filter(|address| address.len() <= MAX_ADDRESS_BYTES).take(MAX_ADDRESSES).cloned().collect()
 }
 
-/// Whether a link state from elsewhere keeps within what it may say.
+/// Validates a received link state.
 fn check_link_state(record: &LinkState, max_links: usize) -> Result<(), &'static str> {
     if BrokerId::of_peer(&record.peer_id) != record.origin {
         return Err("the broker id in a link state is not the hash of its peer id");

@@ -12,43 +12,41 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 
-/// What a parked event is reckoned to take besides its bytes and its destinations.
+/// The estimated memory of a parked event, apart from its bytes and destinations.
 const PARKED_OVERHEAD: usize = 128;
 
-/// An event for which there is no next hop, or only the neighbour it came from.
+/// An event without a next hop, or whose next hop is the neighbour that sent it.
 #[derive(Debug)]
 struct ParkedEvent {
     frame: EventFrame,
     deadline: Time,
 }
 
-/// Events that wait for the tables to change, in order.
+/// The events that wait for a route, in order.
 #[derive(Debug, Default)]
 pub(super) struct Parked {
     events: VecDeque<ParkedEvent>,
-    /// Sum of the reckoned sizes of `events`.
+    /// The sum of the estimated sizes of `events`.
     bytes: usize,
 }
 
-/// What a parked event is reckoned to take: of many small ones, or of one with many destinations, the event is the
-/// least.
+/// The estimated memory of a parked event. The overhead or the destinations can outweigh the event itself.
 fn parked_size(frame: &EventFrame) -> usize {
     frame.event.len() + frame.destinations.len() * size_of::<BrokerId>() + PARKED_OVERHEAD
 }
 
-/// Where copies of an event have gone.
+/// A summary of the copies of an event that were sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SentCopies {
-    /// How many there are.
     pub(crate) copies: usize,
-    /// How many of them have no way to go at the moment.
+    /// The number of copies that currently have no route.
     pub(crate) unroutable: usize,
-    /// The numbers of their receivers, summed up: if each of these is taken away once, 0 is left.
+    /// The wrapping sum of the receivers' ids. Subtracting each receiver once gives 0.
     pub(crate) sum: u64,
 }
 
 impl SentCopies {
-    /// A copy goes to a broker or a group of this number.
+    /// Counts a copy for the broker or group with this id.
     pub(crate) fn add(&mut self, receiver: u64) {
         self.copies += 1;
         self.sum = self.sum.wrapping_add(receiver);
@@ -82,11 +80,11 @@ impl Router {
         self.send_to(destinations, id, body, cx);
     }
 
-    /// Sends an event to the next hops of its destinations, a copy each. What has none, or only the neighbour the event
-    /// came `from`, is parked until the tables change; gives how many destinations that is.
+    /// Sends one copy of an event to each next hop of its destinations. Destinations without a next hop, or whose next
+    /// hop is `from`, are parked until the routes change. Returns their number.
     #[inline]
     pub(crate) fn split(&mut self, frame: EventFrame, from: Option<BrokerId>, cx: &mut Context) -> usize {
-        // Mostly all go the same way: then the frame goes on as it is.
+        // Usually all destinations share one next hop, and the frame is forwarded unchanged.
         let mut links = frame.destinations.iter().map(|&destination| self.link_towards(destination, from));
         if let Some(Some(first)) = links.next()
             && links.all(|link| link == Some(first))
@@ -100,7 +98,7 @@ impl Router {
         count
     }
 
-    /// Sends the copies that can be sent; gives what is left.
+    /// Sends the copies that have a route, and returns a frame with the remaining destinations.
     fn send_copies(&mut self, frame: EventFrame, from: Option<BrokerId>, cx: &mut Context) -> Option<EventFrame> {
         let mut copies: BTreeMap<LinkId, SmallVec<[BrokerId; 2]>> = BTreeMap::new();
         let mut unroutable = SmallVec::new();
@@ -130,7 +128,7 @@ impl Router {
             return;
         }
         self.parked.bytes += size;
-        // The bytes may be a piece of a much larger read, which would be kept as a whole.
+        // The bytes may be a slice of a much larger read buffer, which they would keep alive.
         frame.event = Bytes::copy_from_slice(&frame.event);
         self.parked.events.push_back(ParkedEvent { frame, deadline: cx.now + cx.config.park });
         self.schedule_park_deadline(cx);
@@ -140,8 +138,8 @@ impl Router {
         cx.timers.set(Timer::ParkDeadline, self.parked.events.front().map(|parked| parked.deadline));
     }
 
-    /// The tables have changed: tries all parked events again, in order. They may now go back to where they came from:
-    /// that neighbour, if its tables have not changed yet, parks them in turn.
+    /// Retries all parked events in order, after the routes have changed. An event may now return to the neighbour that
+    /// sent it, which parks it in turn if its own routes are still the old ones.
     pub(crate) fn unpark(&mut self, cx: &mut Context) {
         for mut parked in std::mem::take(&mut self.parked.events) {
             self.parked.bytes -= parked_size(&parked.frame);
@@ -154,8 +152,8 @@ impl Router {
         self.schedule_park_deadline(cx);
     }
 
-    /// The first parked events have waited long enough. If the tables still lead back to where an event came from, then
-    /// it is that neighbour's tables that have changed since: it goes back. Without any path it is lost.
+    /// Handles the parked events that have timed out. If the route still leads back to the sender, that neighbour's
+    /// routes must have changed, so the event returns to it. An event without any route is lost.
     pub(crate) fn on_parked_due(&mut self, cx: &mut Context) {
         while let Some(parked) = self.parked.events.pop_front_if(|parked| parked.deadline <= cx.now) {
             self.parked.bytes -= parked_size(&parked.frame);
@@ -165,7 +163,7 @@ impl Router {
         self.schedule_park_deadline(cx);
     }
 
-    /// No way is longer than there are brokers, whatever fails meanwhile; and some more for turns on the way.
+    /// The initial hop limit. No path has more hops than there are brokers, and the margin allows for detours.
     pub(crate) fn hop_limit(&self) -> u16 {
         u16::try_from(self.topology().len()).unwrap_or(u16::MAX).saturating_add(16)
     }

@@ -1,11 +1,11 @@
-//! Incarnations: which are believed, and what a broker does about another that speaks under its name.
+//! Decides which incarnations are plausible, and how a broker reacts when another party uses its identity.
 //!
-//! An unsigned record carries no proof of who wrote it. It is accepted only if its incarnation has begun by the
-//! driver's clock, so that its victim can always start a later one. For the same reason such a record never ends a
-//! broker: the broker asks its driver, which may know whether there is a second one.
+//! An unsigned record does not prove its author. It is accepted only if its incarnation is plausible by the driver's
+//! clock, so that the victim of a forgery can always start a higher one. Such a record also never stops a broker. The
+//! broker only notifies its driver, which may know whether a second broker has the same key.
 //!
-//! A signed record and an authenticated neighbour speak for themselves, so the clock does not limit them. A broker whose
-//! clock was once far ahead has to keep its high incarnation, because the positions in its log must ascend.
+//! The clock does not limit signed records and authenticated neighbours. A broker whose clock was once far ahead has to
+//! keep its high incarnation, because the positions in its log must ascend.
 
 use super::Router;
 use crate::context::Context;
@@ -14,37 +14,36 @@ use crate::{BrokerId, LinkId, Notice, Output, Time};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Without a clock every incarnation up to this one is believed. As milliseconds since 1970 it is thousands of years
-/// away, and very many follow it.
+/// The highest incarnation that is accepted, even without a clock. As Unix milliseconds it is thousands of years away,
+/// and it leaves room for many higher ones.
 const MAX_INCARNATION: u64 = 1 << 48;
 
-/// A broker that hears somebody else speak under its name jumps above it at once this often within [`JUMP_WINDOW`].
-/// After that it lets [`JUMP_DELAY`] pass before each time.
+/// The number of times within [`JUMP_WINDOW`] that a broker supersedes an impersonator immediately. Further jumps wait
+/// for [`JUMP_DELAY`].
 const MAX_IMMEDIATE_JUMPS: usize = 2;
 
-/// See [`MAX_IMMEDIATE_JUMPS`].
 const JUMP_WINDOW: Duration = Duration::from_secs(60);
 
-/// See [`MAX_IMMEDIATE_JUMPS`].
 const JUMP_DELAY: Duration = Duration::from_secs(10);
 
-/// A neighbour that has told a life that is not believed is asked for its records again after this: the clock may have
-/// been set.
+/// The delay before a neighbour that sent an implausible incarnation is asked for its records again. A clock may have
+/// been corrected by then.
 const OFFER_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// See the module's page.
+/// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(super) struct Incarnations {
-    /// The latest incarnation that is believed, and when that was so.
+    /// A point in time, and the highest plausible incarnation at that time.
     latest: Option<(Time, u64)>,
-    /// When this broker has jumped above another that speaks under its name.
+    /// The times of the recent jumps above an impersonator.
     jumps: VecDeque<Time>,
-    /// The latest life that others speak of and that it has still to jump above.
+    /// The highest forged incarnation that this broker has not superseded yet.
     above: Option<u64>,
 }
 
 impl Incarnations {
-    /// Incarnations are at least the Unix time in milliseconds at which they begin: the limit moves on with the time.
+    /// The highest plausible incarnation. It advances with time, because incarnations start at the Unix time in
+    /// milliseconds.
     fn latest(&self, now: Time) -> u64 {
         self.latest.map_or(MAX_INCARNATION, |(at, latest)| {
             latest.saturating_add(now.since(at).as_millis() as u64).min(MAX_INCARNATION)
@@ -60,13 +59,13 @@ impl Router {
         }
     }
 
-    /// Whether a broker can be in that life.
+    /// Whether an incarnation is plausible by the driver's clock.
     pub(crate) fn is_plausible(&self, incarnation: u64, cx: &Context) -> bool {
         incarnation <= self.incarnations.latest(cx.now)
     }
 
-    /// Whether what a neighbour passes on is of a life that can have begun. If not, it is forgotten, and the neighbour
-    /// is asked again later.
+    /// Returns whether a flooded record has an acceptable incarnation. If not, the neighbour is asked for its records
+    /// again later.
     pub(super) fn check_incarnation(
         &self,
         link: LinkId,
@@ -87,7 +86,7 @@ impl Router {
         false
     }
 
-    /// The pause before a neighbour is asked again is over.
+    /// Repeats the offer on a link, so that the neighbour resends the rejected records.
     pub(crate) fn on_offer_again_due(&mut self, link: LinkId, cx: &mut Context) {
         if self.has_link(link) {
             self.offer(link, cx);
@@ -108,7 +107,7 @@ impl Router {
         None
     }
 
-    /// Ends the pause between jumps. Returns an incarnation to jump above, if one is still in the way.
+    /// Ends the delay between jumps. Returns an incarnation to jump above, if one still has to be superseded.
     pub(crate) fn take_delayed_jump(&mut self, cx: &Context) -> Option<u64> {
         self.incarnations.above.take().filter(|&above| above >= cx.identity.incarnation)
     }
@@ -132,14 +131,14 @@ impl Router {
     }
 }
 
-/// What is wrong with a life that is not believed.
+/// The error message for an implausible incarnation.
 pub(crate) fn implausible_incarnation(incarnation: u64) -> String {
     format!(
         "incarnation {incarnation} is ahead of this broker's clock: one of the clocks is wrong, or the message is forged"
     )
 }
 
-/// Whether an incarnation is acceptable from the broker that has it.
+/// Whether an incarnation is acceptable from its authenticated owner.
 pub(crate) fn accepts_authenticated(incarnation: u64) -> bool {
     incarnation <= MAX_INCARNATION
 }

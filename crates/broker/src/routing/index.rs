@@ -1,48 +1,46 @@
-//! Small numbers for brokers: what is held of each stands in arrays under its number. They are private to one broker
-//! and cross no wire.
+//! Assigns small numbers to brokers, so that their state can be stored in arrays. The numbers are local to one broker
+//! and are never sent.
 
 use crate::BrokerId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// See the module's page.
+/// See the [module documentation](self).
 #[derive(Clone, Debug, Default)]
 pub(super) struct BrokerIndex {
-    /// A simulator's brokers, which know the same ones, share this until one of them hears of another.
+    /// Simulated brokers that know the same network share this until one of them learns of a new broker.
     assignments: Arc<Assignments>,
-    /// The numbers of brokers that are forgotten. Until another needs it, each keeps its own.
+    /// The numbers of purged brokers. Each stays assigned to its broker until another one needs it.
     vacant: BTreeSet<u32>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Assignments {
     numbers: BTreeMap<BrokerId, u32>,
-    /// By number.
+    /// Indexed by number.
     ids: Vec<BrokerId>,
 }
 
 impl BrokerIndex {
-    /// The number of a broker, if it is known or was lately.
+    /// The number of a known or recently purged broker.
     pub(super) fn get(&self, broker: BrokerId) -> Option<u32> {
         self.assignments.numbers.get(&broker).copied()
     }
 
-    /// The broker with a number.
     pub(super) fn id(&self, number: u32) -> Option<BrokerId> {
         self.assignments.ids.get(number as usize).copied()
     }
 
-    /// Whether a broker is known.
     pub(super) fn is_known(&self, broker: BrokerId) -> bool {
         self.get(broker).is_some_and(|number| !self.vacant.contains(&number))
     }
 
-    /// How many brokers are known.
+    /// The number of known brokers.
     pub(super) fn len(&self) -> usize {
         self.assignments.ids.len() - self.vacant.len()
     }
 
-    /// The number of a broker that is known from now on.
+    /// Marks a broker as known and returns its number.
     pub(super) fn assign(&mut self, broker: BrokerId) -> u32 {
         if let Some(number) = self.get(broker) {
             self.vacant.remove(&number);
@@ -64,12 +62,12 @@ impl BrokerIndex {
         number
     }
 
-    /// A broker is forgotten: its number may go to another one.
+    /// Makes the number of a purged broker available for reuse.
     pub(super) fn release(&mut self, broker: BrokerId) {
         self.vacant.extend(self.get(broker));
     }
 
-    /// The numbers in order of the brokers' ids, those of the forgotten among them.
+    /// All assignments ordered by broker id, including those of purged brokers.
     pub(super) fn iter(&self) -> impl Iterator<Item = (BrokerId, u32)> {
         self.assignments.numbers.iter().map(|(&broker, &number)| (broker, number))
     }
@@ -87,7 +85,7 @@ mod tests {
         let shared = numbers.clone();
         numbers.release(a);
         assert!(!numbers.is_known(a) && shared.is_known(a));
-        // It comes back and still has its number.
+        // A broker that returns in time keeps its number.
         assert_eq!((numbers.assign(a), numbers.len()), (0, 2));
         numbers.release(a);
         assert_eq!(numbers.assign(c), 0);

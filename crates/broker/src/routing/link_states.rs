@@ -1,4 +1,4 @@
-//! The link states that are held, and the links that they make.
+//! The link-state database, and the links that follow from it.
 
 use super::index::BrokerIndex;
 use super::paths::Distance;
@@ -6,23 +6,23 @@ use crate::{BrokerId, LinkEnd, LinkState};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Link states by the numbers of their origins.
+/// The link states, indexed by the numbers of their origins.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LinkStateDb {
     pub(super) numbers: BrokerIndex,
     held: Vec<Option<Arc<Node>>>,
     count: usize,
     bytes: usize,
-    /// What one broker lists and no link is, since the other end does not list it, or speaks of other lives: the other
-    /// end, and who lists it.
+    /// The half links, which only one end lists or whose nonces differ. Each entry is the other end and the broker that
+    /// lists it.
     half: BTreeSet<(BrokerId, BrokerId)>,
 }
 
-/// A broker as the link states make it. Immutable, so that copies of all records share it.
+/// A broker's link state and its confirmed links. It is immutable, so that copies of the database can share it.
 #[derive(Debug)]
 struct Node {
     record: Arc<LinkState>,
-    /// Its links, each with the number of the neighbour, in order of the neighbours' ids.
+    /// The neighbour's number and the length of each link, ordered by the neighbour's id.
     links: Box<[(u32, Distance)]>,
 }
 
@@ -40,22 +40,21 @@ impl LinkStateDb {
         self.held.get(number as usize)?.as_deref()
     }
 
-    /// How many there are.
     pub(super) fn len(&self) -> usize {
         self.count
     }
 
-    /// About how much memory they take.
+    /// The approximate memory of all link states.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// All of them with the numbers of their origins, in order of the ids.
+    /// All link states with the numbers of their origins, ordered by id.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &Arc<LinkState>)> {
         self.numbers.iter().filter_map(|(_, number)| Some((number, self.at(number)?)))
     }
 
-    /// Puts a link state in the place of an earlier one, and gives the number of its origin and the earlier one.
+    /// Stores a link state. Returns the number of its origin and the replaced record.
     pub(super) fn insert(&mut self, record: Arc<LinkState>) -> (u32, Option<Arc<LinkState>>) {
         let origin = record.origin;
         let number = self.numbers.assign(origin);
@@ -64,7 +63,7 @@ impl LinkStateDb {
             self.held.resize(place + 1, None);
         }
         let old = self.held[place].take();
-        // Its links are what they were, until they are judged.
+        // The old links stay until they are updated below.
         let (old, links) = match &old {
             Some(node) => (Some(node.record.clone()), node.links.clone()),
             None => (None, Box::default()),
@@ -78,7 +77,6 @@ impl LinkStateDb {
         (number, old)
     }
 
-    /// Forgets the link state of a broker.
     pub(super) fn remove(&mut self, origin: BrokerId) {
         let place = self.numbers.get(origin).and_then(|number| self.held.get_mut(number as usize));
         if let Some(old) = place.and_then(Option::take) {
@@ -88,8 +86,8 @@ impl LinkStateDb {
         }
     }
 
-    /// Judges anew those links of a listing that another listing of the same broker has not, or not so: which are
-    /// links, how long they are, and which are halves.
+    /// Updates the links and half links that are in `listing` but are missing or different in `other`, which is another
+    /// link state of the same broker.
     fn update_links(&mut self, listing: Option<&LinkState>, other: Option<&LinkState>) {
         let Some(listing) = listing else { return };
         let mut judged = false;
@@ -110,8 +108,8 @@ impl LinkStateDb {
         }
     }
 
-    /// Judges anew what a broker has for a link to one other. Its other links are left as they are: a hub has very
-    /// many, and each of its neighbours comes to this.
+    /// Updates one link of a broker. The others are not rebuilt, because a hub has many links and this runs for each of
+    /// its neighbours.
     fn update_link(&mut self, broker: BrokerId, neighbour: BrokerId) {
         let numbers = &self.numbers;
         let (Some(number), Some(neighbours_number)) = (numbers.get(broker), numbers.get(neighbour)) else { return };
@@ -127,7 +125,6 @@ impl LinkStateDb {
         self.held[number as usize] = Some(Arc::new(Node { record: node.record.clone(), links: links.into() }));
     }
 
-    /// Finds the links of a broker anew.
     fn rebuild_links(&mut self, broker: BrokerId) {
         let Some(number) = self.numbers.get(broker) else { return };
         let Some(record) = self.at(number).cloned() else { return };
@@ -139,23 +136,23 @@ impl LinkStateDb {
         self.held[number as usize] = Some(Arc::new(Node { record, links }));
     }
 
-    /// The ends of half links, each with the broker that lists it.
+    /// The half links, as pairs of the other end and the broker that lists it.
     pub(super) fn half_links(&self) -> impl Iterator<Item = (BrokerId, BrokerId)> {
         self.half.iter().copied()
     }
 
-    /// The length of the link between two brokers, if both list it and speak of the same lives of the two.
+    /// The length of the link between two brokers, if both list it with the same nonce.
     pub(super) fn link(&self, a: BrokerId, b: BrokerId) -> Option<Distance> {
         length(self.get(a)?, self.get(b)?)
     }
 
-    /// The links of the broker with a number, each with the number of the neighbour.
+    /// The links of a broker, each with the neighbour's number.
     pub(super) fn links_of(&self, number: u32) -> &[(u32, Distance)] {
         self.node(number).map_or(&[], |node| &node.links)
     }
 }
 
-/// The length of the link between two brokers, as their link states have it.
+/// The length of the link between the origins of two link states, if both list it with the same nonce.
 pub(super) fn length(a: &LinkState, b: &LinkState) -> Option<Distance> {
     let (there, back) = (a.link_to(b.origin)?, b.link_to(a.origin)?);
     let cost = there.cost.max(back.cost).max(1);
@@ -167,8 +164,7 @@ mod tests {
     use super::*;
     use crate::routing::link_state_with;
 
-    /// Random listings that come, change and go: the links and half links kept up to date are those
-    /// found by looking through all.
+    /// Adds, changes and removes random link states, and compares the incremental result with a full search.
     #[test]
     fn links_and_half_links_are_those_that_a_search_finds() {
         let mut random = 1_u64;

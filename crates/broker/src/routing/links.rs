@@ -1,9 +1,9 @@
-//! Links to neighbours: how a new connection becomes a link that carries events.
+//! Links to neighbouring core brokers, and their initial sync.
 //!
-//! Both ends of a new connection offer the versions of the records they hold (of origins they can reach: what is being
-//! forgotten must not return), send what the other's offer lacks, and say `Synced`; the other answers `SyncedAck`. When
-//! a broker has both, the two hold the same and it lists the link in its link state. The edge exists when both ends
-//! list it.
+//! Both ends of a new connection offer the versions of their records. Unreachable origins are left out, so that purged
+//! records do not come back. Each end sends the records that the other's offer lacks, followed by `Synced`, and the
+//! other responds with `SyncedAck`. A broker that has received both lists the link in its link state. The link is used
+//! for routing once both ends list it.
 
 use super::Router;
 use super::batch::PendingBatch;
@@ -16,10 +16,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// By how much more a link costs to a neighbour that may not get everything. So nothing that is for others goes there, unless there is no other way.
+/// The extra cost of a link to a restricted broker. Traffic for other brokers takes such a link only if there is no
+/// other path.
 pub const LONG_WAY: u32 = 1 << 24;
 
-/// Records named in one part of an offer: far below the frame limit.
+/// The number of records in one part of an offer, which keeps it far below the frame limit.
 const OFFER_PART_RECORDS: usize = 4_096;
 
 /// One connection.
@@ -34,11 +35,11 @@ pub(super) struct Link {
     they_synced: bool,
     we_synced: bool,
     pub(super) counts: LinkCounts,
-    /// Routed control that is about to go over it.
+    /// The routed control messages that wait to be sent.
     pub(super) batch: PendingBatch,
 }
 
-/// What a link has carried.
+/// The traffic counters of a link.
 #[derive(Debug, Default)]
 pub(crate) struct LinkCounts {
     pub(crate) control_sent: u64,
@@ -55,7 +56,7 @@ impl Link {
         Link { neighbour, nonce, cost, is_bound, offered, they_synced, we_synced, counts, batch }
     }
 
-    /// What this end says that it costs.
+    /// The cost that this end lists for the link.
     fn announced_cost(&self) -> u32 {
         self.cost.get().saturating_add(if self.is_bound { LONG_WAY } else { 0 })
     }
@@ -65,7 +66,6 @@ impl Link {
         self.they_synced && self.we_synced
     }
 
-    /// What this end says of the link when asked.
     pub(super) fn status(&self, id: LinkId) -> LinkStatus {
         LinkStatus {
             link: id.0,
@@ -103,7 +103,6 @@ impl Links {
         self.by_neighbour.get(&neighbour).copied()
     }
 
-    /// The brokers at the other ends.
     pub(super) fn neighbours(&self) -> impl Iterator<Item = BrokerId> {
         self.by_neighbour.keys().copied()
     }
@@ -124,7 +123,7 @@ impl Links {
         Some(link)
     }
 
-    /// The links that are listed in the own link state.
+    /// The links to list in this broker's link state.
     pub(super) fn listed(&self) -> Vec<LinkEnd> {
         let end = |(&neighbour, id): (&BrokerId, &LinkId)| {
             let link = self.links.get(id).filter(|link| link.in_sync())?;
@@ -134,7 +133,7 @@ impl Links {
     }
 }
 
-/// Equal at both ends, and another one in each pair of lives.
+/// A hash that is equal at both ends of a link, and differs for each pair of incarnations.
 fn link_nonce(mut incarnations: [(BrokerId, u64, u64); 2]) -> u64 {
     incarnations.order();
     let mut bytes = Vec::with_capacity(48);
@@ -146,8 +145,8 @@ fn link_nonce(mut incarnations: [(BrokerId, u64, u64); 2]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(&bytes)
 }
 
-/// Of two connections to one broker: whether the newer is kept. Both ends judge alike: a later life of the neighbour
-/// wins, then the later of two dials by one side, then the one dialled by the lower id.
+/// Whether the newer of two connections to a broker is kept. Both ends decide alike: the neighbour's later incarnation
+/// wins, then the later dial from the same side, and then the dial from the lower id.
 fn newer_wins(older: &Neighbour, newer: &Neighbour) -> bool {
     if older.incarnation != newer.incarnation {
         return newer.incarnation > older.incarnation;
@@ -158,7 +157,7 @@ fn newer_wins(older: &Neighbour, newer: &Neighbour) -> bool {
     newer.dialled_by < older.dialled_by
 }
 
-/// A neighbour has the id of another peer.
+/// The reason for refusing a neighbour whose id belongs to another peer.
 fn clash(held_by: Arc<str>, refused: &Neighbour) -> CloseReason {
     CloseReason::IdClash { id: refused.broker, held_by, refused: refused.peer_id.clone() }
 }
@@ -172,7 +171,8 @@ impl Router {
     /// Handles a new connection to a core broker. Returns whether it has become the link to that neighbour.
     pub(crate) fn on_core_up(&mut self, id: LinkId, neighbour: Neighbour, cx: &mut Context) -> bool {
         if let Err(reason) = self.admit(&neighbour, cx) {
-            // So that it can begin a later life, or finds out that there is another broker with its identity.
+            // The newer record lets the neighbour start a higher incarnation, or detect a second broker with its
+            // identity.
             if let (CloseReason::OldIncarnation, Some(held)) = (&reason, self.topology.link_state(neighbour.broker)) {
                 cx.out.push(Output::Send { link: id, message: Message::LinkState(held.clone()) });
             }
@@ -194,20 +194,20 @@ impl Router {
             cost = self.detach_link(older_id).filter(|_| is_same_incarnations).map(|older| older.cost);
             cx.out.push(Output::CloseLink { link: older_id, reason: CloseReason::Duplicate });
         }
-        // A link that replaces one between the same lives keeps its place in the tables: no link goes down for it.
+        // A replacement between the same incarnations stays in sync, so that the topology does not change.
         self.insert_link(id, neighbour, is_same_incarnations, cost, cx);
         self.offer(id, cx);
         true
     }
 
-    /// A link to a core broker is gone; what was to go over it next goes another way when the tables know.
+    /// Removes a link, and keeps its pending control messages for rerouting.
     fn detach_link(&mut self, id: LinkId) -> Option<Link> {
         let mut link = self.links.remove(id)?;
         self.unsettled.orphaned.append(&mut link.batch.take().0);
         Some(link)
     }
 
-    /// Forgets a link to a core broker; false if it is none.
+    /// Removes a link and updates the link state. Returns false if it is not a link to a core broker.
     pub(crate) fn remove_link(&mut self, id: LinkId) -> bool {
         let is_gone = self.detach_link(id).is_some();
         if is_gone {
@@ -216,7 +216,7 @@ impl Router {
         is_gone
     }
 
-    /// A connection becomes the link to its neighbour.
+    /// Makes a connection the link to its neighbour.
     pub(super) fn insert_link(
         &mut self,
         id: LinkId,
@@ -237,7 +237,7 @@ impl Router {
         self.links_changed();
     }
 
-    /// A broker has a bound now, or has none any more.
+    /// Records whether a broker has a bound, which raises the cost of the link to it.
     pub(crate) fn set_restricted(&mut self, broker: BrokerId, is_bound: bool) {
         if is_bound {
             self.bounded.insert(broker);
@@ -251,7 +251,6 @@ impl Router {
         }
     }
 
-    /// Takes in how long something took to the other end and back.
     pub(crate) fn on_round_trip(&mut self, id: LinkId, took: Duration, cx: &Context) {
         let may_change = self.cost_changed_at.is_none_or(|at| cx.now.since(at) >= COST_CHANGE_INTERVAL);
         let Some(link) = self.links.get_mut(id).filter(|_| cx.config.measured) else { return };
@@ -335,7 +334,7 @@ impl Router {
         Ok(())
     }
 
-    /// The own links have changed, or a link's state of sync.
+    /// Notes that a link has been added or removed, or has changed its cost or sync state.
     pub(crate) fn links_changed(&mut self) {
         self.unsettled.links = true;
     }
@@ -373,7 +372,7 @@ impl Router {
         cx.out.push(Output::Send { link, message });
     }
 
-    /// Sends a message to all neighbours but the one it came from.
+    /// Sends a message on all links except `from`.
     pub(crate) fn flood(&mut self, message: &Message, from: Option<LinkId>, cx: &mut Context) {
         for link in self.links.ids() {
             if Some(link) != from {

@@ -1,5 +1,5 @@
-//! The mesh: the links to neighbours, what is known of all core brokers, the routes to them, and control that follows
-//! these.
+//! The routing subsystem: links to core brokers, link states, shortest paths, event forwarding and reliable control
+//! channels.
 
 mod batch;
 mod channel;
@@ -35,19 +35,19 @@ use incarnation::Incarnations;
 use links::Links;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a broker knows of the mesh. Other rooms read it, and change it by methods of the broker.
+/// The state of the routing subsystem.
 #[derive(Debug)]
 pub(crate) struct Router {
     links: Links,
     topology: Topology,
-    /// Whether this broker still counts as starting.
+    /// Whether this broker is in its start phase.
     starting: bool,
     /// Whether every configured peer has been dialled.
     peers_tried: bool,
-    /// The sequence of the own link state, and when it was last flooded.
+    /// The sequence of this broker's link state, and the time of its last flood.
     link_state_sequence: u64,
     flooded_at: Option<Time>,
-    /// When a link that had been in use for some time last changed its cost.
+    /// The time at which an established link last changed its cost.
     cost_changed_at: Option<Time>,
     incarnations: Incarnations,
     channels: BTreeMap<BrokerId, Channel>,
@@ -58,28 +58,28 @@ pub(crate) struct Router {
     bounded: BTreeSet<BrokerId>,
 }
 
-/// What has changed and has consequences that are still to be drawn, once, at the end of an input.
+/// Changes whose consequences are deferred to the end of an input, so that each is applied once.
 #[derive(Debug, Default)]
 struct Unsettled {
-    /// The own links.
+    /// This broker's links have changed.
     links: bool,
-    /// Anybody's links.
+    /// A link state has changed.
     routes: bool,
-    /// Links for which routed control has gathered.
+    /// The links with pending control messages.
     batches: BTreeSet<LinkId>,
-    /// What had gathered for links that are gone.
+    /// The pending control messages of removed links.
     orphaned: Vec<Routed>,
 }
 
 impl Router {
-    /// Whether no consequence is still to be drawn.
+    /// Whether no deferred work is pending.
     #[inline]
     pub(crate) fn is_settled(&self) -> bool {
         let Unsettled { links, routes, batches, orphaned } = &self.unsettled;
         !links && !routes && batches.is_empty() && orphaned.is_empty()
     }
 
-    /// Of a broker that knows itself alone, and at most so many.
+    /// Creates a router without links, which can know at most `brokers` brokers.
     pub(crate) fn new(me: BrokerId, brokers: usize) -> Router {
         Router {
             links: Links::default(),
@@ -98,12 +98,10 @@ impl Router {
         }
     }
 
-    /// What is known of all core brokers, and the routes to them.
     pub(crate) fn topology(&self) -> &Topology {
         &self.topology
     }
 
-    /// Whether this broker still counts as starting.
     pub(crate) fn is_starting(&self) -> bool {
         self.starting
     }
@@ -118,48 +116,46 @@ impl Router {
         self.links.neighbours()
     }
 
-    /// The link to the next hop on the way to a broker, unless that is the neighbour that something came `from`.
+    /// The link to the next hop towards a broker, unless that hop is `from`.
     pub(crate) fn link_towards(&self, destination: BrokerId, from: Option<BrokerId>) -> Option<LinkId> {
         let next_hop = self.topology.route(destination)?.next_hop;
         if Some(next_hop) == from { None } else { self.links.to(next_hop) }
     }
 
-    /// Counts a control message that has come over a link; false if that is none to a core broker.
+    /// Counts a received control message. Returns false if the link does not lead to a core broker.
     pub(crate) fn count_control_received(&mut self, link: LinkId) -> bool {
         self.links.get_mut(link).map(|link| link.counts.control_received += 1).is_some()
     }
 
-    /// Counts an event that has come over a link, and says from whom.
+    /// Counts a received event, and returns the neighbour that sent it.
     pub(crate) fn count_event_received(&mut self, link: LinkId) -> Option<BrokerId> {
         let link = self.links.get_mut(link)?;
         link.counts.events_received += 1;
         Some(link.neighbour.broker)
     }
 
-    /// Counts an event that goes over a link.
     pub(crate) fn count_event_sent(&mut self, link: LinkId) {
         if let Some(link) = self.links.get_mut(link) {
             link.counts.events_sent += 1;
         }
     }
 
-    /// How many messages on the channel to a broker are not acknowledged.
+    /// The number of unacknowledged messages on the channel to a broker.
     pub(crate) fn unacknowledged(&self, by: BrokerId) -> usize {
         self.channels.get(&by).map_or(0, Channel::unacknowledged)
     }
 
-    /// The sequence of the last message that a broker has acknowledged; none without a channel.
+    /// The sequence of the last message that a broker has acknowledged, or `None` without a channel.
     pub(crate) fn acknowledged(&self, by: BrokerId) -> Option<u64> {
         self.channels.get(&by).map(Channel::acknowledged)
     }
 
-    /// One entry for each link.
     pub(crate) fn status(&self) -> Vec<LinkStatus> {
         self.links.iter().map(|(id, link)| link.status(id)).collect()
     }
 }
 
-/// A link state that says nothing but these links, which stand in order of their neighbours.
+/// A minimal link state. The links must be sorted by neighbour.
 #[cfg(test)]
 fn link_state_with(origin: BrokerId, links: Vec<crate::LinkEnd>) -> crate::LinkState {
     crate::LinkState {

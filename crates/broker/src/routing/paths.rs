@@ -1,9 +1,8 @@
-//! Shortest paths that two ends, and every broker between them, agree on.
+//! Shortest paths on which all brokers agree.
 //!
-//! A path is judged by the sum of its link costs and then by the sum of 48-bit hashes of its links' unordered ends.
-//! With the second sum no two paths are equal (but by an accident of hashing), so that the best path from a to b is the
-//! best path from b to a, and each part of a best path is a best path: what one broker expects another to do, the other
-//! does.
+//! Paths are compared by the sum of their link costs, and then by the sum of 48-bit hashes of each link's unordered
+//! ends. The second sum removes all ties, barring a hash collision. The best path from a to b is therefore the best
+//! path from b to a, and each of its subpaths is a best path, so every broker forwards as the others expect.
 
 use super::link_states::{LinkStateDb, length};
 use crate::{BrokerId, LinkState};
@@ -15,9 +14,9 @@ use std::sync::Arc;
 /// The length of a path, in the order of preference.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Distance {
-    /// Sum of the link costs.
+    /// The sum of the link costs.
     pub(crate) cost: u64,
-    /// Sum of the hashes: 2^16 links do not wrap it.
+    /// The sum of the link hashes. It does not overflow for up to 2^16 links.
     tie: u64,
 }
 
@@ -32,16 +31,16 @@ impl Distance {
     }
 }
 
-/// How to reach a broker.
+/// The route to a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Route {
-    /// The neighbour on the path.
+    /// The first broker on the path.
     pub(crate) next_hop: BrokerId,
     /// The length of the path.
     pub(crate) distance: Distance,
     /// The number of the last broker before the destination.
     parent: u32,
-    /// The number of its links.
+    /// The number of links on the path.
     pub(super) hops: NonZeroU16,
 }
 
@@ -54,20 +53,19 @@ fn pair_hash(a: BrokerId, b: BrokerId) -> u64 {
     xxhash_rust::xxh3::xxh3_64(&bytes) >> 16
 }
 
-/// Routes from one broker to all that can be reached, kept up to date record by record.
+/// The routes to all reachable brokers, which are updated incrementally.
 #[derive(Debug)]
 pub(super) struct Routes {
-    /// The own number.
+    /// This broker's number.
     me: u32,
-    /// By the number of the destination; oneself not among them.
+    /// Indexed by the destination's number. This broker has no route.
     routes: Vec<Option<Route>>,
 }
 
-/// An offer to reach a broker over a neighbour of it: length of the path, the numbers of the broker and of the
-/// neighbour.
+/// A candidate path: its length, and the numbers of its destination and of the broker before that.
 type Candidate = Reverse<(Distance, u32, u32)>;
 
-/// By the numbers of brokers: what was before a change.
+/// The values before a change, keyed by broker number.
 pub(super) type Before<T> = BTreeMap<u32, Option<T>>;
 
 impl Routes {
@@ -75,7 +73,7 @@ impl Routes {
         Routes { me, routes: Vec::new() }
     }
 
-    /// All routes at once: what [`Routes::update`] would make of these records, all of which are new.
+    /// Computes all routes. The result equals that of [`Routes::update`] with all records as new.
     pub(super) fn from_scratch(me: u32, records: &LinkStateDb) -> Routes {
         let (mut routes, mut candidates) = (Routes::new(me), BinaryHeap::new());
         routes.each_link(me, records, |neighbour, link| routes.relax(me, neighbour, link, &mut candidates));
@@ -83,18 +81,16 @@ impl Routes {
         routes
     }
 
-    /// The route to the broker with a number.
     pub(super) fn get(&self, broker: u32) -> Option<&Route> {
         self.routes.get(broker as usize)?.as_ref()
     }
 
-    /// Takes in that some records are other ones than before (of each: what it was, if there was one), and returns for
-    /// each broker whose route changed the route it had.
+    /// Updates the routes for the `changed` link states, which are given with their old values. Returns the old route
+    /// of each broker whose route has changed.
     ///
-    /// What hangs, in the tree of all best paths, on a link that is gone or costs something else is cut off; then the
-    /// shortest offers first, as Dijkstra's algorithm has it, brokers are reached anew that were cut off or can be
-    /// reached better. So the cost is about that of the routes that change and the links at their ends, times a
-    /// logarithm; not that of all brokers.
+    /// The update first cuts off the subtrees of the shortest-path tree below links that have gone or changed their
+    /// cost. Dijkstra's algorithm then reaches the brokers that were cut off or have a better path. The time is
+    /// proportional to the changed routes and their links, times a logarithm, and not to the number of all brokers.
     pub(super) fn update(&mut self, changed: &Before<Arc<LinkState>>, records: &LinkStateDb) -> Before<Route> {
         let mut before = Before::new();
         for (&origin, old) in changed {
@@ -117,8 +113,7 @@ impl Routes {
         before
     }
 
-    /// Cuts off the origin of a changed record, and all that hangs on it, where the link to the parent is not what it
-    /// was.
+    /// Cuts off the origin of a changed record and its children, where their link to their parent has changed.
     fn cut_changed_links(
         &mut self,
         origin: u32,
@@ -139,7 +134,7 @@ impl Routes {
         }
     }
 
-    /// Cuts off a broker and all that hangs on it.
+    /// Removes the routes of a broker and of its subtree.
     fn cut(&mut self, broker: u32, records: &LinkStateDb, before: &mut Before<Route>) {
         let mut cut = vec![broker];
         while let Some(broker) = cut.pop() {
@@ -151,8 +146,8 @@ impl Routes {
         }
     }
 
-    /// Takes the shortest offers first, each where it is better than what there is, and makes those that follow from
-    /// it. Calls with each broker that is reached another way, and the route that it had.
+    /// Accepts the shortest candidates that improve a route, and relaxes their links. Calls `note` with each rerouted
+    /// broker and its old route.
     fn run_dijkstra(
         &mut self,
         mut candidates: BinaryHeap<Candidate>,
@@ -177,7 +172,7 @@ impl Routes {
         }
     }
 
-    /// Offers `from` as the parent of `to`, if that is better than what there is.
+    /// Adds the path through `from` to `to` as a candidate, if it is better than the current route.
     fn relax(&self, from: u32, to: u32, link: Distance, candidates: &mut BinaryHeap<Candidate>) {
         let Some(distance) = self.distance(from).map(|to_it| to_it.plus(link)) else { return };
         if self.distance(to).is_none_or(|present| distance < present) {
@@ -190,7 +185,7 @@ impl Routes {
         records.links_of(broker).iter().for_each(|&(neighbour, length)| each(neighbour, length));
     }
 
-    /// How far a broker is; none if it cannot be reached.
+    /// The distance to a broker, or `None` if it is unreachable.
     fn distance(&self, broker: u32) -> Option<Distance> {
         if broker == self.me { Some(Distance::default()) } else { Some(self.get(broker)?.distance) }
     }
@@ -207,7 +202,7 @@ mod tests {
     use crate::LinkEnd;
     use crate::routing::link_state_with;
 
-    /// Dijkstra's algorithm from nothing: what the routes kept up to date must be.
+    /// A plain implementation of Dijkstra's algorithm, as the reference for the incremental one.
     fn shortest_paths(me: BrokerId, records: &LinkStateDb) -> BTreeMap<BrokerId, Route> {
         let mut routes = BTreeMap::new();
         let number = |broker| records.numbers.get(broker).unwrap();
@@ -246,7 +241,7 @@ mod tests {
         records
     }
 
-    /// All simple paths, the obvious way.
+    /// Finds the best path by enumerating all simple paths.
     fn best(records: &LinkStateDb, from: BrokerId, to: BrokerId) -> Option<(Distance, Vec<BrokerId>)> {
         let mut found: Option<(Distance, Vec<BrokerId>)> = None;
         let mut stack = vec![(Distance::default(), vec![from])];
@@ -297,8 +292,7 @@ mod tests {
         assert_eq!(routes.keys().copied().collect::<Vec<_>>(), [BrokerId(2)]);
     }
 
-    /// Random changes of random networks, several at once: the routes kept up to date are those computed from nothing,
-    /// and what is said to have changed is what has.
+    /// Applies batches of random changes to random networks, and checks the routes and the reported changes.
     #[test]
     fn incremental_updates_equal_a_full_computation() {
         let mut random = 1_u64;
@@ -325,7 +319,7 @@ mod tests {
                         match held {
                             Some(link) if keep && below(6) > 0 => Some(*link),
                             _ if below(3) > 0 => None,
-                            // Now and then the ends speak of different lives.
+                            // Sometimes the two ends have different nonces.
                             _ => {
                                 Some(LinkEnd { neighbour, cost: 1 + below(3) as u32, nonce: u64::from(below(9) == 0) })
                             }

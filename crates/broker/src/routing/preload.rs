@@ -1,5 +1,5 @@
-//! Brokers that begin in the middle of a network at rest, as a start from nothing would have left them: for simulations
-//! of networks whose start from nothing takes longer than what is to be seen in them.
+//! Starts brokers in an already converged network. Simulations use this when a cold start would take longer than the
+//! scenario itself.
 
 use super::Router;
 use super::link_states::LinkStateDb;
@@ -8,12 +8,12 @@ use crate::context::Timer;
 use crate::{LinkId, LinkState, Neighbour};
 use std::sync::Arc;
 
-/// The link states of all brokers of a network at rest.
+/// The link states of all brokers of a converged network.
 #[derive(Clone, Debug, Default)]
 pub struct Members(LinkStateDb);
 
 impl Members {
-    /// Gathers link states, one of each broker.
+    /// Collects one link state per broker.
     pub fn new(records: impl IntoIterator<Item = Arc<LinkState>>) -> Members {
         let mut members = LinkStateDb::default();
         for record in records {

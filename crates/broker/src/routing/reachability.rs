@@ -1,4 +1,4 @@
-//! Which brokers can be reached, and what follows when that changes.
+//! Route updates, reachability, and queries about this broker's scope.
 
 use super::Router;
 use crate::BrokerId;
@@ -14,7 +14,7 @@ impl Router {
         self.unsettled.links || self.unsettled.routes
     }
 
-    /// Updates the own link state if the own links have changed, and returns whether they had.
+    /// Updates this broker's link state if its links have changed, and returns whether they had.
     pub(crate) fn update_own_links(&mut self, cx: &mut Context) -> bool {
         let has_changed = std::mem::take(&mut self.unsettled.links);
         if has_changed {
@@ -47,7 +47,7 @@ impl Router {
         Some(change)
     }
 
-    /// There is a path to a broker and was none. A neighbour may not know of it: what is out of reach is not offered.
+    /// Floods the records of a broker that has become reachable, if they were left out of an offer.
     pub(crate) fn send_withheld_records(&mut self, broker: BrokerId, cx: &mut Context) {
         if self.topology.take_withheld(broker) {
             for link in self.links.ids() {
@@ -57,24 +57,24 @@ impl Router {
         }
     }
 
-    /// What a broker says is not let in.
+    /// Stops waiting for a broker that the driver does not admit.
     pub(crate) fn on_outsider(&mut self, broker: BrokerId) {
         self.topology.exclude(broker);
     }
 
-    /// Forgets a broker that has been out of reach for the time of grace.
+    /// Removes a broker whose grace period has expired.
     pub(crate) fn purge(&mut self, broker: BrokerId, cx: &mut Context) {
         self.topology.purge(broker);
 
         cx.timers.set(Timer::Unreachable(broker), None);
     }
 
-    /// Whether a broker knows streams.
+    /// Whether a broker's release supports streams.
     pub(crate) fn supports_streams(&self, broker: BrokerId) -> bool {
         self.topology().link_state(broker).is_some_and(|record| record.is_reliable())
     }
 
-    /// The brokers on the way to another one, itself last; none if there is no way.
+    /// The ids on the path to a broker, ending with that broker. It is empty if there is no path.
     pub(crate) fn path_to(&self, broker: BrokerId, cx: &Context) -> Vec<String> {
         let topology = self.topology();
         let last = topology.route(broker).map(|_| broker);
@@ -84,7 +84,7 @@ impl Router {
         path
     }
 
-    /// Whether everything that matches a filter is within the scope that others know.
+    /// Whether the announced scope covers a filter.
     pub(crate) fn has_in_scope(&self, filter: &Filter, cx: &Context) -> bool {
         match self.topology().scope(cx.identity.id) {
             ScopeView::Nobody => false,
@@ -95,7 +95,7 @@ impl Router {
         }
     }
 
-    /// Whether an event is within the scope that others know.
+    /// Whether the announced scope contains an event.
     pub(crate) fn has_event_in_scope(&self, event: &Event, cx: &Context) -> bool {
         match self.topology().scope(cx.identity.id) {
             ScopeView::Nobody => false,
@@ -104,7 +104,7 @@ impl Router {
         }
     }
 
-    /// Whether a broker can be a reader. Of leaf brokers' streams, whoever speaks for them is one itself.
+    /// Whether a broker can read streams. This broker always can, since it reads those of its leaves.
     pub(crate) fn reads_streams(&self, broker: BrokerId, cx: &Context) -> bool {
         broker == cx.identity.id || self.supports_streams(broker)
     }

@@ -1,5 +1,5 @@
-//! A broker counts as starting until it has found its place in the mesh: others do not take its view for complete
-//! before.
+//! The start phase, which lasts until a broker has joined the topology. No view is complete while a reachable broker is
+//! starting.
 
 use super::Router;
 use super::links::Link;
@@ -8,14 +8,13 @@ use crate::context::Context;
 use crate::context::Timer;
 
 impl Router {
-    /// Begins with oneself alone.
+    /// Enters the start phase, with only this broker in the topology.
     pub(crate) fn begin_start(&mut self, cx: &mut Context) {
         cx.timers.set(Timer::StartPhaseEnd, Some(cx.now + cx.config.starting));
         self.renew_link_state(cx);
         self.topology.update_routes(cx.now);
     }
 
-    /// Every configured peer has been dialled.
     pub(crate) fn on_peers_tried(&mut self) {
         self.peers_tried = true;
     }

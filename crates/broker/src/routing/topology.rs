@@ -1,4 +1,4 @@
-//! What is known of all brokers: their link states, their scopes, and the routes that follow.
+//! The known network: the link states and scopes of all brokers, and the resulting routes.
 
 use super::link_states::LinkStateDb;
 use super::paths::{Before, Route, Routes};
@@ -11,33 +11,32 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Filters in a scope; with more it is simply "anything".
+/// The maximum number of filters in a scope. A larger scope becomes "anything".
 pub(crate) const MAX_SCOPE_FILTERS: usize = 256;
 
-/// Bytes of filters in a scope, likewise.
+/// The maximum bytes of filters in a scope. A larger scope becomes "anything".
 pub(crate) const MAX_SCOPE_BYTES: usize = 128 << 10;
-/// Bytes that the scopes of all others may take together. Whoever comes when that is full may publish anything, as far
-/// as is known here.
+/// The maximum bytes of all stored scopes. At the limit, further scopes are stored as "anything".
 const MAX_TOTAL_SCOPE_BYTES: usize = 64 << 20;
 
-/// Bytes of a link state for which there is room however many brokers there are; more is taken while others take less.
+/// The size up to which a link state is always accepted. Larger ones are accepted while the total stays within this
+/// size per possible broker.
 const LINK_STATE_BYTES: usize = 1 << 10;
 
 /// A scope with its filters decoded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ScopeView {
-    /// Nobody publishes.
+    /// The broker has no publishers.
     #[default]
     Nobody,
-    /// Whatever is published may come.
+    /// The broker may publish any event.
     Anything,
-    /// Only events that match one of these come.
+    /// The broker publishes only events that match one of these.
     Filters(Vec<Conjunction>),
 }
 
 impl ScopeView {
-    /// Decodes a scope. What cannot be read, or is more than anybody needs to look through, may be anything: reading it
-    /// as less would lose events.
+    /// Decodes a scope. A malformed or oversized one becomes `Anything`, because a narrower reading would lose events.
     pub(crate) fn read(scope: &Scope) -> ScopeView {
         match scope {
             Scope::Nobody => ScopeView::Nobody,
@@ -54,7 +53,7 @@ impl ScopeView {
         }
     }
 
-    /// The scope in words.
+    /// The scope as text.
     pub(crate) fn describe(&self) -> String {
         match self {
             ScopeView::Nobody => crate::NO_PUBLISHERS.into(),
@@ -80,47 +79,47 @@ impl ScopeView {
     }
 }
 
-/// What a broker has last said of its scope.
+/// A broker's latest scope record and its decoded form.
 #[derive(Clone, Debug)]
 struct StoredScope {
     record: Arc<ScopeRecord>,
     scope: ScopeView,
 }
 
-/// What a record did.
+/// The result of storing a record.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Accepted {
-    /// It is no newer than what is held.
+    /// It is not newer than the stored one.
     Old,
-    /// Taken in. For link states: whether it begins a new life of its origin, and whether its links are other ones.
+    /// It was stored.
     New {
-        /// The first record of this incarnation.
+        /// Whether it is the first record of its incarnation.
         is_new_incarnation: bool,
-        /// Routes may change.
+        /// Whether its links differ, so that routes may change.
         links_changed: bool,
     },
-    /// Its peer id is not that of the broker known under this id.
+    /// Its broker id belongs to another peer.
     Clash {
-        /// The peer known under the id.
+        /// That peer.
         held_by: Arc<str>,
     },
-    /// There are too many brokers.
+    /// The limit for brokers or for link-state bytes is reached.
     Full,
 }
 
-/// How reachability changed with a new computation of the routes.
+/// The effect of a route update on reachability.
 #[derive(Debug, Default)]
 pub(crate) struct RouteChange {
-    /// Brokers that there is a path to now, and was none.
+    /// The brokers that have become reachable.
     pub(crate) appeared: Vec<BrokerId>,
-    /// Brokers that there was a path to, and is none now.
+    /// The brokers that have become unreachable.
     pub(crate) vanished: Vec<BrokerId>,
-    /// Brokers whose path begins with another neighbour than before.
+    /// The brokers whose next hop has changed.
     pub(crate) moved: Vec<BrokerId>,
 }
 
-/// The network as this broker knows it. Of each broker it holds the link state and the route to it, in arrays; of those
-/// with something to it, what that is: most publish nothing and can be reached.
+/// The network as this broker knows it. Link states and routes are in arrays. The other state is in sparse maps,
+/// because most brokers are reachable and publish nothing.
 #[derive(Debug)]
 pub(crate) struct Topology {
     me: BrokerId,
@@ -128,15 +127,15 @@ pub(crate) struct Topology {
     link_states: LinkStateDb,
     routes: Routes,
     scopes: BTreeMap<BrokerId, StoredScope>,
-    /// Bytes of all scopes.
+    /// The total size of `scopes`.
     scope_bytes: usize,
-    /// The known brokers that there is no path to, and since when.
+    /// The known brokers without a route, and the time at which each lost it.
     unreachable: BTreeMap<BrokerId, Time>,
-    /// The brokers that a neighbour was not told of because there was no path to them then.
+    /// The brokers whose records a neighbour may lack, because they were unreachable.
     withheld: BTreeSet<BrokerId>,
-    /// Brokers that others are linked to and whose words are not let in here; never more than may be known.
+    /// The brokers that others are linked to but that are not admitted here. There are at most `capacity`.
     outsiders: BTreeSet<BrokerId>,
-    /// The brokers of which something is new since the routes were computed, and the link states they had then.
+    /// The brokers whose records have changed since the last route update, with their link states at that time.
     changed: Before<Arc<LinkState>>,
 }
 
@@ -158,7 +157,7 @@ impl Topology {
         }
     }
 
-    /// Holds these link states instead of those that it held, and the routes that follow.
+    /// Replaces all link states and recomputes the routes.
     pub(super) fn load(&mut self, mut link_states: LinkStateDb, now: Time) {
         self.routes = Routes::from_scratch(link_states.numbers.assign(self.me), &link_states);
         self.changed.clear();
@@ -176,7 +175,7 @@ impl Topology {
         self.scopes.get(&broker).map(|known| &known.record)
     }
 
-    /// The scope of a broker that is known in its present life.
+    /// The scope of a broker's current incarnation. It is empty if none is known.
     pub(crate) fn scope(&self, broker: BrokerId) -> &ScopeView {
         const NOBODY: &ScopeView = &ScopeView::Nobody;
         self.scopes.get(&broker).map_or(NOBODY, |known| &known.scope)
@@ -186,7 +185,7 @@ impl Topology {
         self.scopes.get(&broker).map_or(Version::default(), |known| known.record.version)
     }
 
-    /// The present incarnation of a broker whose link state is held.
+    /// The incarnation in a broker's link state.
     pub(crate) fn incarnation(&self, broker: BrokerId) -> Option<u64> {
         self.link_state(broker).map(|record| record.version.incarnation)
     }
@@ -195,32 +194,31 @@ impl Topology {
         self.routes.get(self.link_states.numbers.get(broker)?)
     }
 
-    /// The last broker before another one on the path to it.
+    /// The last broker before this one on the path to it.
     pub(crate) fn predecessor(&self, broker: BrokerId) -> Option<BrokerId> {
         let parent = self.routes.parent(self.link_states.numbers.get(broker)?)?;
         self.link_states.at(parent).map(|record| record.origin)
     }
 
-    /// All brokers that there is a path to, in order of their ids; oneself not among them.
+    /// All other reachable brokers, ordered by id.
     pub(crate) fn reachable(&self) -> impl Iterator<Item = BrokerId> {
         let reached = |&(_, number): &(BrokerId, u32)| self.routes.get(number).is_some();
         self.link_states.numbers.iter().filter(reached).map(|(broker, _)| broker)
     }
 
-    /// A broker is no member as far as this one goes: nothing waits for it any more.
+    /// Marks a broker as not admitted, so that nothing waits for it.
     pub(super) fn exclude(&mut self, broker: BrokerId) {
         if self.link_state(broker).is_none() && self.outsiders.len() < self.capacity {
             self.outsiders.insert(broker);
         }
     }
 
-    /// Whether a broker is known to be no member.
     pub(crate) fn is_outsider(&self, broker: BrokerId) -> bool {
         self.outsiders.contains(&broker)
     }
 
-    /// Brokers without a path to them that one with a path, or this one, lists as a neighbour: those that do not list
-    /// the link yet.
+    /// The unreachable brokers that this broker or a reachable one lists as a neighbour, and that do not list the link
+    /// yet.
     pub(crate) fn about_to_be_reachable(&self) -> impl Iterator<Item = BrokerId> {
         let is_reachable = |broker: BrokerId| broker == self.me || self.route(broker).is_some();
         let coming =
@@ -228,31 +226,30 @@ impl Topology {
         self.link_states.half_links().filter(coming).map(|(to, _)| to)
     }
 
-    /// All link states that are held, the own one among them, each with whether there is a path to its origin; in order
-    /// of the ids.
+    /// All link states including this broker's, ordered by id. Each comes with whether its origin is reachable.
     pub(crate) fn link_states(&self) -> impl Iterator<Item = (&Arc<LinkState>, bool)> {
         self.link_states
             .iter()
             .map(|(number, record)| (record, record.origin == self.me || self.routes.get(number).is_some()))
     }
 
-    /// The number of brokers that there are link states of, this one included.
+    /// The number of link states, including this broker's.
     pub(crate) fn len(&self) -> usize {
         self.link_states.len()
     }
 
-    /// The other brokers within reach whose link states have no seal.
+    /// The number of other reachable brokers whose link states are unsigned.
     pub(crate) fn unsigned(&self) -> u64 {
         let is_unsigned = |&(record, is_reachable): &(&Arc<LinkState>, bool)| is_reachable && record.seal.is_none();
         self.link_states().filter(is_unsigned).filter(|(record, _)| record.origin != self.me).count() as u64
     }
 
-    /// All brokers of which a link state is held, oneself among them.
+    /// All brokers with a link state, including this one.
     pub(crate) fn brokers(&self) -> impl Iterator<Item = BrokerId> {
         self.link_states.iter().map(|(_, record)| record.origin)
     }
 
-    /// The brokers whose clients publish, with what; those of whom no link state is held are not among them.
+    /// The brokers that have a link state and a non-empty scope.
     pub(crate) fn publishers(&self) -> impl Iterator<Item = (BrokerId, &ScopeView)> {
         let publishes = |(broker, known): &(&BrokerId, &StoredScope)| {
             known.scope != ScopeView::Nobody && self.link_states.get(**broker).is_some()
@@ -264,7 +261,7 @@ impl Topology {
         self.unreachable.get(&broker).copied()
     }
 
-    /// What can be offered to a new neighbour: the origins that there is a path to, and oneself.
+    /// The record versions to offer to a new neighbour: those of this broker and of all reachable ones.
     pub(super) fn offer(&self) -> Vec<RecordVersions> {
         let held = |record: &LinkState| {
             let origin = record.origin;
@@ -273,21 +270,21 @@ impl Topology {
         self.link_states().filter(|(_, is_reachable)| *is_reachable).map(|(record, _)| held(record)).collect()
     }
 
-    /// A neighbour is told of what can be reached only: notes which brokers were left out.
+    /// Notes the unreachable brokers, which a sync leaves out.
     pub(super) fn withhold_unreachable(&mut self) {
         self.withheld.extend(self.unreachable.keys());
     }
 
-    /// Whether some neighbour was not told of a broker; not so any more after this.
+    /// Clears a broker's withheld mark, and returns whether it was set.
     pub(super) fn take_withheld(&mut self, broker: BrokerId) -> bool {
         self.withheld.remove(&broker)
     }
 
-    /// Takes in a link state if it is newer than what is held, or as new and has a seal where that has none.
+    /// Stores a link state if it is newer than the stored one, or is a signed copy of an unsigned one.
     pub(super) fn accept_link_state(&mut self, record: Arc<LinkState>) -> Accepted {
         let origin = record.origin;
         let (is_new_incarnation, links_changed) = match self.link_state(origin) {
-            // Who can sign for an id is its owner.
+            // A signature proves ownership of the id.
             Some(held) if held.peer_id != record.peer_id && record.seal.is_some() && held.seal.is_none() => {
                 self.forget_scope(origin);
                 (true, true)
@@ -313,8 +310,8 @@ impl Topology {
         Accepted::New { is_new_incarnation, links_changed }
     }
 
-    /// Takes in a scope if it is newer than what is held and not of an earlier life. It may come before the link state
-    /// of its origin and is kept then.
+    /// Stores a scope if it is newer than the stored one and not from an earlier incarnation. It may arrive before its
+    /// origin's link state.
     pub(super) fn accept_scope(&mut self, record: Arc<ScopeRecord>) -> Accepted {
         let (origin, version) = (record.origin, record.version);
         let present = self.incarnation(origin);
@@ -329,8 +326,8 @@ impl Topology {
         {
             return Accepted::Old;
         }
-        // Whether there is a path to one whose link state is held has been judged with that. Any incarnation may be the
-        // first, 0 too: who is never judged would never be forgotten.
+        // Without a link state of this incarnation, the origin's reachability has not been evaluated, and it would
+        // never be purged. The first incarnation can be any number, including 0.
         let first = held == Version::default() || held.incarnation < version.incarnation;
         let is_new_incarnation = first && present != Some(version.incarnation);
         let number = self.link_states.numbers.assign(origin);
@@ -345,8 +342,7 @@ impl Topology {
         Accepted::New { is_new_incarnation, links_changed: false }
     }
 
-    /// A scope that there is room for: in place of more than any broker says of itself, or than all may say together,
-    /// it is "anything".
+    /// Replaces a scope with "anything" if it exceeds the limit for one scope or for all scopes together.
     fn bounded(&self, record: Arc<ScopeRecord>) -> Arc<ScopeRecord> {
         let bytes = record.scope.bytes();
         let fits = bytes <= MAX_SCOPE_BYTES && self.scope_bytes + bytes <= MAX_TOTAL_SCOPE_BYTES;
@@ -362,7 +358,7 @@ impl Topology {
         }
     }
 
-    /// Computes the routes that are other ones now, and says what changed.
+    /// Updates the routes that the changed records affect, and returns the changes in reachability.
     pub(super) fn update_routes(&mut self, now: Time) -> RouteChange {
         let changed = std::mem::take(&mut self.changed);
         let before = self.routes.update(&changed, &self.link_states);
@@ -370,7 +366,7 @@ impl Topology {
         let judged: BTreeSet<u32> = before.keys().chain(changed.keys()).copied().collect();
         let named = judged.iter().filter_map(|&number| Some((self.link_states.numbers.id(number)?, number)));
         let mut named: Vec<(BrokerId, u32)> = named.collect();
-        // What follows is done in an order that does not depend on who was heard of first.
+        // Sorting makes the consequences independent of the order in which the brokers became known.
         named.order();
         for (broker, number) in named {
             let present = self.routes.get(number);
@@ -383,7 +379,7 @@ impl Topology {
                 self.unreachable.remove(&broker);
             } else if let Entry::Vacant(unreachable) = self.unreachable.entry(broker) {
                 unreachable.insert(now);
-                // A neighbour may forget it before this broker does, and is told again when it comes back.
+                // A neighbour may purge the broker first, so its records are sent again when it returns.
                 self.withheld.insert(broker);
                 change.vanished.push(broker);
             }
@@ -391,7 +387,7 @@ impl Topology {
         change
     }
 
-    /// Forgets a broker.
+    /// Removes all state of a broker.
     pub(super) fn purge(&mut self, broker: BrokerId) {
         if let Some(number) = self.link_states.numbers.get(broker) {
             self.changed.remove(&number);
@@ -454,7 +450,7 @@ mod tests {
         assert_eq!(coming(&topology), [STRANGER]);
         topology.exclude(STRANGER);
         assert_eq!(coming(&topology), []);
-        // It is let in after all.
+        // The broker is admitted after all.
         topology.accept_link_state(Arc::new(link_state_with(STRANGER, vec![link(OTHER)])));
         assert!(!topology.is_outsider(STRANGER));
     }

@@ -1,4 +1,4 @@
-//! Events at their destination: handed to the clients here, and to the leaf brokers below, that want them.
+//! Delivers an event at its destination, to the matching clients and leaves.
 
 use super::Clients;
 use crate::envelope::{Stream, encode_durable_event};
@@ -9,19 +9,19 @@ use crate::{EventFrame, EventId, LinkId, Output, Time};
 use enroute_filter::Event;
 use smallvec::smallvec;
 
-/// Whom an event has reached here.
+/// The recipients of an event at this broker.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DeliveryCounts {
-    /// Clients that it was delivered to.
+    /// The number of clients that received it.
     pub(crate) clients: usize,
-    /// Leaf brokers that it was sent down to.
+    /// The copies that were sent to leaves.
     pub(crate) leaves: SentCopies,
-    /// Durable subscriptions that it is kept for.
+    /// The number of durable subscriptions and replays that matched it.
     pub(crate) durable: usize,
 }
 
 impl DeliveryCounts {
-    /// Who may answer, if it is a request.
+    /// The number of local recipients that may reply to a request.
     pub(crate) fn responders(&self) -> usize {
         self.clients + self.durable
     }
@@ -33,8 +33,8 @@ impl DeliveryCounts {
 }
 
 impl Clients {
-    /// As [`Streams::deliver`], but not to subscriptions that are newer than the event, which was published at `latest`. It may be of a
-    /// stream.
+    /// Delivers an event that was published no later than `latest`, and skips the subscriptions created after that. The
+    /// event is not sent back on the link `from`.
     pub(crate) fn deliver_published_by(
         &mut self,
         (id, stream): (EventId, Option<Stream>),
@@ -52,7 +52,7 @@ impl Clients {
         if leaves.is_empty() {
             return reached;
         }
-        // What a leaf wanted that is gone may still be there.
+        // The filters of a departed leaf may still be in the matcher.
         leaves.retain(|&link| Some(link) != from && net.interest.leaves.has_link(link));
         net.cx.counters.forwarded += leaves.len() as u64;
         for link in leaves {

@@ -1,4 +1,4 @@
-//! Who wants an event here: the subscriptions of clients and the filters of leaf brokers, in one matcher.
+//! One matcher for the subscriptions of clients and the filters of leaves.
 
 use super::insertions::DeferredMatcher;
 use crate::common::MatchCache;
@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Index;
 use std::sync::Arc;
 
-/// As many subscriptions that match one event take no memory to be sorted.
+/// Up to this many matches of one event are sorted without an allocation.
 const INLINE_MATCHES: usize = 16;
-/// So many subscriptions of a client have their list of names ready.
+/// The number of subscriptions per client whose list of names is prebuilt.
 const MAX_PREBUILT_NAMES: usize = 1024;
-/// Later than any subscription was placed.
+/// A time after the creation of every subscription.
 pub(crate) const ANY_TIME: Time = Time(u64::MAX);
 
 /// A client's subscription.
@@ -31,14 +31,14 @@ pub(crate) struct Subscription {
 /// A client's name for a subscription.
 #[derive(Debug)]
 pub(crate) enum Name {
-    /// As the list that a delivery has: mostly nothing else of the client's matches.
+    /// Stored as the list that a delivery needs, since usually only one subscription of a client matches.
     Prebuilt(Arc<[Arc<str>; 1]>),
-    /// In less memory.
+    /// Stored without a list, which takes less memory.
     Bare(Arc<str>),
 }
 
 impl Name {
-    /// Of a client that has so many other subscriptions.
+    /// Creates the name for a client that has `others` more subscriptions.
     pub(crate) fn new(name: Arc<str>, others: usize) -> Name {
         if others < MAX_PREBUILT_NAMES { Name::Prebuilt(Arc::new([name])) } else { Name::Bare(name) }
     }
@@ -59,22 +59,22 @@ impl Name {
     }
 }
 
-/// Where a subscription stands. The place of one that has gone is used again.
+/// The index of a subscription. Slots of removed subscriptions are reused.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Slot(pub(crate) u32);
 
 impl Slot {
-    /// Who owns its filter in the forest: above all numbers that the broker counts up.
+    /// The owner id in the covering forest. It is above all ids that the broker allocates by counting.
     pub(crate) fn forest_id(self) -> SubscriptionId {
         SubscriptionId(1 << 63 | u64::from(self.0))
     }
 
-    /// Even, and small: the matcher finds ids of 30 bits soonest.
+    /// The id in the matcher. It is even, and small because the matcher is fastest with ids of up to 30 bits.
     fn matcher_id(self) -> SubscriptionId {
         SubscriptionId(2 * u64::from(self.0))
     }
 
-    /// None if the matcher's id is a leaf's.
+    /// The slot for a matcher id, or `None` if the id is a leaf's.
     fn of(id: SubscriptionId) -> Option<Slot> {
         id.0.is_multiple_of(2).then_some(Slot((id.0 / 2) as u32))
     }
@@ -85,25 +85,25 @@ fn leaf_matcher_id(id: SubscriptionId) -> SubscriptionId {
     SubscriptionId(2 * id.0 + 1)
 }
 
-/// Who gets an event.
+/// A recipient of an event.
 pub(crate) enum Receiver {
-    /// A client, for the subscriptions with these names, which are sorted.
+    /// A client, with the sorted names of its matching subscriptions.
     Client(ClientId, Arc<[Arc<str>]>),
-    /// The leaf broker at the other end of a link. It may be named several times.
+    /// The leaf on a link. It can occur several times.
     Leaf(LinkId),
 }
 
-/// See the [module's page](self).
+/// See the [module documentation](self).
 #[derive(Default)]
 pub(crate) struct SubscriptionIndex {
     owners: Owners,
     pub(crate) matcher: DeferredMatcher,
     cache: MatchCache<Receiver>,
-    /// Room for the matcher's answer, kept from event to event.
+    /// A reusable buffer for the matcher's result.
     matching: Vec<SubscriptionId>,
 }
 
-/// Whose the ids in the matcher are.
+/// Maps the ids in the matcher to subscriptions and leaves.
 #[derive(Default)]
 struct Owners {
     subscriptions: Pages<Option<Subscription>>,
@@ -111,12 +111,13 @@ struct Owners {
 }
 
 impl Owners {
-    /// None if the id is a leaf's.
+    /// The subscription for a matcher id, or `None` if the id is a leaf's.
     fn subscription(&self, id: SubscriptionId) -> Option<&Subscription> {
         self.subscriptions[Slot::of(id)?.0].as_ref()
     }
 
-    /// Who is behind what matches: each client once and in order, for what it had placed by `latest`.
+    /// Calls `each` with the recipients for the matching ids. Each client occurs once and in order, with its
+    /// subscriptions that existed at `latest`.
     fn receivers(&self, matching: &[SubscriptionId], latest: Time, mut each: impl FnMut(Receiver)) {
         if let [only] = matching
             && let Some(it) = self.subscription(*only).filter(|it| it.created_at <= latest)
@@ -127,7 +128,7 @@ impl Owners {
             .iter()
             .filter(|id| id.0.is_multiple_of(2))
             .for_each(|id| prefetch(&self.subscriptions[(id.0 / 2) as u32]));
-        // Each with the first bytes of its name, by which nearly all are sorted.
+        // Each entry has room for the first bytes of its name, which decide nearly all comparisons.
         let mut names = SmallVec::<[_; INLINE_MATCHES]>::with_capacity(matching.len());
         for id in matching {
             match self.subscription(*id) {
@@ -137,7 +138,7 @@ impl Owners {
             }
         }
         if names.len() > INLINE_MATCHES {
-            // In steps, each of which waits for the memory of many names at a time.
+            // Separate passes let the cache misses of many names overlap.
             let texts: Vec<&str> = names.iter().map(|(_, _, name)| &**name.text()).collect();
             texts.iter().filter_map(|text| text.as_bytes().first()).for_each(prefetch);
             names
@@ -165,12 +166,12 @@ impl Index<Slot> for SubscriptionIndex {
 }
 
 impl SubscriptionIndex {
-    /// How many filters there are, of clients and of leaves.
+    /// The number of filters of clients and leaves.
     pub(crate) fn len(&self) -> usize {
         self.matcher.len()
     }
 
-    /// Asks the processor for what inserting these filters next will need.
+    /// Prefetches the memory for inserting these filters.
     pub(crate) fn prefetch_insertions(&self, filters: &[&Filter]) {
         if !self.matcher.is_deferring() {
             let ids = self.owners.subscriptions.next_numbers().map(|slot| Slot(slot).matcher_id());
@@ -186,7 +187,7 @@ impl SubscriptionIndex {
         slot
     }
 
-    /// Gives what the forest has to forget before the next subscription comes.
+    /// Removes a subscription. The caller must remove the result from the forest before the slot is reused.
     pub(crate) fn remove(&mut self, slot: Slot) -> Subscribed {
         self.cache.invalidate();
         self.matcher.remove(slot.matcher_id());
@@ -199,21 +200,20 @@ impl SubscriptionIndex {
         (slot.forest_id(), Arc::new(subscription.filter))
     }
 
-    /// A leaf wants this, known by that id.
     pub(crate) fn insert_leaf_filter(&mut self, link: LinkId, id: SubscriptionId, conjunction: &Conjunction) {
         self.cache.invalidate();
         self.matcher.insert(leaf_matcher_id(id), Owner(link.0), &Filter::from(conjunction.clone()));
         self.owners.leaves.insert(leaf_matcher_id(id), link);
     }
 
-    /// A leaf does not want this any more.
     pub(crate) fn remove_leaf_filter(&mut self, id: SubscriptionId) {
         self.cache.invalidate();
         self.matcher.remove(leaf_matcher_id(id));
         self.owners.leaves.remove(&leaf_matcher_id(id));
     }
 
-    /// Who gets an event: each client once and in order, for what it had placed by `latest`.
+    /// Calls `each` with the recipients of an event. Each client occurs once and in order, with its subscriptions that
+    /// existed at `latest`.
     pub(crate) fn receivers(&mut self, event: &Event, latest: Time, each: impl FnMut(Receiver)) {
         match self.cache.take(event).filter(|_| latest == ANY_TIME) {
             Some(receivers) => receivers.into_iter().for_each(each),
@@ -225,7 +225,7 @@ impl SubscriptionIndex {
         }
     }
 
-    /// Finds out by several threads who gets the events that come next.
+    /// Matches the next events on several threads, and caches their recipients.
     pub(crate) fn match_batch(&mut self, events: &[Event], threads: usize) {
         let SubscriptionIndex { owners, matcher, cache, .. } = self;
         let matcher = &*matcher.index();
@@ -246,7 +246,7 @@ impl SubscriptionIndex {
         self.cache.should_prefetch(self.matcher.possibly_stale())
     }
 
-    /// Asks the processor for what matching these events next will need.
+    /// Prefetches the memory for matching these events.
     pub(crate) fn prefetch_events(&mut self, events: &[&Event]) {
         self.matcher.possibly_stale().expect_events(events, self.cache.scratch());
     }
@@ -255,7 +255,7 @@ impl SubscriptionIndex {
         self.len() > 0 && self.cache.should_batch()
     }
 
-    /// The subscriptions that match an event, and the links to the leaf brokers that want it.
+    /// The subscriptions that match an event, and the links of the leaves with a matching filter.
     pub(crate) fn matches(&mut self, event: &Event) -> (Vec<Slot>, BTreeSet<LinkId>) {
         let mut matching = Vec::new();
         self.matcher.index().matches(event, &mut Scratch::default(), &mut matching);
@@ -263,7 +263,7 @@ impl SubscriptionIndex {
         (subscriptions, matching.iter().filter_map(|id| self.owners.leaves.get(id).copied()).collect())
     }
 
-    /// Whether anybody here wants an event.
+    /// Whether any subscription or leaf matches an event.
     pub(crate) fn has_match(&mut self, event: &Event) -> bool {
         self.matcher.index().matches(event, self.cache.scratch(), &mut self.matching);
         !self.matching.is_empty()

@@ -1,9 +1,9 @@
-//! The matcher's insertions, put off so that another thread can make them while the core goes on.
+//! Defers insertions into the matcher, so that another thread can perform them while the core continues.
 //!
-//! An insertion has no output. Whoever needs the matcher first takes it back, and makes the insertions that nobody has made. So the outputs
-//! are the same whether, when and where the driver [makes](Insertions::make) them.
+//! An insertion has no output. Any use of the matcher first takes it back and performs the outstanding insertions. The
+//! outputs therefore do not depend on whether, when or where the driver [performs](Insertions::make) them.
 //!
-//! A small node puts nothing off. It says so in each function, so that the compiler leaves the code out.
+//! A small node defers nothing. Each function checks that at compile time, so that the code is left out.
 
 use crate::common::PREFETCH_BATCH;
 use enroute_filter::Filter;
@@ -12,22 +12,23 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 type Insertion = (SubscriptionId, Owner, Filter);
 
-/// A matcher whose insertions may be put off.
+/// A matcher whose insertions can be deferred.
 #[derive(Default)]
 pub(crate) struct DeferredMatcher {
-    /// Empty while it is lent.
+    /// It is empty while it is lent to another thread.
     index: Enindex,
     lent: Option<Insertions>,
-    /// What is put off behind that which is lent. None if nothing is to be put off.
+    /// The insertions that follow the lent ones, or `None` if insertions are not deferred.
     pub(crate) deferred: Option<Vec<Insertion>>,
     len: usize,
 }
 
-/// Work that another thread can do for a broker: see [`Broker::put_off_insertions`].
+/// Matcher insertions that another thread can perform. See
+/// [`Broker::defer_insertions`](crate::Broker::defer_insertions).
 pub struct Insertions(Arc<Mutex<(Enindex, Vec<Insertion>)>>);
 
 impl Insertions {
-    /// Does the work, unless the broker has done it meanwhile. The broker may wait for its end.
+    /// Performs the insertions, unless the broker already has. The broker may block until they are finished.
     pub fn make(self) {
         drop(self.made());
     }
@@ -53,7 +54,7 @@ impl DeferredMatcher {
         self.len
     }
 
-    /// The index with all filters.
+    /// The index, after all deferred insertions.
     #[inline]
     pub(crate) fn index(&mut self) -> &mut Enindex {
         if !cfg!(enroute_small) && (self.lent.is_some() || self.deferred.is_some()) {
@@ -62,7 +63,7 @@ impl DeferredMatcher {
         &mut self.index
     }
 
-    /// The index as it is, which may lack any filter. It tells what pays, and never what matches.
+    /// The index without the deferred insertions. It may lack any filter, so use it only for prefetching and estimates.
     pub(crate) fn possibly_stale(&self) -> &Enindex {
         &self.index
     }
@@ -85,7 +86,7 @@ impl DeferredMatcher {
         }
     }
 
-    /// The id must be a new one.
+    /// Inserts a filter under a new id.
     pub(crate) fn insert(&mut self, id: SubscriptionId, owner: Owner, filter: &Filter) {
         self.len += 1;
         match &mut self.deferred {
@@ -114,7 +115,7 @@ mod tests {
     use enroute_matcher::Scratch;
     use std::collections::BTreeSet;
 
-    /// Insertions are made by a thread, too late, or never. Removals and events come at any point.
+    /// Batches are inserted by a thread, too late or never, with removals and matches at any point.
     #[test]
     fn the_index_has_all_filters_whichever_thread_inserts_them() {
         let (mut matcher, mut model, mut late) = (DeferredMatcher::default(), BTreeSet::new(), Vec::new());

@@ -24,22 +24,22 @@ use names::Names;
 use std::collections::{BTreeMap, VecDeque, btree_map};
 use std::sync::Arc;
 
-/// So many bytes of a filter are not counted: short filters are bounded by their number.
+/// The bytes of a filter that do not count towards its weight. Short filters are limited by their number.
 const SHORT_FILTER_BYTES: usize = 256;
-/// Bytes beyond these that the filters of one client may have, and those of all. In memory each is some six bytes.
+/// The maximum [weight](weight_of) of one client's filters. Each byte takes about six bytes of memory.
 const MAX_CLIENT_WEIGHT: usize = 32 << 20;
-/// See [`MAX_CLIENT_WEIGHT`].
+/// The maximum weight of all clients' filters.
 const MAX_TOTAL_WEIGHT: usize = 96 << 20;
 
 /// One client.
 #[derive(Debug, Default)]
 struct Client {
     subscriptions: Names,
-    /// By name: the number under which the scope knows the advertisement, and its filter.
+    /// The owner id in the scope and the filter of each advertisement, by name.
     advertisements: BTreeMap<Arc<str>, (u64, Arc<Filter>)>,
     /// Whether it publishes without having advertised.
     publishes_anything: bool,
-    /// Whether it has published something, whatever it has advertised.
+    /// Whether it has published any event.
     has_published: bool,
     /// The [weight](weight_of) of its filters.
     weight: usize,
@@ -55,15 +55,15 @@ impl Client {
     }
 }
 
-/// What a client that has gone wanted and might publish, as far as it is still to be forgotten.
+/// The subscriptions and advertisements of a disconnected client that have not been removed yet.
 struct DepartedClient {
     subscriptions: Box<dyn Iterator<Item = Slot> + Send>,
     advertisements: btree_map::IntoValues<Arc<str>, (u64, Arc<Filter>)>,
-    /// The [weight](weight_of) of one of its filters, on average.
+    /// The average [weight](weight_of) of its filters.
     weight: usize,
 }
 
-/// All clients, and the matcher over their subscriptions and what the leaf brokers below want.
+/// All clients, and the index of their subscriptions and of the leaves' filters.
 #[derive(Default)]
 pub(crate) struct Clients {
     clients: BTreeMap<ClientId, Client>,
@@ -79,7 +79,7 @@ impl Clients {
         self.clients.len()
     }
 
-    /// How many subscriptions clients have, and how many advertisements.
+    /// The total numbers of subscriptions and of advertisements.
     pub(crate) fn filters(&self) -> (usize, usize) {
         let (mut subscriptions, mut advertisements) = (0, 0);
         for client in self.clients.values() {
@@ -89,15 +89,15 @@ impl Clients {
         (subscriptions, advertisements)
     }
 
-    /// The clients that have a subscription since `latest` or longer.
+    /// The clients with a subscription that existed at `latest`.
     pub(crate) fn subscribed_by(&self, latest: Time) -> Vec<ClientId> {
         let is_old = |slot: Slot| self.index[slot].created_at <= latest;
         let subscribed = self.clients.iter().filter(|(_, client)| client.subscriptions.slots().any(is_old));
         subscribed.map(|(&client, _)| client).collect()
     }
 
-    /// Delivers an event to the clients that want it, one delivery for each, for the subscriptions that were placed by
-    /// `latest`. Gives the links to the leaf brokers that want it.
+    /// Delivers an event once to each client with a matching subscription that existed at `latest`. Returns the links
+    /// of the matching leaves.
     pub(crate) fn deliver(&mut self, id: EventId, event: &Event, latest: Time, out: &mut Vec<Output>) -> Vec<LinkId> {
         let mut leaves = Vec::new();
         self.index.receivers(
@@ -120,7 +120,7 @@ impl Clients {
         leaves
     }
 
-    /// The subscriptions at these places, sorted, but for those of clients that have gone.
+    /// The subscriptions in these slots, sorted, without those of disconnected clients.
     pub(crate) fn subscriptions_at(&self, slots: &[Slot]) -> Vec<&Subscription> {
         let subscriptions = slots.iter().map(|slot| &self.index[*slot]);
         let mut subscriptions: Vec<_> = subscriptions.filter(|it| self.clients.contains_key(&it.client)).collect();
@@ -128,12 +128,10 @@ impl Clients {
         subscriptions
     }
 
-    /// All subscriptions of clients.
     pub(crate) fn all_subscriptions(&self) -> impl Iterator<Item = &Subscription> {
         self.clients.values().flat_map(|client| client.subscriptions.slots()).map(|slot| &self.index[slot])
     }
 
-    /// A client's filters have become heavier or lighter.
     fn adjust_weight(&mut self, client: ClientId, more: usize, less: usize) {
         let client = self.clients.entry(client).or_default();
         client.weight = client.weight + more - less;
@@ -149,7 +147,7 @@ impl Clients {
         interests: &mut Interests,
     ) -> RootChange {
         let names = &mut self.clients.entry(client).or_default().subscriptions;
-        // What one replaces has a claim to older events, which the other takes over.
+        // A replacement inherits the creation time, and so the right to events that were published before it.
         let created_at = names.get(name, &self.index).map_or(now, |replaced| self.index[replaced].created_at);
         let subscription = Subscription {
             client,
@@ -183,7 +181,7 @@ impl Clients {
         true
     }
 
-    /// Forgets as much as there is room for of what clients wanted and might publish that have gone.
+    /// Removes subscriptions and advertisements of disconnected clients until the budget is spent.
     pub(crate) fn collect_client_filters(&mut self, budget: &mut CleanupBudget, net: &mut Network) {
         let (mut subscriptions, mut advertisements) = (Vec::new(), Vec::new());
         while !budget.is_spent()
@@ -206,7 +204,7 @@ impl Clients {
         }
     }
 
-    /// A client is known from its first command at the latest.
+    /// Registers a client if it is new, unless the limit for clients is reached.
     pub(crate) fn admit_client(&mut self, client: ClientId, cx: &Context) -> Result<(), Refusal> {
         let limit = cx.config.clients;
         if !self.clients.contains_key(&client) && self.count() >= limit {
@@ -216,7 +214,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Whether a client may have one more filter, or this one in place of another.
+    /// Checks the limits for a new or replacing filter, and adds its weight.
     fn admit_filter(
         &mut self,
         id: ClientId,
@@ -317,7 +315,7 @@ impl Clients {
         net.cx.out.push(Output::Reply { client: id, request, reply: Reply::Withdrawn });
     }
 
-    /// Whether a client may publish this event; if so the scope allows for it from now on.
+    /// Checks that a client may publish an event, and widens the scope if it has no advertisement.
     pub(crate) fn admit_event(&mut self, id: ClientId, event: &Event, net: &mut Network) -> Result<(), Refusal> {
         if self.clients.get(&id).is_some_and(|client| client.publishes_anything) {
             return Ok(());
@@ -341,7 +339,7 @@ impl Clients {
         coming.iter().for_each(|(name, _)| client.subscriptions.prefetch(name));
         let filters: Vec<&Filter> = coming.iter().map(|(_, filter)| *filter).collect();
         let conjunctions: Vec<_> = filters.iter().filter_map(|filter| filter.conjunctions().first()).collect();
-        // Another thread has decoded them, so they are not in this processor's cache.
+        // Another thread has decoded the filters, so they are not in this core's cache.
         let constraints = conjunctions.iter().flat_map(|conjunction| conjunction.constraints().iter().take(8));
         constraints.for_each(|constraint| prefetch_all(std::slice::from_ref(constraint.test())));
         self.index.prefetch_insertions(&filters);
@@ -349,7 +347,7 @@ impl Clients {
     }
 }
 
-/// The bytes of a filter that count.
+/// The weight of a filter: its encoded size beyond [`SHORT_FILTER_BYTES`].
 fn weight_of(filter: &Filter) -> usize {
     if filter.bytes_at_most() <= SHORT_FILTER_BYTES {
         0

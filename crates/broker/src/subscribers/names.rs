@@ -1,17 +1,17 @@
-//! The subscriptions of one client, by their names.
+//! An index of one client's subscriptions by name.
 
 use super::index::{Slot, SubscriptionIndex};
 use enroute_tables::{Directory, Pages};
 
-/// In place of a subscription that has gone.
+/// Marks the entry of a removed subscription.
 const VACANT: u32 = u32::MAX;
 
-/// Where the subscriptions of a client stand. Their names stand there, too: a client may have a million.
+/// The slots of a client's subscriptions. The names are stored only in the slots, because a client can have a million.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
-    /// In an order that is the same in every run.
+    /// The order is the same in every run.
     slots: Pages<u32>,
-    /// The numbers of these.
+    /// Maps the hash of a name to its index in `slots`.
     directory: Directory,
 }
 
@@ -20,7 +20,7 @@ impl Names {
         self.slots.len()
     }
 
-    /// Asks the processor for what finding a name will need.
+    /// Prefetches the memory for looking up a name.
     pub(crate) fn prefetch(&self, name: &str) {
         self.directory.prefetch(self.directory.hash(name));
     }
@@ -29,7 +29,7 @@ impl Names {
         self.number(name, index).map(|number| Slot(self.slots[number]))
     }
 
-    /// Gives the place that the name had.
+    /// Sets the slot of a name, and returns its previous one.
     pub(crate) fn insert(&mut self, name: &str, slot: Slot, index: &SubscriptionIndex) -> Option<Slot> {
         let Some(number) = self.number(name, index) else {
             self.directory.insert(self.directory.hash(name), self.slots.insert(slot.0));

@@ -1,7 +1,7 @@
-//! Attaching leaf brokers, and letting them go.
+//! The parent's side of attaching and detaching leaves.
 //!
-//! A leaf is taken in if this broker has a path to the core that does not lead through the leaf. A later attachment of
-//! the leaf, here or elsewhere, ends an earlier one.
+//! A leaf may attach if this broker has a path to the core that does not lead through that leaf. A later attachment of
+//! the leaf, here or elsewhere, ends the earlier one.
 
 use super::Leaf;
 use super::Leaves;
@@ -15,11 +15,11 @@ use crate::{
     Attach, BrokerId, CloseReason, Detach, LeafMessage, LinkId, MAX_PATH, Neighbour, Output, Payload, is_reliable,
 };
 
-/// Messages to another core broker that may wait before no more leaves are taken leave of there.
+/// No `Detach` is sent to a core broker that has this many unacknowledged messages.
 const MAX_DETACHES: usize = 64;
 
 impl Leaves {
-    /// A leaf has dialled; it is taken in when it asks for it.
+    /// Registers a connection from a leaf, which then has to send `Attach`.
     pub(crate) fn on_leaf_up(&mut self, link: LinkId, neighbour: Neighbour, cx: &mut Context) {
         let limit = cx.config.leaves;
         let reason = if neighbour.broker == cx.identity.id {
@@ -63,7 +63,7 @@ impl Leaves {
         Ok(())
     }
 
-    /// Whether what is attached by a link is an earlier attachment than the one given.
+    /// Whether the attachment on a link is older than the given one.
     fn is_earlier(&self, link: LinkId, incarnation: u64, epoch: u64) -> bool {
         let attachment = |leaf: &Leaf| Some((leaf.incarnation, leaf.epoch?));
         self.by_link.get(&link).and_then(attachment).is_some_and(|held| held < (incarnation, epoch))
@@ -109,7 +109,7 @@ impl Interests {
         detach.path.first().is_some_and(|&old| old != cx.identity.id).then_some(detach)
     }
 
-    /// The own path to the core, oneself first; empty if there is none.
+    /// This broker's path to the core, starting with itself. It is empty if there is none.
     fn live_path(&self, cx: &Context) -> Vec<BrokerId> {
         match &self.uplink {
             None => vec![cx.identity.id],
@@ -118,7 +118,7 @@ impl Interests {
         }
     }
 
-    /// The own path has changed: all leaves are told.
+    /// Sends this broker's path to all its leaves.
     pub(crate) fn announce_path(&mut self, cx: &mut Context) {
         let path = self.live_path(cx);
         for link in self.leaves.attached() {
@@ -126,8 +126,8 @@ impl Interests {
         }
     }
 
-    /// Forwards the notice of a leaf's move: up until it meets the old path, or across the core to the end of that path,
-    /// and then down along it.
+    /// Forwards the notice of a leaf's move: up until it meets the old path, or across the core to the end of that
+    /// path, and then down along it.
     pub(crate) fn forward_detach(&mut self, detach: Detach, from_below: bool, router: &mut Router, cx: &mut Context) {
         match detach.path.iter().position(|&broker| broker == cx.identity.id) {
             Some(0) => {}
@@ -139,7 +139,7 @@ impl Interests {
             None if !from_below => {}
             None if self.uplink.is_some() => self.send_up(LeafMessage::Detach(detach), cx),
             None => {
-                // Without a path to the old core broker the epoch settles it when they meet.
+                // If the old core broker is unreachable, the epoch resolves the conflict later.
                 let core = detach.path.last().copied().filter(|&core| router.topology().route(core).is_some());
                 let room = |core: &BrokerId| router.unacknowledged(*core) < MAX_DETACHES;
                 if let Some(core) = core.filter(room) {

@@ -1,7 +1,7 @@
-//! What leaf brokers tell of themselves: what they want, and what they may publish.
+//! Handles the interest and the scope that a leaf announces.
 //!
-//! To its parent a leaf is much like a client: what it wants stands in the same matcher, what it may publish widens the
-//! same scope.
+//! A parent treats a leaf much like a client. The leaf's filters go into the same matcher, and its scope widens the
+//! parent's.
 
 use super::Leaf;
 use crate::common::CleanupBudget;
@@ -109,7 +109,8 @@ impl Interests {
         Ok(())
     }
 
-    /// Removes the leaf on a link, and queues its filters for garbage collection. [`Interests::release_scope`] must follow.
+    /// Removes the leaf on a link, and queues its filters for garbage collection. [`Interests::release_scope`] must
+    /// follow.
     pub(crate) fn remove_leaf(&mut self, link: LinkId, cx: &mut Context) -> Option<RemovedLeaf> {
         let Leaf { id, filters, scope, scope_number, .. } = self.leaves.remove(link)?;
         self.waits.drop_waits_of_leaf(link, cx);
@@ -143,10 +144,10 @@ impl Interests {
     }
 }
 
-/// A conjunction with the id that it is known by here.
+/// A conjunction with its local id.
 type DecodedFilter = (Arc<Conjunction>, SubscriptionId);
 
-/// Those that can be read, but not what members of groups want.
+/// Decodes the filters of plain subscriptions. Skips those of group members and malformed ones.
 fn decode_plain(filters: &[(AnnouncedFilter, SubscriptionId)]) -> Vec<DecodedFilter> {
     let filters = filters.iter().filter(|(filter, _)| !has_group_marker(filter));
     filters.filter_map(|(filter, id)| Some((Arc::new(filter.conjunction().ok()?), *id))).collect()

@@ -1,5 +1,4 @@
-//! The leaf brokers below this one: attached, each with what it wants and may publish, and with what it holds of
-//! others' interest.
+//! The leaf brokers attached to this one, with their interest, their scopes and the filters announced to them.
 
 mod attach;
 mod inbound;
@@ -19,28 +18,28 @@ use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Links of leaves that have moved, of which events may still come.
+/// The maximum number of closed links on which events of moved leaves are still accepted.
 const MAX_MOVED: usize = 1_024;
 
-/// One leaf below, or one that is about to attach.
+/// A connected leaf, which may not have attached yet.
 #[derive(Debug)]
 struct Leaf {
     id: BrokerId,
     peer_id: Arc<str>,
     incarnation: u64,
-    /// Whether it knows requests and their answers.
+    /// Whether its release supports control messages in event frames, such as replies and stream messages.
     supports_control: bool,
-    /// Of its attachment; none before.
+    /// The number of its attachment, or `None` before it has attached.
     epoch: Option<u64>,
-    /// Whether it has hung nowhere else in its life.
+    /// Whether this is its first parent in its current incarnation.
     has_never_moved: bool,
-    /// Filters that it can hold.
+    /// The maximum number of filters that it can store.
     table: usize,
     interest: InterestReceiver,
     filters: FilterSet,
     scope_version: u64,
     scope: ScopeView,
-    /// The number under which the own scope knows this scope.
+    /// The owner id of `scope` in this broker's own scope.
     scope_number: u64,
     quenched: Option<Quenched>,
     counts: LinkCounts,
@@ -52,7 +51,7 @@ pub(crate) struct Leaves {
     by_link: BTreeMap<LinkId, Leaf>,
     attached: BTreeMap<BrokerId, LinkId>,
     moved: BTreeSet<LinkId>,
-    /// What leaves wanted that are gone, as far as it is still to be forgotten.
+    /// The filters of departed leaves that have not been removed yet.
     garbage: VecDeque<(LinkId, FilterSet)>,
     quench: Quench,
     /// The link that leads to each leaf broker below that has streams, at any depth.
@@ -60,7 +59,6 @@ pub(crate) struct Leaves {
 }
 
 impl Leaf {
-    /// What its parent says of it when asked.
     fn status(&self, link: LinkId) -> LeafStatus {
         LeafStatus {
             link: link.0,
@@ -83,60 +81,57 @@ impl Leaves {
         self.by_link.contains_key(&link)
     }
 
-    /// What the leaves want, and what is still to be forgotten of those that are gone.
+    /// The filters of all leaves, including those of departed leaves that have not been removed yet.
     pub(crate) fn filters(&self) -> impl Iterator<Item = &AnnouncedFilter> {
         let sets = self.by_link.values().map(|leaf| &leaf.filters).chain(self.garbage.iter().map(|(_, set)| set));
         sets.flat_map(FilterSet::iter).map(|(filter, _)| filter)
     }
 
-    /// The leaves by their links, each with what it wants.
+    /// The link, id and filters of each leaf.
     pub(crate) fn interests(&self) -> impl Iterator<Item = (LinkId, BrokerId, &FilterSet)> {
         self.by_link.iter().map(|(&link, leaf)| (link, leaf.id, &leaf.filters))
     }
 
-    /// The leaves that rely on what they hold of others' interest, and may publish what a filter matches.
+    /// The quenched leaves whose scope overlaps a filter.
     pub(crate) fn overlapping_publishers(&self, filter: &Filter) -> impl Iterator<Item = BrokerId> {
         let concerned = |leaf: &&Leaf| leaf.quenched.is_some() && leaf.scope.overlaps_any(filter);
         self.by_link.values().filter(concerned).map(|leaf| leaf.id)
     }
 
-    /// Whether a leaf holds the interest of a version, or does not rely on what it holds; none if it is no leaf of this
-    /// broker.
+    /// Whether a leaf has acknowledged this version of the interest or has no lease. `None` if it is not attached here.
     pub(crate) fn holds(&self, leaf: BrokerId, version: u64, now: Time) -> Option<bool> {
         let leaf = self.by_link.get(&self.link_to(leaf)?)?;
         Some(leaf.quenched.as_ref().is_none_or(|quenched| quenched.holds(version, now)))
     }
 
-    /// Whether any leaf holds what others want.
+    /// Whether any leaf is quenched.
     pub(crate) fn are_quenched(&self) -> bool {
         self.quench.is_active()
     }
 
-    /// Forgets the acknowledgements that a core broker is still to get.
+    /// Drops the deferred acknowledgements for a core broker.
     pub(crate) fn forget_deferred_acks(&mut self, broker: BrokerId) {
         self.quench.forget_deferred_acks(broker);
     }
 
-    /// A leaf has gone away: its time does not run while it is not there.
+    /// Pauses the response deadline of a leaf that has left.
     pub(crate) fn pause(&mut self, leaf: BrokerId, now: Time) {
         self.quench.response_deadlines.pause(leaf, now);
     }
 
-    /// Counts an event that has come from a leaf.
     pub(crate) fn count_event_received(&mut self, link: LinkId) {
         if let Some(leaf) = self.by_link.get_mut(&link) {
             leaf.counts.events_received += 1;
         }
     }
 
-    /// Counts an event that goes to a leaf, and says to which.
+    /// Counts an event that is sent on a link, and returns the leaf's id.
     pub(crate) fn count_event_sent(&mut self, link: LinkId) -> Option<BrokerId> {
         let leaf = self.by_link.get_mut(&link)?;
         leaf.counts.events_sent += 1;
         Some(leaf.id)
     }
 
-    /// One entry for each leaf.
     pub(crate) fn status(&self) -> Vec<LeafStatus> {
         self.by_link.iter().map(|(&link, leaf)| leaf.status(link)).collect()
     }
@@ -151,20 +146,21 @@ impl Leaves {
         self.attached.values().copied().collect()
     }
 
-    /// Whether an event cannot have come up over this link: the leaf that published it hangs here by another one, and
-    /// has hung nowhere else in that life. (Below a leaf broker, events can come round.)
+    /// Whether an event on this link falsely names another attached leaf as its origin. That is certain only if that
+    /// leaf has had no other parent in this incarnation, and only at a core broker, because events can loop between
+    /// leaves.
     pub(crate) fn is_spoofed(&self, link: LinkId, id: EventId) -> bool {
         let own = self.link_to(id.origin).filter(|&own| own != link);
         let own = own.and_then(|own| self.by_link.get(&own));
         own.is_some_and(|leaf| leaf.has_never_moved && leaf.incarnation == id.incarnation)
     }
 
-    /// The leaf broker at the other end of a link, if it is one that asks and answers.
+    /// The leaf on a link, if it supports control messages.
     pub(crate) fn control_capable_leaf(&self, link: LinkId) -> Option<BrokerId> {
         self.by_link.get(&link).filter(|leaf| leaf.supports_control).map(|leaf| leaf.id)
     }
 
-    /// Whether events of a leaf come, or may still come, over this link.
+    /// Whether events are accepted on this link: its leaf is attached or has just moved.
     pub(crate) fn may_send(&self, link: LinkId) -> bool {
         self.by_link.get(&link).is_some_and(|leaf| leaf.epoch.is_some()) || self.moved.contains(&link)
     }
@@ -192,7 +188,8 @@ impl Leaves {
         }
     }
 
-    /// Sends an encoded control message or reply to the leaf broker on a link, unless that broker is too old to know it.
+    /// Sends an encoded control message or reply to the leaf broker on a link, unless that broker is too old to know
+    /// it.
     pub(crate) fn send_to_child(&self, link: LinkId, id: EventId, event: Bytes, cx: &mut Context) {
         if let Some(leaf) = self.control_capable_leaf(link) {
             let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };
@@ -200,7 +197,7 @@ impl Leaves {
         }
     }
 
-    /// The link behind which a leaf broker is that has streams.
+    /// The link that leads to a leaf with streams.
     pub(crate) fn link_to_source(&self, leaf: BrokerId) -> Option<LinkId> {
         self.sources.get(&leaf).copied()
     }

@@ -1,11 +1,9 @@
-//! Quenching, the parent's side: leaves that publish are told what others want of it, so that they need not send the
-//! rest.
+//! The parent's side of quenching, which lets a leaf suppress unwanted events at the source.
 //!
-//! A leaf with a scope holds what overlaps it of everybody else's interest: that of the clients here, of the other
-//! leaves, and of the network beyond. It may rely on that while it has a lease. As long as it has one, the parent
-//! acknowledges nobody's interest, nor answers a subscription, before the leaf holds it too; the parent reckons with
-//! the lease for longer than the leaf does. Leases are given while the view of what others want is complete, and
-//! revoked when it no longer is.
+//! A leaf with a scope receives the overlapping filters of everyone else: the parent's clients, the other leaves and
+//! the rest of the network. It may rely on them while it has a lease. During that lease, the parent acknowledges no
+//! interest and confirms no subscription until the leaf has it too. The parent honours a lease for longer than the leaf
+//! uses it. It grants leases while its own view is complete, and revokes them when the view becomes incomplete.
 
 use super::Leaves;
 use crate::context::Context;
@@ -25,46 +23,46 @@ use enroute_filter::Conjunction;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// How one leaf is quenched.
+/// The quenching state of one leaf.
 #[derive(Debug, Default)]
 pub(super) struct Quenched {
     pub(super) sender: InterestSender,
-    /// Whether it is told "anything", since the rest is more than it can hold.
+    /// Whether the leaf was sent a match-all filter, because the real filters exceed its table.
     is_match_all: bool,
-    /// The last question for a lease, and when it came; none if it is answered.
+    /// The number and arrival time of the pending lease request.
     lease_request: Option<(u64, Time)>,
-    /// Whether the last word was a lease.
+    /// Whether a lease was granted and has not been revoked.
     granted: bool,
-    /// Until when the leaf is reckoned with.
+    /// The time until which this broker honours the lease.
     until: Time,
 }
 
 impl Quenched {
-    /// Whether the leaf does not rely on less than the interest as it was at a version.
+    /// Whether the leaf has acknowledged this version of the interest, or its lease has expired.
     pub(super) fn holds(&self, version: u64, now: Time) -> bool {
         self.until <= now || self.sender.holds(version)
     }
 }
 
-/// A filter that is wanted.
+/// A filter that at least one source wants.
 #[derive(Debug)]
 struct WantedFilter {
     conjunction: Arc<Conjunction>,
-    /// How many want it: the clients together, each leaf, each broker beyond.
+    /// The number of those sources. All clients count as one, and each leaf and remote broker as another.
     sources: usize,
 }
 
-/// An acknowledgement that waits until the quenched leaves hold what it acknowledges.
+/// An acknowledgement that waits until the quenched leaves have the acknowledged filters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DeferredAck {
-    /// To another core broker.
+    /// For another core broker.
     Channel { to: BrokerId, epoch: u64, received: u64 },
-    /// To the own parent.
+    /// For this leaf's parent.
     Uplink { link: LinkId, step: u64 },
 }
 
 impl DeferredAck {
-    /// Whether both are to the same broker, so that the later one says what the earlier one would.
+    /// Whether both go to the same broker, so that the later one implies the earlier one.
     fn is_to_same(&self, other: &DeferredAck) -> bool {
         match (self, other) {
             (DeferredAck::Channel { to, .. }, DeferredAck::Channel { to: other, .. }) => to == other,
@@ -75,15 +73,15 @@ impl DeferredAck {
     }
 }
 
-/// What all leaves that are quenched have in common.
+/// The state that all quenched leaves share.
 #[derive(Debug, Default)]
 pub(super) struct Quench {
-    /// What anybody wants; kept only while a leaf is quenched.
+    /// The filters of all sources. It is `None` while no leaf is quenched.
     wanted: Option<BTreeMap<AnnouncedFilter, WantedFilter>>,
-    /// Each with the version that it acknowledges, which do not descend; at most [`CHANNEL_WINDOW`] to one broker. Whoever
-    /// keeps to the rules waits for these before it says more.
+    /// Each entry has the version that it waits for, in ascending order. One broker has at most [`CHANNEL_WINDOW`]
+    /// entries, since a correct sender waits for those before it sends more.
     deferred_acks: VecDeque<(u64, DeferredAck)>,
-    /// Until when each leaf may have a lease that does not acknowledge what it is told.
+    /// Limits how long a leaf that does not acknowledge its steps is still granted leases.
     pub(super) response_deadlines: ResponseDeadlines,
 }
 
@@ -92,7 +90,6 @@ impl Quench {
         self.wanted.is_some()
     }
 
-    /// Forgets the acknowledgements that a broker is still to get.
     pub(super) fn forget_deferred_acks(&mut self, broker: BrokerId) {
         self.deferred_acks.retain(|(_, ack)| !matches!(ack, DeferredAck::Channel { to, .. } if *to == broker));
     }
@@ -105,7 +102,7 @@ impl Leaves {
         }
     }
 
-    /// Sends a quenched leaf the next steps, if there are any, until much is under way.
+    /// Sends steps to a quenched leaf until none is left or the window is full.
     fn send_steps(&mut self, link: LinkId, cx: &mut Context) {
         let Quench { wanted: Some(wanted), response_deadlines, .. } = &mut self.quench else { return };
         let Some(leaf) = self.by_link.get_mut(&link) else { return };
@@ -140,7 +137,7 @@ impl Leaves {
 }
 
 impl Interests {
-    /// A leaf has a new scope: it is told anew what others want of it.
+    /// Starts a full sync with a leaf whose scope has changed, or stops quenching it if the scope is empty.
     pub(super) fn quench(&mut self, link: LinkId, scope_version: u64, router: &mut Router, cx: &mut Context) {
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
         if leaf.scope == ScopeView::Nobody {
@@ -156,7 +153,7 @@ impl Interests {
         self.leaves.send_steps(link, cx);
     }
 
-    /// A leaf is not quenched any more.
+    /// Cleans up after a leaf has stopped being quenched.
     pub(super) fn on_quenching_ended(&mut self, router: &mut Router, cx: &mut Context) {
         if self.leaves.by_link.values().all(|leaf| leaf.quenched.is_none()) {
             self.leaves.quench.wanted = None;
@@ -164,7 +161,7 @@ impl Interests {
         self.send_deferred_acks(router, cx);
     }
 
-    /// Collects what everybody wants.
+    /// Collects the filters of all sources.
     fn collect_wanted(&mut self) {
         let mut wanted: BTreeMap<AnnouncedFilter, WantedFilter> = BTreeMap::new();
         let mut add = |conjunction: &Conjunction| {
@@ -178,7 +175,7 @@ impl Interests {
         self.leaves.quench.wanted = Some(wanted);
     }
 
-    /// All that is known of others' interest has been forgotten or replaced.
+    /// Starts a full sync with all quenched leaves, after the remote interest has been cleared.
     pub(crate) fn resync_leaves(&mut self, cx: &mut Context) {
         if self.leaves.quench.is_active() {
             self.collect_wanted();
@@ -190,8 +187,8 @@ impl Interests {
         }
     }
 
-    /// What a source wants has changed: the leaves whose scope it overlaps are told, but for that source. What several
-    /// want is told once.
+    /// Announces a change of one source's filters to the other leaves whose scope it overlaps. A filter of several
+    /// sources is announced once.
     pub(crate) fn announce_to_leaves(&mut self, source: Source, change: &RootChange, cx: &mut Context) {
         let version = self.version();
         let Some(wanted) = &mut self.leaves.quench.wanted else { return };
@@ -216,7 +213,7 @@ impl Interests {
         self.leaves.send_steps_to_all(cx);
     }
 
-    /// A quenched leaf holds a step.
+    /// Handles a quenched leaf's acknowledgement of a step.
     pub(crate) fn on_leaf_ack(&mut self, link: LinkId, step: u64, router: &mut Router, cx: &mut Context) {
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
         let id = leaf.id;
@@ -232,13 +229,13 @@ impl Interests {
         self.send_deferred_acks(router, cx);
     }
 
-    /// Acknowledges at once, or when the quenched leaves hold the present version.
+    /// Sends an acknowledgement as soon as all quenched leaves have the current version.
     pub(crate) fn ack_when_leaves_hold(&mut self, ack: DeferredAck, router: &mut Router, cx: &mut Context) {
         let (version, all) = (self.version(), &mut self.leaves.quench.deferred_acks);
         let same = (0..all.len()).filter(|&place| all[place].1.is_to_same(&ack));
         let (count, last) = same.fold((0, None), |(count, _), place| (count + 1, Some(place)));
         match last {
-            // Said again; the earlier one says as much, and sooner.
+            // This is a retransmission, and the earlier entry is sent sooner.
             Some(place) if all[place].1 == ack => {}
             Some(place) if all[place].0 == version => all[place].1 = ack,
             Some(place) if count == CHANNEL_WINDOW => {
@@ -272,26 +269,26 @@ impl Interests {
         }
     }
 
-    /// The view has changed, or the own lease is renewed: leases are revoked, or those that are asked for given.
+    /// Grants or revokes the leases of all leaves, after the view has changed or this broker's own lease was renewed.
     pub(crate) fn update_leases(&mut self, renewed: bool, router: &Router, cx: &mut Context) {
         for link in self.leaves.attached() {
             self.update_lease(link, renewed, router, cx);
         }
     }
 
-    /// In a leaf broker, whoever below has a lease already gets the next one when the own one is `renewed`, so that it
-    /// lasts as long, however many leaves there are in between.
+    /// Grants or revokes one lease. At a leaf broker, a running lease is extended only when the broker's own has been
+    /// `renewed`, so that leases are equally long at any depth.
     fn update_lease(&mut self, link: LinkId, renewed: bool, router: &Router, cx: &mut Context) {
         let complete = self.view_is_complete(router, cx);
         let own = self.uplink.as_ref().map(Uplink::lease_until);
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
-        // Those who wait for a leaf must not wait for ever for one that renews its lease and acknowledges nothing.
+        // A leaf that renews its lease without acknowledging must not delay confirmations forever.
         let stalled = self.leaves.quench.response_deadlines.is_overdue(leaf.id, cx.now);
         let Some(quenched) = &mut leaf.quenched else { return };
         if complete && quenched.sender.all_sent() && !stalled {
             let is_deferred = own.is_some() && quenched.granted && !renewed;
             let Some((number, asked_at)) = quenched.lease_request.take_if(|_| !is_deferred) else { return };
-            // No longer than the own one: whoever gave that reckons with nobody below.
+            // The lease must not outlast this leaf's own, because the parent knows nothing of lower leaves.
             let lasts = own.map_or(cx.config.lease, |until| until.since(asked_at));
             quenched.granted = true;
             quenched.until = cx.now + cx.config.lease_margin;
@@ -303,7 +300,7 @@ impl Interests {
         }
     }
 
-    /// A leaf's lease has run out for sure: nobody waits for it any more.
+    /// Completes the confirmations and acknowledgements that waited for a leaf whose lease has expired.
     pub(crate) fn on_lease_over(&mut self, link: LinkId, router: &mut Router, cx: &mut Context) {
         if let Some(leaf) = self.leaves.by_link.get(&link) {
             self.end_waits_for(leaf.id, router, cx);

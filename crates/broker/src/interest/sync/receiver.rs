@@ -1,4 +1,4 @@
-//! The holding end of a set of filters that another broker tells in steps.
+//! The receiving side of a synchronised filter set.
 
 use crate::common::CleanupBudget;
 use crate::{AnnouncedFilter, Digest, InterestPart};
@@ -6,24 +6,24 @@ use enroute_matcher::SubscriptionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What one broker has told, but for the filters themselves: whoever holds these changes them as it is told here.
+/// The sync state of one sender. The caller stores the filters themselves.
 #[derive(Debug, Default)]
 pub(crate) struct InterestReceiver {
-    /// The sequence of the scope that the set answers.
+    /// The version of this broker's scope that the set refers to.
     pub(crate) scope_version: u64,
-    /// Whether the digest came out as its origin said.
+    /// Whether the digest matched the sender's after the last step.
     pub(crate) is_verified: bool,
-    /// Of the set as it is, in the middle of a step too.
+    /// The digest of the current set, also in the middle of a step.
     digest: Digest,
-    /// A whole of which parts are still to come: most of the time there is none.
+    /// The incomplete full sync, if any. It is boxed because there usually is none.
     full_sync: Option<Box<FullSync>>,
 }
 
-/// What a whole has named so far.
+/// The filters that a full sync has listed so far.
 #[derive(Debug, Default)]
 struct FullSync(Vec<AnnouncedFilter>);
 
-/// A change of a set: what is added, then removed; of a `whole`, all goes that is not added.
+/// A change of a set, with additions before removals. With `whole`, all filters that are not in `added` are removed.
 #[derive(Debug, Default)]
 pub(crate) struct Step {
     pub(crate) whole: bool,
@@ -31,43 +31,41 @@ pub(crate) struct Step {
     pub(crate) removed: Vec<AnnouncedFilter>,
 }
 
-/// How far a step has come.
+/// The state of a step after one of its parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// Parts of it are still to come.
     Incomplete,
-    /// It is complete.
     Complete,
-    /// There are more filters than allowed: the set cannot be used any more.
+    /// The set exceeds its limit and is no longer usable.
     TooMany,
 }
 
-/// What a step changed in a set of filters, each filter with the id that it is known by here.
+/// The effect of a step on a filter set. Each filter comes with its local id.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// What was not there before. Applied first.
+    /// The new filters. Apply these first.
     pub added: Vec<(AnnouncedFilter, SubscriptionId)>,
-    /// What was there. Applied second.
+    /// The removed filters. Apply these second.
     pub removed: Vec<(AnnouncedFilter, SubscriptionId)>,
 }
 
 impl InterestReceiver {
-    /// Of a set that is taken for right, whatever its origin says: it was empty and has been changed like this.
+    /// The state of a set that was empty before `changes`, and counts as verified whatever its sender says.
     pub(crate) fn trusted(scope_version: u64, changes: &Changes) -> InterestReceiver {
         let mut received = InterestReceiver { scope_version, is_verified: true, ..InterestReceiver::default() };
         received.update_digest(changes);
         received
     }
 
-    /// No more parts of the step at hand will come. What it has added so far stays until a whole takes it back.
+    /// Abandons the current step. The filters that it has added stay until a full sync removes them.
     pub(crate) fn discard_partial_step(&mut self) {
         self.full_sync = None;
     }
 
-    /// Takes in a part of a step. `change` changes the set, and says how and how many filters there are after it.
+    /// Applies one part of a step. `change` updates the set, and returns the effect and the new number of filters.
     ///
-    /// Each part is applied when it comes, so that nobody waits long, however much another broker wants; only what a whole takes back goes
-    /// at once. Meanwhile there is more in the set than is wanted and nothing is missing: what a step adds comes before what it removes.
+    /// Each part is applied on arrival, so that a large interest does not stall the broker. Only the removals of a full
+    /// sync happen together. Additions precede removals, so the set is too wide in the meantime and never too narrow.
     pub(crate) fn apply(
         &mut self,
         scope_version: u64,
@@ -91,7 +89,7 @@ impl InterestReceiver {
             len = left;
         }
         self.update_digest(&changes);
-        // Who replaces everything by as much has twice that meanwhile.
+        // Replacing all filters temporarily doubles their number.
         if len.max(named) > if last { limit } else { limit.saturating_mul(2) } {
             (self.is_verified, self.full_sync) = (false, None);
             return (Progress::TooMany, changes);
@@ -109,27 +107,24 @@ impl InterestReceiver {
     }
 }
 
-/// Filters with the ids that they are known by here.
+/// A set of filters with their local ids.
 #[derive(Debug, Default)]
 pub(crate) struct FilterSet(BTreeMap<AnnouncedFilter, SubscriptionId>);
 
 impl FilterSet {
-    /// How many there are.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether a filter is among them.
     pub(crate) fn contains(&self, filter: &AnnouncedFilter) -> bool {
         self.0.contains_key(filter)
     }
 
-    /// All of them, in order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&AnnouncedFilter, SubscriptionId)> {
         self.0.iter().map(|(filter, &id)| (filter, id))
     }
 
-    /// Applies a step; new filters get ids from `last_id` on.
+    /// Applies a step. New filters get the ids after `last_id`.
     pub(crate) fn change(&mut self, step: Step, last_id: &mut u64) -> Changes {
         let gone = if step.whole {
             let kept: BTreeSet<&AnnouncedFilter> = step.added.iter().collect();
@@ -147,7 +142,7 @@ impl FilterSet {
         changes
     }
 
-    /// Adds a filter, and gives its id if it is new.
+    /// Adds a filter, and returns its id if it is new.
     fn add(&mut self, filter: &AnnouncedFilter, last_id: &mut u64) -> Option<SubscriptionId> {
         if self.contains(filter) {
             return None;
@@ -157,7 +152,7 @@ impl FilterSet {
         Some(SubscriptionId(*last_id))
     }
 
-    /// Takes out as many as there is room for.
+    /// Removes and returns filters until the budget is spent.
     pub(crate) fn drain_within(&mut self, budget: &mut CleanupBudget) -> Vec<(AnnouncedFilter, SubscriptionId)> {
         let mut some = Vec::new();
         while !budget.is_spent()

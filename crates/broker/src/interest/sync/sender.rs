@@ -1,59 +1,58 @@
-//! The telling end of a set of filters that another broker holds a copy of: what it has been told, and what not yet.
+//! The sending side of a synchronised filter set.
 //!
-//! The set is told whole at first, and afterwards in steps: what is added, what is removed, and the digest of all that
-//! results. While [`STEP_WINDOW`] steps are not acknowledged, changes gather and cancel out, and go later. What
-//! is pressing goes all the same, up to [`MAX_STEPS_IN_FLIGHT`].
+//! The receiver first gets a full sync and then steps. A step has additions, removals and the digest of the resulting
+//! set. While [`STEP_WINDOW`] steps are unacknowledged, changes are queued and opposite ones cancel out. Urgent steps
+//! ignore that window, up to [`MAX_STEPS_IN_FLIGHT`].
 
 use crate::interest::SnapshotKey;
 use crate::{AnnouncedFilter, Digest, InterestPart};
 use std::collections::{BTreeSet, VecDeque};
 
-/// Steps under way to one broker before further changes gather.
+/// The number of unacknowledged steps at which further changes are queued.
 pub(crate) const STEP_WINDOW: usize = 8;
 
-/// Steps under way to one broker at most.
+/// The limit for unacknowledged steps, including urgent ones.
 pub(crate) const MAX_STEPS_IN_FLIGHT: usize = 64;
 
-/// Bytes of filters in one message, where each filter counts as [`FILTER_OVERHEAD`] more; a larger step takes several. Whoever takes one in does
-/// nothing else for some milliseconds.
+/// The maximum bytes of filters in one message. A larger step is split, because applying a message blocks its receiver
+/// for some milliseconds.
 pub(crate) const PART_BYTES: usize = 32 << 10;
-/// Bytes of the filters that one step changes, reckoned likewise. A larger change takes several.
+/// The maximum bytes of filters that one step changes. A larger change takes several steps.
 const STEP_BYTES: usize = 64 << 10;
-/// See [`PART_BYTES`].
+/// The bytes that each filter counts in addition to its size.
 pub(crate) const FILTER_OVERHEAD: usize = 64;
 
-/// What one broker has been told. Most are told nothing most of the time: then it takes no more than these numbers.
+/// The sync state for one receiver. Most senders are idle most of the time, and then hold only a few numbers.
 #[derive(Debug, Default)]
 pub(crate) struct InterestSender {
-    /// The sequence of its scope that was answered.
+    /// The version of the receiver's scope that the set refers to.
     pub(crate) scope_version: u64,
     digest: Digest,
     filters: u64,
-    /// Counts the steps.
+    /// The number of steps so far.
     steps: u64,
-    /// None while there is nothing of it.
+    /// `None` while the sender is idle.
     pending: Option<Box<Pending>>,
 }
 
-/// What has not been told yet, or not acknowledged.
+/// The queued changes and the unacknowledged steps.
 #[derive(Debug, Default)]
 struct Pending {
-    /// What is not told yet, as the difference to what was told.
+    /// The queued additions.
     added: BTreeSet<AnnouncedFilter>,
-    /// Likewise. Told when nothing is left to add, so that no event falls between.
+    /// The queued removals. They are sent after all additions, so that no event is missed in between.
     removed: BTreeSet<AnnouncedFilter>,
-    /// The version of the oldest gathered change.
+    /// The version of the oldest queued change.
     oldest_queued_version: u64,
-    /// Steps not acknowledged: the mark of each, and the version of the oldest change in it.
+    /// The mark of each unacknowledged step, and the version of its oldest change.
     in_flight: VecDeque<(u64, u64)>,
-    /// The whole is wanted, as the answer to this version of the scope; it waits while too much is under way.
+    /// The scope version for which a full sync is due. The sync waits while the window is full.
     full_sync_due: Option<u64>,
-    /// A long whole of which parts are still to be sent, and the number of the next one. Changes that come later gather as ever.
+    /// The snapshot that is being sent, and the number of its next part. Later changes are queued as usual.
     snapshot: Option<(SnapshotKey, usize)>,
 }
 
 impl Pending {
-    /// Whether all that is known has been sent.
     fn is_all_sent(&self) -> bool {
         self.full_sync_due.is_none() && self.snapshot.is_none() && self.has_no_changes()
     }
@@ -66,34 +65,34 @@ impl Pending {
 /// A step to be sent.
 #[derive(Debug)]
 pub(crate) struct Step {
-    /// The version of the oldest change in it; 0 for a whole, which has them all.
+    /// The version of its oldest change, or 0 for a full sync.
     pub(crate) since: u64,
-    /// Its parts, in order; at least one.
+    /// Its parts in order. There is at least one.
     pub(crate) parts: Vec<InterestPart>,
 }
 
 impl InterestSender {
-    /// How many filters it has been told.
+    /// The number of filters that have been sent.
     pub(crate) fn filters(&self) -> u64 {
         self.filters
     }
 
-    /// How many filters it will hold at most while it is told what has gathered: what is added comes first.
+    /// The most filters that the receiver will have while the queued changes are sent. Additions come first.
     pub(crate) fn peak_filters(&self) -> u64 {
         self.filters + self.pending.as_ref().map_or(0, |pending| pending.added.len() as u64)
     }
 
-    /// How many steps are not acknowledged, or not even sent to their end.
+    /// The number of steps that are unacknowledged or only partly sent.
     pub(crate) fn in_flight(&self) -> usize {
         self.pending.as_ref().map_or(0, |pending| pending.in_flight.len() + usize::from(pending.snapshot.is_some()))
     }
 
-    /// Whether all that is known has been sent.
+    /// Whether nothing is queued.
     pub(crate) fn all_sent(&self) -> bool {
         self.pending.as_ref().is_none_or(|pending| pending.is_all_sent())
     }
 
-    /// Whether it holds the set as it was at a version: it has acknowledged all changes up to that one.
+    /// Whether the receiver has acknowledged all changes up to a version.
     pub(crate) fn holds(&self, version: u64) -> bool {
         self.pending.as_ref().is_none_or(|pending| {
             pending.full_sync_due.is_none()
@@ -103,7 +102,7 @@ impl InterestSender {
         })
     }
 
-    /// Adds a change to those not told yet; a change and its opposite cancel out.
+    /// Queues a change. Opposite changes cancel out.
     pub(crate) fn queue_change(&mut self, filter: &AnnouncedFilter, is_added: bool, version: u64) {
         let pending = self.pending.get_or_insert_default();
         if pending.full_sync_due.is_some() {
@@ -120,7 +119,7 @@ impl InterestSender {
         self.release_if_idle();
     }
 
-    /// The set is to be told from nothing.
+    /// Replaces the queued changes with a full sync.
     pub(crate) fn request_full_sync(&mut self, scope_version: u64) {
         let pending = self.pending.get_or_insert_default();
         pending.full_sync_due = Some(scope_version);
@@ -132,9 +131,8 @@ impl InterestSender {
         self.steps + 1
     }
 
-    /// What is to be sent next, if anything, and if not too much is under way for one that is `is_urgent` or not: the
-    /// whole that `whole` gives, if that is due, else what has gathered. The parts bear `version`; [`InterestSender::sent`] must
-    /// follow.
+    /// Returns the next step, unless nothing is queued or the window is full. If a full sync is due, `whole` provides
+    /// its filters. The parts carry `version`. The caller must then call [`InterestSender::sent`].
     pub(crate) fn next_step(
         &mut self,
         version: u64,
@@ -172,14 +170,14 @@ impl InterestSender {
         Some(Step { since, parts: parts.into_iter().enumerate().map(part).collect() })
     }
 
-    /// Whether the next step is a whole, and may begin.
+    /// Whether a full sync is due and the window has room for it.
     pub(crate) fn can_start_full_sync(&self) -> bool {
         let may =
             |it: &Pending| it.full_sync_due.is_some() && it.snapshot.is_none() && it.in_flight.len() < STEP_WINDOW;
         self.pending.as_deref().is_some_and(may)
     }
 
-    /// Begins to tell a whole that is too long to be told at once.
+    /// Starts a full sync from a chunked snapshot.
     pub(crate) fn begin_snapshot(&mut self, of: SnapshotKey) {
         let Some(pending) = &mut self.pending else { return };
         let Some(scope_version) = pending.full_sync_due.take() else { return };
@@ -188,12 +186,13 @@ impl InterestSender {
         (self.scope_version, self.digest, self.filters) = (scope_version, Digest::default(), 0);
     }
 
-    /// The long whole that is being told, and the number of its next part.
+    /// The snapshot that is being sent, and the number of its next part.
     pub(crate) fn snapshot_in_progress(&self) -> Option<(SnapshotKey, usize)> {
         self.pending.as_ref()?.snapshot
     }
 
-    /// The next part of a long whole has been sent. If it was the last one, [`InterestSender::sent`] must follow.
+    /// Records that the next part of the snapshot was sent. After the last one, the caller must call
+    /// [`InterestSender::sent`].
     pub(crate) fn sent_part(&mut self, part: &InterestPart) {
         self.digest = part.digest;
         self.filters += part.added.len() as u64;
@@ -205,30 +204,29 @@ impl InterestSender {
     fn update_digest_and_count(&mut self, added: &[AnnouncedFilter], removed: &[AnnouncedFilter]) {
         self.digest = added.iter().fold(self.digest, Digest::with);
         self.digest = removed.iter().fold(self.digest, Digest::without);
-        // The scope of a broker's new life may come before its link state; until then a change can take away what was
-        // never told. The whole that follows puts it right.
+        // The scope of a restarted broker can arrive before its link state. Until then, a change can remove a filter
+        // that was never sent. The following full sync corrects the count.
         self.filters = (self.filters + added.len() as u64).saturating_sub(removed.len() as u64);
     }
 
-    /// A step has been sent; the acknowledgement of `mark` will be that of the step.
+    /// Records a sent step. Acknowledging `mark` acknowledges the step.
     pub(crate) fn sent(&mut self, mark: u64, since: u64) {
         self.pending.get_or_insert_default().in_flight.push_back((mark, since));
     }
 
-    /// All steps up to that mark are acknowledged.
+    /// Acknowledges all steps up to a mark.
     pub(crate) fn acknowledge(&mut self, mark: u64) {
         let Some(pending) = &mut self.pending else { return };
         while pending.in_flight.pop_front_if(|&mut (first, _)| first <= mark).is_some() {}
         self.release_if_idle();
     }
 
-    /// Frees the memory for what is pending when nothing is.
     fn release_if_idle(&mut self) {
         self.pending.take_if(|pending| pending.in_flight.is_empty() && pending.is_all_sent());
     }
 }
 
-/// Takes out as many filters as there is room for, or one.
+/// Removes filters until the budget is spent. The last one may exceed it.
 fn take_within(all: &mut BTreeSet<AnnouncedFilter>, budget: &mut usize) -> Vec<AnnouncedFilter> {
     let mut some = Vec::new();
     while *budget > 0
@@ -240,7 +238,7 @@ fn take_within(all: &mut BTreeSet<AnnouncedFilter>, budget: &mut usize) -> Vec<A
     some
 }
 
-/// Cuts a step into parts, added and removed, of at most [`PART_BYTES`] bytes (or one filter), at least one part.
+/// Splits a step into one or more parts, each with at most [`PART_BYTES`] or a single filter.
 fn parts(
     added: Vec<AnnouncedFilter>,
     removed: Vec<AnnouncedFilter>,

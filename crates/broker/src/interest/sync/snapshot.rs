@@ -1,4 +1,5 @@
-//! Wholes that are too long to be told at once: each is encoded part by part, as brokers are told it, and once for all of them.
+//! Snapshots for full syncs that are too large to encode in one go. Each part is encoded on demand, once for all
+//! receivers.
 
 use crate::interest::sync::sender::{FILTER_OVERHEAD, PART_BYTES};
 use crate::{AnnouncedFilter, BrokerId, Digest, InterestPart};
@@ -6,30 +7,30 @@ use enroute_filter::Conjunction;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The version of the interest that it is, and the broker that it is for if not for all that publish anything.
+/// The interest's version and the receiver. `None` stands for all receivers that may publish anything.
 pub(crate) type SnapshotKey = (u64, Option<BrokerId>);
 
-/// Those that are being told.
+/// The snapshots that are being sent.
 #[derive(Debug, Default)]
 pub(crate) struct ChunkedSnapshots(BTreeMap<SnapshotKey, Snapshot>);
 
 #[derive(Debug)]
 struct Snapshot {
     parts: Vec<Arc<InterestPart>>,
-    /// What is not encoded yet.
+    /// The conjunctions that have not been encoded yet.
     left: Vec<Conjunction>,
-    /// Of the parts.
+    /// The digest of `parts`.
     digest: Digest,
 }
 
 impl ChunkedSnapshots {
-    /// One is to be told. `all` gives what is in it.
+    /// Creates a snapshot with the conjunctions from `all`, unless it exists.
     pub(crate) fn begin(&mut self, of: SnapshotKey, all: impl FnOnce() -> Vec<Conjunction>) {
         let new = || Snapshot { parts: Vec::new(), left: all(), digest: Digest::default() };
         self.0.entry(of).or_insert_with(new);
     }
 
-    /// A part of one, of which all before have been asked for.
+    /// Returns a part of a snapshot. All earlier parts must have been requested.
     pub(crate) fn part(&mut self, of: SnapshotKey, number: usize) -> Option<Arc<InterestPart>> {
         let snapshot = self.0.get_mut(&of)?;
         if number == snapshot.parts.len() {
@@ -43,7 +44,6 @@ impl ChunkedSnapshots {
         self.0.is_empty()
     }
 
-    /// Forgets those that nobody is told any more.
     pub(crate) fn retain(&mut self, is_used: impl Fn(&SnapshotKey) -> bool) {
         self.0.retain(|of, _| is_used(of));
     }

@@ -1,4 +1,4 @@
-//! What a leaf tells its parent: the interest and the scope of all that hangs here and below.
+//! Announces the interest and the scope of a leaf, including those of its own leaves, to its parent.
 
 use crate::context::Context;
 use crate::context::Timer;
@@ -7,12 +7,12 @@ use crate::routing::Router;
 use crate::{BrokerId, Interest, LeafMessage, LinkId, Scope};
 use std::time::Duration;
 
-/// How long changes gather when much is under way that the parent has not acknowledged. It may be waiting for a broker
-/// far away, and meanwhile leaves below must not go without what they want.
+/// The longest time that changes are queued while the step window is full. The parent may be waiting for a distant
+/// broker, which must not keep lower leaves from their events.
 const MAX_BATCHING_DELAY: Duration = Duration::from_millis(250);
 
 impl Interests {
-    /// Tells the parent the next steps of the own interest, if there are any, until much is under way.
+    /// Sends steps to the parent until none is left or the window is full.
     pub(crate) fn announce_up(&mut self, cx: &mut Context) {
         let Some(uplink) = &mut self.uplink else { return };
         if uplink.attached().is_none() {
@@ -34,7 +34,7 @@ impl Interests {
         self.announce_up(cx);
     }
 
-    /// The parent, and all beyond that it concerns, hold a step of the own interest.
+    /// Handles the acknowledgement of a step, which has reached the parent and all relevant brokers beyond it.
     pub(crate) fn on_parent_ack(
         &mut self,
         step: u64,
@@ -52,7 +52,7 @@ impl Interests {
         parent.into_iter().for_each(|parent| self.on_interest_acked(parent, router, cx));
     }
 
-    /// Some broker beyond had not acknowledged the interest in time: asks once more, with the whole of it.
+    /// Starts a full sync if the last acknowledgement was partial, so that the missing brokers get another chance.
     pub(crate) fn resync_if_partial(&mut self, cx: &mut Context) {
         if let Some(uplink) = &mut self.uplink
             && !std::mem::take(&mut uplink.missing).is_empty()
@@ -62,14 +62,14 @@ impl Interests {
         }
     }
 
-    /// Acknowledges a step of others' interest, if it came over the present uplink.
+    /// Acknowledges a step of the parent's interest, if it came over the current uplink.
     pub(crate) fn send_ack_up(&mut self, link: LinkId, step: u64, cx: &mut Context) {
         if self.is_uplink(link) {
             self.send_up(LeafMessage::Held { step, brokers: 0, missing: Vec::new() }, cx);
         }
     }
 
-    /// Tells the parent the own scope; until it answers with a lease, nothing is known of what others want of it.
+    /// Announces the scope to the parent. The remote interest in it is unknown until the parent grants a lease.
     pub(crate) fn announce_scope_up(&mut self, cx: &mut Context) {
         let Some(uplink) = &mut self.uplink else { return };
         if uplink.attached().is_none() {

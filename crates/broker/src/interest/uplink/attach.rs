@@ -1,8 +1,7 @@
-//! Attaching to a parent, and losing it.
+//! The leaf's side of attaching to a parent and losing it.
 //!
-//! A leaf has one uplink at a time. It asks to be taken in, and gets the parent's path to the core. If the parent has
-//! lost its path, the leaf waits a little for another one; a path that leads through the leaf itself it does not
-//! accept.
+//! A leaf has one uplink at a time. It sends `Attach` and receives the parent's path to the core. If the parent loses
+//! its path, the leaf waits briefly for a new one. It rejects a path that leads through itself.
 
 use super::Parent;
 use crate::context::Context;
@@ -22,7 +21,7 @@ pub(crate) struct PathChange {
 }
 
 impl Interests {
-    /// A dial to an uplink has succeeded: asks to be taken in, if no other one is in use.
+    /// Sends `Attach` on a new uplink, unless another one is in use.
     pub(crate) fn on_parent_up(&mut self, link: LinkId, neighbour: Neighbour, cx: &mut Context) {
         let reason = match &self.uplink {
             None => Some(CloseReason::Violation("a core broker has no uplink".into())),
@@ -89,7 +88,7 @@ impl Interests {
         Ok(PathChange { has_attached, has_path: !lost })
     }
 
-    /// A parent has taken this leaf in: it is told everything.
+    /// Announces the interest and the scope to a new parent.
     fn on_attached(&mut self, cx: &mut Context) {
         self.announce_up(cx);
         if !self.scope().is_nobody() {
@@ -108,8 +107,8 @@ impl Interests {
         uplink.attached().map(|parent| parent.link)
     }
 
-    /// The uplink is gone. What others want stays until the next parent says it anew, but is not relied on.
-    /// Returns the id of the former parent.
+    /// Handles the loss of the uplink, and returns the former parent. The remote interest stays until the next parent
+    /// replaces it, but is not relied on.
     pub(crate) fn forget_parent(&mut self, cx: &mut Context) -> Option<BrokerId> {
         let uplink = self.uplink.as_mut()?;
         let had_path = !uplink.path().is_empty();

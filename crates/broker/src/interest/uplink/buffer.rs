@@ -1,4 +1,4 @@
-//! Events that wait for an uplink.
+//! The offline buffer of a leaf, for events that wait for an uplink.
 
 use crate::EventId;
 use enroute_filter::Event;
@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 /// An event with its id and hop limit.
 pub(super) type QueuedEvent = (EventId, u16, Event);
 
-/// Events that are to go up, in order.
+/// The buffered events, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct OutgoingQueue {
     events: VecDeque<QueuedEvent>,
@@ -23,33 +23,31 @@ impl OutgoingQueue {
         self.events.is_empty()
     }
 
-    /// The ids of all, in order.
     pub(super) fn ids(&self) -> impl Iterator<Item = EventId> {
         self.events.iter().map(|&(id, _, _)| id)
     }
 
-    /// Keeps an event, behind all others.
     pub(super) fn push(&mut self, mut queued: QueuedEvent) {
         queued.2 = queued.2.unshared();
         self.bytes += queued.2.as_bytes().len();
         self.events.push_back(queued);
     }
 
-    /// Keeps an event that has been on its way up already, before all others.
+    /// Buffers an event that a lost uplink had not sent, ahead of all others.
     pub(super) fn push_front(&mut self, mut queued: QueuedEvent) {
         queued.2 = queued.2.unshared();
         self.bytes += queued.2.as_bytes().len();
         self.events.push_front(queued);
     }
 
-    /// The oldest event.
+    /// Removes the oldest event.
     pub(super) fn pop(&mut self) -> Option<QueuedEvent> {
         let queued = self.events.pop_front()?;
         self.bytes -= queued.2.as_bytes().len();
         Some(queued)
     }
 
-    /// Drops the oldest events until no more than so many are left, of no more than so many bytes; says how many.
+    /// Drops the oldest events until both limits hold. Returns the number of dropped events.
     pub(super) fn trim(&mut self, events: usize, bytes: usize) -> u64 {
         let mut dropped = 0;
         while (self.events.len() > events || self.bytes > bytes) && self.pop().is_some() {

@@ -1,5 +1,5 @@
-//! Quenching, the leaf's side: the parent tells what others want of the events that may be published here and below, and
-//! the lease says for how long that can be relied on. See [`leaves`](crate::interest::leaves) for the other side.
+//! The leaf's side of quenching. The parent announces the remote interest in the leaf's scope, and a lease says how
+//! long the leaf may rely on it. See [`leaves`](crate::interest::leaves) for the parent's side.
 
 use crate::context::Context;
 use crate::context::Timer;
@@ -12,16 +12,16 @@ use crate::{CloseReason, Interest, LeafMessage, LinkId, Time};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Questions for a lease that may be unanswered at a time.
+/// The maximum number of outstanding lease requests.
 const MAX_LEASE_REQUESTS: usize = 8;
 
-/// The lease, and the questions for the next one.
+/// The current lease and the requests for the next one.
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// Those that are not answered: their numbers, and when they were sent.
+    /// The numbers and send times of the outstanding requests.
     pub(super) requests: VecDeque<(u64, Time)>,
     last_request: u64,
-    /// Until when the interest can be relied on.
+    /// The time at which the lease expires.
     pub(super) until: Time,
 }
 
@@ -34,25 +34,27 @@ impl Interests {
         cx: &mut Context,
     ) -> Result<(), CloseReason> {
         let (scope_version, step) = (interest.scope_version, interest.part.version);
-        // What stands for too much to be told is one filter itself.
+        // Even an empty table needs room for the match-all filter.
         let limit = cx.config.leaf_table.max(1) as usize;
         match self.apply_interest(PARENT, interest, limit, router, cx) {
-            // What is forgotten is not acknowledged either: the parent forgets that step when it hears of the scope, and counts anew.
+            // A step for an obsolete scope is not acknowledged. The parent drops it when it learns of the new scope,
+            // and restarts its numbering.
             None | Some(Progress::Incomplete) => return Ok(()),
             Some(Progress::Complete) if self.remote().answered(PARENT, scope_version) => {
                 self.ack_when_leaves_hold(DeferredAck::Uplink { link, step }, router, cx);
                 return Ok(());
             }
-            // It stays for the next parent, though it is wrong: all that goes by it must go by the same.
+            // The wrong set stays until the next parent replaces it, so that all its users remain consistent with each
+            // other.
             Some(Progress::Complete) => {}
-            // Else the next parent could not tell anything new.
+            // A full table would leave no room for the next parent's filters.
             Some(Progress::TooMany) => self.clear_remote_interest(router, cx),
         }
         let what = "the parent's subscription update fails its digest, or exceeds this leaf's filter limit";
         Err(CloseReason::Violation(what.into()))
     }
 
-    /// Asks for a lease, and goes on asking.
+    /// Requests a lease and schedules the next request.
     pub(crate) fn request_lease(&mut self, cx: &mut Context) {
         let now = cx.now;
         let publishes = !self.scope().is_nobody();
@@ -70,8 +72,8 @@ impl Interests {
         cx.timers.set(Timer::RenewLease, Some(now + cx.config.lease / 4));
     }
 
-    /// The interest can be relied on, from the time that the question was sent: the parent reckons from later.
-    /// Returns whether the lease is valid.
+    /// Handles a granted lease, and returns whether it is valid. The lease runs from the time of the request, which is
+    /// earlier than the parent's start for it.
     pub(crate) fn on_lease(&mut self, number: u64, lasts_us: u64, router: &Router, cx: &mut Context) -> bool {
         let Some(lease) = self.uplink.as_mut().map(|uplink| &mut uplink.lease) else { return false };
         let Some(place) = lease.requests.iter().position(|&(asked, _)| asked == number) else { return false };
@@ -93,7 +95,7 @@ impl Interests {
         true
     }
 
-    /// The interest cannot be relied on any more, until the next lease.
+    /// Ends the lease. The remote interest is not relied on until the next one.
     pub(crate) fn end_lease(&mut self, cx: &mut Context) {
         if let Some(uplink) = &mut self.uplink {
             uplink.lease.until = Time::default();
@@ -102,7 +104,7 @@ impl Interests {
         }
     }
 
-    /// Whether this leaf knows what others want of what is published here and below.
+    /// Whether this leaf has a valid lease.
     pub(crate) fn is_leased(&self, cx: &Context) -> bool {
         self.uplink.as_ref().is_some_and(|uplink| uplink.lease.until > cx.now)
     }

@@ -1,5 +1,4 @@
-//! The uplink of a leaf broker, which it has in place of the mesh: its parent, what they tell each other, and events on
-//! their way up.
+//! A leaf broker's uplink, which replaces the links of a core broker: its parent, their messages, and events going up.
 
 mod announce;
 mod attach;
@@ -16,45 +15,43 @@ use buffer::OutgoingQueue;
 use lease::Lease;
 use std::sync::Arc;
 
-/// The parent, or one that may become it.
+/// A connected parent, which may not have accepted this leaf yet.
 #[derive(Debug)]
 struct Parent {
     link: LinkId,
     id: BrokerId,
     peer_id: Arc<str>,
-    /// Whether it has taken this leaf in.
+    /// Whether it has accepted this leaf.
     attached: bool,
-    /// Whether it knows requests and their answers.
+    /// Whether its release supports control messages in event frames, such as replies and stream messages.
     supports_control: bool,
-    /// Its path to the core, itself first; empty while it has none.
+    /// Its path to the core, starting with itself. It is empty while there is none.
     path: Vec<BrokerId>,
     counts: LinkCounts,
 }
 
-/// What a leaf broker knows of the world above.
+/// A leaf broker's state towards its parent.
 #[derive(Debug)]
 pub(crate) struct Uplink {
     parent: Option<Parent>,
-    /// Whether there has been no way up for so long that answers do not wait for one any more.
+    /// Whether the path to the core has been missing for so long that confirmations no longer wait for it.
     is_offline: bool,
-    /// Counts the attachments.
+    /// The number of attachments so far.
     epoch: u64,
-    /// The last path of the last attachment.
+    /// The most recent path to the core.
     previous: Vec<BrokerId>,
-    /// What the parent has been told of the own interest.
     sender: InterestSender,
-    /// When it was told the last step.
+    /// The time at which the last step was sent.
     announced_at: Time,
-    /// At how many brokers the interest that was last acknowledged is in force.
+    /// The number of brokers that the last acknowledged step has reached.
     brokers: u32,
-    /// Which had not acknowledged that.
+    /// The brokers that had not acknowledged that step.
     missing: Vec<BrokerId>,
     lease: Lease,
     outgoing: OutgoingQueue,
 }
 
 impl Uplink {
-    /// None yet.
     pub(crate) fn new() -> Uplink {
         let mut sender = InterestSender::default();
         sender.request_full_sync(0);
@@ -72,12 +69,12 @@ impl Uplink {
         }
     }
 
-    /// The parent, if it has taken this leaf in.
+    /// The parent, if it has accepted this leaf.
     fn attached(&self) -> Option<&Parent> {
         self.parent.as_ref().filter(|parent| parent.attached)
     }
 
-    /// The parent's path to the core; empty if there is none.
+    /// The parent's path to the core. It is empty if there is none.
     pub(crate) fn path(&self) -> &[BrokerId] {
         self.attached().map_or(&[], |parent| &parent.path)
     }
@@ -87,69 +84,67 @@ impl Uplink {
         &self.previous
     }
 
-    /// The parent, if it has taken this leaf in.
+    /// The id of the parent, if it has accepted this leaf.
     pub(crate) fn parent(&self) -> Option<BrokerId> {
         self.attached().map(|parent| parent.id)
     }
 
-    /// The parent, if it is one that asks and answers.
+    /// The parent, if it supports control messages.
     pub(crate) fn control_capable_parent(&self) -> Option<(LinkId, BrokerId)> {
         self.attached().filter(|parent| parent.supports_control).map(|parent| (parent.link, parent.id))
     }
 
-    /// Whether the parent is too old for that.
+    /// Whether the parent's release is too old for control messages.
     fn is_old(&self) -> bool {
         self.attached().is_some_and(|parent| !parent.supports_control)
     }
 
-    /// Whether a parent has been asked to take this leaf in, and has not answered.
+    /// Whether an `Attach` is waiting for its response.
     pub(crate) fn is_attaching(&self) -> bool {
         self.parent.is_some() && self.attached().is_none()
     }
 
-    /// Whether there is no way up, and has not been for a short while only.
+    /// Whether the path to the core is missing and is still being waited for.
     pub(crate) fn waits_for_path(&self) -> bool {
         self.path().is_empty() && !self.is_offline
     }
 
-    /// A filter has been added to the own interest, or removed from it.
+    /// Queues a change of the local interest for the parent.
     pub(crate) fn queue_change(&mut self, filter: &AnnouncedFilter, is_added: bool, version: u64) {
         self.sender.queue_change(filter, is_added, version);
     }
 
-    /// Whether a broker is the parent and holds the own interest as it was at a version.
+    /// Whether a broker is the parent and has acknowledged this version of the interest.
     pub(crate) fn holds(&self, broker: BrokerId, version: u64) -> bool {
         self.parent() == Some(broker) && self.sender.holds(version)
     }
 
-    /// At how many brokers the interest that was last acknowledged is in force, and which had not acknowledged it.
+    /// The number of brokers that the last acknowledged step has reached, and those that it has not.
     pub(crate) fn last_confirmation(&self) -> (u32, &[BrokerId]) {
         (self.brokers, &self.missing)
     }
 
-    /// The events that wait for an uplink.
+    /// The ids of the events that wait for an uplink.
     pub(crate) fn queued_events(&self) -> impl Iterator<Item = EventId> {
         self.outgoing.ids()
     }
 
-    /// Whether any do.
     pub(crate) fn has_queued_events(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// Counts an event that has come from the parent.
     pub(crate) fn count_event_received(&mut self) {
         if let Some(parent) = &mut self.parent {
             parent.counts.events_received += 1;
         }
     }
 
-    /// Until when the leaf may rely on what it holds of others' interest; long ago if it may not.
+    /// The expiry time of the lease. It is in the past if there is none.
     pub(crate) fn lease_until(&self) -> Time {
         self.lease.until
     }
 
-    /// What a leaf says of its uplink when asked; `interest` is how many filters the parent has told it.
+    /// The uplink's status. `interest` is the number of filters that the parent has announced.
     pub(crate) fn status(&self, interest: u64) -> UplinkStatus {
         let counts = self.parent.as_ref().map(|parent| &parent.counts);
         UplinkStatus {

@@ -1,4 +1,4 @@
-//! Events on their way up. They are kept while there is no uplink.
+//! Sends events and control messages to the parent. Events are buffered while there is no uplink.
 
 use super::Uplink;
 use crate::context::Context;
@@ -12,11 +12,12 @@ use enroute_filter::Event;
 use smallvec::{SmallVec, smallvec};
 
 impl Interests {
-    /// Sends an event up if anybody there may want it, or keeps it for the next uplink; says where it was sent.
+    /// Sends an event to the parent unless it is quenched, or buffers it if there is no uplink.
     pub(crate) fn send_event_up(&mut self, id: EventId, hop_limit: u16, event: &Event, cx: &mut Context) -> SentCopies {
         let mut sent = SentCopies::default();
         let Some(uplink) = &mut self.uplink else { return sent };
-        // Its answers go to the core broker above now, and an older parent does not know what it is.
+        // A request is never buffered, because its replies are addressed to the current core broker. An old parent
+        // cannot handle it.
         if id.is_request() && uplink.control_capable_parent().is_none() {
             return sent;
         }
@@ -45,7 +46,7 @@ impl Interests {
         self.uplink.as_ref().is_some_and(Uplink::is_old)
     }
 
-    /// Whether there is a way to the core, by a parent that knows what a stream is.
+    /// Whether there is a path to the core through a parent that supports streams.
     pub(crate) fn has_path_to_core(&self) -> bool {
         self.uplink
             .as_ref()
@@ -63,7 +64,7 @@ impl Interests {
         self.forward_up(EventFrame { hop_limit: MAX_UPSTREAM_HOPS, destinations: SmallVec::new(), id, event }, cx);
     }
 
-    /// Sends a frame to the parent if that has a way to the core and knows what it is.
+    /// Sends a control frame to the parent, if that has a path to the core and supports such frames.
     pub(crate) fn forward_up(&mut self, frame: EventFrame, cx: &mut Context) {
         let parent = self.uplink.as_mut().and_then(|uplink| uplink.parent.as_mut());
         let Some(parent) = parent.filter(|it| it.attached && it.supports_control && !it.path.is_empty()) else {
@@ -74,7 +75,7 @@ impl Interests {
         cx.out.push(Output::Forward { link: parent.link, frame });
     }
 
-    /// Sends up what was kept.
+    /// Sends the buffered events.
     pub(crate) fn send_queued(&mut self, cx: &mut Context) {
         while let Some(uplink) = self.uplink.as_mut().filter(|uplink| uplink.attached().is_some())
             && let Some((id, hop_limit, event)) = uplink.outgoing.pop()
@@ -83,7 +84,7 @@ impl Interests {
         }
     }
 
-    /// Events of which no byte has gone up with the last uplink wait for the next one.
+    /// Buffers the events that a lost uplink had not started to send.
     pub(crate) fn queue_unsent(&mut self, unsent: Vec<EventFrame>, cx: &mut Context) {
         for frame in unsent.into_iter().rev().filter(|frame| !frame.id.is_request()) {
             let event = Event::from_bytes(frame.event, &cx.config.limits);
@@ -102,7 +103,8 @@ impl Interests {
         }
     }
 
-    /// Sends an encoded control message or reply to the parent. Returns false if there is none, or it is too old to know it.
+    /// Sends an encoded control message or reply to the parent. Returns false if there is none, or it is too old to
+    /// know it.
     pub(crate) fn send_to_parent(&self, id: EventId, event: Bytes, hop_limit: u16, cx: &mut Context) -> bool {
         let Some((link, parent)) = self.uplink.as_ref().and_then(Uplink::control_capable_parent) else { return false };
         let frame = EventFrame { hop_limit, destinations: smallvec![parent], id, event };
@@ -119,7 +121,7 @@ impl Interests {
         self.send_to_parent(id, body, 0, cx)
     }
 
-    /// The id of a request that is published here. Answers go to the core broker above.
+    /// The id for a request that is published here. At a leaf, replies are addressed to its core broker.
     pub(crate) fn request_id(&self, token: u64, cx: &Context) -> EventId {
         let above = self.uplink.as_ref().and_then(|uplink| uplink.path().last().copied());
         EventId::of_request(above.unwrap_or(cx.identity.id), token)
