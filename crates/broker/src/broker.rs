@@ -7,7 +7,6 @@ use crate::interest::{Network, PrivateFilters, RemoteFilters, WatchId};
 use crate::pipeline::Publisher;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
-
 use crate::{
     BrokerId, ClientId, Config, ConfigExt, Identity, Input, InputExt, Insertions, Interested, LinkId, LinkState,
     Members, Mode, Neighbour, Output, OutputExt, Purpose, Time,

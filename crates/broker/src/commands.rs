@@ -1,68 +1,40 @@
 //! Client commands, and the status and trace of the broker. Each command goes to the subsystem that owns it.
 
+use crate::broker::Broker;
 use crate::envelope::reserved::PARENT;
-use crate::status::{MAX_LISTED_ROOTS, predicate_status, root_status};
-use crate::status::{broker_status, merging_status};
-use crate::trace::{MAX_COMPARED, Tracer};
-use crate::trace::{trace_brokers, trace_leaves, trace_parent};
+use crate::status::{MAX_LISTED_ROOTS, broker_status, merging_status, predicate_status, root_status};
+use crate::trace::{MAX_COMPARED, Tracer, trace_brokers, trace_leaves, trace_parent};
 use crate::{BrokerId, ClientId, Command, Refusal, Reply, RequestId, Status, StatusExt, Time, Trace};
 use enroute_filter::Event;
 use std::sync::Arc;
 
-use crate::broker::Broker;
-
 impl Broker {
     pub(super) fn on_command(&mut self, client: ClientId, request: RequestId, command: Command) {
-        if let Err(refusal) = self.local.clients.admit_client(client, &self.net.cx) {
-            return self.net.cx.refuse(client, request, refusal);
+        let Broker { net, local, streams, .. } = self;
+        if let Err(refusal) = local.clients.admit_client(client, &net.cx) {
+            return net.cx.refuse(client, request, refusal);
         }
         match command {
-            Command::Subscribe { name, filter } => {
-                self.local.clients.on_subscribe(client, request, name, filter, &mut self.net)
-            }
+            Command::Subscribe { name, filter } => local.clients.on_subscribe(client, request, name, filter, net),
             Command::Unsubscribe { name } => self.on_unsubscribe(client, request, name),
-            Command::Advertise { name, filter } => {
-                self.local.clients.on_advertise(client, request, name, filter, &mut self.net)
-            }
-            Command::Unadvertise { name } => self.local.clients.on_unadvertise(client, request, name, &mut self.net),
+            Command::Advertise { name, filter } => local.clients.on_advertise(client, request, name, filter, net),
+            Command::Unadvertise { name } => local.clients.on_unadvertise(client, request, name, net),
             Command::SubscribeDurably { name, filter, shared } => {
-                self.streams.on_subscribe_durably(
-                    (client, request),
-                    &name,
-                    filter,
-                    shared,
-                    &mut self.local,
-                    &mut self.net,
-                );
+                streams.on_subscribe_durably((client, request), &name, filter, shared, local, net);
             }
-            Command::Join { name, filter, sharing } => self.local.groups.on_join(
-                (client, request),
-                &name,
-                filter,
-                sharing,
-                &mut self.local.requests,
-                &mut self.net,
-            ),
-            Command::Acknowledge { name, upto } => {
-                self.streams.on_acknowledge(client, request, &name, upto, &mut self.local, &mut self.net)
+            Command::Join { name, filter, sharing } => {
+                local.groups.on_join((client, request), &name, filter, sharing, &mut local.requests, net)
             }
-            Command::Forget { name } => {
-                self.streams.on_delete_durable(client, request, &name, &mut self.local, &mut self.net)
-            }
-            Command::FindDurable { name } => self.streams.storage.on_find_durable(client, request, name, &mut self.net),
-            Command::Publisher { name } => {
-                self.streams.on_claim_producer(client, request, name, &mut self.local, &mut self.net)
-            }
+            Command::Acknowledge { name, upto } => streams.on_acknowledge(client, request, &name, upto, local, net),
+            Command::Forget { name } => streams.on_delete_durable(client, request, &name, local, net),
+            Command::FindDurable { name } => streams.storage.on_find_durable(client, request, name, net),
+            Command::Publisher { name } => streams.on_claim_producer(client, request, name, local, net),
             Command::Replay { name, filter, since, after } => {
-                self.streams.on_replay((client, name), request, filter, since, after, &mut self.net);
+                streams.on_replay((client, name), request, filter, since, after, net);
             }
-            Command::Refuse { name, at, reason } => {
-                self.streams.storage.on_nack(client, request, &name, at, &reason, &mut self.net)
-            }
+            Command::Refuse { name, at, reason } => streams.storage.on_nack(client, request, &name, at, &reason, net),
             // The driver owns the access rules. If it has any, it handles this command itself.
-            Command::ReloadAccess => {
-                self.net.cx.reply(client, request, Reply::Reloaded { rules: 0 });
-            }
+            Command::ReloadAccess => net.cx.reply(client, request, Reply::Reloaded { rules: 0 }),
         }
     }
 
@@ -72,19 +44,17 @@ impl Broker {
             || streams.end_replay(&(client, name.clone()), net)
             || local.groups.leave_group(client, &name, &mut local.requests, net)
             || streams.storage.detach_consumer(client, &name, net);
-        net.cx.reply(
-            client,
-            request,
-            if has_ended { Reply::Withdrawn } else { Reply::Refused(Refusal::UnknownName { name }) },
-        );
+        let reply = if has_ended { Reply::Withdrawn } else { Reply::Refused(Refusal::UnknownName { name }) };
+        net.cx.reply(client, request, reply);
     }
 
     pub(super) fn on_client_disconnected(&mut self, client: ClientId) {
-        self.net.interest.drop_waits_of_client(client, &mut self.net.cx);
-        self.streams.storage.on_client_disconnected(client, &mut self.net);
-        self.streams.end_replays(client, &mut self.net);
-        self.local.groups.leave_groups(client, &mut self.local.requests, &mut self.net);
-        if self.local.clients.remove_client(client, &mut self.net) {
+        let Broker { net, local, streams, .. } = self;
+        net.interest.drop_waits_of_client(client, &mut net.cx);
+        streams.storage.on_client_disconnected(client, net);
+        streams.end_replays(client, net);
+        local.groups.leave_groups(client, &mut local.requests, net);
+        if local.clients.remove_client(client, net) {
             self.collect_garbage();
         }
     }
@@ -119,39 +89,35 @@ impl Broker {
 
     /// As [`Broker::own_status`], without the predicates and roots of the forest, which are slow to collect.
     pub fn brief_status(&mut self) -> Status {
-        let (subscriptions, advertisements) = self.local.clients.filters();
+        let Broker { net, local, streams, .. } = self;
+        let (subscriptions, advertisements) = local.clients.filters();
         Status {
-            id: self.net.cx.identity.id.to_string(),
-            peer_id: self.net.cx.identity.peer_id.to_string(),
-            incarnation: self.net.cx.identity.incarnation,
-            starting: self.net.router.is_starting(),
-            complete: self.net.interest.view_is_complete(&self.net.router, &self.net.cx),
-            links: self.net.router.status(),
+            id: net.cx.identity.id.to_string(),
+            peer_id: net.cx.identity.peer_id.to_string(),
+            incarnation: net.cx.identity.incarnation,
+            starting: net.router.is_starting(),
+            complete: net.interest.view_is_complete(&net.router, &net.cx),
+            links: net.router.status(),
             brokers: Vec::new(),
             unsigned: 0,
-            clients: self.local.clients.count() as u64,
-            leaves: self.net.interest.leaves.status(),
-            uplink: self
-                .net
-                .interest
-                .uplink
-                .as_ref()
-                .map(|uplink| uplink.status(self.net.interest.remote().count(PARENT))),
+            clients: local.clients.count() as u64,
+            leaves: net.interest.leaves.status(),
+            uplink: net.interest.uplink.as_ref().map(|uplink| uplink.status(net.interest.remote().count(PARENT))),
             subscriptions: subscriptions as u64,
-            forest_nodes: self.net.interest.local().clients().len() as u64,
-            forest_roots: self.net.interest.local().root_count() as u64,
-            announced: self.net.interest.announced_count() as u64,
-            merging: merging_status(&self.net),
+            forest_nodes: net.interest.local().clients().len() as u64,
+            forest_roots: net.interest.local().root_count() as u64,
+            announced: net.interest.announced_count() as u64,
+            merging: merging_status(net),
             predicates: Vec::new(),
             roots: Vec::new(),
             advertisements: advertisements as u64,
-            scope: self.net.router.topology().scope(self.net.cx.identity.id).describe(),
-            waiting_publications: (self.waiting.len() + self.streams.queued_publications()) as u64,
-            parked_events: self.net.router.parked_events() as u64,
-            reliable: self.streams.reliable_status(&self.net),
-            durable: self.streams.storage.durable_status(&self.net.cx),
-            groups: self.local.groups.status(),
-            counters: self.net.cx.counters,
+            scope: net.router.topology().scope(net.cx.identity.id).describe(),
+            waiting_publications: (self.waiting.len() + streams.queued_publications()) as u64,
+            parked_events: net.router.parked_events() as u64,
+            reliable: streams.reliable_status(net),
+            durable: streams.storage.durable_status(&net.cx),
+            groups: local.groups.status(),
+            counters: net.cx.counters,
         }
     }
 
@@ -168,23 +134,24 @@ impl Broker {
     ///
     /// This costs one match, plus a search for near misses in at most about 30,000 filters.
     pub fn trace(&mut self, event: &Event, now: Time) -> Trace {
-        self.net.cx.now = self.net.cx.now.max(now);
-        let brokers = self.net.router.topology().brokers().count() + self.net.interest.leaves.interests().count();
+        let Broker { net, local, streams, .. } = self;
+        net.cx.now = net.cx.now.max(now);
+        let brokers = net.router.topology().brokers().count() + net.interest.leaves.interests().count();
         let mut here = Tracer { event, left: MAX_COMPARED, brokers: 0 };
         let mut tracer = Tracer { event, left: MAX_COMPARED, brokers };
-        let (slots, links) = self.local.clients.index.matches(event);
+        let (slots, links) = local.clients.index.matches(event);
         let subscriptions =
-            here.subscriptions(self.local.clients.subscriptions_at(&slots), self.local.clients.all_subscriptions());
-        let wanting = self.net.interest.interested(event).iter().map(|owner| BrokerId(owner.0)).collect();
+            here.subscriptions(local.clients.subscriptions_at(&slots), local.clients.all_subscriptions());
+        let matching = net.interest.interested(event).iter().map(|owner| BrokerId(owner.0)).collect();
         Trace {
-            complete: self.net.router.has_event_in_scope(event, &self.net.cx)
-                && self.net.interest.view_is_complete_for(event, &self.net.router, &self.net.cx),
+            complete: net.router.has_event_in_scope(event, &net.cx)
+                && net.interest.view_is_complete_for(event, &net.router, &net.cx),
             subscriptions,
-            durable: self.streams.storage.matching_durable_names(event),
-            groups: self.local.groups.matching_group_names(event, &self.net),
-            brokers: trace_brokers(&wanting, &mut tracer, &self.net),
-            leaves: trace_leaves(&links, &mut tracer, &self.net),
-            parent: trace_parent(&wanting, &mut tracer, &self.net),
+            durable: streams.storage.matching_durable_names(event),
+            groups: local.groups.matching_group_names(event, net),
+            brokers: trace_brokers(&matching, &mut tracer, net),
+            leaves: trace_leaves(&links, &mut tracer, net),
+            parent: trace_parent(&matching, &mut tracer, net),
         }
     }
 }

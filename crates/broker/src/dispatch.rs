@@ -2,6 +2,7 @@
 //!
 //! All consequences of a change that crosses layers are listed here, in their order.
 
+use crate::broker::Broker;
 use crate::common::CleanupBudget;
 use crate::context::Timer;
 use crate::envelope::is_control;
@@ -13,8 +14,6 @@ use crate::{
 };
 use enroute_filter::Filter;
 use std::sync::Arc;
-
-use crate::broker::Broker;
 
 impl Broker {
     #[cfg_attr(not(enroute_small), inline(always))]
@@ -37,12 +36,8 @@ impl Broker {
             Input::ClientConnected { client } => self.local.clients.on_client_connected(client),
             Input::ClientDisconnected { client } => self.on_client_disconnected(client),
             Input::Command { client, request, command } => self.on_command(client, request, command),
-            Input::Publish { client, request, event } => {
-                self.on_publish((client, request), Purpose::default(), event);
-            }
-            Input::PublishAs { client, request, purpose, event } => {
-                self.on_publish((client, request), purpose, event);
-            }
+            Input::Publish { client, request, event } => self.on_publish(client, request, Purpose::default(), event),
+            Input::PublishAs { client, request, purpose, event } => self.on_publish(client, request, purpose, event),
             Input::Recovered(recovered) => self.streams.on_recovered(recovered, &mut self.local, &mut self.net),
             Input::Stored { upto, is_full } => self.streams.on_stored(upto, is_full, &mut self.local, &mut self.net),
             Input::Fetched { read, fetched } => self.streams.on_fetched(read, fetched, &mut self.local, &mut self.net),
@@ -81,56 +76,55 @@ impl Broker {
 
     #[cold]
     fn on_timer(&mut self, timer: Timer) {
+        let Broker { net, local, streams, .. } = self;
         match timer {
             Timer::StartPhaseEnd => self.end_start(),
-            Timer::FloodLinkState => self.net.router.flood_link_state(&mut self.net.cx),
+            Timer::FloodLinkState => net.router.flood_link_state(&mut net.cx),
             Timer::JumpIncarnation => {
-                if let Some(incarnation) = self.net.router.take_delayed_jump(&self.net.cx) {
+                if let Some(incarnation) = net.router.take_delayed_jump(&net.cx) {
                     self.restart_above(incarnation);
                 }
             }
-            Timer::ResendOffer(link) => self.net.router.on_offer_again_due(link, &mut self.net.cx),
-            Timer::Resend(broker) => self.net.router.resend(broker, &mut self.net.cx),
-            Timer::SendBatch(link) => self.net.router.on_batch_due(link),
-            Timer::Resync(broker) => self.net.interest.on_resync_due(broker, &mut self.net.router, &mut self.net.cx),
-            Timer::Unreachable(_) => self.net.interest.check_waits(&self.net.router, &mut self.net.cx),
+            Timer::ResendOffer(link) => net.router.on_offer_again_due(link, &mut net.cx),
+            Timer::Resend(broker) => net.router.resend(broker, &mut net.cx),
+            Timer::SendBatch(link) => net.router.on_batch_due(link),
+            Timer::Resync(broker) => net.interest.on_resync_due(broker, &mut net.router, &mut net.cx),
+            Timer::Unreachable(_) => net.interest.check_waits(&net.router, &mut net.cx),
             Timer::Purge(broker) => {
                 self.net.router.purge(broker, &mut self.net.cx);
                 self.drop_peer_state(broker);
                 self.net.interest.scopes_changed();
             }
             Timer::PublishDeadline => self.publish_waiting(),
-            Timer::ConfirmDeadline => self.net.interest.on_confirmations_due(&self.net.router, &mut self.net.cx),
-            Timer::ParkDeadline => self.net.router.on_parked_due(&mut self.net.cx),
-            Timer::NarrowScope => self.net.interest.on_narrow(
-                self.streams.retains_events(&self.net.cx),
-                &mut self.net.router,
-                &mut self.net.cx,
-            ),
-            Timer::AnnounceScope => self.net.interest.announce_scope(&mut self.net.router, &mut self.net.cx),
-            Timer::LeafLeaseEnd(link) => self.net.interest.on_lease_over(link, &mut self.net.router, &mut self.net.cx),
+            Timer::ConfirmDeadline => net.interest.on_confirmations_due(&net.router, &mut net.cx),
+            Timer::ParkDeadline => net.router.on_parked_due(&mut net.cx),
+            Timer::NarrowScope => {
+                net.interest.narrow_scope(streams.retains_events(&net.cx), &mut net.router, &mut net.cx)
+            }
+            Timer::AnnounceScope => net.interest.announce_scope(&mut net.router, &mut net.cx),
+            Timer::LeafLeaseEnd(link) => net.interest.on_lease_over(link, &mut net.router, &mut net.cx),
             Timer::Cleanup => self.collect_garbage(),
-            Timer::RenewLease => self.net.interest.request_lease(&mut self.net.cx),
-            Timer::LeaseEnd => self.net.interest.end_lease(&mut self.net.cx),
-            Timer::AnnounceUp => self.net.interest.announce_up(&mut self.net.cx),
-            Timer::EvictEvents(origin) => self.streams.on_eviction_due(origin, &mut self.net),
-            Timer::StreamBufferDeadline => self.streams.publish_queued(&mut self.local, &mut self.net),
-            Timer::RetryFetch(broker, stream) => self.streams.fetch((broker, stream), &mut self.net),
-            Timer::SendAck(broker, stream) => self.streams.send_ack((broker, stream), &mut self.net),
-            Timer::RetryReplay(question) => self.streams.on_replay_due(question, &mut self.net),
-            Timer::CheckReplays => self.streams.on_replays_due(&mut self.net),
-            Timer::SourceUnreachable(origin) => self.streams.on_give_up_due(origin, &self.local, &mut self.net),
-            Timer::RequestFeed => self.streams.restart_feed(&mut self.net),
-            Timer::StoreOffsets => self.streams.on_store_cursors_due(&mut self.net.cx),
-            Timer::LookupDeadline => self.streams.storage.on_lookup_due(&mut self.net),
-            Timer::Redelivery => self.streams.on_tasks_due(&mut self.local, &mut self.net),
+            Timer::RenewLease => net.interest.request_lease(&mut net.cx),
+            Timer::LeaseEnd => net.interest.end_lease(&mut net.cx),
+            Timer::AnnounceUp => net.interest.announce_up(&mut net.cx),
+            Timer::EvictEvents(origin) => streams.on_eviction_due(origin, net),
+            Timer::StreamBufferDeadline => streams.publish_queued(local, net),
+            Timer::RetryFetch(broker, stream) => streams.fetch((broker, stream), net),
+            Timer::SendAck(broker, stream) => streams.send_ack((broker, stream), net),
+            Timer::RetryReplay(fetch) => streams.on_replay_due(fetch, net),
+            Timer::CheckReplays => streams.on_replays_due(net),
+            Timer::SourceUnreachable(origin) => streams.on_give_up_due(origin, local, net),
+            Timer::RequestFeed => streams.restart_feed(net),
+            Timer::StoreOffsets => streams.on_store_cursors_due(&mut net.cx),
+            Timer::LookupDeadline => streams.storage.on_lookup_due(net),
+            Timer::Redelivery => streams.on_tasks_due(local, net),
             Timer::PathDeadline => {
                 if let Some(link) = self.net.interest.give_up_path() {
                     self.close(link, CloseReason::NoPath);
                 }
                 self.net.interest.check_waits(&self.net.router, &mut self.net.cx);
             }
-            Timer::AssignmentDeadline => self.local.groups.on_assignments_due(&mut self.local.requests, &mut self.net),
+            Timer::AssignmentDeadline => local.groups.on_assignments_due(&mut local.requests, net),
         }
     }
 
@@ -161,30 +155,21 @@ impl Broker {
 
     pub(super) fn dispatch_ext(&mut self, input: InputExt) {
         self.on_timers();
+        let Broker { net, local, streams, .. } = self;
         match input {
             InputExt::Command { client, request, command, readable } => {
-                let admitted = self.local.clients.admit_client(client, &self.net.cx);
-                let done = admitted.and_then(|()| {
-                    self.streams.on_command_ext(
-                        client,
-                        request,
-                        command,
-                        readable.as_ref(),
-                        &mut self.local,
-                        &mut self.net,
-                    )
-                });
+                let admitted = local.clients.admit_client(client, &net.cx);
+                let done = admitted
+                    .and_then(|()| streams.on_command_ext(client, request, command, readable.as_ref(), local, net));
                 if let Err(refusal) = done {
-                    self.net.cx.refuse(client, request, refusal);
+                    net.cx.refuse(client, request, refusal);
                 }
             }
             InputExt::LeafRights { link, readable } => {
-                self.local.groups.on_leaf_rights(link, readable, &mut self.local.requests, &mut self.net)
+                local.groups.on_leaf_rights(link, readable, &mut local.requests, net)
             }
-            InputExt::RetentionDue { upto, is_over_size } => {
-                self.streams.on_retention_due(upto, is_over_size, &mut self.local, &mut self.net)
-            }
-            InputExt::LogGap { after, until } => self.streams.on_log_gap(after, until, &mut self.local, &mut self.net),
+            InputExt::RetentionDue { upto, is_over_size } => streams.on_retention_due(upto, is_over_size, local, net),
+            InputExt::LogGap { after, until } => streams.on_log_gap(after, until, local, net),
         }
         self.settle_all();
     }
@@ -380,16 +365,13 @@ impl Broker {
         match control {
             ChannelEvent::Data { epoch, received, is_new_epoch, payloads } => {
                 if is_new_epoch {
-                    self.net.interest.discard_partial_step(from);
+                    self.net.interest.remote.discard_partial_step(from);
                 }
                 for payload in payloads {
                     self.on_payload(from, payload);
                 }
-                self.net.interest.ack_when_leaves_hold(
-                    DeferredAck::Channel { to: from, epoch, received },
-                    &mut self.net.router,
-                    &mut self.net.cx,
-                );
+                let ack = DeferredAck::Channel { to: from, epoch, received };
+                self.net.interest.ack_after_leaves(ack, &mut self.net.router, &mut self.net.cx);
             }
             ChannelEvent::Acknowledged => {
                 if self.net.interest.on_acknowledged(from, &mut self.net.router, &mut self.net.cx) {
@@ -486,7 +468,8 @@ impl Broker {
 /// The consequences of messages between a leaf broker and its parent.
 impl Broker {
     fn on_message_from_leaf(&mut self, link: LinkId, message: LeafMessage) -> Result<(), CloseReason> {
-        self.net.interest.leaves.check_leaf_message(link, &message)?;
+        let Network { cx, interest, router } = &mut self.net;
+        interest.leaves.check_leaf_message(link, &message)?;
         match message {
             LeafMessage::Attach(attach) => {
                 if let Some(earlier) = self.net.interest.check_attach(link, &attach, &self.net.cx)? {
@@ -496,31 +479,17 @@ impl Broker {
                     self.on_detach(detach, true);
                 }
             }
-            LeafMessage::Interest(interest) => {
-                let Some(update) =
-                    self.net.interest.on_leaf_interest(link, interest, &mut self.net.router, &mut self.net.cx)
-                else {
-                    return Ok(());
-                };
+            LeafMessage::Interest(part) => {
+                let Some(update) = interest.on_leaf_interest(link, part, router, cx) else { return Ok(()) };
                 self.apply_leaf_update(&update);
                 if let Some(step) = update.outcome? {
-                    self.net.interest.await_propagation(
-                        Requester::Leaf { link, step },
-                        Arc::new(Filter::always()),
-                        &self.net.router,
-                        &mut self.net.cx,
-                    );
+                    let (requester, filter) = (Requester::Leaf { link, step }, Arc::new(Filter::always()));
+                    self.net.interest.await_propagation(requester, filter, &self.net.router, &mut self.net.cx);
                 }
             }
-            LeafMessage::Held { step, .. } => {
-                self.net.interest.on_leaf_ack(link, step, &mut self.net.router, &mut self.net.cx)
-            }
-            LeafMessage::Scope { version, scope } => {
-                self.net.interest.on_leaf_scope(link, version, &scope, &mut self.net.router, &mut self.net.cx)?
-            }
-            LeafMessage::Renew { number } => {
-                self.net.interest.on_renew(link, number, &self.net.router, &mut self.net.cx)
-            }
+            LeafMessage::Held { step, .. } => interest.on_leaf_ack(link, step, router, cx),
+            LeafMessage::Scope { version, scope } => interest.on_leaf_scope(link, version, &scope, router, cx)?,
+            LeafMessage::Renew { number } => interest.on_renew(link, number, router, cx),
             LeafMessage::Detach(detach) if detach.path.len() <= MAX_PATH => self.on_detach(detach, true),
             LeafMessage::Detach(_) | LeafMessage::Path(_) | LeafMessage::Lease { .. } | LeafMessage::Revoke => {
                 let what = "the leaf sent a message that only a parent may send, or a path that is too long";
@@ -543,10 +512,11 @@ impl Broker {
     }
 
     fn on_message_from_parent(&mut self, link: LinkId, message: LeafMessage) -> Result<(), CloseReason> {
-        self.net.interest.check_parent_message(&message)?;
+        let Network { cx, interest, router } = &mut self.net;
+        interest.check_parent_message(&message)?;
         match message {
             LeafMessage::Path(path) => {
-                let change = self.net.interest.on_path(path, &mut self.net.cx)?;
+                let change = interest.on_path(path, cx)?;
                 if change.has_attached {
                     self.end_start();
                     self.schedule_publish_deadline();
@@ -555,18 +525,14 @@ impl Broker {
                     self.streams.on_new_path(&mut self.net);
                 }
             }
-            LeafMessage::Interest(interest) => {
-                self.net.interest.on_interest_from_parent(link, interest, &mut self.net.router, &mut self.net.cx)?
-            }
-            LeafMessage::Held { step, brokers, missing } => {
-                self.net.interest.on_parent_ack(step, brokers, missing, &self.net.router, &mut self.net.cx)
-            }
+            LeafMessage::Interest(part) => interest.on_interest_from_parent(link, part, router, cx)?,
+            LeafMessage::Held { step, brokers, missing } => interest.on_parent_ack(step, brokers, missing, router, cx),
             LeafMessage::Lease { number, lasts_us } => {
-                if self.net.interest.on_lease(number, lasts_us, &self.net.router, &mut self.net.cx) {
+                if interest.on_lease(number, lasts_us, router, cx) {
                     self.streams.send_streams_upstream(&mut self.net);
                 }
             }
-            LeafMessage::Revoke => self.net.interest.end_lease(&mut self.net.cx),
+            LeafMessage::Revoke => interest.end_lease(cx),
             LeafMessage::Detach(detach) if detach.path.len() <= MAX_PATH => self.on_detach(detach, false),
             LeafMessage::Detach(_) | LeafMessage::Attach(_) | LeafMessage::Scope { .. } | LeafMessage::Renew { .. } => {
                 let what = "the parent sent a message that only a leaf may send, or a path that is too long";
@@ -601,7 +567,7 @@ impl Broker {
     }
 
     fn on_parent_gone(&mut self) {
-        if let Some(parent) = self.net.interest.forget_parent(&mut self.net.cx) {
+        if let Some(parent) = self.net.interest.remove_parent(&mut self.net.cx) {
             self.streams.resync_streams(parent, &mut self.net);
         }
     }

@@ -11,16 +11,17 @@
 //! A leaf sends every event up, unless it has a lease and no remote filter matches.
 
 use crate::broker::Broker;
+use crate::context::Timer;
 use crate::envelope::{Envelope, MAX_UPSTREAM_HOPS};
-use crate::interest::Uplink;
+use crate::interest::{Network, Uplink};
+use crate::requests::Requester;
 use crate::routing::SentCopies;
 use crate::subscribers::DeliveryCounts;
-use crate::{CloseReason, EventFrame, Notice};
+use crate::{
+    BrokerId, ClientId, CloseReason, EventFrame, EventId, LinkId, Mode, Notice, Output, Purpose, Receipt, Refusal,
+    Reply, RequestId,
+};
 use bytes::Bytes;
-
-use crate::context::Timer;
-use crate::requests::Requester;
-use crate::{BrokerId, ClientId, EventId, LinkId, Mode, Output, Purpose, Receipt, Refusal, Reply, RequestId};
 use enroute_filter::Event;
 use smallvec::SmallVec;
 
@@ -50,17 +51,15 @@ pub(super) struct LeafOrigin {
 }
 
 impl Broker {
-    pub(crate) fn on_publish(&mut self, (client, request): (ClientId, RequestId), purpose: Purpose, event: Event) {
+    pub(crate) fn on_publish(&mut self, client: ClientId, request: RequestId, purpose: Purpose, event: Event) {
+        let Broker { net, local, .. } = self;
         if let Purpose::Answer(to) = purpose {
-            let receipt = Receipt {
-                id: to,
-                destinations: self.local.requests.answer_request(to, &event, &mut self.net).into(),
-                complete: true,
-            };
-            return self.net.cx.reply(client, request, Reply::Published(receipt));
+            let destinations = local.requests.answer_request(to, &event, net).into();
+            let receipt = Receipt { id: to, destinations, complete: true };
+            return net.cx.reply(client, request, Reply::Published(receipt));
         }
-        if let Err(refusal) = self.local.clients.admit_event(client, &event, &mut self.net) {
-            return self.net.cx.refuse(client, request, refusal);
+        if let Err(refusal) = local.clients.admit_event(client, &event, net) {
+            return net.cx.refuse(client, request, refusal);
         }
         let publisher = Publisher::Client(client, request);
         let published = match purpose {
@@ -81,20 +80,6 @@ impl Broker {
         }
     }
 
-    /// Sends the receipt if the publisher is a local client.
-    fn acknowledge(&mut self, publisher: Publisher, id: EventId, destinations: usize, complete: bool) {
-        if let Publisher::Client(client, request) | Publisher::Request(client, request, _) = publisher {
-            self.net.cx.send_receipt((client, request), id, destinations, complete);
-        }
-    }
-
-    /// Publishes an event that has come up from a leaf.
-    pub(super) fn publish_from_leaf(&mut self, from: LeafOrigin, event: Event) {
-        if self.publish_when_complete(Publisher::Leaf(from), event).is_err() {
-            self.net.cx.counters.lost_overflow += 1;
-        }
-    }
-
     fn publish_when_complete(&mut self, publisher: Publisher, event: Event) -> Result<(), Refusal> {
         if self.waiting.is_empty() && self.net.interest.may_publish_now(&event, &self.net.router, &self.net.cx) {
             self.publish(publisher, &event);
@@ -107,18 +92,12 @@ impl Broker {
 
     pub(crate) fn schedule_publish_deadline(&mut self) {
         let waiting = self.waiting.deadline();
-        let keeps = self
-            .net
-            .interest
-            .uplink
-            .as_ref()
-            .is_some_and(|uplink| uplink.parent().is_some() && uplink.has_queued_events());
-        let awaited = if waiting.is_some() || keeps {
-            self.net.interest.answers_awaited_until(&self.net.router, &self.net.cx)
-        } else {
-            None
-        };
-        self.net.cx.timers.set(Timer::PublishDeadline, waiting.into_iter().chain(awaited).min());
+        let Network { cx, interest, router } = &mut self.net;
+        let has_buffered_events =
+            interest.uplink.as_ref().is_some_and(|uplink| uplink.parent().is_some() && uplink.has_queued_events());
+        let awaited =
+            if waiting.is_some() || has_buffered_events { interest.answers_awaited_until(router, cx) } else { None };
+        cx.timers.set(Timer::PublishDeadline, waiting.into_iter().chain(awaited).min());
     }
 
     /// The ids of the events that wait here on their way up, and that a crash would lose. Events from leaves that wait
@@ -155,34 +134,32 @@ impl Broker {
     fn publish(&mut self, publisher: Publisher, event: &Event) {
         let complete = self.net.interest.view_is_complete_for(event, &self.net.router, &self.net.cx);
         self.begin_request(publisher);
+        let Broker { net, local, streams, .. } = self;
         let (id, hop_limit, here) = match publisher {
             Publisher::Client(..) => {
-                let id = self.net.cx.next_event_id();
-                (id, MAX_UPSTREAM_HOPS, self.streams.deliver(id, event, None, &mut self.local, &mut self.net))
+                let id = net.cx.next_event_id();
+                (id, MAX_UPSTREAM_HOPS, streams.deliver(id, event, None, local, net))
             }
             Publisher::Request(_, _, token) => {
-                let id = self.net.interest.request_id(token, &self.net.cx);
-                self.net.cx.record_own_event(id);
-                (id, MAX_UPSTREAM_HOPS, self.streams.deliver(id, event, None, &mut self.local, &mut self.net))
+                let id = net.interest.request_id(token, &net.cx);
+                net.cx.record_own_event(id);
+                (id, MAX_UPSTREAM_HOPS, streams.deliver(id, event, None, local, net))
             }
             Publisher::Leaf(LeafOrigin { id, hop_limit, is_duplicate: true, .. }) => {
                 (id, hop_limit, DeliveryCounts::default())
             }
             Publisher::Leaf(LeafOrigin { link, id, hop_limit, is_duplicate: false }) => {
-                (id, hop_limit, self.streams.deliver(id, event, Some(link), &mut self.local, &mut self.net))
+                (id, hop_limit, streams.deliver(id, event, Some(link), local, net))
             }
         };
-        let beyond = match &self.net.interest.uplink {
-            None => self.send_to_interested(id, event).and(self.local.groups.assign(
-                id,
-                event,
-                &mut self.local.requests,
-                &mut self.net,
-            )),
-            Some(_) => self.net.interest.send_event_up(id, hop_limit, event, &mut self.net.cx),
+        let beyond = match &net.interest.uplink {
+            None => send_to_interested(id, event, net).and(local.groups.assign(id, event, &mut local.requests, net)),
+            Some(_) => net.interest.send_event_up(id, hop_limit, event, &mut net.cx),
         };
         let sent = here.leaves.and(beyond);
-        self.acknowledge(publisher, id, sent.copies - sent.unroutable, complete);
+        if let Publisher::Client(client, request) | Publisher::Request(client, request, _) = publisher {
+            self.net.cx.send_receipt((client, request), id, sent.copies - sent.unroutable, complete);
+        }
         if id.is_request() {
             self.local.requests.await_answers(id, here.responders(), sent, complete, &mut self.net);
         }
@@ -203,19 +180,6 @@ impl Broker {
         }
     }
 
-    /// Sends an event to the core brokers with a matching filter.
-    fn send_to_interested(&mut self, id: EventId, event: &Event) -> SentCopies {
-        let (mut destinations, mut sent) = (SmallVec::new(), SentCopies::default());
-        for owner in self.net.interest.interested(event) {
-            destinations.push(BrokerId(owner.0));
-            sent.add(owner.0);
-        }
-        if !destinations.is_empty() {
-            sent.unroutable = self.net.router.send_to(destinations, id, event.as_bytes().clone(), &mut self.net.cx);
-        }
-        sent
-    }
-
     pub(crate) fn on_event(&mut self, link: LinkId, frame: EventFrame) {
         if self.net.interest.leaves.may_send(link) {
             self.on_event_from_leaf(link, frame);
@@ -233,19 +197,17 @@ impl Broker {
         let from = self.net.router.count_event_received(link);
         if let Ok(index) = frame.destinations.binary_search(&self.net.cx.identity.id) {
             frame.destinations.remove(index);
-            match Envelope::read(&frame, &self.net.cx.config.limits) {
+            let Broker { net, local, streams, .. } = self;
+            match Envelope::read(&frame, &net.cx.config.limits) {
                 Envelope::Event => self.decode_and_deliver(frame.id, frame.event.clone()),
-                Envelope::Stream(message) => self.streams.on_message(frame.id, message, &mut self.local, &mut self.net),
-                Envelope::Group(message) => self.local.groups.on_group_message(
-                    frame.id.origin,
-                    message,
-                    &mut self.local.requests,
-                    &mut self.net,
-                ),
-                Envelope::Lookup(message) => self.streams.storage.on_lookup(frame.id.origin, message, &mut self.net),
-                Envelope::Reply(reply) => self.local.requests.on_reply(reply, &mut self.net),
-                Envelope::Malformed => self.net.cx.counters.strays += 1,
-                Envelope::Unknown => self.net.cx.report_unknown_message(frame.id.origin),
+                Envelope::Stream(message) => streams.on_message(frame.id, message, local, net),
+                Envelope::Group(message) => {
+                    local.groups.on_group_message(frame.id.origin, message, &mut local.requests, net)
+                }
+                Envelope::Lookup(message) => streams.storage.on_lookup(frame.id.origin, message, net),
+                Envelope::Reply(reply) => local.requests.on_reply(reply, net),
+                Envelope::Malformed => net.cx.counters.strays += 1,
+                Envelope::Unknown => net.cx.report_unknown_message(frame.id.origin),
             }
         }
         if frame.destinations.is_empty() {
@@ -263,9 +225,7 @@ impl Broker {
     /// Decodes and delivers an event at its destination. Transit brokers never decode it.
     fn decode_and_deliver(&mut self, id: EventId, event: Bytes) {
         match Event::from_bytes(event, &self.net.cx.config.limits) {
-            Ok(event) => {
-                self.deliver_arrived(id, &event);
-            }
+            Ok(event) => self.deliver_arrived(id, &event),
             Err(error) => {
                 let what = format!("event {id}: {error}");
                 self.net.cx.out.push(Output::Notice(Notice::Unreadable { broker: id.origin, what }));
@@ -288,22 +248,21 @@ impl Broker {
     /// Handles a frame from a leaf. Only one copy of an event travels up at a time. A leaf therefore forwards a
     /// duplicate without delivering it, whereas a core broker drops it.
     fn on_event_from_leaf(&mut self, link: LinkId, frame: EventFrame) {
-        self.net.interest.leaves.count_event_received(link);
-        match Envelope::read(&frame, &self.net.cx.config.limits) {
+        let Broker { net, local, streams, .. } = self;
+        net.interest.leaves.count_event_received(link);
+        match Envelope::read(&frame, &net.cx.config.limits) {
             Envelope::Event => self.republish(link, &frame),
-            Envelope::Stream(message) => {
-                self.streams.on_message_from_leaf(link, frame, message, &mut self.local, &mut self.net)
-            }
+            Envelope::Stream(message) => streams.on_message_from_leaf(link, frame, message, local, net),
             Envelope::Group(message) => {
-                self.local.groups.on_group_message_from_leaf(link, message, &mut self.local.requests, &mut self.net)
+                local.groups.on_group_message_from_leaf(link, message, &mut local.requests, net)
             }
             Envelope::Reply(reply) => {
                 if let Some(hop_limit) = frame.hop_limit.checked_sub(1) {
-                    self.local.requests.route_reply(reply, hop_limit, &mut self.net);
+                    local.requests.route_reply(reply, hop_limit, net);
                 }
             }
             Envelope::Malformed => {}
-            Envelope::Lookup(_) | Envelope::Unknown => self.net.cx.report_unknown_message(frame.id.origin),
+            Envelope::Lookup(_) | Envelope::Unknown => net.cx.report_unknown_message(frame.id.origin),
         }
     }
 
@@ -324,8 +283,10 @@ impl Broker {
                 if is_duplicate && self.net.interest.uplink.is_none() {
                     self.net.cx.counters.seen_again += 1;
                 } else {
-                    let hop_limit = frame.hop_limit;
-                    self.publish_from_leaf(LeafOrigin { link, id: frame.id, hop_limit, is_duplicate }, event);
+                    let from = LeafOrigin { link, id: frame.id, hop_limit: frame.hop_limit, is_duplicate };
+                    if self.publish_when_complete(Publisher::Leaf(from), event).is_err() {
+                        self.net.cx.counters.lost_overflow += 1;
+                    }
                 }
             }
             Some(_) | None => self.on_bad_event(link),
@@ -335,25 +296,21 @@ impl Broker {
     /// Handles a frame from the parent. An event is delivered to the matching clients and leaves, unless it is a
     /// duplicate.
     fn on_event_from_parent(&mut self, link: LinkId, frame: EventFrame) {
-        if let Some(uplink) = &mut self.net.interest.uplink {
+        let Broker { net, local, streams, .. } = self;
+        if let Some(uplink) = &mut net.interest.uplink {
             uplink.count_event_received();
         }
-        match Envelope::read(&frame, &self.net.cx.config.limits) {
+        match Envelope::read(&frame, &net.cx.config.limits) {
             Envelope::Event => {}
             Envelope::Stream(message) => {
-                return self.streams.on_message_from_parent(frame, message, &mut self.local, &mut self.net);
+                return streams.on_message_from_parent(frame, message, local, net);
             }
             Envelope::Group(message) => {
-                return self.local.groups.on_group_message(
-                    frame.id.origin,
-                    message,
-                    &mut self.local.requests,
-                    &mut self.net,
-                );
+                return local.groups.on_group_message(frame.id.origin, message, &mut local.requests, net);
             }
-            Envelope::Reply(reply) => return self.local.requests.on_reply(reply, &mut self.net),
-            Envelope::Malformed => return self.net.cx.counters.strays += 1,
-            Envelope::Lookup(_) | Envelope::Unknown => return self.net.cx.report_unknown_message(frame.id.origin),
+            Envelope::Reply(reply) => return local.requests.on_reply(reply, net),
+            Envelope::Malformed => return net.cx.counters.strays += 1,
+            Envelope::Lookup(_) | Envelope::Unknown => return net.cx.report_unknown_message(frame.id.origin),
         }
         let Some(event) = self.decode_own_event(&frame) else { return self.on_bad_event(link) };
         if self.net.cx.is_new_event(frame.id) {
@@ -374,4 +331,17 @@ impl Broker {
             "an event is malformed, is addressed to another broker, or falsely names a core broker as its origin";
         self.close(link, CloseReason::Violation(what.into()));
     }
+}
+
+/// Sends an event to the core brokers with a matching filter.
+fn send_to_interested(id: EventId, event: &Event, net: &mut Network) -> SentCopies {
+    let (mut destinations, mut sent) = (SmallVec::new(), SentCopies::default());
+    for owner in net.interest.interested(event) {
+        destinations.push(BrokerId(owner.0));
+        sent.add(owner.0);
+    }
+    if !destinations.is_empty() {
+        sent.unroutable = net.router.send_to(destinations, id, event.as_bytes().clone(), &mut net.cx);
+    }
+    sent
 }

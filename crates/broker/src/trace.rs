@@ -2,8 +2,7 @@
 
 use crate::envelope::reserved::PARENT;
 use crate::envelope::uses_reserved_attribute;
-use crate::interest::FilterSet;
-use crate::interest::Network;
+use crate::interest::{FilterSet, Network};
 use crate::status::abbreviate;
 use crate::subscribers::Subscription;
 use crate::{BrokerId, BrokerTrace, LinkId, SubscriptionTrace, Verdict};
@@ -19,22 +18,22 @@ const MAX_NEAR_MISSES: usize = 10;
 /// The maximum numbers of matching subscriptions and of brokers in a trace.
 const MAX_LISTED: usize = 10_000;
 
-pub(super) fn trace_brokers(wanting: &BTreeSet<BrokerId>, tracer: &mut Tracer<'_>, net: &Network) -> Vec<BrokerTrace> {
+pub(super) fn trace_brokers(matching: &BTreeSet<BrokerId>, tracer: &mut Tracer<'_>, net: &Network) -> Vec<BrokerTrace> {
     let others = net.router.topology().brokers().filter(|&broker| broker != net.cx.identity.id).take(MAX_LISTED);
     let trace = |id: BrokerId| {
         let filters = net.interest.remote().filters_of(id).map(|filter| filter.or_always());
         let verdict = match net.interest.bounds().of(id).filter(|bound| !bound.may_get(tracer.event)) {
             Some(bound) => tracer.broker(false, bound.subscribe.conjunctions().iter().cloned()),
-            None => tracer.broker(wanting.contains(&id), filters),
+            None => tracer.broker(matching.contains(&id), filters),
         };
         BrokerTrace { id: id.to_string(), path: net.router.path_to(id, &net.cx), verdict }
     };
     others.map(trace).collect()
 }
 
-pub(super) fn trace_leaves(wanting: &BTreeSet<LinkId>, tracer: &mut Tracer<'_>, net: &Network) -> Vec<BrokerTrace> {
+pub(super) fn trace_leaves(matching: &BTreeSet<LinkId>, tracer: &mut Tracer<'_>, net: &Network) -> Vec<BrokerTrace> {
     let trace = |(link, id, filters): (LinkId, BrokerId, &FilterSet)| {
-        let verdict = tracer.broker(wanting.contains(&link), filters.iter().map(|(filter, _)| filter.or_always()));
+        let verdict = tracer.broker(matching.contains(&link), filters.iter().map(|(filter, _)| filter.or_always()));
         BrokerTrace { id: id.to_string(), path: vec![id.to_string()], verdict }
     };
     net.interest.leaves.interests().take(MAX_LISTED).map(trace).collect()
@@ -42,13 +41,13 @@ pub(super) fn trace_leaves(wanting: &BTreeSet<LinkId>, tracer: &mut Tracer<'_>, 
 
 /// Without a lease, every event goes to the parent.
 pub(super) fn trace_parent(
-    wanting: &BTreeSet<BrokerId>,
+    matching: &BTreeSet<BrokerId>,
     tracer: &mut Tracer<'_>,
     net: &Network,
 ) -> Option<BrokerTrace> {
     let id = net.interest.uplink.as_ref()?.parent()?.to_string();
     let filters = net.interest.remote().filters_of(PARENT).map(|filter| filter.or_always());
-    let verdict = tracer.broker(!net.interest.is_leased(&net.cx) || wanting.contains(&PARENT), filters);
+    let verdict = tracer.broker(!net.interest.is_leased(&net.cx) || matching.contains(&PARENT), filters);
     Some(BrokerTrace { path: vec![id.clone()], id, verdict })
 }
 

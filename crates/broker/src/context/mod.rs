@@ -13,6 +13,7 @@ use crate::{
 use duplicates::DuplicateWindow;
 use enroute_matcher::SubscriptionId;
 use std::time::Duration;
+
 pub(crate) use timers::{Timer, Timers};
 
 /// See the [module documentation](self).

@@ -6,11 +6,10 @@
 
 use super::Interests;
 use super::local::LocalInterest;
+use super::sync::sender::{FILTER_OVERHEAD, InterestSender};
 use super::sync::snapshot::ChunkedSnapshots;
 use crate::context::Context;
-use crate::interest::sync::sender::{FILTER_OVERHEAD, InterestSender};
-use crate::routing::Router;
-use crate::routing::{CHANNEL_WINDOW, ScopeView};
+use crate::routing::{CHANNEL_WINDOW, Router, ScopeView};
 use crate::{AnnouncedFilter, BrokerId, Interest, InterestPart, Payload, Version};
 use enroute_covering::RootChange;
 use enroute_filter::Conjunction;
@@ -49,15 +48,17 @@ impl Announcements {
     }
 
     /// Whether a broker has acknowledged the interest up to `version`, for this version of its scope.
-    pub(super) fn holds(&self, broker: BrokerId, version: u64, scope_version: u64) -> bool {
+    pub(super) fn has_acked(&self, broker: BrokerId, version: u64, scope_version: u64) -> bool {
         self.senders
             .get(&broker)
-            .is_some_and(|senders| senders.scope_version == scope_version && senders.holds(version))
+            .is_some_and(|senders| senders.scope_version == scope_version && senders.has_acked(version))
     }
 
     pub(super) fn update_group_filters(&mut self, marked: &RootChange) {
         self.marked.extend(marked.added.iter().map(|it| (AnnouncedFilter::of(it), it.clone())));
-        marked.removed.iter().for_each(|it| drop(self.marked.remove(&AnnouncedFilter::of(it))));
+        for it in &marked.removed {
+            self.marked.remove(&AnnouncedFilter::of(it));
+        }
     }
 
     /// Wraps the parts of a step for sending, and reuses those of the last step if they are equal.
@@ -253,7 +254,7 @@ impl Interests {
         let topology = router.topology();
         let scope_version = topology.scope_version(broker);
         let publishes_nothing = scope_version != Version::default() && *topology.scope(broker) == ScopeView::Nobody;
-        publishes_nothing || self.announcements.holds(broker, version, scope_version.sequence)
+        publishes_nothing || self.announcements.has_acked(broker, version, scope_version.sequence)
     }
 
     /// Starts a full sync with a broker unless its current scope has had one.

@@ -29,9 +29,9 @@ impl Bounds {
     }
 
     /// Removes the brokers that may not receive an event from its destinations.
-    pub(super) fn narrow(&self, wanting: &mut Vec<Owner>, event: &Event) {
+    pub(super) fn narrow(&self, matching: &mut Vec<Owner>, event: &Event) {
         if !self.0.is_empty() {
-            wanting.retain(|owner| self.may_get(BrokerId(owner.0), event));
+            matching.retain(|owner| self.may_get(BrokerId(owner.0), event));
         }
     }
 }

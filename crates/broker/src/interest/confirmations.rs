@@ -5,12 +5,10 @@
 //! confirmation.
 
 use super::Interests;
-use crate::context::Context;
-use crate::context::Timer;
-use crate::interest::deadlines::ResponseDeadlines;
-use crate::interest::uplink::Uplink;
-use crate::routing::Router;
-use crate::routing::ScopeView;
+use super::deadlines::ResponseDeadlines;
+use super::uplink::Uplink;
+use crate::context::{Context, Timer};
+use crate::routing::{Router, ScopeView};
 use crate::{BrokerId, ClientId, LeafMessage, LinkId, Reply, RequestId, Time};
 use enroute_filter::Filter;
 use std::collections::btree_map::Entry;
@@ -151,14 +149,14 @@ impl Interests {
         };
         let deadline = cx.now + wait;
         let version = self.announcements.version;
-        let is_held =
+        let is_propagated =
             !router.is_starting() && self.unacknowledged_publishers(&filter, version, router, cx).next().is_none();
         let wait = Wait {
             requester,
             deadline,
             condition: Condition::Propagated { filter, version, missing: BTreeSet::new() },
         };
-        if is_held {
+        if is_propagated {
             return self.confirm(wait, router, cx);
         }
         let number = self.waits.insert(wait);
@@ -228,7 +226,7 @@ impl Interests {
             .overlapping_publishers(filter, router, cx)
             .chain(self.leaves.overlapping_publishers(filter))
             .chain(above);
-        all.filter(move |&broker| !self.holds(broker, version, router, cx))
+        all.filter(move |&broker| !self.has_acked(broker, version, router, cx))
     }
 
     /// Whether none of the missing brokers is awaited any longer.
@@ -251,13 +249,13 @@ impl Interests {
     }
 
     /// Whether a broker has acknowledged this version of the interest, or is a leaf without a lease.
-    fn holds(&self, broker: BrokerId, version: u64, router: &Router, cx: &Context) -> bool {
-        if let Some(holds) = self.leaves.holds(broker, version, cx.now) {
+    fn has_acked(&self, broker: BrokerId, version: u64, router: &Router, cx: &Context) -> bool {
+        if let Some(holds) = self.leaves.has_acked(broker, version, cx.now) {
             return holds;
         }
         match &self.uplink {
-            Some(uplink) => uplink.holds(broker, version),
-            None => self.announcements.holds(broker, version, router.topology().scope_version(broker).sequence),
+            Some(uplink) => uplink.has_acked(broker, version),
+            None => self.announcements.has_acked(broker, version, router.topology().scope_version(broker).sequence),
         }
     }
 
@@ -296,7 +294,7 @@ impl Interests {
             else {
                 continue;
             };
-            if !self.holds(broker, *version, router, cx) {
+            if !self.has_acked(broker, *version, router, cx) {
                 break;
             }
             let Some(Wait { condition: Condition::Propagated { missing, .. }, .. }) = self.waits.waits.get_mut(&number)

@@ -123,7 +123,9 @@ mod tests {
     #[test]
     fn invented_brokers_use_limited_memory() {
         let mut response_deadlines = ResponseDeadlines::default();
-        (0..2 * MAX_BROKERS as u64).for_each(|id| _ = response_deadlines.wait_for(BrokerId(id), Time(0), Time(0)));
+        for id in 0..2 * MAX_BROKERS as u64 {
+            response_deadlines.wait_for(BrokerId(id), Time(0), Time(0));
+        }
         assert_eq!(response_deadlines.silent.len(), MAX_BROKERS);
     }
 }

@@ -1,7 +1,7 @@
 //! Stores the filters of other brokers, and finds the brokers that an event matches.
 
+use super::sync::receiver::{Changes, FilterSet, Step};
 use crate::common::{CleanupBudget, MatchCache, PREFETCH_BATCH};
-use crate::interest::sync::receiver::{Changes, FilterSet, Step};
 use crate::{AnnouncedFilter, BrokerId};
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch};
@@ -105,7 +105,9 @@ impl RemoteFilters for PrivateFilters {
         for some in changes.added.chunks(PREFETCH_BATCH) {
             let filters: Vec<_> = some.iter().map(|(filter, id)| (*id, Filter::from(filter.or_always()))).collect();
             self.matcher.expect(filters.iter().map(|(id, filter)| (*id, filter)));
-            filters.iter().for_each(|(id, filter)| _ = self.matcher.insert(*id, Owner(origin.0), filter));
+            for (id, filter) in &filters {
+                self.matcher.insert(*id, Owner(origin.0), filter);
+            }
         }
         for (_, id) in &changes.removed {
             self.matcher.remove(*id);

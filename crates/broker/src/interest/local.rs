@@ -1,7 +1,6 @@
 //! The local interest, which consists of the filters of clients and leaves, and the propagation of its changes.
 
-use super::Interests;
-use super::{Subscribed, announced};
+use super::{Interests, Subscribed, announced};
 use crate::context::Context;
 use crate::envelope::without_marker;
 use crate::routing::Router;

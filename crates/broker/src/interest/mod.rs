@@ -17,12 +17,26 @@ mod uplink;
 mod view;
 mod watch;
 
-use crate::Config;
 use crate::context::Context;
 use crate::routing::Router;
+use crate::{BrokerId, Config};
+use announce::Announcements;
+use bounds::Bounds;
+use confirmations::Waits;
+use enroute_covering::RootChange;
+use enroute_filter::{Conjunction, Event, Filter};
+use enroute_matcher::{Owner, SubscriptionId};
+use local::LocalInterest;
+use members::MemberCounts;
+use remote::RemoteInterest;
+use scope::OwnScope;
+use std::borrow::Cow;
+use std::sync::Arc;
+use view::View;
+use watch::Watches;
+
 pub use filters::RemoteFilters;
 pub(crate) use leaves::{DeferredAck, LeafUpdate, Leaves};
-use members::MemberCounts;
 pub(crate) use members::MemberFilter;
 pub(crate) use network::Network;
 pub use sync::receiver::Changes;
@@ -35,21 +49,6 @@ pub(crate) use local::Source;
 
 pub(crate) use confirmations::Requester;
 pub(crate) use sync::snapshot::SnapshotKey;
-
-use crate::{BrokerId, LinkId};
-use announce::Announcements;
-use bounds::Bounds;
-use confirmations::Waits;
-use enroute_covering::RootChange;
-use enroute_filter::{Conjunction, Event, Filter};
-use enroute_matcher::{Owner, SubscriptionId};
-use local::LocalInterest;
-use remote::RemoteInterest;
-use scope::OwnScope;
-use std::borrow::Cow;
-use std::sync::Arc;
-use view::View;
-use watch::Watches;
 
 /// The state of the interest subsystem.
 pub(crate) struct Interests {
@@ -180,26 +179,6 @@ impl Interests {
     pub(crate) fn silent(&self) -> impl Iterator<Item = BrokerId> {
         self.view.silent()
     }
-
-    /// Discards a broker's incomplete step, because its channel has restarted.
-    pub(crate) fn discard_partial_step(&mut self, broker: BrokerId) {
-        self.remote.discard_partial_step(broker);
-    }
-
-    /// See [`RemoteInterest::lose_parent`].
-    pub(crate) fn lose_parent(&mut self) {
-        self.remote.lose_parent();
-    }
-
-    /// Resets the time for which publications wait for a broker, because it has responded.
-    pub(crate) fn answered(&mut self, broker: BrokerId) {
-        self.view.response_deadlines.answered(broker);
-    }
-
-    /// The number of a leaf's steps that this broker has not acknowledged yet.
-    pub(crate) fn pending_acks_of_leaf(&self, link: LinkId) -> usize {
-        self.waits.pending_acks_of_leaf(link)
-    }
 }
 
 /// A client's filter with its subscription id.
@@ -241,7 +220,7 @@ impl Interests {
     /// Forgets the announcements to a broker and the acknowledgements that it is owed, because its channel was dropped.
     /// The broker's next incarnation would take those acknowledgements for its own.
     pub(crate) fn on_channel_dropped(&mut self, broker: BrokerId) {
-        self.leaves.forget_deferred_acks(broker);
+        self.leaves.drop_deferred_acks(broker);
         self.announcements.forget(broker);
     }
 

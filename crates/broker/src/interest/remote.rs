@@ -3,11 +3,10 @@
 use super::Interests;
 use super::bounds::Bounds;
 use super::filters::RemoteFilters;
+use super::sync::receiver::{InterestReceiver, Progress, Step};
 use crate::common::CleanupBudget;
-use crate::context::Context;
-use crate::context::Timer;
+use crate::context::{Context, Timer};
 use crate::envelope::reserved::PARENT;
-use crate::interest::sync::receiver::{InterestReceiver, Progress, Step};
 use crate::routing::Router;
 use crate::{AnnouncedFilter, BrokerId, Interest, Notice, Output, Payload};
 use enroute_filter::{Conjunction, Event};
@@ -78,7 +77,7 @@ impl RemoteInterest {
     }
 
     /// Discards a broker's incomplete step, because its channel has restarted.
-    pub(super) fn discard_partial_step(&mut self, broker: BrokerId) {
+    pub(crate) fn discard_partial_step(&mut self, broker: BrokerId) {
         if let Some(peer) = self.peers.get_mut(&broker) {
             peer.interest.discard_partial_step();
         }

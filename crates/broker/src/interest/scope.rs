@@ -6,13 +6,10 @@
 //! published.
 
 use super::Interests;
-use crate::context::Context;
-use crate::context::Timer;
-use crate::interest::deadlines::ResponseDeadlines;
-use crate::interest::uplink::Uplink;
-use crate::routing::Router;
-use crate::routing::ScopeView;
-use crate::routing::{MAX_SCOPE_BYTES, MAX_SCOPE_FILTERS};
+use super::deadlines::ResponseDeadlines;
+use super::uplink::Uplink;
+use crate::context::{Context, Timer};
+use crate::routing::{MAX_SCOPE_BYTES, MAX_SCOPE_FILTERS, Router, ScopeView};
 use crate::{AnnouncedFilter, Message, Scope, ScopeRecord, Time, Version};
 use enroute_covering::Forest;
 use enroute_filter::Conjunction;
@@ -100,18 +97,30 @@ impl OwnScope {
             Part::Anything => self.anything -= 1,
         }
     }
-}
 
-/// The filters of a scope, each with its number.
-fn filters_of((number, scope): (u64, &ScopeView)) -> impl Iterator<Item = (u64, &Conjunction)> {
-    let filters: &[Conjunction] = match scope {
-        ScopeView::Nobody | ScopeView::Anything => &[],
-        ScopeView::Filters(filters) => filters,
-    };
-    filters.iter().map(move |filter| (number, filter))
-}
+    /// Replaces a leaf's scope immediately, because the leaf has already delayed its own narrowing. The numbers are the
+    /// owner ids of the two scopes.
+    pub(super) fn replace_leaf_scope(&mut self, old_number: u64, old: &ScopeView, number: u64, new: &ScopeView) {
+        match new {
+            ScopeView::Nobody => {}
+            ScopeView::Anything => self.anything += 1,
+            ScopeView::Filters(filters) => {
+                for filter in filters {
+                    self.forest.insert(number, filter);
+                }
+            }
+        }
+        match old {
+            ScopeView::Nobody => {}
+            ScopeView::Anything => self.anything -= 1,
+            ScopeView::Filters(filters) => {
+                for filter in filters {
+                    self.forest.remove(old_number, filter);
+                }
+            }
+        }
+    }
 
-impl OwnScope {
     fn retire(&mut self, part: Part, cx: &mut Context) {
         let at = cx.now + cx.config.narrowing;
         self.retiring.push_back((at, part));
@@ -172,25 +181,6 @@ impl Interests {
         self.scope.retire(Part::Anything, cx);
     }
 
-    /// Replaces a leaf's scope immediately. The leaf has already delayed its own narrowing.
-    pub(crate) fn replace_scope_of_leaf(
-        &mut self,
-        old: (u64, &ScopeView),
-        new: (u64, &ScopeView),
-        router: &mut Router,
-        cx: &mut Context,
-    ) {
-        for (number, conjunction) in filters_of(new) {
-            self.scope.forest.insert(number, conjunction);
-        }
-        for (number, conjunction) in filters_of(old) {
-            self.scope.forest.remove(number, conjunction);
-        }
-        self.scope.anything += usize::from(*new.1 == ScopeView::Anything);
-        self.scope.anything -= usize::from(*old.1 == ScopeView::Anything);
-        self.announce_scope(router, cx);
-    }
-
     /// Retires the scope of a departed leaf.
     pub(crate) fn retire_scope_of_leaf(&mut self, number: u64, scope: &ScopeView, cx: &mut Context) {
         match scope {
@@ -202,7 +192,7 @@ impl Interests {
 
     /// Withdraws the retired parts that are due. Nothing is withdrawn while a leaf buffers events or a stream retains
     /// some, because other brokers would then stop announcing their interest in them.
-    pub(crate) fn on_narrow(&mut self, retains_events: bool, router: &mut Router, cx: &mut Context) {
+    pub(crate) fn narrow_scope(&mut self, retains_events: bool, router: &mut Router, cx: &mut Context) {
         if retains_events || self.uplink.as_ref().is_some_and(Uplink::has_queued_events) {
             return cx.timers.set(Timer::NarrowScope, Some(cx.now + cx.config.publish_wait));
         }

@@ -9,8 +9,8 @@
 //! for a broker that has never answered and joins while this one has a scope.
 
 use super::Interests;
+use super::deadlines::ResponseDeadlines;
 use crate::context::Context;
-use crate::interest::deadlines::ResponseDeadlines;
 use crate::routing::Router;
 use crate::{BrokerId, Time};
 use enroute_filter::Event;
@@ -202,7 +202,9 @@ impl Interests {
             self.view.silent =
                 router.topology().reachable().filter(|&broker| !self.has_answered(broker, router)).collect();
             let (now, end) = (cx.now, cx.now + cx.config.publish_wait);
-            self.view.silent.iter().for_each(|&broker| _ = self.view.response_deadlines.wait_for(broker, now, end));
+            for &broker in &self.view.silent {
+                self.view.response_deadlines.wait_for(broker, now, end);
+            }
         }
         self.view_changed();
     }

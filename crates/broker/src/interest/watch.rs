@@ -67,7 +67,9 @@ impl Watches {
 
     /// Invalidates the results that depend on the remote interest.
     pub(super) fn recheck_remote(&mut self) {
-        self.watched.values_mut().for_each(|watched| watched.remote = None);
+        for watched in self.watched.values_mut() {
+            watched.remote = None;
+        }
         self.stale = true;
     }
 }

@@ -4,10 +4,8 @@
 //! acknowledges many of them. Further messages then wait briefly, so that their shared content crosses the link once in
 //! a [`ControlBatch`].
 
-use super::Router;
-use crate::context::Context;
-use crate::context::Timer;
-use crate::routing::ChannelEvent;
+use super::{ChannelEvent, Router};
+use crate::context::{Context, Timer};
 use crate::{ControlBatch, LinkId, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES, Message, Routed, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -6,8 +6,7 @@
 //! immediately when the route changes.
 
 use super::Router;
-use crate::context::Context;
-use crate::context::Timer;
+use crate::context::{Context, Timer};
 use crate::{BrokerId, BrokerIncarnation, Payload, Routed, RoutedBody};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -118,13 +117,17 @@ impl Channel {
     }
 
     fn reset_backoff(&mut self) {
-        self.pending.iter_mut().for_each(|pending| pending.resend_delay = Duration::ZERO);
+        if let Some(pending) = &mut self.pending {
+            pending.resend_delay = Duration::ZERO;
+        }
     }
 
     /// Starts a new epoch of the incoming direction, and drops its buffered messages.
     fn restart_receiving(&mut self, epoch: u64) {
         (self.their_epoch, self.received) = (epoch, 0);
-        self.pending.iter_mut().for_each(|pending| pending.out_of_order.clear());
+        if let Some(pending) = &mut self.pending {
+            pending.out_of_order.clear();
+        }
         self.release_if_idle();
     }
 

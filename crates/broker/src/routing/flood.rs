@@ -2,8 +2,7 @@
 
 use super::Router;
 use super::topology::Accepted;
-use crate::context::Context;
-use crate::context::Timer;
+use crate::context::{Context, Timer};
 use crate::{
     BrokerId, CloseReason, LinkId, LinkState, MAX_ADDRESSES, Message, Notice, Output, Scope, ScopeRecord, Version,
 };

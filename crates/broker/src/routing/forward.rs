@@ -4,8 +4,7 @@
 //! therefore cause a detour, but never a duplicate.
 
 use super::Router;
-use crate::context::Context;
-use crate::context::Timer;
+use crate::context::{Context, Timer};
 use crate::io::put;
 use crate::{BrokerId, EventFrame, EventId, LinkId, Output, Time};
 use bytes::Bytes;

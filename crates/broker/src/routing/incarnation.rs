@@ -8,8 +8,7 @@
 //! keep its high incarnation, because the positions in its log must ascend.
 
 use super::Router;
-use crate::context::Context;
-use crate::context::Timer;
+use crate::context::{Context, Timer};
 use crate::{BrokerId, LinkId, Notice, Output, Time};
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -167,11 +167,8 @@ mod tests {
     /// Adds, changes and removes random link states, and compares the incremental result with a full search.
     #[test]
     fn links_and_half_links_are_those_that_a_search_finds() {
-        let mut random = 1_u64;
-        let mut below = move |bound: u64| {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (random >> 33) % bound
-        };
+        let mut random = enroute_testkit::Random(1);
+        let mut below = move |bound: u64| random.below(bound);
         let (mut records, mut found, mut lengths) = (LinkStateDb::default(), 0, 0);
         for _ in 0..3_000 {
             let origin = BrokerId(below(6));

@@ -76,7 +76,9 @@ impl Routes {
     /// Computes all routes. The result equals that of [`Routes::update`] with all records as new.
     pub(super) fn from_scratch(me: u32, records: &LinkStateDb) -> Routes {
         let (mut routes, mut candidates) = (Routes::new(me), BinaryHeap::new());
-        routes.each_link(me, records, |neighbour, link| routes.relax(me, neighbour, link, &mut candidates));
+        for &(neighbour, link) in records.links_of(me) {
+            routes.relax(me, neighbour, link, &mut candidates);
+        }
         routes.run_dijkstra(candidates, records, |_, _| {});
         routes
     }
@@ -98,13 +100,15 @@ impl Routes {
         }
         let mut candidates = BinaryHeap::new();
         for &broker in before.keys() {
-            self.each_link(broker, records, |neighbour, link| self.relax(neighbour, broker, link, &mut candidates));
+            for &(neighbour, link) in records.links_of(broker) {
+                self.relax(neighbour, broker, link, &mut candidates);
+            }
         }
         for &origin in changed.keys() {
-            self.each_link(origin, records, |neighbour, link| {
+            for &(neighbour, link) in records.links_of(origin) {
                 self.relax(neighbour, origin, link, &mut candidates);
                 self.relax(origin, neighbour, link, &mut candidates);
-            });
+            }
         }
         self.run_dijkstra(candidates, records, |broker, old| {
             before.entry(broker).or_insert(old);
@@ -168,7 +172,9 @@ impl Routes {
             }
             let old = self.routes[broker as usize].replace(Route { next_hop, distance, parent, hops });
             note(broker, old);
-            self.each_link(broker, records, |neighbour, link| self.relax(broker, neighbour, link, &mut candidates));
+            for &(neighbour, link) in records.links_of(broker) {
+                self.relax(broker, neighbour, link, &mut candidates);
+            }
         }
     }
 
@@ -178,11 +184,6 @@ impl Routes {
         if self.distance(to).is_none_or(|present| distance < present) {
             candidates.push(Reverse((distance, to, from)));
         }
-    }
-
-    /// Calls with the number of each neighbour of a broker and the length of the link.
-    fn each_link(&self, broker: u32, records: &LinkStateDb, mut each: impl FnMut(u32, Distance)) {
-        records.links_of(broker).iter().for_each(|&(neighbour, length)| each(neighbour, length));
     }
 
     /// The distance to a broker, or `None` if it is unreachable.
@@ -295,11 +296,8 @@ mod tests {
     /// Applies batches of random changes to random networks, and checks the routes and the reported changes.
     #[test]
     fn incremental_updates_equal_a_full_computation() {
-        let mut random = 1_u64;
-        let mut below = move |bound: u64| {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (random >> 33) % bound
-        };
+        let mut random = enroute_testkit::Random(1);
+        let mut below = move |bound: u64| random.below(bound);
         let (mut cut_off, mut moved) = (0, 0);
         for _ in 0..60 {
             let brokers = 3 + below(12);

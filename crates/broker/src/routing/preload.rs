@@ -3,8 +3,7 @@
 
 use super::Router;
 use super::link_states::LinkStateDb;
-use crate::context::Context;
-use crate::context::Timer;
+use crate::context::{Context, Timer};
 use crate::{LinkId, LinkState, Neighbour};
 use std::sync::Arc;
 

@@ -1,10 +1,8 @@
 //! Route updates, reachability, and queries about this broker's scope.
 
-use super::Router;
+use super::{RouteChange, Router, ScopeView};
 use crate::BrokerId;
-use crate::context::Context;
-use crate::context::Timer;
-use crate::routing::{RouteChange, ScopeView};
+use crate::context::{Context, Timer};
 use enroute_covering::covers;
 use enroute_filter::{Event, Filter};
 

@@ -3,9 +3,7 @@
 
 use super::Router;
 use super::links::Link;
-use crate::context::Context;
-
-use crate::context::Timer;
+use crate::context::{Context, Timer};
 
 impl Router {
     /// Enters the start phase, with only this broker in the topology.

@@ -2,7 +2,6 @@
 
 use super::link_states::LinkStateDb;
 use super::paths::{Before, Route, Routes};
-
 use crate::{AnnouncedFilter, BrokerId, LinkState, RecordVersions, Scope, ScopeRecord, Time, Version};
 use enroute_covering::overlaps;
 use enroute_filter::{Conjunction, Filter};
@@ -286,7 +285,7 @@ impl Topology {
         let (is_new_incarnation, links_changed) = match self.link_state(origin) {
             // A signature proves ownership of the id.
             Some(held) if held.peer_id != record.peer_id && record.seal.is_some() && held.seal.is_none() => {
-                self.forget_scope(origin);
+                self.remove_scope(origin);
                 (true, true)
             }
             Some(held) if held.peer_id != record.peer_id => return Accepted::Clash { held_by: held.peer_id.clone() },
@@ -302,7 +301,7 @@ impl Topology {
             return Accepted::Full;
         }
         if self.scope_version(origin).incarnation < record.version.incarnation {
-            self.forget_scope(origin);
+            self.remove_scope(origin);
         }
         self.outsiders.remove(&origin);
         let (number, old) = self.link_states.insert(record);
@@ -334,7 +333,7 @@ impl Topology {
         if is_new_incarnation {
             self.changed.entry(number).or_insert_with(|| self.link_states.at(number).cloned());
         }
-        self.forget_scope(origin);
+        self.remove_scope(origin);
         let record = self.bounded(record);
         let scope = ScopeView::read(&record.scope);
         self.scope_bytes += record.scope.bytes();
@@ -352,7 +351,7 @@ impl Topology {
         }
     }
 
-    fn forget_scope(&mut self, of: BrokerId) {
+    fn remove_scope(&mut self, of: BrokerId) {
         if let Some(known) = self.scopes.remove(&of) {
             self.scope_bytes -= known.record.scope.bytes();
         }
@@ -394,7 +393,7 @@ impl Topology {
         }
         self.link_states.remove(broker);
         self.link_states.numbers.release(broker);
-        self.forget_scope(broker);
+        self.remove_scope(broker);
         self.unreachable.remove(&broker);
         self.withheld.remove(&broker);
     }

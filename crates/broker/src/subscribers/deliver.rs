@@ -4,7 +4,6 @@ use super::Clients;
 use crate::envelope::{Stream, encode_durable_event};
 use crate::interest::Network;
 use crate::routing::SentCopies;
-
 use crate::{EventFrame, EventId, LinkId, Output, Time};
 use enroute_filter::Event;
 use smallvec::smallvec;

@@ -124,10 +124,9 @@ impl Owners {
         {
             return each(Receiver::Client(it.client, it.name.to_list()));
         }
-        matching
-            .iter()
-            .filter(|id| id.0.is_multiple_of(2))
-            .for_each(|id| prefetch(&self.subscriptions[(id.0 / 2) as u32]));
+        for slot in matching.iter().filter_map(|id| Slot::of(*id)) {
+            prefetch(&self.subscriptions[slot.0]);
+        }
         // Each entry has room for the first bytes of its name, which decide nearly all comparisons.
         let mut names = SmallVec::<[_; INLINE_MATCHES]>::with_capacity(matching.len());
         for id in matching {
@@ -140,11 +139,12 @@ impl Owners {
         if names.len() > INLINE_MATCHES {
             // Separate passes let the cache misses of many names overlap.
             let texts: Vec<&str> = names.iter().map(|(_, _, name)| &**name.text()).collect();
-            texts.iter().filter_map(|text| text.as_bytes().first()).for_each(prefetch);
-            names
-                .iter_mut()
-                .zip(texts)
-                .for_each(|((_, head, _), text)| *head = RawText::from(text).head().swap_bytes());
+            for first in texts.iter().filter_map(|text| text.as_bytes().first()) {
+                prefetch(first);
+            }
+            for ((_, head, _), text) in names.iter_mut().zip(texts) {
+                *head = RawText::from(text).head().swap_bytes();
+            }
         }
         names.order_by(|a, b| (a.0, a.1).cmp(&(b.0, b.1)).then_with(|| a.2.text().cmp(b.2.text())));
         for names in names.chunk_by(|one, other| one.0 == other.0) {
@@ -214,9 +214,13 @@ impl SubscriptionIndex {
 
     /// Calls `each` with the recipients of an event. Each client occurs once and in order, with its subscriptions that
     /// existed at `latest`.
-    pub(crate) fn receivers(&mut self, event: &Event, latest: Time, each: impl FnMut(Receiver)) {
+    pub(crate) fn receivers(&mut self, event: &Event, latest: Time, mut each: impl FnMut(Receiver)) {
         match self.cache.take(event).filter(|_| latest == ANY_TIME) {
-            Some(receivers) => receivers.into_iter().for_each(each),
+            Some(receivers) => {
+                for receiver in receivers {
+                    each(receiver);
+                }
+            }
             None if self.len() == 0 => {}
             None => {
                 self.matcher.index().matches(event, self.cache.scratch(), &mut self.matching);
@@ -236,9 +240,9 @@ impl SubscriptionIndex {
         });
     }
 
-    /// How many events are answered ahead.
+    /// The number of cached match results.
     #[cfg(test)]
-    pub(crate) fn answered_ahead(&self) -> usize {
+    pub(crate) fn cached_results(&self) -> usize {
         self.cache.len()
     }
 
@@ -285,8 +289,12 @@ mod tests {
             filter: Filter::always(),
         };
         let slots: Vec<Slot> = (0..2_000).map(|number| index.insert(subscription(number))).collect();
-        slots[..500].iter().for_each(|slot| drop(index.remove(*slot)));
-        (2_000..2_500).for_each(|number| _ = index.insert(subscription(number)));
+        for slot in &slots[..500] {
+            index.remove(*slot);
+        }
+        for number in 2_000..2_500 {
+            index.insert(subscription(number));
+        }
         assert_eq!(index.owners.subscriptions.bound(), 2_000, "places are used again");
         index.insert_leaf_filter(LinkId(9), SubscriptionId(700), &Conjunction::always());
 

@@ -44,7 +44,9 @@ impl Insertions {
 fn insert_all(index: &mut Enindex, insertions: &mut Vec<Insertion>) {
     for some in insertions.chunks(PREFETCH_BATCH) {
         index.expect(some.iter().map(|(id, _, filter)| (*id, filter)));
-        some.iter().for_each(|(id, owner, filter)| _ = index.insert(*id, *owner, filter));
+        for (id, owner, filter) in some {
+            index.insert(*id, *owner, filter);
+        }
     }
     insertions.clear();
 }
@@ -124,11 +126,23 @@ mod tests {
             for step in 0..3_000_u64 {
                 match step.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(17).wrapping_mul(step | 1) % 31 {
                     0..4 => _ = matcher.deferred.get_or_insert_default(),
-                    4 => matcher.lend().into_iter().for_each(|work| _ = scope.spawn(|| work.make())),
+                    4 => {
+                        if let Some(work) = matcher.lend() {
+                            scope.spawn(|| work.make());
+                        }
+                    }
                     5 => late.extend(matcher.lend()),
                     6 => drop(matcher.lend()),
-                    7 => late.pop().into_iter().for_each(Insertions::make),
-                    8 => model.pop_last().into_iter().for_each(|id| matcher.remove(id)),
+                    7 => {
+                        if let Some(work) = late.pop() {
+                            work.make();
+                        }
+                    }
+                    8 => {
+                        if let Some(id) = model.pop_last() {
+                            matcher.remove(id);
+                        }
+                    }
                     9 => {
                         let mut matching = Vec::new();
                         matcher.index().matches(&event, &mut Scratch::default(), &mut matching);

@@ -12,8 +12,7 @@ pub use insertions::Insertions;
 use crate::common::CleanupBudget;
 use crate::context::Context;
 use crate::envelope::uses_reserved_attribute;
-use crate::interest::Network;
-use crate::interest::{Interests, Requester};
+use crate::interest::{Interests, Network, Requester};
 use crate::io::put;
 use crate::{ClientId, Delivery, EventId, LinkId, Output, Refusal, Reply, RequestId, Time};
 use enroute_covering::RootChange;
@@ -336,12 +335,16 @@ impl Clients {
     /// Prefetches the memory that inserting these subscriptions will need.
     pub(crate) fn prefetch_subscriptions(&self, client: ClientId, coming: &[(&str, &Filter)], net: &mut Network) {
         let Some(client) = self.clients.get(&client) else { return };
-        coming.iter().for_each(|(name, _)| client.subscriptions.prefetch(name));
+        for (name, _) in coming {
+            client.subscriptions.prefetch(name);
+        }
         let filters: Vec<&Filter> = coming.iter().map(|(_, filter)| *filter).collect();
         let conjunctions: Vec<_> = filters.iter().filter_map(|filter| filter.conjunctions().first()).collect();
         // Another thread has decoded the filters, so they are not in this core's cache.
         let constraints = conjunctions.iter().flat_map(|conjunction| conjunction.constraints().iter().take(8));
-        constraints.for_each(|constraint| prefetch_all(std::slice::from_ref(constraint.test())));
+        for constraint in constraints {
+            prefetch_all(std::slice::from_ref(constraint.test()));
+        }
         self.index.prefetch_insertions(&filters);
         net.interest.prefetch(&conjunctions);
     }

@@ -87,7 +87,9 @@ mod tests {
                 (names.insert(&name, slot, &index), map.insert(name, slot.0))
             };
             assert_eq!((gone.map(|slot| slot.0), names.len()), (expected, map.len()));
-            gone.into_iter().for_each(|slot| drop(index.remove(slot)));
+            if let Some(slot) = gone {
+                index.remove(slot);
+            }
         }
         let all: BTreeSet<u32> = map.into_values().collect();
         assert_eq!(names.slots().map(|slot| slot.0).collect::<BTreeSet<_>>(), all);

@@ -3,14 +3,11 @@
 //! A leaf may attach if this broker has a path to the core that does not lead through that leaf. A later attachment of
 //! the leaf, here or elsewhere, ends the earlier one.
 
-use super::Leaf;
-use super::Leaves;
+use super::{Leaf, Leaves};
 use crate::context::Context;
 use crate::interest::Interests;
 use crate::interest::sync::receiver::{FilterSet, InterestReceiver};
-use crate::routing::Router;
-use crate::routing::accepts_authenticated;
-use crate::routing::{LinkCounts, ScopeView, implausible_incarnation};
+use crate::routing::{LinkCounts, Router, ScopeView, accepts_authenticated, implausible_incarnation};
 use crate::{
     Attach, BrokerId, CloseReason, Detach, LeafMessage, LinkId, MAX_PATH, Neighbour, Output, Payload, is_reliable,
 };

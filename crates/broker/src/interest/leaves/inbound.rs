@@ -7,12 +7,10 @@ use super::Leaf;
 use crate::common::CleanupBudget;
 use crate::context::Context;
 use crate::envelope::has_group_marker;
-use crate::interest::Interests;
 use crate::interest::sync::receiver::Progress;
 use crate::interest::sync::sender::MAX_STEPS_IN_FLIGHT;
-use crate::interest::{Changes, Source};
-use crate::routing::Router;
-use crate::routing::ScopeView;
+use crate::interest::{Changes, Interests, Source};
+use crate::routing::{Router, ScopeView};
 use crate::{AnnouncedFilter, BrokerId, CloseReason, Interest, LinkId, Scope};
 use enroute_covering::RootChange;
 use enroute_filter::Conjunction;
@@ -59,7 +57,7 @@ impl Interests {
         let has_valid_digest = progress == Progress::Incomplete || received.is_verified;
         let [added, removed] = [&changes.added, &changes.removed].map(|filters| decode_plain(filters));
         let readable = changes.added.iter().filter(|(filter, _)| !has_group_marker(filter)).count() == added.len();
-        let good = readable && has_valid_digest && self.pending_acks_of_leaf(link) < MAX_STEPS_IN_FLIGHT;
+        let good = readable && has_valid_digest && self.waits.pending_acks_of_leaf(link) < MAX_STEPS_IN_FLIGHT;
         self.change_leaf_interest(link, &added, &removed, router, cx);
         let outcome = match progress {
             Progress::TooMany => Err(format!("the announced subscriptions exceed the limit of {limit} filters")),
@@ -104,7 +102,8 @@ impl Interests {
         let scope = ScopeView::read(scope);
         let before = std::mem::replace(&mut leaf.scope, scope.clone());
         let number_before = std::mem::replace(&mut leaf.scope_number, number);
-        self.replace_scope_of_leaf((number_before, &before), (number, &scope), router, cx);
+        self.scope.replace_leaf_scope(number_before, &before, number, &scope);
+        self.announce_scope(router, cx);
         self.quench(link, version, router, cx);
         Ok(())
     }

@@ -99,19 +99,14 @@ impl Leaves {
     }
 
     /// Whether a leaf has acknowledged this version of the interest or has no lease. `None` if it is not attached here.
-    pub(crate) fn holds(&self, leaf: BrokerId, version: u64, now: Time) -> Option<bool> {
+    pub(crate) fn has_acked(&self, leaf: BrokerId, version: u64, now: Time) -> Option<bool> {
         let leaf = self.by_link.get(&self.link_to(leaf)?)?;
-        Some(leaf.quenched.as_ref().is_none_or(|quenched| quenched.holds(version, now)))
+        Some(leaf.quenched.as_ref().is_none_or(|quenched| quenched.has_acked(version, now)))
     }
 
     /// Whether any leaf is quenched.
     pub(crate) fn are_quenched(&self) -> bool {
         self.quench.is_active()
-    }
-
-    /// Drops the deferred acknowledgements for a core broker.
-    pub(crate) fn forget_deferred_acks(&mut self, broker: BrokerId) {
-        self.quench.forget_deferred_acks(broker);
     }
 
     /// Pauses the response deadline of a leaf that has left.

@@ -6,17 +6,13 @@
 //! uses it. It grants leases while its own view is complete, and revokes them when the view becomes incomplete.
 
 use super::Leaves;
-use crate::context::Context;
-use crate::context::Timer;
+use crate::context::{Context, Timer};
 use crate::envelope::{has_group_marker, without_marker};
-use crate::interest::Interests;
-use crate::interest::Source;
 use crate::interest::deadlines::ResponseDeadlines;
 use crate::interest::sync::sender::InterestSender;
 use crate::interest::uplink::Uplink;
-use crate::routing::CHANNEL_WINDOW;
-use crate::routing::Router;
-use crate::routing::ScopeView;
+use crate::interest::{Interests, Source};
+use crate::routing::{CHANNEL_WINDOW, Router, ScopeView};
 use crate::{AnnouncedFilter, BrokerId, Interest, LeafMessage, LinkId, RoutedBody, Time};
 use enroute_covering::RootChange;
 use enroute_filter::Conjunction;
@@ -39,8 +35,8 @@ pub(super) struct Quenched {
 
 impl Quenched {
     /// Whether the leaf has acknowledged this version of the interest, or its lease has expired.
-    pub(super) fn holds(&self, version: u64, now: Time) -> bool {
-        self.until <= now || self.sender.holds(version)
+    pub(super) fn has_acked(&self, version: u64, now: Time) -> bool {
+        self.until <= now || self.sender.has_acked(version)
     }
 }
 
@@ -67,8 +63,7 @@ impl DeferredAck {
         match (self, other) {
             (DeferredAck::Channel { to, .. }, DeferredAck::Channel { to: other, .. }) => to == other,
             (DeferredAck::Uplink { link, .. }, DeferredAck::Uplink { link: other, .. }) => link == other,
-            (DeferredAck::Channel { .. }, DeferredAck::Uplink { .. })
-            | (DeferredAck::Uplink { .. }, DeferredAck::Channel { .. }) => false,
+            _ => false,
         }
     }
 }
@@ -89,13 +84,14 @@ impl Quench {
     pub(super) fn is_active(&self) -> bool {
         self.wanted.is_some()
     }
-
-    pub(super) fn forget_deferred_acks(&mut self, broker: BrokerId) {
-        self.deferred_acks.retain(|(_, ack)| !matches!(ack, DeferredAck::Channel { to, .. } if *to == broker));
-    }
 }
 
 impl Leaves {
+    /// Drops the deferred acknowledgements for a core broker.
+    pub(crate) fn drop_deferred_acks(&mut self, broker: BrokerId) {
+        self.quench.deferred_acks.retain(|(_, ack)| !matches!(ack, DeferredAck::Channel { to, .. } if *to == broker));
+    }
+
     fn send_steps_to_all(&mut self, cx: &mut Context) {
         for link in self.attached() {
             self.send_steps(link, cx);
@@ -131,8 +127,8 @@ impl Leaves {
         self.send_steps(link, cx);
     }
 
-    fn leaves_hold(&self, version: u64, cx: &Context) -> bool {
-        self.by_link.values().filter_map(|leaf| leaf.quenched.as_ref()).all(|it| it.holds(version, cx.now))
+    fn have_all_acked(&self, version: u64, cx: &Context) -> bool {
+        self.by_link.values().filter_map(|leaf| leaf.quenched.as_ref()).all(|it| it.has_acked(version, cx.now))
     }
 }
 
@@ -168,10 +164,15 @@ impl Interests {
             let new = || WantedFilter { conjunction: Arc::new(conjunction.clone()), sources: 0 };
             wanted.entry(AnnouncedFilter::of(conjunction)).or_insert_with(new).sources += 1;
         };
-        self.local().clients().unsorted_roots().for_each(&mut add);
-        self.leaves.filters().filter(|filter| !has_group_marker(filter)).for_each(|filter| add(&filter.or_always()));
-        self.member_filters().for_each(&mut add);
-        self.remote().filters().for_each(|filter| add(&without_marker(&filter)));
+        for conjunction in self.local.clients().unsorted_roots().chain(self.member_filters()) {
+            add(conjunction);
+        }
+        for filter in self.leaves.filters().filter(|filter| !has_group_marker(filter)) {
+            add(&filter.or_always());
+        }
+        for filter in self.remote.filters() {
+            add(&without_marker(&filter));
+        }
         self.leaves.quench.wanted = Some(wanted);
     }
 
@@ -179,9 +180,8 @@ impl Interests {
     pub(crate) fn resync_leaves(&mut self, cx: &mut Context) {
         if self.leaves.quench.is_active() {
             self.collect_wanted();
-            for leaf in self.leaves.by_link.values_mut() {
-                let scope_version = leaf.quenched.as_ref().map_or(0, |quenched| quenched.sender.scope_version);
-                leaf.quenched.iter_mut().for_each(|quenched| quenched.sender.request_full_sync(scope_version));
+            for Quenched { sender, .. } in self.leaves.by_link.values_mut().filter_map(|leaf| leaf.quenched.as_mut()) {
+                sender.request_full_sync(sender.scope_version);
             }
             self.leaves.send_steps_to_all(cx);
         }
@@ -230,7 +230,7 @@ impl Interests {
     }
 
     /// Sends an acknowledgement as soon as all quenched leaves have the current version.
-    pub(crate) fn ack_when_leaves_hold(&mut self, ack: DeferredAck, router: &mut Router, cx: &mut Context) {
+    pub(crate) fn ack_after_leaves(&mut self, ack: DeferredAck, router: &mut Router, cx: &mut Context) {
         let (version, all) = (self.version(), &mut self.leaves.quench.deferred_acks);
         let same = (0..all.len()).filter(|&place| all[place].1.is_to_same(&ack));
         let (count, last) = same.fold((0, None), |(count, _), place| (count + 1, Some(place)));
@@ -249,7 +249,7 @@ impl Interests {
 
     fn send_deferred_acks(&mut self, router: &mut Router, cx: &mut Context) {
         while let Some(&(version, ack)) = self.leaves.quench.deferred_acks.front()
-            && self.leaves.leaves_hold(version, cx)
+            && self.leaves.have_all_acked(version, cx)
         {
             self.leaves.quench.deferred_acks.pop_front();
             match ack {

@@ -93,7 +93,7 @@ impl InterestSender {
     }
 
     /// Whether the receiver has acknowledged all changes up to a version.
-    pub(crate) fn holds(&self, version: u64) -> bool {
+    pub(crate) fn has_acked(&self, version: u64) -> bool {
         self.pending.as_ref().is_none_or(|pending| {
             pending.full_sync_due.is_none()
                 && pending.snapshot.is_none()

@@ -1,7 +1,6 @@
 //! Announces the interest and the scope of a leaf, including those of its own leaves, to its parent.
 
-use crate::context::Context;
-use crate::context::Timer;
+use crate::context::{Context, Timer};
 use crate::interest::Interests;
 use crate::routing::Router;
 use crate::{BrokerId, Interest, LeafMessage, LinkId, Scope};
@@ -49,7 +48,9 @@ impl Interests {
         uplink.missing = missing;
         let parent = uplink.parent.as_ref().map(|parent| parent.id);
         self.announce_up(cx);
-        parent.into_iter().for_each(|parent| self.on_interest_acked(parent, router, cx));
+        if let Some(parent) = parent {
+            self.on_interest_acked(parent, router, cx);
+        }
     }
 
     /// Starts a full sync if the last acknowledgement was partial, so that the missing brokers get another chance.

@@ -4,8 +4,7 @@
 //! its path, the leaf waits briefly for a new one. It rejects a path that leads through itself.
 
 use super::Parent;
-use crate::context::Context;
-use crate::context::Timer;
+use crate::context::{Context, Timer};
 use crate::interest::Interests;
 use crate::interest::sync::sender::InterestSender;
 use crate::routing::LinkCounts;
@@ -23,21 +22,17 @@ pub(crate) struct PathChange {
 impl Interests {
     /// Sends `Attach` on a new uplink, unless another one is in use.
     pub(crate) fn on_parent_up(&mut self, link: LinkId, neighbour: Neighbour, cx: &mut Context) {
-        let reason = match &self.uplink {
-            None => Some(CloseReason::Violation("a core broker has no uplink".into())),
-            Some(_) if neighbour.broker == cx.identity.id => Some(CloseReason::Oneself),
+        let mut refuse = |reason| cx.out.push(Output::CloseLink { link, reason });
+        let uplink = match &mut self.uplink {
+            None => return refuse(CloseReason::Violation("a core broker has no uplink".into())),
+            Some(_) if neighbour.broker == cx.identity.id => return refuse(CloseReason::Oneself),
             Some(_) if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker => {
-                Some(CloseReason::Violation("the broker id is not the hash of the peer id".into()))
+                return refuse(CloseReason::Violation("the broker id is not the hash of the peer id".into()));
             }
-            Some(uplink) if uplink.parent.is_some() => Some(CloseReason::Duplicate),
-            Some(_) => None,
+            Some(uplink) if uplink.parent.is_some() => return refuse(CloseReason::Duplicate),
+            Some(uplink) => uplink,
         };
-        if let Some(reason) = reason {
-            cx.out.push(Output::CloseLink { link, reason });
-            return;
-        }
         let table = cx.config.leaf_table;
-        let Some(uplink) = &mut self.uplink else { return };
         uplink.epoch += 1;
         let attach = Attach { epoch: uplink.epoch, previous: uplink.previous.clone(), table };
         let (id, peer_id, supports_control) = (neighbour.broker, neighbour.peer_id, is_reliable(neighbour.start_nonce));
@@ -60,17 +55,13 @@ impl Interests {
         let own = cx.identity.id;
         let Some(uplink) = &mut self.uplink else { return Ok(PathChange::default()) };
         let Some(parent) = &mut uplink.parent else { return Ok(PathChange::default()) };
-        let refusal = if path.len() > MAX_PATH || path.first().is_some_and(|&first| first != parent.id) {
-            Some(CloseReason::Violation("the parent's path is too long, or does not start with the parent".into()))
+        if path.len() > MAX_PATH || path.first().is_some_and(|&first| first != parent.id) {
+            let what = "the parent's path is too long, or does not start with the parent";
+            return Err(CloseReason::Violation(what.into()));
         } else if path.contains(&own) {
-            Some(CloseReason::Cycle)
+            return Err(CloseReason::Cycle);
         } else if path.is_empty() && !parent.attached {
-            Some(CloseReason::NoPath)
-        } else {
-            None
-        };
-        if let Some(reason) = refusal {
-            return Err(reason);
+            return Err(CloseReason::NoPath);
         }
         let lost = path.is_empty();
         if !lost {
@@ -109,7 +100,7 @@ impl Interests {
 
     /// Handles the loss of the uplink, and returns the former parent. The remote interest stays until the next parent
     /// replaces it, but is not relied on.
-    pub(crate) fn forget_parent(&mut self, cx: &mut Context) -> Option<BrokerId> {
+    pub(crate) fn remove_parent(&mut self, cx: &mut Context) -> Option<BrokerId> {
         let uplink = self.uplink.as_mut()?;
         let had_path = !uplink.path().is_empty();
         let parent = uplink.parent.take()?.id;
@@ -117,7 +108,7 @@ impl Interests {
         uplink.sender.request_full_sync(0);
         uplink.missing.clear();
         uplink.lease.requests.clear();
-        self.lose_parent();
+        self.remote.lose_parent();
         self.pause_deadlines(parent, cx);
         cx.timers.set(Timer::RenewLease, None);
         self.end_lease(cx);

@@ -68,7 +68,9 @@ mod tests {
         let size = event.as_bytes().len();
         let id = |sequence| EventId { origin: BrokerId(1), incarnation: 1, sequence };
         let mut queue = OutgoingQueue::default();
-        (2..=5).for_each(|sequence| queue.push((id(sequence), 9, event.clone())));
+        for sequence in 2..=5 {
+            queue.push((id(sequence), 9, event.clone()));
+        }
         queue.push_front((id(1), 9, event.clone()));
         assert_eq!(queue.trim(4, 100 * size), 1);
         assert_eq!(queue.trim(4, 3 * size + 1), 1);

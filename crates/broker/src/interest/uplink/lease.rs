@@ -1,8 +1,7 @@
 //! The leaf's side of quenching. The parent announces the remote interest in the leaf's scope, and a lease says how
 //! long the leaf may rely on it. See [`leaves`](crate::interest::leaves) for the parent's side.
 
-use crate::context::Context;
-use crate::context::Timer;
+use crate::context::{Context, Timer};
 use crate::envelope::reserved::PARENT;
 use crate::interest::Interests;
 use crate::interest::leaves::DeferredAck;
@@ -41,7 +40,7 @@ impl Interests {
             // and restarts its numbering.
             None | Some(Progress::Incomplete) => return Ok(()),
             Some(Progress::Complete) if self.remote().answered(PARENT, scope_version) => {
-                self.ack_when_leaves_hold(DeferredAck::Uplink { link, step }, router, cx);
+                self.ack_after_leaves(DeferredAck::Uplink { link, step }, router, cx);
                 return Ok(());
             }
             // The wrong set stays until the next parent replaces it, so that all its users remain consistent with each
@@ -89,7 +88,9 @@ impl Interests {
             self.update_leases(true, router, cx);
         } else {
             let parent = self.uplink.as_ref().and_then(|uplink| uplink.attached()).map(|parent| parent.id);
-            parent.into_iter().for_each(|parent| self.answered(parent));
+            if let Some(parent) = parent {
+                self.view.response_deadlines.answered(parent);
+            }
             self.view_changed();
         }
         true

@@ -31,7 +31,7 @@ struct Parent {
 }
 
 /// A leaf broker's state towards its parent.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Uplink {
     parent: Option<Parent>,
     /// Whether the path to the core has been missing for so long that confirmations no longer wait for it.
@@ -55,18 +55,7 @@ impl Uplink {
     pub(crate) fn new() -> Uplink {
         let mut sender = InterestSender::default();
         sender.request_full_sync(0);
-        Uplink {
-            parent: None,
-            is_offline: false,
-            epoch: 0,
-            previous: Vec::new(),
-            sender,
-            announced_at: Time::default(),
-            brokers: 0,
-            missing: Vec::new(),
-            lease: Lease::default(),
-            outgoing: OutgoingQueue::default(),
-        }
+        Uplink { sender, ..Uplink::default() }
     }
 
     /// The parent, if it has accepted this leaf.
@@ -115,8 +104,8 @@ impl Uplink {
     }
 
     /// Whether a broker is the parent and has acknowledged this version of the interest.
-    pub(crate) fn holds(&self, broker: BrokerId, version: u64) -> bool {
-        self.parent() == Some(broker) && self.sender.holds(version)
+    pub(crate) fn has_acked(&self, broker: BrokerId, version: u64) -> bool {
+        self.parent() == Some(broker) && self.sender.has_acked(version)
     }
 
     /// The number of brokers that the last acknowledged step has reached, and those that it has not.

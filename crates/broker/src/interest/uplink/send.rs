@@ -5,7 +5,6 @@ use crate::context::Context;
 use crate::envelope::MAX_UPSTREAM_HOPS;
 use crate::interest::Interests;
 use crate::routing::SentCopies;
-
 use crate::{EventFrame, EventId, Output};
 use bytes::Bytes;
 use enroute_filter::Event;
