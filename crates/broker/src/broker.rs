@@ -317,3 +317,66 @@ fn published_event(input: &Input) -> Option<&Event> {
         _ => None,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Command, RequestId};
+
+    fn broker() -> Broker {
+        let Context { identity, config, .. } = Context::for_test("a", Config::default());
+        let mut broker = Broker::new(identity, config, Time(0));
+        handle(&mut broker, &[Input::PeersTried]);
+        broker
+    }
+
+    /// Handles inputs one by one, and returns the outputs as text.
+    fn handle(broker: &mut Broker, inputs: &[Input]) -> String {
+        let mut out = Vec::new();
+        for input in inputs {
+            broker.handle(input.clone(), Time(0), &mut out);
+        }
+        format!("{out:?}")
+    }
+
+    fn command(command: Command) -> Input {
+        Input::Command { client: ClientId(1), request: RequestId(1), command }
+    }
+
+    fn subscribe(name: &str, filter: &str) -> Input {
+        command(Command::Subscribe { name: name.into(), filter: filter.parse().expect("a filter") })
+    }
+
+    fn publish(n: i64) -> Input {
+        let event = Event::builder().attribute("n", n).build().expect("an event");
+        Input::Publish { client: ClientId(2), request: RequestId(n as u64), event }
+    }
+
+    #[test]
+    fn handle_some_gives_the_same_outputs_a_few_dozen_at_a_time() {
+        let inputs: Vec<Input> = [subscribe("most", "n >= 3")].into_iter().chain((0..100).map(publish)).collect();
+        let (mut batched, mut left, mut all) = (broker(), inputs.iter().cloned(), Vec::new());
+        while left.len() > 0 {
+            let (before, mut out) = (left.len(), Vec::new());
+            assert_eq!(batched.handle_some(left.by_ref(), Time(0), &mut out), before - left.len());
+            assert!(out.len() < 70, "{}", out.len());
+            all.extend(out);
+        }
+        assert_eq!(format!("{all:?}"), handle(&mut broker(), &inputs));
+    }
+
+    #[test]
+    fn match_batch_gives_the_same_outputs_while_subscriptions_change() {
+        let mut inputs: Vec<Input> = (0..40).map(publish).collect();
+        inputs.insert(30, command(Command::Unsubscribe { name: "most".into() }));
+        inputs.insert(20, subscribe("few", "n < 25"));
+        // The first event measures the cost of matching.
+        let setup = [subscribe("most", "n >= 3"), subscribe("some", "n > 35"), subscribe("one", "n = 7"), publish(7)];
+        let (mut plain, mut batched) = (broker(), broker());
+        assert_eq!(handle(&mut plain, &setup), handle(&mut batched, &setup));
+        assert!(batched.should_match_batch(inputs.len()));
+        batched.match_batch(&inputs, 3);
+        assert_eq!(batched.local.clients.index.cached_results(), 40);
+        assert_eq!(handle(&mut batched, &inputs), handle(&mut plain, &inputs));
+    }
+}

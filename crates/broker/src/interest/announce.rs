@@ -284,3 +284,66 @@ impl Interests {
         self.uplink.is_none() && (router.is_starting() || topology.publishers().any(|(broker, _)| is_pending(broker)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::interest::Network;
+    use crate::interest::sync::sender::STEP_WINDOW;
+    use crate::{BrokerIncarnation, Config, LinkId, Routed, RoutedBody, Scope, ScopeRecord};
+    use enroute_filter::Filter;
+    use enroute_matcher::SubscriptionId;
+
+    const PUBLISHER: BrokerId = BrokerId(2);
+
+    /// A broker that knows the first incarnation of [`PUBLISHER`], but has no route to it.
+    fn network() -> Network {
+        let mut net = Network::for_test("a", Config::default());
+        net.router.add_known_broker(PUBLISHER);
+        net
+    }
+
+    fn receive_scope(Network { cx, interest, router }: &mut Network, incarnation: u64, sequence: u64, scope: Scope) {
+        let record = ScopeRecord { origin: PUBLISHER, version: Version { incarnation, sequence }, scope, seal: None };
+        router.accept_scope(LinkId(1), Arc::new(record), cx);
+        interest.sync_if_scope_changed(PUBLISHER, router, cx);
+    }
+
+    #[test]
+    fn the_scope_of_a_new_incarnation_may_precede_its_link_state() {
+        let mut net = network();
+        let filter = |text: &str| Filter::parse(text).expect("a filter");
+        let subscription = [(SubscriptionId(1), Arc::new(filter("x = 2")))];
+        receive_scope(&mut net, 1, 1, Scope::Filters(vec![AnnouncedFilter::of(&filter("x = 1").conjunctions()[0])]));
+        net.interest.replace_subscriptions(&subscription, &[], &mut net.router, &mut net.cx);
+        receive_scope(&mut net, 2, 1, Scope::Anything);
+        net.interest.replace_subscriptions(&[], &subscription, &mut net.router, &mut net.cx);
+        assert_eq!(net.interest.announcements.announced_to(PUBLISHER), 0);
+    }
+
+    #[test]
+    fn repeated_full_syncs_wait_for_acknowledgements() {
+        let mut net = network();
+        receive_scope(&mut net, 1, 1, Scope::Anything);
+        let Network { cx, interest, router } = &mut net;
+        for _ in 0..100 {
+            interest.start_full_sync(PUBLISHER, router, cx);
+        }
+        let sender = &interest.announcements.senders[&PUBLISHER];
+        assert_eq!((sender.in_flight(), sender.all_sent()), (STEP_WINDOW, false));
+
+        let [source, destination] =
+            [PUBLISHER, cx.identity.id].map(|broker| BrokerIncarnation { broker, incarnation: 1 });
+        let body = RoutedBody::Ack { epoch: 1, received: STEP_WINDOW as u64 };
+        router.on_routed(Routed { source, destination, passed: 0, body, mac: None }, cx);
+        interest.on_acknowledged(PUBLISHER, router, cx);
+        let sender = &interest.announcements.senders[&PUBLISHER];
+        assert_eq!((sender.in_flight(), sender.all_sent()), (1, true));
+
+        // A scope that keeps appearing and disappearing does not fill the channel either.
+        for sequence in 2..100 {
+            receive_scope(&mut net, 1, sequence, if sequence % 2 == 0 { Scope::Nobody } else { Scope::Anything });
+            assert!(net.router.unacknowledged(PUBLISHER) <= STEP_WINDOW);
+        }
+    }
+}

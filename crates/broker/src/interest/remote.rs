@@ -237,3 +237,74 @@ impl Interests {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::interest::Network;
+    use crate::{Config, Digest, InterestPart};
+    use enroute_filter::Filter;
+
+    const SENDER: BrokerId = BrokerId(2);
+    const WRONG: Option<Digest> = Some(Digest(7));
+
+    /// Adds or withdraws an advertisement of all events, after the pause between two scope announcements.
+    fn advertise(Network { cx, interest, router }: &mut Network, is_added: bool) {
+        cx.now = cx.now + cx.config.scope_pause;
+        match is_added {
+            true => interest.widen_scope(1, &[Conjunction::always()], router, cx),
+            false => interest.drop_advertisement(1, &[Conjunction::always()], router, cx),
+        }
+    }
+
+    /// Receives a step with one filter, and returns the number of full syncs that it makes the broker request.
+    fn receive(net: &mut Network, scope_version: u64, whole: bool, filter: &str, digest: Option<Digest>) -> usize {
+        let added = vec![AnnouncedFilter::of(&Filter::parse(filter).expect("a filter").conjunctions()[0])];
+        let digest = digest.unwrap_or_else(|| Digest::default().with(&added[0]));
+        let before = net.router.unacknowledged(SENDER);
+        let part = InterestPart { version: 1, whole, added, removed: vec![], last: true, digest };
+        net.interest.on_interest(SENDER, Interest::new(scope_version, part), &mut net.router, &mut net.cx);
+        net.router.unacknowledged(SENDER) - before
+    }
+
+    fn has_reported_mismatch(net: &Network) -> bool {
+        net.cx.out.iter().any(|output| matches!(output, Output::Notice(Notice::DigestMismatch { .. })))
+    }
+
+    #[test]
+    fn an_interest_is_not_stored_without_a_scope() {
+        let mut net = Network::for_test("a", Config::default());
+        receive(&mut net, 1, true, "x = 1", None);
+        assert_eq!(net.interest.remote.count(SENDER), 0);
+    }
+
+    #[test]
+    fn steps_for_an_obsolete_scope_are_ignored() {
+        let mut net = Network::for_test("a", Config::default());
+        advertise(&mut net, true);
+        assert_eq!((receive(&mut net, 1, true, "x = 1", None), net.interest.remote.count(SENDER)), (0, 1));
+        advertise(&mut net, false);
+        advertise(&mut net, true);
+        assert_eq!((net.interest.scope.version(), net.interest.remote.count(SENDER)), (3, 0));
+        for filter in ["x = 2", "x = 3", "x = 4", "x = 5"] {
+            assert_eq!([receive(&mut net, 1, false, filter, WRONG), receive(&mut net, 1, true, filter, None)], [0, 0]);
+        }
+        assert_eq!(net.interest.remote.count(SENDER), 0);
+        assert_eq!(receive(&mut net, 3, true, "x = 2", None), 0);
+        assert!(net.interest.remote.answered(SENDER, 3) && !has_reported_mismatch(&net));
+    }
+
+    #[test]
+    fn two_failed_full_syncs_delay_the_next_one() {
+        let mut net = Network::for_test("a", Config::default());
+        advertise(&mut net, true);
+        assert_eq!(receive(&mut net, 1, true, "x = 1", None), 0);
+        // Steps in flight do not repeat the request, and do not count as failures.
+        assert_eq!(["x = 2", "x = 3", "x = 4"].map(|filter| receive(&mut net, 1, false, filter, WRONG)), [1, 0, 0]);
+        assert_eq!([receive(&mut net, 1, true, "x = 1", WRONG), receive(&mut net, 1, false, "x = 2", WRONG)], [1, 0]);
+        assert!(!has_reported_mismatch(&net));
+        assert_eq!(receive(&mut net, 1, true, "x = 1", WRONG), 0);
+        assert!(has_reported_mismatch(&net));
+        assert!(net.interest.remote.answered(SENDER, 1), "the match-all filter counts as an answer");
+    }
+}

@@ -189,3 +189,83 @@ fn check_link_state(record: &LinkState, max_links: usize) -> Result<(), &'static
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{AnnouncedFilter, Config, Neighbour, Role};
+
+    fn router(config: Config) -> (Router, Context) {
+        let mut cx = Context::for_test("a", config);
+        let mut router = Router::new(cx.identity.id, cx.config.brokers);
+        router.begin_start(&mut cx);
+        (router, cx)
+    }
+
+    fn scope_record(origin: &str, incarnation: u64, scope: Scope) -> ScopeRecord {
+        let (origin, version) = (BrokerId::of_peer(origin), Version { incarnation, sequence: 1 });
+        ScopeRecord { origin, version, scope, seal: None }
+    }
+
+    #[test]
+    fn the_link_state_of_a_broker_with_too_many_addresses_is_valid() {
+        let (mut router, mut cx) = router(Config::default());
+        let addresses = (0..100).map(|port| format!("/ip4/127.0.0.1/tcp/{port}"));
+        cx.identity.addresses = std::iter::once("x".repeat(MAX_ADDRESS_BYTES + 1)).chain(addresses).collect();
+        router.update_link_state(&mut cx);
+        let record = router.topology.link_state(cx.identity.id).expect("its own");
+        assert_eq!(check_link_state(record, 0), Ok(()));
+        assert_eq!(record.addresses, cx.identity.addresses[1..=MAX_ADDRESSES]);
+    }
+
+    #[test]
+    fn invented_scopes_are_purged_whatever_their_incarnation() {
+        for incarnation in [0, 1] {
+            let (mut router, mut cx) = router(Config { brokers: 4, ..Config::default() });
+            let is_accepted = |router: &mut Router, cx: &mut Context, origin, incarnation| {
+                let record = Arc::new(scope_record(origin, incarnation, Scope::Anything));
+                router.accept_scope(LinkId(1), record, cx) != RecordUpdate::Ignored
+            };
+            let accepted = ["x", "y", "z", "w"].map(|origin| is_accepted(&mut router, &mut cx, origin, incarnation));
+            assert_eq!(accepted, [true, true, true, false], "there is room for three other brokers");
+            router.update_routes(&mut cx);
+            while let Some(timer) = cx.timers.pop(cx.now + cx.config.grace) {
+                if let Timer::Purge(broker) = timer {
+                    router.purge(broker, &mut cx);
+                }
+            }
+            assert!(is_accepted(&mut router, &mut cx, "honest", 1), "incarnation {incarnation}");
+        }
+    }
+
+    #[test]
+    fn scopes_are_limited_individually_and_in_total() {
+        let (mut router, mut cx) = router(Config::default());
+        let broker = BrokerId::of_peer("b");
+        let neighbour = Neighbour {
+            broker,
+            role: Role::Core,
+            peer_id: "b".into(),
+            incarnation: 1,
+            start_nonce: 1,
+            dialled_by: broker,
+            dial: 1,
+            cost: 1,
+            told_incarnation: 1,
+        };
+        router.on_core_up(LinkId(2), neighbour, &mut cx);
+        let mut flooded_bytes = |origin: &str, bytes: usize| {
+            let scope = Scope::Filters(vec![AnnouncedFilter(vec![0; bytes].into())]);
+            let record = ScopeRecord { seal: Some(vec![1].into()), ..scope_record(origin, 1, scope) };
+            router.accept_scope(LinkId(1), Arc::new(record), &mut cx);
+            let Some(Output::Send { message: Message::Scope(flooded), .. }) = cx.out.pop() else {
+                panic!("not flooded")
+            };
+            assert!(flooded.seal.is_some(), "the signature is kept");
+            flooded.scope.bytes()
+        };
+        assert_eq!(flooded_bytes("x", (128 << 10) + 1), 0);
+        let total: usize = (0..1_000).map(|origin| flooded_bytes(&origin.to_string(), 128 << 10)).sum();
+        assert_eq!(total, 64 << 20);
+    }
+}

@@ -171,3 +171,11 @@ fn link_state_with(origin: BrokerId, links: Vec<crate::LinkEnd>) -> crate::LinkS
         seal: None,
     }
 }
+
+#[cfg(test)]
+impl Router {
+    /// Stores a link state without links for a broker, so that it is known but unreachable.
+    pub(crate) fn add_known_broker(&mut self, broker: BrokerId) {
+        self.topology.accept_link_state(std::sync::Arc::new(link_state_with(broker, Vec::new())));
+    }
+}

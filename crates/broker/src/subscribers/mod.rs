@@ -358,3 +358,25 @@ fn weight_of(filter: &Filter) -> usize {
         filter.to_bytes().len().saturating_sub(SHORT_FILTER_BYTES)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Config;
+
+    #[test]
+    fn a_departed_client_gets_no_events_while_its_filters_await_cleanup() {
+        let (mut clients, mut net) = (Clients::default(), Network::for_test("a", Config::default()));
+        for client in [ClientId(1), ClientId(2)] {
+            clients.on_client_connected(client);
+            clients.on_subscribe(client, RequestId(1), "all".into(), Filter::always(), &mut net);
+        }
+        assert!(clients.remove_client(ClientId(1), &mut net));
+        let (id, event, mut out) = (net.cx.next_event_id(), Event::builder().build().expect("an event"), Vec::new());
+        clients.deliver(id, &event, ANY_TIME, &mut out);
+        assert!(matches!(out[..], [Output::Deliver { client: ClientId(2), .. }]), "{out:?}");
+        assert_eq!(clients.index.len(), 2);
+        clients.collect_client_filters(&mut CleanupBudget::default(), &mut net);
+        assert_eq!(clients.index.len(), 1);
+    }
+}

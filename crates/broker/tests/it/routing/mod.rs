@@ -2,4 +2,5 @@
 
 mod batching;
 mod costs;
+mod flooding;
 mod incarnations;
