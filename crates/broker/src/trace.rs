@@ -126,7 +126,7 @@ fn failing<'a>(conjunction: &'a Conjunction, event: &'a Event) -> impl Iterator<
         (!one.matches(value)).then(|| (one as &dyn Display, value_distance(values, value)))
     });
     let formulas = conjunction.formulas().iter().filter(|one| !one.matches(event)).map(|one| {
-        let value = one.formula().reckon(event);
+        let value = one.formula().evaluate(event);
         (one as &dyn Display, value_distance(Some(one.values()), value.as_ref().map(Value::as_ref)))
     });
     constraints.chain(formulas)

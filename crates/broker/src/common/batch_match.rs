@@ -47,7 +47,7 @@ impl<T: Send> MatchCache<T> {
 
     /// Whether prefetching the next events is worthwhile.
     pub(crate) fn should_prefetch(&self, matcher: &Enindex) -> bool {
-        matcher.expects_events(&self.scratches[0])
+        matcher.should_prefetch_events(&self.scratches[0])
     }
 
     /// Replaces the cached results with those of `events`, or with none if threads are not worthwhile.

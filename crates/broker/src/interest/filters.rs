@@ -104,7 +104,7 @@ impl RemoteFilters for PrivateFilters {
         self.cache.invalidate();
         for some in changes.added.chunks(PREFETCH_BATCH) {
             let filters: Vec<_> = some.iter().map(|(filter, id)| (*id, Filter::from(filter.or_always()))).collect();
-            self.matcher.expect(filters.iter().map(|(id, filter)| (*id, filter)));
+            self.matcher.prefetch_subscriptions(filters.iter().map(|(id, filter)| (*id, filter)));
             for (id, filter) in &filters {
                 self.matcher.insert(*id, Owner(origin.0), filter);
             }
@@ -158,7 +158,7 @@ impl RemoteFilters for PrivateFilters {
     }
 
     fn expect_events(&mut self, events: &[&Event]) {
-        self.matcher.expect_events(events, self.cache.scratch());
+        self.matcher.prefetch_events(events, self.cache.scratch());
     }
 
     fn expects_events(&self) -> bool {

@@ -97,7 +97,7 @@ impl LocalInterest {
     }
 
     pub(super) fn prefetch(&mut self, conjunctions: &[&Conjunction]) {
-        self.forests.forest_mut(CLIENTS).expect(conjunctions);
+        self.forests.forest_mut(CLIENTS).prefetch(conjunctions);
     }
 
     /// Whether the forests have finished all incremental changes.

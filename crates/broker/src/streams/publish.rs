@@ -83,7 +83,7 @@ impl Streams {
             }
             false => 0,
         };
-        DeliveryCounts { durable, ..local.clients.deliver_published_by((id, None), event, from, ANY_TIME, net) }
+        DeliveryCounts { durable, ..local.clients.deliver_published_by(id, None, event, from, ANY_TIME, net) }
     }
 
     /// Whether this broker has durable subscriptions or replays.
@@ -103,7 +103,7 @@ impl Streams {
     ) {
         if !net.cx.is_new_event(id) {
         } else if stream == Stream::Durable {
-            local.clients.deliver_published_by((id, Some(stream)), event, Some(link), ANY_TIME, net);
+            local.clients.deliver_published_by(id, Some(stream), event, Some(link), ANY_TIME, net);
             self.offer_to_relays(id, event, net);
         } else {
             self.deliver(id, event, Some(link), local, net);
@@ -121,7 +121,7 @@ impl Streams {
     ) {
         let event = Event::from_bytes(event, &net.cx.config.limits).ok();
         if let Some(event) = event.filter(|_| net.cx.is_new_event(id)) {
-            let mut reached = local.clients.deliver_published_by((id, Some(stream)), &event, None, ANY_TIME, net);
+            let mut reached = local.clients.deliver_published_by(id, Some(stream), &event, None, ANY_TIME, net);
             reached.durable = self.offer_to_relays(id, &event, net);
             net.cx.count_arrival(reached.total());
         } else {

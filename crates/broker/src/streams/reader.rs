@@ -409,8 +409,8 @@ impl Streams {
             Ok(event)
                 if !net.interest.is_authorized(self.proxy_or_source((id.origin, stream)), &event, &mut net.cx) => {}
             Ok(event) => {
-                let counts = (!is_old)
-                    .then(|| local.clients.deliver_published_by((id, Some(stream)), &event, None, latest, net));
+                let counts =
+                    (!is_old).then(|| local.clients.deliver_published_by(id, Some(stream), &event, None, latest, net));
                 let mut durable =
                     self.storage.store_for_durable(id, Some(stream), &event, latest, age.total(), &mut net.cx);
                 durable += self.deliver_to_replays(id, Some(stream), &event, age, net);

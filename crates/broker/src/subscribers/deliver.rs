@@ -36,7 +36,8 @@ impl Clients {
     /// event is not sent back on the link `from`.
     pub(crate) fn deliver_published_by(
         &mut self,
-        (id, stream): (EventId, Option<Stream>),
+        id: EventId,
+        stream: Option<Stream>,
         event: &Event,
         from: Option<LinkId>,
         latest: Time,

@@ -175,7 +175,7 @@ impl SubscriptionIndex {
     pub(crate) fn prefetch_insertions(&self, filters: &[&Filter]) {
         if !self.matcher.is_deferring() {
             let ids = self.owners.subscriptions.next_numbers().map(|slot| Slot(slot).matcher_id());
-            self.matcher.possibly_stale().expect(ids.zip(filters.iter().copied()));
+            self.matcher.possibly_stale().prefetch_subscriptions(ids.zip(filters.iter().copied()));
         }
     }
 
@@ -252,7 +252,7 @@ impl SubscriptionIndex {
 
     /// Prefetches the memory for matching these events.
     pub(crate) fn prefetch_events(&mut self, events: &[&Event]) {
-        self.matcher.possibly_stale().expect_events(events, self.cache.scratch());
+        self.matcher.possibly_stale().prefetch_events(events, self.cache.scratch());
     }
 
     pub(crate) fn should_match_batch(&self) -> bool {

@@ -43,7 +43,7 @@ impl Insertions {
 
 fn insert_all(index: &mut Enindex, insertions: &mut Vec<Insertion>) {
     for some in insertions.chunks(PREFETCH_BATCH) {
-        index.expect(some.iter().map(|(id, _, filter)| (*id, filter)));
+        index.prefetch_subscriptions(some.iter().map(|(id, _, filter)| (*id, filter)));
         for (id, owner, filter) in some {
             index.insert(*id, *owner, filter);
         }

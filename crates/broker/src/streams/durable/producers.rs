@@ -146,7 +146,7 @@ impl Streams {
         net: &mut Network,
     ) {
         let id = net.cx.own_id(at);
-        let here = local.clients.deliver_published_by((id, Some(Stream::Durable)), event, None, ANY_TIME, net);
+        let here = local.clients.deliver_published_by(id, Some(Stream::Durable), event, None, ANY_TIME, net);
         let beyond = self.publish_in_stream(Stream::Durable, id, event, net)
             + local.groups.assign(id, event, &mut local.requests, net).copies;
         self.storage.deliver_stored(at, id, Duration::ZERO, event, names, net);
