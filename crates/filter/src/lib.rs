@@ -33,7 +33,7 @@ pub use filter::{Conjunction, Constraint, Filter, FilterBuilder, Test};
 /// Old name of [`OutlineScratch`].
 pub use formula::OutlineScratch as Room;
 pub use formula::{Constants, Formula, FormulaTest, Outline, OutlineScratch};
-pub use json::{JsonError, JsonEvent, JsonEvents, JsonReader, JsonScanner, JsonWarning};
+pub use json::{JsonBoundary, JsonError, JsonEvent, JsonEvents, JsonReader, JsonScanner, JsonSelector, JsonWarning};
 pub use language::{Explanation, Expression, Operator, ParseError, ParseErrorKind, Warning, WarningKind};
 pub use limits::{Limit, LimitExceeded, Limits};
 pub use number::Number;

@@ -69,6 +69,8 @@ pub struct Event {
 pub struct EventBuilder {
     pub(crate) attributes: Vec<(String, Value)>,
     payload: Bytes,
+    /// The number of attributes that were copied from an event with a shape.
+    shaped: Option<usize>,
 }
 
 /// The error returned when an event cannot be built or decoded.
@@ -185,10 +187,11 @@ impl Event {
         Ok(Event { bytes: bytes.into() })
     }
 
-    /// Returns a builder that starts with this event's attributes and payload.
+    /// Returns a builder that starts with this event's attributes and payload. Attributes that are added to a
+    /// [document](Event::from_document) become its last members.
     pub fn to_builder(&self) -> EventBuilder {
         let attributes = self.attributes().map(|(name, value)| (name.to_owned(), value.to_value())).collect();
-        EventBuilder { attributes, payload: self.payload() }
+        EventBuilder { attributes, payload: self.payload(), shaped: self.has_shape().then(|| self.attribute_count()) }
     }
 
     /// Returns the table and the text. The bytes were validated on construction, so the fallbacks are unreachable.
@@ -279,7 +282,11 @@ impl EventBuilder {
     ///
     /// # Errors
     /// See [`EventBuilder::build`].
-    pub fn build_with(self, limits: &Limits) -> Result<Event, EventError> {
+    pub fn build_with(mut self, limits: &Limits) -> Result<Event, EventError> {
+        if let Some(copied) = self.shaped.filter(|copied| *copied < self.attributes.len()) {
+            limits.check(Limit::Attributes, self.attributes.len())?;
+            crate::json::extend_shape(&mut self.attributes, copied);
+        }
         let mut attributes: Vec<_> =
             self.attributes.iter().map(|(name, value)| (name.as_str(), value.as_ref())).collect();
         Event::encode(&mut attributes, &self.payload, limits)

@@ -1,6 +1,6 @@
 //! Lenient reading of many JSON events, with warnings instead of errors wherever the event can still be used.
 
-use super::{Fields, JsonError, JsonReader, Leaf, Strictness, shortened};
+use super::{Fields, JsonError, JsonReader, Leaf, Strictness, Target, shortened};
 use crate::event::ENTRY_BYTES;
 use crate::{Event, Limit, Limits, Timestamp, TimestampError, ValueRef};
 use std::collections::HashSet;
@@ -22,12 +22,9 @@ const MIN_DROPPABLE_STRING_BYTES: usize = 4 << 10;
 /// # use enroute_filter::{JsonEvents, JsonReader};
 /// let mut events = JsonEvents::new(JsonReader { times: vec!["at".to_owned()], ..JsonReader::default() });
 /// let read = events.read(r#"{"at":1357020000,"celsius":NaN,"tags":["a","b"]}"#)?;
-/// assert_eq!(read.event.to_json(), r#"{"at":"2013-01-01T06:00:00Z"}"#);
+/// assert_eq!(read.event.to_json(), r#"{"at":"2013-01-01T06:00:00Z","tags":["a","b"]}"#);
 /// let warnings: Vec<_> = read.warnings.iter().map(|warning| warning.to_string()).collect();
-/// assert_eq!(warnings, [
-///     r#""celsius" is NaN and was dropped: JSON numbers must be finite"#,
-///     r#""tags" is an array and was dropped: an attribute has a single value"#,
-/// ]);
+/// assert_eq!(warnings, [r#""celsius" is NaN and was dropped: JSON numbers must be finite"#]);
 /// assert!(events.unread_times().is_empty());
 /// # Ok::<(), enroute_filter::JsonError>(())
 /// ```
@@ -43,9 +40,9 @@ pub struct JsonEvents {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct JsonEvent {
-    /// The event, without a payload.
+    /// The event. It has a payload only if it is a document that its attributes cannot hold.
     pub event: Event,
-    /// The number of dropped arrays.
+    /// The number of arrays that were dropped because they do not fit.
     pub arrays: usize,
     /// The number of other dropped values, such as NaN and oversized strings.
     pub left_out: usize,
@@ -57,8 +54,8 @@ pub struct JsonEvent {
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JsonWarning {
-    /// An array was dropped.
-    #[error("{0:?} is an array and was dropped: an attribute has a single value")]
+    /// An array was dropped because it does not fit in the event.
+    #[error("the array {0:?} was dropped: it does not fit in the attributes of an event")]
     Array(String),
     /// NaN or an infinity was dropped.
     #[error("{attribute:?} is {value} and was dropped: JSON numbers must be finite")]
@@ -137,6 +134,24 @@ pub enum JsonWarning {
     /// Further warnings are suppressed.
     #[error("more values were dropped or altered; no further warnings are shown")]
     More,
+    /// NaN, an infinity or a number that does not fit in an `f64` was replaced with null inside an array.
+    #[error("{attribute:?} contains {value}, which was replaced with null: JSON numbers must be finite")]
+    #[non_exhaustive]
+    NullElement {
+        /// The array's name.
+        attribute: String,
+        /// The value as written, truncated if long.
+        value: String,
+    },
+    /// A value of a document has no exact attribute. The document is in the payload, so subscribers still receive it.
+    #[error("filters cannot see the exact value of {attribute:?}: {cause}; the whole document is sent as the payload")]
+    #[non_exhaustive]
+    PayloadOnly {
+        /// The value's dotted name.
+        attribute: String,
+        /// The cause.
+        cause: &'static str,
+    },
 }
 
 impl JsonWarning {
@@ -162,6 +177,19 @@ impl JsonWarning {
         matches!(self, NoNumber { .. } | LargeNumber { .. } | LongName(_) | LongString { .. })
     }
 
+    /// Rewords a warning about a value that a document keeps in its payload, and returns whether it is such a value.
+    pub(super) fn restate_for_document(&mut self) -> bool {
+        let cause = match self {
+            JsonWarning::LargeInteger { .. } => "it does not fit in 64 bits and is rounded",
+            JsonWarning::LargeNumber { .. } => "the number is out of range",
+            JsonWarning::HalfCharacter(_) => "it contains an unpaired surrogate",
+            JsonWarning::LongName(_) => "the name is too long for an attribute",
+            other => return matches!(other, JsonWarning::FarTime { .. } | JsonWarning::PayloadOnly { .. }),
+        };
+        *self = JsonWarning::PayloadOnly { attribute: self.attribute().to_owned(), cause };
+        true
+    }
+
     /// Returns the name of the affected attribute.
     pub fn attribute(&self) -> &str {
         match self {
@@ -174,6 +202,8 @@ impl JsonWarning {
             | JsonWarning::HalfCharacter(attribute)
             | JsonWarning::LongName(attribute)
             | JsonWarning::LongString { attribute, .. }
+            | JsonWarning::NullElement { attribute, .. }
+            | JsonWarning::PayloadOnly { attribute, .. }
             | JsonWarning::TimeNowhere(attribute)
             | JsonWarning::TimeNever(attribute) => attribute,
             JsonWarning::More => "",
@@ -193,8 +223,21 @@ impl JsonEvents {
     /// # Errors
     /// See [`JsonError`].
     pub fn read(&mut self, text: &str) -> Result<JsonEvent, JsonError> {
+        self.read_as(text, Target::Event)
+    }
+
+    /// Reads one JSON object as a document; see [`Event::from_document`]. NaN and infinities become null, and timestamp
+    /// attributes are restored in RFC 3339. With [`JsonReader::strict`], a value that filters could not see is an error.
+    ///
+    /// # Errors
+    /// See [`JsonError`].
+    pub fn read_document(&mut self, text: &str) -> Result<JsonEvent, JsonError> {
+        self.read_as(text, Target::Document)
+    }
+
+    fn read_as(&mut self, text: &str, target: Target) -> Result<JsonEvent, JsonError> {
         let strictness = if self.reader.strict { Strictness::Strict } else { Strictness::Lenient };
-        let mut read = self.reader.read_in(text, strictness)?;
+        let mut read = self.reader.read_in(text, strictness, target)?;
         for (name, (was_there, was_read)) in self.reader.times.iter().zip(&mut self.times) {
             if !*was_read && let Some(value) = read.event.get(name) {
                 *was_there = true;

@@ -1,24 +1,38 @@
 //! Conversion between events and JSON.
 //!
 //! On input, the scalar leaves of an object become attributes. Nested objects are flattened to dotted names, null means
-//! absent, and arrays are not supported. JSON has no timestamp type, so the reader is configured with the names of
-//! timestamp attributes. The output is one flat object.
+//! absent, and an [array] is one string attribute. JSON has no timestamp type, so the reader is configured with the names
+//! of timestamp attributes. The output is one flat object.
+//!
+//! A [document] also has a [shape], from which the output restores the original object.
 
+pub(crate) mod array;
+mod document;
 mod events;
+mod output;
 mod repair;
 mod scanner;
+mod selector;
+mod shape;
 
 pub use events::{JsonEvent, JsonEvents, JsonWarning};
 pub use scanner::JsonScanner;
+pub use selector::{JsonBoundary, JsonSelector};
 
+pub(crate) use array::{array_elements, element_event};
+pub(crate) use shape::extend_shape;
+
+use crate::event::ENTRY_BYTES;
 use crate::{Event, EventError, Limit, LimitExceeded, Limits, Timestamp, TimestampError, ValueRef};
+use array::Canonical;
 use enroute_tables::Order;
 use repair::RepairedText;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
-use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::value::RawValue;
+use shape::Step;
 use std::borrow::Cow;
 use std::fmt;
+use std::mem::take;
 
 /// Settings for converting JSON objects to events. [`JsonReader::read`] converts exactly, and fails on a scalar that an
 /// attribute cannot represent. To read events as `enroute pub` does, with warnings instead, use [`JsonEvents`].
@@ -26,9 +40,9 @@ use std::fmt;
 /// ```
 /// # use enroute_filter::{JsonReader, ValueRef};
 /// let reader = JsonReader { times: vec!["at".to_owned()], ..JsonReader::default() };
-/// let (event, arrays) = reader.read(r#"{"at":"2013-01-01T06:00:00Z","wind":{"gust":41.5},"tags":["a","b"]}"#)?;
+/// let (event, dropped_arrays) = reader.read(r#"{"at":"2013-01-01T06:00:00Z","wind":{"gust":41.5},"tags":["a","b"]}"#)?;
 /// assert_eq!(event.get("wind.gust"), Some(ValueRef::Float(41.5)));
-/// assert_eq!(arrays, 1);
+/// assert_eq!((event.array("tags"), dropped_arrays), (Some(r#"["a","b"]"#), 0));
 /// # Ok::<(), enroute_filter::JsonError>(())
 /// ```
 #[derive(Clone, Debug, Default)]
@@ -36,9 +50,9 @@ pub struct JsonReader {
     /// The flattened names of the attributes whose strings are RFC 3339 timestamps. [`JsonReader::read`] leaves other
     /// values unchanged, while [`JsonEvents`] also converts epoch numbers.
     pub times: Vec<String>,
-    /// Whether to reject arrays instead of dropping them.
+    /// Whether to reject an array that does not fit in the event, instead of dropping it.
     pub strict: bool,
-    /// The limits on events and on the nesting of objects.
+    /// The limits on events and on the nesting of objects and arrays.
     pub limits: Limits,
 }
 
@@ -48,8 +62,8 @@ pub enum JsonError {
     /// The text is not a JSON object.
     #[error("not a JSON object: {0}")]
     Syntax(#[from] serde_json::Error),
-    /// The object contains an array, and [`JsonReader::strict`] is set.
-    #[error("{0:?} is an array; an attribute has a single value")]
+    /// An array does not fit in the event, and [`JsonReader::strict`] is set.
+    #[error("{0:?} is an array that does not fit in the attributes of an event")]
     Array(String),
     /// An integer does not fit in an `i64`.
     #[error("{attribute:?}: integer {number} does not fit in 64 bits; write it as a string or a float")]
@@ -114,19 +128,20 @@ impl From<EventError> for JsonError {
 }
 
 impl JsonReader {
-    /// Reads one JSON object as an event without a payload, and returns it with the number of dropped arrays. The cost
+    /// Reads one JSON object as an event without a payload, and returns it with the number of dropped arrays. An
+    /// array is dropped if it does not fit in the event, or has a value such as NaN that would be altered. The cost
     /// is linear in the text times the nesting depth, which is limited.
     ///
     /// # Errors
     /// See [`JsonError`].
     pub fn read(&self, text: &str) -> Result<(Event, usize), JsonError> {
-        self.read_in(text, Strictness::Exact).map(|JsonEvent { event, arrays, .. }| (event, arrays))
+        self.read_in(text, Strictness::Exact, Target::Event).map(|JsonEvent { event, arrays, .. }| (event, arrays))
     }
 
-    fn read_in(&self, text: &str, strictness: Strictness) -> Result<JsonEvent, JsonError> {
-        let read = match self.attempt(text, None, strictness) {
+    fn read_in(&self, text: &str, strictness: Strictness, target: Target) -> Result<JsonEvent, JsonError> {
+        let read = match self.attempt(text, None, strictness, target) {
             Err(JsonError::Syntax(error)) => match RepairedText::new(text) {
-                Some(repaired) => self.attempt(&repaired.text, Some(&repaired), strictness),
+                Some(repaired) => self.attempt(&repaired.text, Some(&repaired), strictness, target),
                 None => Err(error.into()),
             },
             other => other,
@@ -143,25 +158,14 @@ impl JsonReader {
         text: &str,
         repaired: Option<&RepairedText<'_>>,
         strictness: Strictness,
+        target: Target,
     ) -> Result<JsonEvent, JsonError> {
-        let mut walk = Flattener { reader: self, repaired, strictness, fields: Fields::default() };
+        if target == Target::Document {
+            document::check_size(text)?;
+        }
+        let mut walk = Flattener::new(self, repaired, strictness, target);
         walk.object(text, "", 1)?;
-        if strictness == Strictness::Lenient {
-            walk.fields.drop_long_strings(&self.limits);
-        }
-        let Fields { leaves, mut valueless, arrays, warnings } = walk.fields;
-        let mut attributes: Vec<_> = leaves.iter().map(|(name, leaf)| (name.as_ref(), leaf.as_value())).collect();
-        let event = Event::encode(&mut attributes, &[], &self.limits)?;
-        // Duplicate names are also an error among fields that produce no attribute.
-        valueless.order();
-        let twice = valueless.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| &pair[0]);
-        match twice.or_else(|| valueless.iter().find(|name| event.get(name).is_some())) {
-            Some(name) => Err(JsonError::Duplicate(name.to_string())),
-            None => {
-                let left_out = warnings.iter().filter(|warning| warning.is_dropped()).count();
-                Ok(JsonEvent { event, arrays, left_out, warnings })
-            }
-        }
+        if target == Target::Document { walk.into_document(text) } else { walk.into_event() }
     }
 }
 
@@ -179,7 +183,7 @@ fn explain_syntax_error(error: serde_json::Error, text: &str) -> serde_json::Err
 }
 
 /// Removes the position from an error in a nested fragment, where it would not be relative to the whole text.
-fn without_position(error: &serde_json::Error) -> serde_json::Error {
+pub(crate) fn without_position(error: &serde_json::Error) -> serde_json::Error {
     let message = error.to_string();
     let place = format!(" at line {} column {}", error.line(), error.column());
     serde_json::Error::custom(message.strip_suffix(&place).unwrap_or(&message))
@@ -196,16 +200,37 @@ enum Strictness {
     Lenient,
 }
 
+/// The result that a traversal produces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Target {
+    /// Attributes only.
+    Event,
+    /// Attributes with a shape or a payload.
+    Document,
+    /// The attributes of one element of an array.
+    Element,
+}
+
 /// The state of a traversal of one JSON text.
 struct Flattener<'r, 't> {
     reader: &'r JsonReader,
     /// Set if the text being read is a repaired copy.
     repaired: Option<&'r RepairedText<'r>>,
     strictness: Strictness,
+    target: Target,
     fields: Fields<'t>,
 }
 
-impl<'t> Flattener<'_, 't> {
+impl<'r, 't> Flattener<'r, 't> {
+    fn new(
+        reader: &'r JsonReader,
+        repaired: Option<&'r RepairedText<'r>>,
+        strictness: Strictness,
+        target: Target,
+    ) -> Flattener<'r, 't> {
+        Flattener { reader, repaired, strictness, target, fields: Fields::default() }
+    }
+
     /// Collects the fields of an object. `prefix` is empty or the object's name followed by a dot. `depth` starts at 1.
     fn object(&mut self, text: &'t str, prefix: &str, depth: usize) -> Result<(), JsonError> {
         self.reader.limits.check(Limit::Nesting, depth)?;
@@ -213,34 +238,138 @@ impl<'t> Flattener<'_, 't> {
         let members = deserializer.deserialize_map(FieldsVisitor);
         let members = members.map_err(|error| if depth > 1 { without_position(&error) } else { error })?;
         deserializer.end()?;
+        if self.target == Target::Document
+            && let Some(key) = duplicate(&mut members.iter().map(|(key, _)| key).collect::<Vec<_>>())
+        {
+            return Err(JsonError::Duplicate(format!("{prefix}{key}")));
+        }
         self.fields.leaves.reserve(members.len());
         for (key, raw) in members {
+            let document_key = (self.target == Target::Document).then(|| key.clone());
             let name = if prefix.is_empty() { key } else { Cow::Owned(format!("{prefix}{key}")) };
             // Check the length now, before nested fields extend the name.
             if let Err(excess) = self.reader.limits.check(Limit::AttributeName, name.len()) {
                 self.report(JsonWarning::LongName(shortened(&name)), excess.into())?;
                 continue;
             }
-            let raw = raw.get();
-            match raw.as_bytes().first() {
-                Some(b'{') => {
-                    self.object(raw, &format!("{name}."), depth + 1)?;
-                    self.fields.valueless.push(name);
-                }
-                Some(b'[') if self.reader.strict => return Err(JsonError::Array(name.into_owned())),
-                Some(b'[') => {
-                    self.fields.arrays += 1;
-                    self.fields.warnings.push(JsonWarning::Array(name.to_string()));
-                    self.fields.valueless.push(name);
-                }
-                Some(b'n') => self.fields.valueless.push(name),
-                _ => match self.leaf(&name, raw)? {
-                    Some(leaf) => self.fields.leaves.push((name, leaf)),
-                    None => self.fields.valueless.push(name),
-                },
+            let looks_like_array = name.ends_with(Event::ARRAY_SUFFIX);
+            match document_key {
+                Some(_) if looks_like_array => self.hide(&name, "a name that ends in [] is reserved for arrays")?,
+                Some(key) => self.document_member(key, name, raw.get(), depth)?,
+                None if looks_like_array && self.target == Target::Element => {}
+                None => self.member(name, raw.get(), depth)?,
             }
         }
         Ok(())
+    }
+
+    /// Collects one member of an object at `depth`. The syntax of `raw` is already validated.
+    fn member(&mut self, name: Cow<'t, str>, raw: &'t str, depth: usize) -> Result<(), JsonError> {
+        match raw.as_bytes().first() {
+            Some(b'{') => self.object(raw, &format!("{name}."), depth + 1)?,
+            Some(b'[') => self.array(&name, raw, depth)?,
+            Some(b'n') => {}
+            _ => {
+                if let Some(leaf) = self.leaf(&name, raw)? {
+                    self.fields.leaves.push((name, leaf));
+                    return Ok(());
+                }
+            }
+        }
+        self.fields.valueless.push(name);
+        Ok(())
+    }
+
+    /// Collects one member and records it for the shape.
+    fn document_member(
+        &mut self,
+        key: Cow<'t, str>,
+        name: Cow<'t, str>,
+        raw: &'t str,
+        depth: usize,
+    ) -> Result<(), JsonError> {
+        let index = self.fields.leaves.len();
+        let last = if raw.starts_with('{') {
+            self.fields.steps.push(Step::Open(key));
+            self.member(name, raw, depth)?;
+            Step::Close
+        } else {
+            self.member(name, raw, depth)?;
+            if self.fields.leaves.len() > index { Step::Attribute(index) } else { Step::Null(key) }
+        };
+        self.fields.steps.push(last);
+        Ok(())
+    }
+
+    fn array(&mut self, name: &str, raw: &str, depth: usize) -> Result<(), JsonError> {
+        let array = Canonical::new(raw, depth, &self.reader.limits, self.repaired)?;
+        if array.is_altered() && self.strictness == Strictness::Exact && !self.reader.strict {
+            return self.drop_array(name);
+        }
+        for value in [&array.non_finite, &array.out_of_range].into_iter().flatten().map(|value| shortened(value)) {
+            let error = serde_json::Error::custom(format!("{name:?} contains {value}, which is not a finite number"));
+            self.report(JsonWarning::NullElement { attribute: name.to_owned(), value }, error.into())?;
+        }
+        if array.has_surrogate {
+            let error = serde_json::Error::custom(format!("{name:?} contains an unpaired surrogate"));
+            self.report(JsonWarning::HalfCharacter(name.to_owned()), error.into())?;
+        }
+        self.fields.needs_payload |= array.out_of_range.is_some();
+        let attribute = array::attribute_name(name);
+        if self.target != Target::Document {
+            self.fields.arrays.push((attribute, array.text));
+        } else if let Err(excess) = self.reader.limits.check(Limit::AttributeName, attribute.len()) {
+            self.report(JsonWarning::LongName(shortened(name)), excess.into())?;
+        } else {
+            self.fields.leaves.push((attribute.into(), Leaf::String(array.text.into())));
+        }
+        Ok(())
+    }
+
+    fn drop_array(&mut self, name: &str) -> Result<(), JsonError> {
+        if self.reader.strict {
+            return Err(JsonError::Array(name.to_owned()));
+        }
+        self.fields.warnings.push(JsonWarning::Array(name.to_owned()));
+        Ok(())
+    }
+
+    /// Encodes the collected fields as attributes. Arrays take the space that the scalars leave, shortest first, so an
+    /// array never displaces a scalar or makes an event invalid.
+    fn into_event(mut self) -> Result<JsonEvent, JsonError> {
+        let limits = &self.reader.limits;
+        if self.strictness == Strictness::Lenient {
+            self.fields.drop_long_strings(limits);
+        }
+        let (leaves, mut arrays) = (take(&mut self.fields.leaves), take(&mut self.fields.arrays));
+        let mut attributes: Vec<_> = leaves.iter().map(|(name, leaf)| (name.as_ref(), leaf.as_value())).collect();
+        let mut bytes: usize = attributes.iter().map(|&(name, value)| encoded_size(name, value)).sum();
+        arrays.order_by(|a, b| (a.0.len() + a.1.len(), &a.0).cmp(&(b.0.len() + b.1.len(), &b.0)));
+        for (name, text) in &arrays {
+            let size = encoded_size(name, ValueRef::String(text));
+            let fits = limits.check(Limit::Attributes, attributes.len() + 1).is_ok()
+                && limits.check(Limit::AttributeData, bytes + size).is_ok()
+                && limits.check(Limit::AttributeName, name.len()).is_ok()
+                && leaves.iter().all(|(other, _)| other != name);
+            if fits {
+                bytes += size;
+                attributes.push((name, ValueRef::String(text)));
+            } else {
+                self.drop_array(&name[..name.len() - Event::ARRAY_SUFFIX.len()])?;
+            }
+        }
+        // Duplicate names are also an error among fields that produce no attribute of their own name.
+        let Fields { mut valueless, warnings, .. } = self.fields;
+        if let Some(name) = duplicate(&mut valueless) {
+            return Err(JsonError::Duplicate(name.to_string()));
+        }
+        let event = Event::encode(&mut attributes, &[], limits)?;
+        if let Some((name, _)) = leaves.iter().find(|(name, _)| valueless.binary_search(name).is_ok()) {
+            return Err(JsonError::Duplicate(name.to_string()));
+        }
+        let arrays = warnings.iter().filter(|warning| matches!(warning, JsonWarning::Array(_))).count();
+        let left_out = warnings.iter().filter(|warning| warning.is_dropped()).count();
+        Ok(JsonEvent { event, arrays, left_out, warnings })
     }
 
     /// Reports an unrepresentable value: as a warning in lenient mode, and as an error otherwise.
@@ -328,7 +457,7 @@ impl<'t> Flattener<'_, 't> {
     }
 
     fn number(&mut self, name: &str, raw: &'t str) -> Result<Option<Leaf<'t>>, JsonError> {
-        let is_integer = raw.bytes().all(|byte| byte == b'-' || byte.is_ascii_digit());
+        let is_integer = array::is_integer(raw);
         if is_integer && let Ok(int) = raw.parse() {
             return Ok(Some(Leaf::Int(int)));
         }
@@ -352,6 +481,17 @@ impl<'t> Flattener<'_, 't> {
     }
 }
 
+/// Returns the bytes that an attribute counts towards [`Limit::AttributeData`].
+fn encoded_size(name: &str, value: ValueRef<'_>) -> usize {
+    ENTRY_BYTES + name.len() + value.as_str().map_or(0, str::len)
+}
+
+/// Sorts names, and returns one that occurs twice.
+fn duplicate<T: Ord>(names: &mut [T]) -> Option<&T> {
+    names.order();
+    names.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| &pair[0])
+}
+
 fn shortened(number: &str) -> String {
     match number.get(..40) {
         Some(start) if number.len() > 40 => format!("{start}…"),
@@ -363,10 +503,15 @@ fn shortened(number: &str) -> String {
 #[derive(Default)]
 struct Fields<'t> {
     leaves: Vec<(Cow<'t, str>, Leaf<'t>)>,
-    /// Fields that produce no attribute themselves: objects, arrays, nulls and dropped values.
+    /// Fields that produce no attribute of their own name: objects, arrays, nulls and dropped values.
     valueless: Vec<Cow<'t, str>>,
-    arrays: usize,
+    /// The attribute names and texts of arrays. A document has its arrays among the leaves instead.
+    arrays: Vec<(String, String)>,
     warnings: Vec<JsonWarning>,
+    /// The structure of a document.
+    steps: Vec<Step<'t>>,
+    /// Whether an array has lost a value that the text of a document would keep.
+    needs_payload: bool,
 }
 
 /// A scalar; strings without escapes are borrowed from the text.
@@ -433,41 +578,5 @@ impl<'t> Visitor<'t> for Key {
 
     fn visit_str<E>(self, name: &str) -> Result<Self::Value, E> {
         Ok(Cow::Owned(name.to_owned()))
-    }
-}
-
-impl Event {
-    /// Serialises the attributes as one flat JSON object. Timestamps use RFC 3339, floats use the shortest form that
-    /// round-trips, and NaN and infinities become null.
-    pub fn to_json(&self) -> String {
-        // A map of scalars under string keys always serialises.
-        serde_json::to_string(self).unwrap_or_default()
-    }
-}
-
-/// Serialises the attributes as a flat map without the payload. Binary formats get the event's wire encoding.
-impl Serialize for Event {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if !serializer.is_human_readable() {
-            return serializer.serialize_bytes(self.as_bytes());
-        }
-        let mut map = serializer.serialize_map(Some(self.attribute_count()))?;
-        for (name, value) in self.attributes() {
-            map.serialize_entry(name, &value)?;
-        }
-        map.end()
-    }
-}
-
-/// Serialises a bare scalar. A timestamp becomes an RFC 3339 string.
-impl Serialize for ValueRef<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match *self {
-            ValueRef::Bool(value) => serializer.serialize_bool(value),
-            ValueRef::Int(value) => serializer.serialize_i64(value),
-            ValueRef::Float(value) => serializer.serialize_f64(value),
-            ValueRef::String(value) => serializer.serialize_str(value),
-            ValueRef::Time(value) => value.serialize(serializer),
-        }
     }
 }

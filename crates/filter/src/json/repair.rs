@@ -36,14 +36,19 @@ impl<'t> RepairedText<'t> {
         let start = part.as_ptr().addr().checked_sub(self.text.as_ptr().addr())?;
         self.original.get(start..start + part.len()).filter(|original| *original != part)
     }
+
+    /// Returns the original as compact, valid JSON, with null for each non-finite number.
+    pub(super) fn with_nulls(&self) -> String {
+        super::array::tokens(self.original).map(|token| if is_non_finite(token) { "null" } else { token }).collect()
+    }
 }
 
-fn belongs_to_word(character: char) -> bool {
+pub(super) fn belongs_to_word(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '+' | '-' | '.')
 }
 
 /// Returns the length of the quoted string at the start of `text`, or the whole length if it is unterminated.
-fn string_length(text: &str) -> usize {
+pub(super) fn string_length(text: &str) -> usize {
     let mut is_escaped = true;
     let end = text.bytes().position(|byte| {
         let ends = byte == b'"' && !is_escaped;

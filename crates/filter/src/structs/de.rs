@@ -1,7 +1,8 @@
 //! Deserialises attributes into structs.
 
 use super::ConvertError;
-use crate::ValueRef;
+use crate::json::array;
+use crate::{Event, ValueRef};
 use serde::de::value::{BorrowedStrDeserializer, MapAccessDeserializer};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, Visitor};
 use serde::forward_to_deserialize_any;
@@ -17,6 +18,8 @@ pub(super) struct Group<'v, 'de> {
 /// The value of a field, or the whole event.
 pub(super) enum Field<'v, 'de> {
     Value(ValueRef<'de>),
+    /// The JSON text of an array.
+    Array(&'de str),
     Object(Group<'v, 'de>),
 }
 
@@ -32,6 +35,19 @@ impl<'v, 'de> Group<'v, 'de> {
         self.attributes.binary_search_by(|(full, _)| full[self.prefix..].cmp(name)).is_ok()
     }
 
+    /// Returns an attribute as a field with its full name. An array stays a string if the struct asks for it by the name
+    /// of its attribute, or if another attribute has the array's name.
+    fn field(&self, full: &'de str, value: ValueRef<'de>, fields: &[&str]) -> (&'de str, Field<'v, 'de>) {
+        if let Some((name, text)) = full.strip_suffix(Event::ARRAY_SUFFIX).zip(value.as_str())
+            && !fields.contains(&&full[self.prefix..])
+            && !self.has(&name[self.prefix..])
+            && array::checked(text).is_some()
+        {
+            return (name, Field::Array(text));
+        }
+        (full, Field::Value(value))
+    }
+
     /// Returns the first field in `rest` as its full name, its value and the number of attributes it spans. The names
     /// in a struct's `fields` may contain dots.
     fn first_of(
@@ -40,17 +56,20 @@ impl<'v, 'de> Group<'v, 'de> {
         fields: &[&str],
     ) -> Option<(&'de str, Field<'v, 'de>, usize)> {
         let &(full, value) = rest.first()?;
+        let (full, field) = self.field(full, value, fields);
         let name = &full[self.prefix..];
         let is_object = |field: &&&str| name.strip_prefix(**field).is_some_and(|more| more.starts_with('.'));
         let object = fields.iter().find(is_object).map(|field| field.len()).or_else(|| name.find('.'));
         match object.map(|length| &name[..length]) {
-            Some(object) if !fields.contains(&name) && !self.has(object) => {
+            Some(object)
+                if !fields.contains(&name) && !self.has(object) && !self.has(&array::attribute_name(object)) =>
+            {
                 let prefix = self.prefix + object.len() + 1;
                 let is_in = |(other, _): &&(&str, ValueRef<'_>)| other.get(..prefix) == full.get(..prefix);
                 let count = rest.iter().take_while(is_in).count();
                 Some((&full[..prefix - 1], Field::Object(Group { attributes: &rest[..count], prefix }), count))
             }
-            Some(_) | None => Some((full, Field::Value(value), 1)),
+            Some(_) | None => Some((full, field, 1)),
         }
     }
 }
@@ -61,7 +80,7 @@ macro_rules! integers {
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
             match self {
                 Field::Value(value) if let Some(integer) = value.as_i64() => visitor.visit_i64(integer),
-                Field::Value(_) | Field::Object(_) => self.deserialize_any(visitor),
+                Field::Value(_) | Field::Array(_) | Field::Object(_) => self.deserialize_any(visitor),
             }
         }
     )*};
@@ -77,6 +96,9 @@ impl<'de> Deserializer<'de> for Field<'_, 'de> {
             Field::Value(ValueRef::Float(value)) => visitor.visit_f64(value),
             Field::Value(ValueRef::String(value)) => visitor.visit_borrowed_str(value),
             Field::Value(ValueRef::Time(value)) => visitor.visit_string(value.to_string()),
+            Field::Array(text) => {
+                serde_json::Deserializer::from_str(text).deserialize_any(visitor).map_err(ConvertError::from_json)
+            }
             Field::Object(group) => visitor.visit_map(Fields::of(group, &[])),
         }
     }
@@ -88,7 +110,7 @@ impl<'de> Deserializer<'de> for Field<'_, 'de> {
         visitor: V,
     ) -> Result<V::Value, ConvertError> {
         match self {
-            Field::Value(_) => self.deserialize_any(visitor),
+            Field::Value(_) | Field::Array(_) => self.deserialize_any(visitor),
             Field::Object(group) => visitor.visit_map(Fields::of(group, fields)),
         }
     }
@@ -101,7 +123,7 @@ impl<'de> Deserializer<'de> for Field<'_, 'de> {
     ) -> Result<V::Value, ConvertError> {
         match self {
             Field::Value(ValueRef::String(variant)) => visitor.visit_enum(BorrowedStrDeserializer::new(variant)),
-            Field::Value(_) => Err(ConvertError::new("expected the name of a variant")),
+            Field::Value(_) | Field::Array(_) => Err(ConvertError::new("expected the name of a variant")),
             Field::Object(group) => visitor.visit_enum(MapAccessDeserializer::new(Fields::of(group, &[]))),
         }
     }

@@ -1,14 +1,18 @@
 //! Conversion between events and Rust structs, through serde.
 //!
-//! Fields become attributes, nested structs are flattened to dotted names, and `None` means absent. Lists are not
-//! supported. Only a [`Timestamp`](crate::Timestamp) becomes a timestamp attribute.
+//! Fields become attributes, nested structs are flattened to dotted names, and `None` means absent. A list, tuple or set
+//! becomes an array attribute, with its elements as serde_json writes them. Only a [`Timestamp`](crate::Timestamp)
+//! outside lists becomes a timestamp attribute.
 
 mod de;
+mod list;
 mod ser;
 
+use crate::json::array;
 use crate::{Event, EventBuilder, EventError, Limits, Timestamp, Value};
 use de::Field;
-use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, Visitor};
+use list::JsonText;
+use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::Serialize;
 use std::fmt::{self, Display};
 
@@ -25,6 +29,11 @@ pub struct ConvertError {
 impl ConvertError {
     fn new(reason: impl Display) -> ConvertError {
         ConvertError { attribute: String::new(), reason: reason.to_string() }
+    }
+
+    /// Converts an error about the inside of an array. Its position would refer to a text that the caller never sees.
+    fn from_json(error: serde_json::Error) -> ConvertError {
+        ConvertError::new(crate::json::without_position(&error))
     }
 
     /// Sets the affected attribute, unless a more deeply nested call has already done so.
@@ -68,7 +77,8 @@ impl From<EventError> for ConvertError {
 impl Event {
     /// Creates an event without a payload from the fields of a struct or the entries of a map. Nested values are
     /// flattened to dotted names. An enum is represented by the name of its variant, and the variant's fields are
-    /// nested under that name.
+    /// nested under that name. A list, tuple or set becomes an [array](Event::array), in which NaN and infinities are
+    /// null.
     ///
     /// ```
     /// use enroute_filter::{Event, Timestamp};
@@ -80,6 +90,7 @@ impl Event {
     ///     wind: Wind,
     ///     at: Timestamp,
     ///     note: Option<String>,
+    ///     tags: Vec<String>,
     /// }
     ///
     /// #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -88,15 +99,16 @@ impl Event {
     /// }
     ///
     /// let at = "2013-01-01T06:00:00Z".parse()?;
-    /// let reading = Reading { sensor: "s1".into(), wind: Wind { gust: 41.3 }, at, note: None };
+    /// let tags = vec!["roof".to_owned()];
+    /// let reading = Reading { sensor: "s1".into(), wind: Wind { gust: 41.3 }, at, note: None, tags };
     /// let event = Event::from_serialize(&reading)?;
-    /// assert_eq!(event.to_json(), r#"{"at":"2013-01-01T06:00:00Z","sensor":"s1","wind.gust":41.3}"#);
+    /// assert_eq!(event.to_json(), r#"{"at":"2013-01-01T06:00:00Z","sensor":"s1","tags":["roof"],"wind.gust":41.3}"#);
     /// assert_eq!(event.deserialize::<Reading>()?, reading);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
     /// # Errors
-    /// Fails if a field is a list or a byte array, an integer does not fit in an `i64`, or a limit is exceeded.
+    /// Fails if a field is a byte array, an integer does not fit in an `i64`, or a limit is exceeded.
     pub fn from_serialize<T: Serialize + ?Sized>(value: &T) -> Result<Event, ConvertError> {
         let mut event = Event::builder();
         value.serialize(Slot::root(&mut event))?;
@@ -109,7 +121,7 @@ impl Event {
     /// # Errors
     /// Returns a [`ConvertError`] that names the missing or mistyped attribute.
     pub fn deserialize<'e, T: Deserialize<'e>>(&'e self) -> Result<T, ConvertError> {
-        let attributes: Vec<_> = self.attributes().collect();
+        let attributes = self.visible_attributes();
         T::deserialize(Field::event(&attributes))
     }
 }
@@ -175,6 +187,12 @@ impl<'a> Slot<'a> {
         Ok(())
     }
 
+    /// Stores the JSON text of a list.
+    fn put_array<E: serde::de::Error>(mut self, json: &str) -> Result<(), E> {
+        self.name = self.name.as_deref().map(array::attribute_name);
+        self.put(array::canonical(json).map_err(E::custom)?)
+    }
+
     fn put_integer<E: serde::de::Error>(self, value: impl TryInto<i64> + Copy + Display) -> Result<(), E> {
         let integer =
             value.try_into().map_err(|_| E::custom(format_args!("{value} does not fit in a signed 64-bit integer")))?;
@@ -227,6 +245,12 @@ impl<'de> Visitor<'de> for Slot<'_> {
 
     fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
         deserializer.deserialize_any(self)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, elements: A) -> Result<(), A::Error> {
+        let mut json = String::new();
+        JsonText { text: &mut json, depth: 1 }.visit_seq(elements)?;
+        self.put_array(&json)
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<(), A::Error> {

@@ -1,9 +1,10 @@
 //! Serialises structs into attributes.
 
+use super::list::List;
 use super::{ConvertError, Slot};
 use crate::timestamp::NEWTYPE_NAME;
 use crate::{Event, Value};
-use serde::ser::{Impossible, Serialize, SerializeMap, SerializeStruct, SerializeStructVariant, Serializer};
+use serde::ser::{Serialize, SerializeMap, SerializeStruct, SerializeStructVariant, Serializer};
 
 impl Slot<'_> {
     /// Serialises a nested field.
@@ -14,10 +15,6 @@ impl Slot<'_> {
 
 fn refuse<T>(reason: &str) -> Result<T, ConvertError> {
     Err(ConvertError::new(reason))
-}
-
-fn refuse_list<T>() -> Result<T, ConvertError> {
-    refuse("a list cannot be an attribute; omit it with #[serde(skip)]")
 }
 
 macro_rules! scalars {
@@ -31,10 +28,10 @@ macro_rules! scalars {
 impl<'a> Serializer for Slot<'a> {
     type Ok = ();
     type Error = ConvertError;
-    type SerializeSeq = Impossible<(), ConvertError>;
-    type SerializeTuple = Impossible<(), ConvertError>;
-    type SerializeTupleStruct = Impossible<(), ConvertError>;
-    type SerializeTupleVariant = Impossible<(), ConvertError>;
+    type SerializeSeq = List<'a>;
+    type SerializeTuple = List<'a>;
+    type SerializeTupleStruct = List<'a>;
+    type SerializeTupleVariant = List<'a>;
     type SerializeMap = Fields<'a>;
     type SerializeStruct = Fields<'a>;
     type SerializeStructVariant = Fields<'a>;
@@ -97,25 +94,26 @@ impl<'a> Serializer for Slot<'a> {
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Self::SerializeSeq, ConvertError> {
-        refuse_list()
+        Ok(List::new(self))
     }
 
     fn serialize_tuple(self, _: usize) -> Result<Self::SerializeTuple, ConvertError> {
-        refuse_list()
+        Ok(List::new(self))
     }
 
     fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Self::SerializeTupleStruct, ConvertError> {
-        refuse_list()
+        Ok(List::new(self))
     }
 
     fn serialize_tuple_variant(
-        self,
+        mut self,
         _: &'static str,
         _: u32,
-        _: &'static str,
+        variant: &'static str,
         _: usize,
     ) -> Result<Self::SerializeTupleVariant, ConvertError> {
-        refuse_list()
+        self.name = self.field(variant).name;
+        Ok(List::new(self))
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<Fields<'a>, ConvertError> {

@@ -17,6 +17,9 @@ struct Reading {
     #[serde(rename = "a.b")]
     dotted: i32,
     letter: char,
+    winds: Vec<Option<Wind>>,
+    grid: Option<Vec<Vec<u64>>>,
+    pair: (Timestamp, Unit),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -25,6 +28,8 @@ enum Unit {
     Celsius,
     Other { name: String, factor: f64 },
     Custom(String),
+    Range(i8, i8),
+    Labels(Vec<String>),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -42,14 +47,18 @@ fn readings() -> impl Strategy<Value = Reading> {
         Just(Unit::Celsius),
         (text, -9.0..9.0).prop_map(|(name, factor)| Unit::Other { name, factor }),
         text.prop_map(Unit::Custom),
+        any::<(i8, i8)>().prop_map(|(low, high)| Unit::Range(low, high)),
+        proptest::collection::vec(text, 0..3).prop_map(Unit::Labels),
     ];
     let wind = (any::<u16>(), -9.0..9.0).prop_map(|(from, gust)| Wind { gust, from: Direction(from) });
     let finite = (any::<f32>(), any::<f64>()).prop_filter("numbers", |(a, b)| !a.is_nan() && !b.is_nan());
     let numbers = (any::<i64>(), any::<Option<u8>>(), finite, any::<i32>());
-    (text, numbers, any::<(bool, i64, char)>(), unit, proptest::option::of(wind)).prop_map(
-        |(sensor, (count, small, (celsius, exact), dotted), (ok, at, letter), unit, wind)| {
+    (text, numbers, any::<(bool, i64, char)>(), unit, proptest::option::of(wind), any::<Option<Vec<u64>>>()).prop_map(
+        |(sensor, (count, small, (celsius, exact), dotted), (ok, at, letter), unit, wind, row)| {
             let at = Timestamp(at);
-            Reading { sensor, count, small, celsius, exact, ok, at, unit, wind, dotted, letter }
+            let (winds, grid, pair) =
+                (vec![wind.clone(); sensor.len()], row.map(|row| vec![row, vec![]]), (at, unit.clone()));
+            Reading { sensor, count, small, celsius, exact, ok, at, unit, wind, dotted, letter, winds, grid, pair }
         },
     )
 }
@@ -81,8 +90,9 @@ fn errors_name_the_attribute() {
     fn error<T: Serialize>(value: T) -> String {
         Event::from_serialize(&Bad { outer: [("inner", value)].into() }).unwrap_err().to_string()
     }
-    let list = r#""outer.inner": a list cannot be an attribute; omit it with #[serde(skip)]"#;
-    assert_eq!([error([1, 2]), error((1, 2)), error(vec!["a"])], [list; 3]);
+    assert_eq!(error([BTreeMap::from([((1, 2), 3)])]), r#""outer.inner": key must be a string"#);
+    let deep = (0..70).fold(serde_json::Value::Null, |inner, _| serde_json::Value::Array(vec![inner]));
+    assert!(error(deep).starts_with(r#""outer.inner": limit nesting exceeded"#));
     assert_eq!(error(u64::MAX), r#""outer.inner": 18446744073709551615 does not fit in a signed 64-bit integer"#);
     assert_eq!(error(i128::MIN), format!(r#""outer.inner": {} does not fit in a signed 64-bit integer"#, i128::MIN));
     let early = std::time::UNIX_EPOCH - std::time::Duration::from_secs(1);
@@ -123,6 +133,27 @@ fn a_value_and_an_object_of_one_name_are_no_trouble() {
     assert_eq!(event.deserialize::<Plain>().unwrap(), Plain { a: 1, name: "n" });
     let map: BTreeMap<String, serde_json::Value> = event.deserialize().unwrap();
     assert_eq!(serde_json::to_string(&map).unwrap(), event.to_json());
+}
+
+#[test]
+fn lists_are_arrays() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Order<'a, T> {
+        #[serde(borrow)]
+        tags: Vec<&'a str>,
+        #[serde(rename = "a.b")]
+        winds: Vec<T>,
+    }
+    let order = Order { tags: vec![], winds: vec![Wind { gust: 2.0, from: Direction(7) }] };
+    let event = Event::from_serialize(&order).unwrap();
+    let text = r#"{"a.b":[{"gust":2.0,"from":7}],"tags":[]}"#;
+    assert_eq!(event.to_json(), text);
+    assert_eq!(serde_json::from_str::<Event>(text).unwrap(), event);
+    assert_eq!(Event::from_document(text).unwrap().deserialize::<Order<Wind>>().unwrap(), order);
+    assert_eq!(event.deserialize::<Order<u8>>().unwrap_err().to_string(), r#""a.b": invalid type: map, expected u8"#);
+    assert!(Event::from_serialize(&[1]).is_err());
+    assert!(serde_json::from_str::<Event>(&format!("{{\"a\":{}{}}}", "[".repeat(70), "]".repeat(70))).is_err());
 }
 
 #[test]

@@ -46,13 +46,44 @@ fn objects_flatten_to_dotted_names() {
 }
 
 #[test]
-fn arrays_are_dropped_and_counted_or_refused() {
-    let text = r#"{"a":[1,[2]],"b":{"c":[]},"d":1}"#;
-    let (event, arrays) = read(text).unwrap();
-    assert_eq!((event.attribute_count(), arrays), (1, 2));
-    let strict = JsonReader { strict: true, ..JsonReader::default() };
-    assert!(matches!(strict.read(r#"{"d":1,"b":{"c":[]}}"#), Err(JsonError::Array(name)) if name == "b.c"));
-    assert!(strict.read(r#"{"d":1}"#).is_ok());
+fn arrays_are_stored_in_one_spelling() {
+    let text = r#"{"a": [1, [2e0, -0, -0.0], {"z": "\u00e9\/\u000a", "\u0061": null}], "b": {"c": [ ]}, "d": 1}"#;
+    let a = r#"[1,[2.0,0,-0.0],{"z":"é/\n","a":null}]"#;
+    attributes(text, &[("a[]", Value::from(a)), ("b.c[]", Value::from("[]")), ("d", Value::Int(1))]);
+    let (event, dropped) = JsonReader { strict: true, ..JsonReader::default() }.read(text).unwrap();
+    assert_eq!((event.to_json(), dropped), (format!(r#"{{"a":{a},"b.c":[],"d":1}}"#), 0));
+    let large = r#"{"a":[18446744073709551615,-123456789012345678901234567890]}"#;
+    assert_eq!(read(large).unwrap().0.to_json(), large);
+}
+
+#[test]
+fn arrays_never_displace_scalars() {
+    let (string, long) = ("s".repeat(40_000), "l".repeat(30_000));
+    let many: String = (0..1_023).map(|n| format!(r#""n{n}":0,"#)).collect();
+    for (scalars, array) in [
+        (format!(r#""s":"{string}","#), format!(r#"["{long}"]"#)),
+        (many, "[1,2]".to_owned()),
+        (r#""long[]":"text","#.to_owned(), "[]".to_owned()),
+        (String::new(), "[NaN]".to_owned()),
+    ] {
+        let text = format!(r#"{{{scalars}"long":{array},"short":[]}}"#);
+        let expected = read(&format!(r#"{{{scalars}"short":[]}}"#)).unwrap().0;
+        assert_eq!(read(&text).unwrap(), (expected, 1));
+        let error = JsonReader { strict: true, ..JsonReader::default() }.read(&text).unwrap_err();
+        assert!(error.to_string().contains("\"long\""), "{error}");
+    }
+}
+
+#[test]
+fn a_string_that_is_not_an_array_is_printed_as_a_string() {
+    let deep = "[".repeat(20_000) + &"]".repeat(20_000);
+    for text in ["", "text", "[1", "[1]]", "{}", "[1e999]", r#"["\ud83d"]"#, &deep] {
+        let event = Event::builder().attribute("x[]", text).build().unwrap();
+        let expected = serde_json::json!({ "x[]": text }).to_string();
+        assert_eq!((event.to_json(), event.to_document(), event.array("x")), (expected.clone(), expected, None));
+    }
+    let event = Event::builder().attribute("x", 1).attribute("x[]", "[2]").attribute("y[]", "[\n3 ]").build().unwrap();
+    assert_eq!(event.to_json(), r#"{"x":1,"x[]":"[2]","y":[3]}"#);
 }
 
 #[test]
@@ -160,7 +191,10 @@ fn limits_hold() {
     // Truncated input, and deeply nested arrays.
     assert!(read(&"{\"a\":".repeat(100_000)).is_err());
     assert!(read(&format!("{{\"a\":{}", "[".repeat(100_000))).is_err());
-    assert_eq!(read(&format!("{{\"a\":{}{}}}", "[".repeat(100_000), "]".repeat(100_000))).unwrap().1, 1);
+    let arrays = |depth: usize| format!("{{\"a\":{}{}}}", "[".repeat(depth), "]".repeat(depth));
+    assert_eq!(read(&arrays(63)).unwrap().0.to_json(), arrays(63));
+    refused(&arrays(64), "limit nesting");
+    refused(&arrays(100_000), "limit nesting");
 
     let limits = Limits::default().lowered(Limit::Attributes, 1).lowered(Limit::AttributeName, 3);
     let reader = JsonReader { limits, ..JsonReader::default() };
@@ -256,7 +290,11 @@ fn unrepresentable_values_only_warn() {
             "{\"x\":\"cut \u{FFFD}\"}",
             r#""x" contains an unpaired surrogate, which was replaced"#,
         ),
-        (r#"{"x":[1,NaN],"a":1}"#, r#"{"a":1}"#, r#""x" is an array and was dropped: an attribute has a single value"#),
+        (
+            r#"{"x":[1,NaN],"a":1}"#,
+            r#"{"a":1,"x":[1,null]}"#,
+            r#""x" contains NaN, which was replaced with null: JSON numbers must be finite"#,
+        ),
         (
             r#"{"t":"2013-01-01T06:00:00"}"#,
             r#"{"t":"2013-01-01T06:00:00"}"#,
@@ -312,16 +350,16 @@ fn times_may_count_from_the_epoch() {
 fn warnings_are_not_repeated() {
     let times = ["here", "text", "nowhere"].map(str::to_owned).to_vec();
     let mut events = JsonEvents::new(JsonReader { times, ..JsonReader::default() });
-    let text = r#"{"here":0,"text":"noon","a":[],"b":[]}"#;
+    let text = r#"{"here":0,"text":"noon","a":NaN,"b":NaN}"#;
     assert_eq!(events.read(text).unwrap().warnings.len(), 3);
     let again = events.read(text).unwrap();
-    assert_eq!((again.warnings, again.arrays), (vec![], 2));
+    assert_eq!((again.warnings, again.left_out), (vec![], 2));
     assert_eq!(
         events.unread_times(),
         [JsonWarning::TimeNever("text".to_owned()), JsonWarning::TimeNowhere("nowhere".to_owned())]
     );
     // Memory must not grow when every event has a different attribute name.
-    let warnings = (0..1_000).flat_map(|n| events.read(&format!("{{\"a{n}\":[]}}")).unwrap().warnings);
+    let warnings = (0..1_000).flat_map(|n| events.read(&format!("{{\"a{n}\":NaN}}")).unwrap().warnings);
     let warnings: Vec<_> = warnings.collect();
     assert_eq!((warnings.len(), warnings.last()), (98, Some(&JsonWarning::More)));
 }

@@ -1,5 +1,6 @@
 //! Tests of the public API.
 
+mod documents;
 mod january;
 mod json;
 mod language;
