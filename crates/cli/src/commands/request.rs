@@ -4,7 +4,7 @@ use crate::arguments;
 use crate::connection::{BrokerOption, close_session, connect_before};
 use crate::event_text::EventOptions;
 use crate::failure::Failure;
-use crate::output::{Output, tell};
+use crate::output::{Content, Output, tell};
 use crate::runtime::{Interrupts, current_thread};
 use clap::Args;
 use enroute_client::{Client, RequestError};
@@ -21,6 +21,9 @@ pub(crate) struct Options {
     broker: BrokerOption,
     #[command(flatten)]
     reading: EventOptions,
+    /// Send the request as a whole JSON document, and print the replies as documents
+    #[arg(long)]
+    document: bool,
     /// Print the replies of all responders instead of only the first
     #[arg(long)]
     all: bool,
@@ -30,26 +33,26 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
-    let event = options.reading.read(&options.event)?;
+    let event = options.reading.read_as(&options.event, options.document)?;
     current_thread(async {
         let mut interrupts = Interrupts::new()?;
         let until = Instant::now() + options.timeout;
         let client = interrupts.interruptible(connect_before(Some(until), options.broker.connect())).await?;
-        let result = interrupts.interruptible(print_answers(&client, event, until, options.all)).await;
+        let result = interrupts.interruptible(print_answers(&client, event, until, &options)).await;
         close_session(&client).await;
         result
     })
 }
 
-async fn print_answers(client: &Client, event: Event, until: Instant, all: bool) -> Result<(), Failure> {
+async fn print_answers(client: &Client, event: Event, until: Instant, options: &Options) -> Result<(), Failure> {
     let mut output = Output::new();
     let (mut count, mut ended) = (0, RequestError::Nobody);
     let failed = |error: &RequestError| Failure::new("the request failed").because(error);
     let asked = timeout_at(until, client.request_all(event)).await;
     let mut answers = asked.map_err(|_| failed(&RequestError::TimedOut))?.map_err(|error| failed(&error.into()))?;
-    while all || count == 0 {
+    while options.all || count == 0 {
         match timeout_at(until, answers.next()).await {
-            Ok(Ok(Some(answer))) => output.json(&answer)?,
+            Ok(Ok(Some(answer))) => output.json(&Content { event: &answer, document: options.document })?,
             Ok(Ok(None)) => break,
             Ok(Err(error)) => return Err(failed(&error.into())),
             Err(_) => {

@@ -2,13 +2,13 @@
 
 mod blocking;
 mod escape;
-mod full;
+mod event;
 mod messages;
 mod printer;
 mod progress;
 mod queue;
 
-pub(crate) use full::FullEvent;
+pub(crate) use event::{Content, EventFormat};
 pub(crate) use messages::{finish, tell};
 pub(crate) use printer::{Printer, reader_gone};
 pub(crate) use progress::Progress;

@@ -127,8 +127,8 @@ fn a_second_interrupt_does_not_wait_for_a_broker_that_hangs() {
     publisher.write("{\"n\":1}\n");
     subscriber.line();
     broker.running.signal("STOP");
-    publisher.write("{\"n\":2,\"tags\":[]}\n");
-    publisher.wait_for_message("\"tags\" is an array");
+    publisher.write("{\"n\":2,\"x\":NaN}\n");
+    publisher.wait_for_message("\"x\" is NaN");
     for signal in ["STOP", "INT", "TERM", "CONT"] {
         publisher.signal(signal);
     }
@@ -148,18 +148,11 @@ fn dropped_values_are_reported_and_payload_keeps_the_text() {
     let attributes: String = (0..12).map(|number| format!(",\"a{number}\":NaN")).collect();
     let line = format!("{{\"n\":1,\"tags\":[1, 2]{attributes}}}");
     let published = broker.run(&["pub", "--payload", "--time", "at"], format!("\n{line}\n")).succeeds();
-    for part in [
-        "line 2: \"tags\" is an array",
-        "\"a0\" is NaN",
-        "3 warnings not shown",
-        "1 array dropped",
-        "12 values dropped",
-        "attribute \"at\"",
-    ] {
+    for part in ["line 2: \"a0\" is NaN", "2 warnings not shown", "12 values dropped", "attribute \"at\""] {
         assert!(published.stderr.contains(part), "{part}: {}", published.stderr);
     }
     let full: serde_json::Value = serde_json::from_str(&subscriber.line()).unwrap();
-    assert_eq!((&full["attributes"], &full["payload"]), (&serde_json::json!({ "n": 1 }), &line.into()));
+    assert_eq!((&full["attributes"], &full["payload"]), (&serde_json::json!({ "n": 1, "tags": [1, 2] }), &line.into()));
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod compatibility;
 mod config;
 mod consumers;
 mod demo;
+mod documents;
 mod durable;
 mod filters;
 mod gateway;

@@ -7,7 +7,7 @@ use crate::commands::subscribe::any_of;
 use crate::connection::{BrokerOption, close_session, pending_brokers};
 use crate::failure::Failure;
 use crate::filter_text::Parameters;
-use crate::output::{FullEvent, Output, tell};
+use crate::output::{EventFormat, Output, tell};
 use crate::table::counted;
 use clap::{Args, Subcommand};
 use enroute_client::{
@@ -64,6 +64,9 @@ pub(crate) enum DurableCommand {
         /// Print ids and payloads too, as `sub --full` does
         #[arg(long)]
         full: bool,
+        /// Print whole JSON documents, as `sub --document` does
+        #[arg(long)]
+        document: bool,
     },
     /// Discard a subscription's backlog, and keep the subscription
     Purge(Target),
@@ -170,8 +173,8 @@ pub(crate) fn run(command: DurableCommand) -> Result<(), Failure> {
             tell(format_args!("moved '{}' to the new position", target.name));
             Ok(())
         }),
-        DurableCommand::Peek { target, count, full } => {
-            target.run(async |handle| peek(&target, handle, count, full).await)
+        DurableCommand::Peek { target, count, full, document } => {
+            target.run(async |handle| peek(&target, handle, count, EventFormat { full, document }).await)
         }
         DurableCommand::Purge(target) => target.run(async |handle| {
             let events = handle.purge().await.map_err(|error| target.failed("purge", &error))?;
@@ -252,14 +255,11 @@ fn update(update: &Update) -> Result<(), Failure> {
     })
 }
 
-async fn peek(target: &Target, handle: DurableHandle, count: u32, full: bool) -> Result<(), Failure> {
+async fn peek(target: &Target, handle: DurableHandle, count: u32, format: EventFormat) -> Result<(), Failure> {
     let events = handle.peek(count).await.map_err(|error| target.failed("peek at", &error))?;
     let (mut output, names) = (Output::new(), [handle.name().into()]);
     for waiting in &events {
-        match full {
-            true => output.json(&FullEvent::new(waiting.id, &waiting.event, &names))?,
-            false => output.json(&waiting.event)?,
-        }
+        output.json(&format.line(waiting.id, &waiting.event, &names, 0))?;
     }
     output.flush()?;
     if events.len() < count as usize

@@ -1,10 +1,12 @@
 //! Reads events ahead on a separate thread, because reading a file or standard input blocks.
 
+use super::elements::EACH_HINT;
 use super::numbers::Decimal;
 use super::records::{Format, Record, Records};
+use crate::event_text::read_event;
 use crate::failure::{Context, Failure};
 use crate::input::Source;
-use enroute_filter::{Event, JsonError, JsonEvents, JsonReader, Limits};
+use enroute_filter::{Event, JsonError, JsonEvents, JsonReader, JsonWarning, Limit, Limits};
 use std::thread;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
@@ -35,9 +37,12 @@ pub(super) enum Item {
 pub(super) struct ReadOptions {
     pub(super) format: Option<Format>,
     pub(super) decimal: Option<Decimal>,
+    /// The name of the array whose elements are the records.
+    pub(super) each: Option<String>,
     pub(super) reader: JsonReader,
     /// Whether the text of an event becomes its payload.
     pub(super) payload: bool,
+    pub(super) document: bool,
 }
 
 /// The items of a file or of standard input, in order.
@@ -96,14 +101,14 @@ impl Batch {
 
 /// Reads the whole input, and flushes the batch before blocking.
 fn read(mut source: Source, read_options: ReadOptions, batch: &mut Batch) -> Result<(), Failure> {
-    let mut records = Records::begin(&mut source, read_options.format, read_options.decimal)?;
-    let mut events = JsonEvents::new(read_options.reader);
+    let mut records = Records::begin(&mut source, &read_options)?;
+    let mut events = JsonEvents::new(read_options.reader.clone());
     let mut is_empty = true;
     while !batch.sender.is_closed() {
         let record = records.next(&mut || batch.flush()).context("cannot read the rest of the input")?;
         let Some(record) = record else { break };
         is_empty = false;
-        let item = to_event(record, &mut events, read_options.payload, batch);
+        let item = to_event(record, &mut events, &read_options, batch);
         batch.items.push(item.unwrap_or_else(|(line, message)| Item::Invalid { line, message }));
         if batch.items.len() >= BATCH_ITEMS || batch.bytes >= BATCH_BYTES {
             batch.flush();
@@ -122,16 +127,17 @@ fn read(mut source: Source, read_options: ReadOptions, batch: &mut Batch) -> Res
 fn to_event(
     record: Record<'_>,
     events: &mut JsonEvents,
-    payload: bool,
+    read_options: &ReadOptions,
     batch: &mut Batch,
 ) -> Result<Item, (u64, String)> {
     let line = record.line;
     let to_warning = |(line, message)| Item::Warning { line: Some(line), message };
     batch.items.extend(record.warnings.iter().cloned().map(to_warning));
     let json = record.json.clone().map_err(|error| (line, error))?;
-    let read = events.read(json).map_err(|error| describe_error(&error, &record))?;
-    batch.items.extend(read.warnings.iter().map(|warning| to_warning((line, warning.to_string()))));
-    let event = match payload {
+    let read = read_event(events, json, read_options.document).map_err(|error| describe_error(&error, &record))?;
+    batch.items.extend(read.warnings.iter().map(|warning| to_warning((line, describe_warning(warning)))));
+    // A document that is its own payload keeps that.
+    let event = match read_options.payload && read.event.payload().is_empty() {
         true => {
             read.event.with_payload(record.original, &Limits::default()).map_err(|error| (line, error.to_string()))?
         }
@@ -141,11 +147,27 @@ fn to_event(
     Ok(Item::Event { line, event, arrays: read.arrays as u64, left_out: read.left_out as u64 })
 }
 
+fn describe_warning(warning: &JsonWarning) -> String {
+    match warning {
+        JsonWarning::Array(_) => {
+            format!("{warning}; add --document to send the whole record, or --each to publish the array's elements")
+        }
+        JsonWarning::LongString { .. } => format!("{warning}; add --document to send the whole record"),
+        _ => warning.to_string(),
+    }
+}
+
 /// Returns the line number and the message for an invalid record, with an excerpt. The position in `error` is relative
 /// to the start of the record.
 fn describe_error(error: &JsonError, record: &Record<'_>) -> (u64, String) {
     let message = error.to_string();
-    let JsonError::Syntax(syntax) = error else { return (record.line, message) };
+    let syntax = match error {
+        JsonError::Syntax(syntax) => syntax,
+        JsonError::Limit(excess) if excess.limit == Limit::Payload => {
+            return (record.line, format!("the document is too large: {message}; {EACH_HINT}"));
+        }
+        _ => return (record.line, message),
+    };
     let (line, column) = (syntax.line(), syntax.column());
     let Some(what) = message.strip_suffix(&format!(" at line {line} column {column}")) else {
         // The user never sees the JSON form of a table row, so do not mention it.

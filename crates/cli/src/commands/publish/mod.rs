@@ -1,5 +1,7 @@
 //! `enroute pub`: publishes the records of a file or pipe.
 
+mod digest;
+mod elements;
 mod feed;
 mod in_flight;
 mod numbers;
@@ -58,15 +60,25 @@ pub(crate) struct Options {
     /// The decimal separator in a table. With this option, thousands separators are read too [default: detected]
     #[arg(long, value_enum, value_name = "SIGN")]
     decimal: Option<numbers::Decimal>,
+    /// Publish the elements of this array inside each JSON document, such as `features` for GeoJSON
+    ///
+    /// A nested array has a dotted name, which may lead through other arrays. The documents may be of any size.
+    #[arg(long, value_name = "ARRAY", value_parser = elements::array_name, conflicts_with = "decimal")]
+    each: Option<String>,
     #[command(flatten)]
     broker: BrokerOption,
     /// Read this attribute as a timestamp: RFC 3339, or seconds or milliseconds since 1970. Repeatable
     #[arg(long = "time", value_name = "ATTR")]
     times: Vec<String>,
+    /// Send each record as a whole JSON document, so that `sub --document` restores its nesting, nulls and key order
+    ///
+    /// A document may have 1 MiB. Filters see up to 64 KiB of it.
+    #[arg(long)]
+    document: bool,
     /// Send the original text of each record as the event's payload
     #[arg(long)]
     payload: bool,
-    /// Stop at the first invalid record, or the first with a value that would be dropped, such as an array
+    /// Stop at the first invalid record, or the first with a value that would be dropped or altered, such as NaN
     #[arg(long)]
     strict: bool,
     /// Deliver each event exactly once and in order, even if links or brokers on the way fail
@@ -116,8 +128,8 @@ struct Publisher {
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let filters = options.parameters.parse_all(&options.advertise)?;
     let reader = JsonReader { times: options.times, strict: options.strict, ..JsonReader::default() };
-    let read_options =
-        ReadOptions { format: options.format, decimal: options.decimal, reader, payload: options.payload };
+    let Options { format, decimal, payload, document, .. } = options;
+    let read_options = ReadOptions { format, decimal, each: options.each, reader, payload, document };
     let mode = match (options.reliable, options.durable) {
         (true, _) => Mode::Reliable,
         (_, true) => Mode::Durable,

@@ -1,5 +1,6 @@
 //! Splits input into JSON objects: one per line, spanning several lines, in an array, or concatenated.
 
+use super::elements::EACH_HINT;
 use super::records::Record;
 use crate::input::{MAX_RECORD_BYTES, NOT_UTF8, Text};
 use enroute_filter::JsonScanner;
@@ -72,7 +73,7 @@ impl Objects {
         }
         let json = match std::str::from_utf8(&self.object) {
             _ if self.object.len() > MAX_RECORD_BYTES => {
-                Err(format!("the object is longer than {} MiB", MAX_RECORD_BYTES >> 20))
+                Err(format!("the object is longer than {} MiB; {EACH_HINT}", MAX_RECORD_BYTES >> 20))
             }
             Ok(json) => Ok(json),
             Err(_) => Err(NOT_UTF8.to_owned()),

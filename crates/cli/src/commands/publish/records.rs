@@ -1,6 +1,7 @@
 //! Splits the input into records: JSON objects or table rows. The format is detected from the first bytes unless given.
 
-use super::numbers::Decimal;
+use super::elements::Elements;
+use super::feed::ReadOptions;
 use super::objects::Objects;
 use super::rows::{Row, Rows};
 use super::{table::Table, unsupported};
@@ -40,22 +41,19 @@ pub(super) type Warnings = Vec<(u64, String)>;
 /// A reader for one of the formats.
 pub(super) enum Records {
     Objects(Objects),
+    Elements(Elements),
     Table(Box<Table>),
 }
 
 impl Records {
     /// Detects the format and starts reading. Fails if the format is not supported.
-    pub(super) fn begin(
-        source: &mut Source,
-        format: Option<Format>,
-        decimal: Option<Decimal>,
-    ) -> Result<Records, Failure> {
+    pub(super) fn begin(source: &mut Source, options: &ReadOptions) -> Result<Records, Failure> {
         let failed = |error| Failure::new("cannot read the input").because(&error);
         let (head, text) = sniff(source.text()?, identifies_format).map_err(failed)?;
         if let Some(refusal) = unsupported::refusal(&head) {
             return Err(refusal);
         }
-        let delimiter = match format {
+        let delimiter = match options.format {
             Some(Format::Json) => None,
             Some(Format::Csv) => Some(delimiter(&head, b",;|").unwrap_or(b',')),
             Some(Format::Tsv) => Some(b'\t'),
@@ -70,11 +68,12 @@ impl Records {
                 delimiter => delimiter,
             },
         };
-        match delimiter {
-            Some(delimiter) => {
-                Table::begin(source, head, text, delimiter, decimal).map(|table| Records::Table(Box::new(table)))
-            }
-            None => Ok(Records::Objects(Objects::new(Text::new(text)))),
+        match (delimiter, &options.each) {
+            (Some(_), Some(_)) => Err(Failure::new("--each needs JSON, but the input is a table")),
+            (Some(delimiter), None) => Table::begin(source, head, text, delimiter, options.decimal)
+                .map(|table| Records::Table(Box::new(table))),
+            (None, Some(name)) => Ok(Records::Elements(Elements::new(Text::new(text), name))),
+            (None, None) => Ok(Records::Objects(Objects::new(Text::new(text)))),
         }
     }
 
@@ -82,6 +81,7 @@ impl Records {
     pub(super) fn empty_reason(&self) -> String {
         match self {
             Records::Objects(_) => "the input has no records".to_owned(),
+            Records::Elements(elements) => format!("the input has no elements in {:?}", elements.name()),
             Records::Table(table) => format!("the table has no rows below its header, '{}'", table.header()),
         }
     }
@@ -90,6 +90,7 @@ impl Records {
     pub(super) fn next(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<Option<Record<'_>>> {
         match self {
             Records::Objects(objects) => objects.next(before_wait),
+            Records::Elements(elements) => elements.next(before_wait),
             Records::Table(table) => table.next(before_wait),
         }
     }

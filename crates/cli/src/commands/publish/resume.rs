@@ -1,11 +1,12 @@
 //! `--producer-id`: finds the broker that has the id, and verifies that the input is the one published before.
 
+use super::digest::Digests;
 use crate::connection::{BrokerOption, close_session};
 use crate::failure::Failure;
 use crate::output::tell;
 use crate::table::counted;
 use enroute_broker::{BrokerId, Refusal};
-use enroute_client::{Client, ClientError, Publisher, chain_digest};
+use enroute_client::{Client, ClientError, Publisher};
 use enroute_filter::Event;
 use futures::future::join_all;
 
@@ -27,7 +28,7 @@ pub(super) struct Skipped {
     seen: u64,
     /// The broker's digest of them, if it is to be compared.
     expected: Option<u64>,
-    digest: u64,
+    digests: Digests,
     is_forced: bool,
 }
 
@@ -126,8 +127,17 @@ impl Skipped {
     /// Skips an event. After the last one, this fails if they are not the events that the broker has.
     pub(super) fn skip(&mut self, event: &Event) -> Result<(), Failure> {
         self.seen += 1;
-        self.digest = chain_digest(self.digest, event.as_bytes());
-        if self.has_more() || self.expected.is_none_or(|expected| expected == self.digest) {
+        let Some(expected) = self.expected else { return Ok(()) };
+        self.digests.add(event);
+        if self.has_more() || self.digests.is_current(expected) {
+            return Ok(());
+        }
+        if self.digests.is_legacy(expected) {
+            tell(format_args!(
+                "note: the first records of '{}' were stored without their arrays, as before release 0.1.2; \
+                 a later run may need --force-resume",
+                self.id
+            ));
             return Ok(());
         }
         let (id, events) = (&self.id, counted(self.stored, "event", "events"));

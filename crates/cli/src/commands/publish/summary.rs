@@ -17,7 +17,7 @@ pub(super) struct Summary {
     incomplete: u64,
     /// Invalid records and refused events.
     pub(super) errors: u64,
-    /// Dropped arrays, which cannot be attributes.
+    /// Arrays that were dropped because they do not fit.
     pub(super) arrays: u64,
     /// Other dropped values, such as oversized ones.
     pub(super) left_out: u64,

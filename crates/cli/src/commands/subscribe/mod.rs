@@ -13,7 +13,7 @@ pub(crate) use options::Options;
 use crate::commands::durable::open;
 use crate::connection::{close_session, connect_before, report_notices_until_refused, subscribe_all};
 use crate::failure::Failure;
-use crate::output::{FullEvent, Printer, reader_gone, tell};
+use crate::output::{Printer, reader_gone, tell};
 use crate::runtime::{Interrupts, current_thread};
 use acks::Acks;
 use enroute_client::{Client, Delivery, DurableHandle, ResumeToken};
@@ -68,7 +68,7 @@ async fn subscribe(options: &Options, plain: Vec<Filter>, combined: Option<Filte
         printer: Printer::start()?,
         acks: acks.clone(),
         resume_file,
-        replies: options.reply.as_deref().map(Replies::new),
+        replies: options.reply.as_deref().map(|program| Replies::new(program, options.document)),
         handler: options.exec.as_deref().map(|program| Handler::new(program, options, acks.clone())),
         remaining: options.count,
     };
@@ -234,11 +234,8 @@ impl Subscriber<'_> {
         if let Some(file) = &mut self.resume_file {
             file.mark_changed();
         }
-        if self.options.full {
-            self.printer.json(&FullEvent::of(delivery, self.source.as_ref().map_or(0, Source::redeliveries))).await
-        } else {
-            self.printer.json(&delivery.event).await
-        }
+        let redeliveries = self.source.as_ref().map_or(0, Source::redeliveries);
+        self.printer.json(&self.options.format().delivery(delivery, redeliveries)).await
     }
 
     /// Fails if the programs of `--exec` or `--reply` have left work undone.

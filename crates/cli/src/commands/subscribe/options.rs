@@ -4,6 +4,7 @@ use crate::arguments::{self, Since};
 use crate::connection::BrokerOption;
 use crate::failure::Failure;
 use crate::filter_text::Parameters;
+use crate::output::EventFormat;
 use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -29,6 +30,12 @@ pub(crate) struct Options {
     /// A payload that is not UTF-8 appears in base64 as "payload_base64". With --exec, the program reads this line.
     #[arg(long)]
     pub(super) full: bool,
+    /// Print each event as a nested JSON document, as `pub --document` sent it, instead of its flat attributes
+    ///
+    /// With --full, "document" replaces "attributes". The programs of --exec and --reply read documents too, and the
+    /// output of --reply is sent as one.
+    #[arg(long)]
+    pub(super) document: bool,
     /// Reply to requests: run this program for each one, with the event on standard input, and send its output
     #[arg(long, value_name = "PROGRAM")]
     pub(super) reply: Option<String>,
@@ -104,6 +111,10 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    pub(super) fn format(&self) -> EventFormat {
+        EventFormat { full: self.full, document: self.document }
+    }
+
     pub(super) fn is_replay(&self) -> bool {
         self.since.is_some() || self.resume_file.is_some()
     }
@@ -194,6 +205,7 @@ mod tests {
             ("--force-filter", "...++"),
             ("--exit-when-caught-up", ".+.++"),
             ("--fail-on-gap", "+++++"),
+            ("--document", "+++++"),
         ] {
             let outcome = |mode| if check(&format!("{mode} {option}")).is_ok() { '+' } else { '.' };
             assert_eq!(String::from_iter(modes.map(outcome)), accepted, "{option}");

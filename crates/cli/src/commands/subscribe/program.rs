@@ -3,7 +3,7 @@
 use super::acks::Acks;
 use super::source::ended;
 use crate::failure::{Context, Failure};
-use crate::output::{FullEvent, tell};
+use crate::output::{EventFormat, tell};
 use crate::table::counted;
 use enroute_client::{EventId, Message, SharedSubscription};
 use std::collections::BTreeSet;
@@ -33,7 +33,7 @@ pub(super) fn broker_ack_wait(ack_wait: Duration) -> Duration {
 /// Runs the program of `--exec` for each event. The broker's in-flight limit bounds the concurrency.
 pub(super) struct Handler {
     program: Arc<str>,
-    full: bool,
+    format: EventFormat,
     time_limit: Option<Duration>,
     acks: Acks,
     running: JoinSet<(Message, Outcome)>,
@@ -54,7 +54,7 @@ impl Handler {
         let is_batch = options.count.is_some() || options.timeout.is_some() || options.exit_when_caught_up;
         Handler {
             program: program.into(),
-            full: options.full,
+            format: options.format(),
             time_limit: options.ack_wait.map(|limit| limit.max(MIN_ACK_WAIT)),
             acks,
             running: JoinSet::new(),
@@ -85,11 +85,8 @@ impl Handler {
     }
 
     fn start(&mut self, message: Message) -> Result<(), Failure> {
-        let input = match self.full {
-            true => serde_json::to_string(&FullEvent::of(&message, message.redeliveries()))
-                .context("cannot encode an event")?,
-            false => message.event.to_json(),
-        };
+        let input = serde_json::to_string(&self.format.delivery(&message, message.redeliveries()))
+            .context("cannot encode an event")?;
         let (program, time_limit) = (self.program.clone(), self.time_limit);
         self.running.spawn(async move { (message, execute(&program, input, time_limit).await) });
         Ok(())

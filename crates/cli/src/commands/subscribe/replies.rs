@@ -14,22 +14,24 @@ const MAX_RUNNING: usize = 16;
 
 pub(super) struct Replies {
     program: Arc<str>,
+    /// Whether requests and replies are whole documents.
+    document: bool,
     /// Each task returns whether it has sent a reply.
     running: JoinSet<bool>,
     failed: u64,
 }
 
 impl Replies {
-    pub(super) fn new(program: &str) -> Replies {
-        Replies { program: program.into(), running: JoinSet::new(), failed: 0 }
+    pub(super) fn new(program: &str, document: bool) -> Replies {
+        Replies { program: program.into(), document, running: JoinSet::new(), failed: 0 }
     }
 
     /// Starts the program for a request, as soon as there is room. A failure is reported and does not stop the others.
     pub(super) async fn begin(&mut self, client: &Client, request: Delivery) {
         self.wait_until_fewer_than(MAX_RUNNING).await;
-        let (client, program) = (client.clone(), self.program.clone());
+        let (client, program, document) = (client.clone(), self.program.clone(), self.document);
         self.running.spawn(async move {
-            try_answer(&client, &program, &request).await.inspect_err(|failure| tell(failure.text())).is_ok()
+            try_answer(&client, &program, &request, document).await.inspect_err(|failure| tell(failure.text())).is_ok()
         });
     }
 
@@ -54,17 +56,16 @@ impl Replies {
     }
 }
 
-async fn try_answer(client: &Client, program: &str, request: &Delivery) -> Result<(), Failure> {
+async fn try_answer(client: &Client, program: &str, request: &Delivery, document: bool) -> Result<(), Failure> {
     let failed = |what: &str| Failure::new(format!("no reply to request {}: '{program}' {what}", request.id));
-    let output = run(program, request.event.to_json()).await;
+    let input = if document { request.event.to_document() } else { request.event.to_json() };
+    let output = run(program, input).await;
     let output = output.map_err(|error| failed("could not be run").because(&error))?;
     if !output.status.success() {
         return Err(failed(&format!("ended with {}", output.status)));
     }
     let text = String::from_utf8_lossy(&output.stdout);
-    let read = EventOptions::default()
-        .reader()
-        .read(text.trim())
+    let read = event_text::read_event(&mut EventOptions::default().reader(), text.trim(), document)
         .map_err(|error| failed("did not print a JSON object").because(&error))?;
     event_text::warn(&read.warnings);
     let receipt = client.reply(request, read.event).await.context("cannot send a reply")?;
