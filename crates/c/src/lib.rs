@@ -9,11 +9,12 @@ mod runtime;
 
 use ::enroute_client::{Builder, parse_address};
 use ::enroute_node::filter::JsonReader;
-use ::enroute_node::{Client, Limits, Node, Settings, read_keypair};
+use ::enroute_node::{Client, Event, Limits, Node, Settings, read_keypair};
 use failure::{Failure, ffi_call, last_error};
 use pointers::{bytes, handle, into_handle, optional_text, take_handle, text};
 use std::ffi::{CString, c_char};
 use std::path::Path;
+use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -57,7 +58,10 @@ pub struct enroute_client {
 /// A received event.
 #[derive(Debug)]
 pub struct enroute_event {
+    event: Event,
     json: CString,
+    /// Created on first use.
+    document: OnceLock<CString>,
     payload: Vec<u8>,
     subscription: CString,
 }
@@ -217,8 +221,9 @@ pub unsafe extern "C" fn enroute_unsubscribe(client: *const enroute_client, name
 }
 
 /// Publishes a best-effort event. `json` is an object with its attributes: nested objects become dotted names, and
-/// arrays are dropped. `payload` may be NULL if its length is 0. The call returns when the broker has accepted the
-/// event. While the client is disconnected, the call buffers the event and returns immediately.
+/// nulls are dropped. An array is kept if it fits in the 64 KiB of attributes; enroute_publish_document() keeps
+/// everything. `payload` may be NULL if its length is 0. The call returns when the broker has accepted the event. While
+/// the client is disconnected, the call buffers the event and returns immediately.
 ///
 /// # Safety
 /// `client` is a client that has not been closed. `json` is a string. `payload` points to `payload_length` bytes.
@@ -234,17 +239,34 @@ pub unsafe extern "C" fn enroute_publish(
         let (client, json, payload) = unsafe { (handle(client)?, text(json)?, bytes(payload, payload_length)?) };
         let (event, _) = JsonReader::default().read(json).map_err(Failure::invalid)?;
         let event = event.with_payload(payload, &Limits::default()).map_err(Failure::invalid)?;
-        runtime.block_on(async {
-            let publication = client.client.publish_nowait(event).await?;
-            let mut connection = client.client.connection();
-            tokio::select! {
-                biased;
-                receipt = publication => receipt.map(drop)?,
-                _ = connection.wait_for(|connection| !connection.is_connected()) => {}
-            }
-            Ok(())
-        })
+        runtime.block_on(publish(&client.client, event))
     })
+}
+
+/// Publishes a JSON object of up to 1 MiB as a document, from which enroute_event_document() restores its nesting,
+/// nulls and key order. Otherwise the call behaves like enroute_publish().
+///
+/// # Safety
+/// `client` is a client that has not been closed. `json` is a string.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_publish_document(client: *const enroute_client, json: *const c_char) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let (client, json) = unsafe { (handle(client)?, text(json)?) };
+        runtime.block_on(publish(&client.client, Event::from_document(json).map_err(Failure::invalid)?))
+    })
+}
+
+/// Waits until the broker has accepted the event, or the client is disconnected and has buffered it.
+async fn publish(client: &Client, event: Event) -> Result<(), Failure> {
+    let publication = client.publish_nowait(event).await?;
+    let mut connection = client.connection();
+    tokio::select! {
+        biased;
+        receipt = publication => receipt.map(drop)?,
+        _ = connection.wait_for(|connection| !connection.is_connected()) => {}
+    }
+    Ok(())
 }
 
 /// Waits up to `timeout_ms` milliseconds for the next event, or indefinitely if that is negative. Free the event with
@@ -270,8 +292,10 @@ pub unsafe extern "C" fn enroute_next(
         let delivery = next.map_err(|_| Failure::timeout())?.ok_or_else(Failure::closed)?;
         let next = enroute_event {
             json: failure::c_text(&delivery.event.to_json()),
+            document: OnceLock::new(),
             payload: delivery.event.payload().to_vec(),
             subscription: failure::c_text(delivery.subscriptions.first().map_or("", |name| name)),
+            event: delivery.event.unshared(),
         };
         // SAFETY: as the caller promises.
         unsafe { into_handle(event, next) }
@@ -301,7 +325,7 @@ pub unsafe extern "C" fn enroute_losses(
     })
 }
 
-/// Returns the event's attributes as a JSON object. The string is valid until the event is freed.
+/// Returns the event's attributes as a flat JSON object. The string is valid until the event is freed.
 ///
 /// # Safety
 /// `event` is an event that has not been freed.
@@ -309,6 +333,18 @@ pub unsafe extern "C" fn enroute_losses(
 pub unsafe extern "C" fn enroute_event_json(event: *const enroute_event) -> *const c_char {
     // SAFETY: as the caller promises.
     unsafe { handle(event) }.map_or(c"".as_ptr(), |event| event.json.as_ptr())
+}
+
+/// Returns the event as a nested JSON object: the published document, or else the payload if that is a JSON object, or
+/// else the attributes nested at their dots. The string is valid until the event is freed.
+///
+/// # Safety
+/// `event` is an event that has not been freed.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_event_document(event: *const enroute_event) -> *const c_char {
+    // SAFETY: as the caller promises.
+    let Ok(event) = (unsafe { handle(event) }) else { return c"".as_ptr() };
+    event.document.get_or_init(|| failure::c_text(&event.event.to_document())).as_ptr()
 }
 
 /// Returns the name of a subscription that the event matches. The string is valid until the event is freed.

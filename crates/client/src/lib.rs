@@ -42,8 +42,8 @@ mod home;
 
 pub use builder::{Builder, connect};
 pub use enroute_filter::{
-    self as filter, ConvertError, Event, EventBuilder, EventError, Filter, FilterBuilder, Limits, ParseError,
-    Timestamp, Value, ValueRef,
+    self as filter, ConvertError, Event, EventBuilder, EventError, Filter, FilterBuilder, JsonError, Limits,
+    ParseError, Timestamp, Value, ValueRef,
 };
 pub use enroute_protocol::{BrokerId, EventId, Gap, Mode, NO_PUBLISHERS, Receipt, Refusal, Rejection, RejectionKind};
 pub use enroute_session::{

@@ -72,8 +72,8 @@ pub use enroute_broker::{
     RetentionPolicy, Right, StatusExt,
 };
 pub use enroute_filter::{
-    self as filter, ConvertError, Event, EventBuilder, EventError, Filter, FilterBuilder, Limits, ParseError,
-    Timestamp, Value, ValueRef,
+    self as filter, ConvertError, Event, EventBuilder, EventError, Filter, FilterBuilder, JsonError, Limits,
+    ParseError, Timestamp, Value, ValueRef,
 };
 pub use enroute_session::{
     AccessStatus, Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState,

@@ -1,4 +1,4 @@
-/* Uses the library with an identity, in a forked child, and from an atexit handler. */
+/* Uses the library with an identity and a document, in a forked child, and from an atexit handler. */
 #define _POSIX_C_SOURCE 200809L
 #include "enroute.h"
 #include <assert.h>
@@ -25,6 +25,17 @@ static void finish(void) {
     enroute_node_stop(node);
 }
 
+static void exchange_document(void) {
+    const char *document = "{\"n\":2,\"a\":{\"tags\":[\"x\"],\"none\":null}}";
+    enroute_event *event;
+    assert(enroute_publish_document(client, "[1]") == ENROUTE_INVALID);
+    assert(enroute_publish_document(client, document) == ENROUTE_OK);
+    assert(enroute_next(client, 60000, &event) == ENROUTE_OK);
+    assert(strcmp(enroute_event_document(event), document) == 0);
+    assert(strcmp(enroute_event_json(event), "{\"a.tags\":[\"x\"],\"n\":2}") == 0);
+    enroute_event_free(event);
+}
+
 /* The arguments are the directory of an identity, and a directory without one. */
 int main(int count, char **arguments) {
     assert(count == 3);
@@ -35,6 +46,7 @@ int main(int count, char **arguments) {
     assert(enroute_subscribe(client, "all", "n > 0") == ENROUTE_OK);
     uint64_t dropped = 1, gaps = 1;
     assert(enroute_losses(client, &dropped, &gaps) == ENROUTE_OK && dropped == 0 && gaps == 0);
+    exchange_document();
     atexit(finish);
 
     pid_t child = fork();
