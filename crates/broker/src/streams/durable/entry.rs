@@ -29,7 +29,7 @@ pub(crate) enum LogRecord {
         publisher: Option<(Arc<str>, u64)>,
     },
     /// An event arrived that a durable subscription matches.
-    InterestReceiver {
+    Received {
         id: EventId,
         /// The stream of its origin that it belongs to, if any.
         stream: Option<Stream>,
@@ -53,8 +53,7 @@ pub(crate) enum LogRecord {
     AckedRange { name: Arc<str>, range: (Position, Position), events: u64, next: Option<Time> },
     /// A range of this log is lost, through damage or a restore.
     Lost { after: Position, until: Position },
-    /// As [`LogRecord::InterestReceiver`], for an event that was delayed on its way. Its time to live includes that
-    /// delay.
+    /// As [`LogRecord::Received`], for an event that was delayed on its way. Its time to live includes that delay.
     ReceivedLate { id: EventId, stream: Option<Stream>, excluded: Vec<Arc<str>>, age: Duration },
     /// A subscription was created, changed or moved. This is one entry, so that a crash cannot leave half of it.
     Defined { name: Arc<str>, filter: Filter, settings: Settings, seek: Option<Seek> },

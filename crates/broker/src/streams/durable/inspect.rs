@@ -106,7 +106,7 @@ impl Storage {
         };
         let (id, delay) = match &entry.record {
             LogRecord::Published { .. } => (cx.own_id(entry.at), Duration::ZERO),
-            LogRecord::InterestReceiver { id, .. } => (*id, Duration::ZERO),
+            LogRecord::Received { id, .. } => (*id, Duration::ZERO),
             LogRecord::ReceivedLate { id, age, .. } | LogRecord::Backfilled { id, age, .. } => (*id, *age),
             _ => return true,
         };

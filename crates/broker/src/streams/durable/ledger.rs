@@ -105,7 +105,7 @@ impl Subscription {
                 let Position { incarnation, number: sequence } = entry.at;
                 Some((EventId { origin: broker, incarnation, sequence }, Duration::ZERO))
             }
-            LogRecord::InterestReceiver { id, stream, excluded } => {
+            LogRecord::Received { id, stream, excluded } => {
                 is_for_us(stream, excluded).then_some((*id, Duration::ZERO))
             }
             LogRecord::ReceivedLate { id, stream, excluded, age } => is_for_us(stream, excluded).then_some((*id, *age)),
@@ -246,7 +246,7 @@ impl Ledger {
                     self.note_produced(name, *number, event);
                 }
             }
-            LogRecord::InterestReceiver { id, stream, .. } | LogRecord::ReceivedLate { id, stream, .. } => {
+            LogRecord::Received { id, stream, .. } | LogRecord::ReceivedLate { id, stream, .. } => {
                 if let Some(stream) = stream {
                     self.offsets.insert((id.origin, *stream), (*id).into());
                 }

@@ -193,7 +193,7 @@ impl Storage {
             (LogRecord::Backfilled { name, .. } | LogRecord::Redelivered { name, .. }, Some(_)) => {
                 self.count_waiting(std::slice::from_ref(name), Some(stored), &net.cx);
             }
-            (LogRecord::InterestReceiver { excluded, .. } | LogRecord::ReceivedLate { excluded, .. }, Some(event)) => {
+            (LogRecord::Received { excluded, .. } | LogRecord::ReceivedLate { excluded, .. }, Some(event)) => {
                 let mut names = self.subscriptions.matches(event);
                 names.retain(|name| !excluded.contains(name));
                 self.count_waiting(&names, Some(stored), &net.cx);
@@ -372,7 +372,7 @@ impl Storage {
         }
         self.report_dropped(cx);
         let record = match age {
-            Duration::ZERO => LogRecord::InterestReceiver { id, stream, excluded },
+            Duration::ZERO => LogRecord::Received { id, stream, excluded },
             _ => LogRecord::ReceivedLate { id, stream, excluded, age },
         };
         let count = names.len();
