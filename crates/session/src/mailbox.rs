@@ -110,7 +110,10 @@ impl<T, S> Mailbox<T, S> {
 
     /// Must be called before [`Mailbox::recv`] is wrapped in a stream. See [`Wakeup::All`].
     pub(crate) fn allow_streams(&self) {
-        self.lock().wakeup = Wakeup::All;
+        let mut contents = self.lock();
+        contents.wakeup = Wakeup::All;
+        // A reader that was woken alone no longer wakes the next one.
+        self.wake(contents);
     }
 }
 
