@@ -157,7 +157,9 @@ impl Streams {
                         details.and_then(|it| it.backfill.as_ref()).is_some_and(|it| it.since.is_none());
                     // "The start" is the oldest event that was retained at the request. Nothing before it is missing.
                     let is_before_start = is_from_start && gap.after.incarnation == 0 && is_old;
-                    if gap.until.origin != net.cx.identity.id && !is_before_start {
+                    // The subscription reads this broker's own log directly, and finds its gaps there.
+                    let is_own = gap.until.origin == net.cx.identity.id && !gap.is_unreachable();
+                    if !is_own && !is_before_start {
                         self.storage.record_gap(&name, gap, &mut net.cx);
                     }
                 }
@@ -180,9 +182,13 @@ impl Streams {
             let (awaited, key) = (self.awaited_sources(backfill), (*client, backfill.name.clone()));
             // A leaf broker has no routes, so only its relay shows that a source is back.
             let is_back = |source| self.can_fetch_from(source, net) || self.has_answered_relay(&key, source);
-            if backfill.has_source_returned || awaited.iter().copied().any(is_back) {
+            // A leaf that has never had a path knows no sources, and reports itself in their place.
+            let needs_path = backfill.unreachable.contains(&net.cx.identity.id);
+            let has_found_path =
+                needs_path && net.interest.uplink.as_ref().is_some_and(|it| !it.last_path().is_empty());
+            if backfill.has_source_returned || has_found_path || awaited.iter().copied().any(is_back) {
                 concluded.push((backfill.name.clone(), Some(backfill.requested_at.clone())));
-            } else if awaited.is_empty() {
+            } else if awaited.is_empty() && !needs_path {
                 concluded.push((backfill.name.clone(), None));
             }
         }

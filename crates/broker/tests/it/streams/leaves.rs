@@ -211,3 +211,30 @@ fn a_backfill_at_a_leaf_ends_when_its_source_returns_without_a_matching_event() 
     world.advance(SETTLE_TIME);
     assert_eq!(world.status(core[0]).forest_nodes, filters);
 }
+
+#[test]
+fn a_backfill_at_a_leaf_that_has_never_had_a_parent_waits_for_one() {
+    for restarts in [false, true] {
+        let (mut world, core, _) = site();
+        world.publish_in(Mode::Durable, core[1], 1);
+        let leaf = world.start_leaf_with_log("new");
+        let (filter, options) = (parse("x > 0"), DurableOptions::default());
+        let command = DurableCommand::Create { filter, start: StartPosition::Start, options };
+        let command = CommandExt::Durable { name: "all".into(), command };
+        let (client, request) = (ClientId(3), RequestId(1));
+        world.input_ext(leaf, InputExt::Command { client, request, command, readable: None });
+        world.advance(3 * SETTLE_TIME);
+        if restarts {
+            world.kill(leaf);
+            world.start_leaf_with_log("new");
+            world.advance(3 * SETTLE_TIME);
+        }
+        world.subscribe_durably(leaf, 2);
+        assert_eq!(world.gaps(leaf, 2).first().map(|gap| gap.is_unreachable()), Some(true));
+        world.attach(leaf, core[0]);
+        world.advance(SETTLE_TIME);
+        world.publish_in(Mode::Durable, core[1], 2);
+        world.advance(SETTLE_TIME);
+        assert_eq!(world.consumed(leaf, 2), [1, 2], "restarts: {restarts}");
+    }
+}
