@@ -89,6 +89,7 @@ mod tests {
     fn a_removal_reads_few_keys() {
         let keys = || 0..20_000;
         for most in [max_lookups(keys().collect(), keys()), max_lookups(keys().collect(), keys().rev())] {
+            // Linear probing can read a run of other keys, but the number must not grow with the list.
             assert!(most <= 3 * MIN_INDEXED_LEN, "{most}");
         }
     }

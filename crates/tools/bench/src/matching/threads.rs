@@ -50,7 +50,7 @@ pub fn run(input: &Input, plan: &Plan) -> Result<(), String> {
             let (answers, time) = answer(threads);
             times.push(time);
             if answers != right {
-                return Err(format!("{threads} threads answer otherwise than one"));
+                return Err(format!("{threads} threads give other results than one thread"));
             }
         }
     }
