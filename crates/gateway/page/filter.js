@@ -113,11 +113,11 @@ function exampleOf(events) {
   const words = best.matching.has(2)
     ? "Latest matching event"
     : "No event matches. The closest one fails: " + failing.join(", ");
-  const mentioned = (name) => explained.mentioned.includes(name);
+  const mentioned = (name) => explained.mentioned.includes(name) || explained.mentioned.includes(name + "[]");
   const attributes = Object.entries(best.attributes).sort(([a], [b]) => mentioned(b) - mentioned(a));
   const list = attributes.map(([name, value], index) => [
     index ? ", " : "",
-    html(mentioned(name) ? "b" : "span", {}, `${name} ${value}`),
+    html(mentioned(name) ? "b" : "span", {}, `${name} ${Array.isArray(value) ? JSON.stringify(value) : value}`),
   ]);
   const button = html("button", { click: () => showEvent(best.attributes) }, "Trace this event");
   return [html("p", { class: "soft small" }, words), html("p", { class: "event" }, list), button];

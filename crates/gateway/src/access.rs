@@ -3,6 +3,7 @@
 use crate::config::{GatewayConfig, User};
 use crate::http::Parameters;
 use crate::problem::Problem;
+use crate::rights::{guard_arrays, may_publish};
 use crate::token::{self, TokenHash};
 use axum::extract::{FromRequestParts, Request};
 use axum::http::StatusCode;
@@ -65,7 +66,8 @@ impl Access {
     pub(crate) fn of(config: &GatewayConfig) -> Access {
         let caller = |user: &User| {
             let mut user = user.clone();
-            user.subscribe = user.subscribe.as_ref().map(enroute_protocol::guard_dead_letters);
+            user.publish = user.publish.as_ref().map(guard_arrays);
+            user.subscribe = user.subscribe.map(|right| enroute_protocol::guard_dead_letters(&guard_arrays(&right)));
             Caller { user: Some(Arc::new(user)), ..Caller::default() }
         };
         let users = config.users.iter().map(|user| (user.token, caller(user))).collect();
@@ -164,13 +166,13 @@ impl Caller {
         if self.revoked.is_cancelled() {
             return Err(unauthorised(REVOKED));
         }
-        match self.user.as_ref().and_then(|user| user.publish.as_ref()) {
-            Some(right) if !right.matches(event) => {
-                let detail = format!("this user may publish only events that match: {right}");
-                Err(Problem::new(StatusCode::FORBIDDEN, "not_allowed", detail))
-            }
-            Some(_) | None => Ok(()),
+        let right = self.user.as_ref().and_then(|user| user.publish.as_ref());
+        let Some(right) = right.filter(|right| !may_publish(right, event)) else { return Ok(()) };
+        let mut detail = format!("this user may publish only events that match: {right}");
+        if right.matches(event) {
+            detail.push_str("; an array that this filter tests is too large for an attribute, or its name is taken");
         }
+        Err(Problem::new(StatusCode::FORBIDDEN, "not_allowed", detail))
     }
 
     /// Returns whether the caller may read this event. Stored events were selected under an earlier connection's

@@ -31,7 +31,7 @@
 //! | --- | --- |
 //! | `server.rs`, `tls.rs` | accepts connections and shuts them down |
 //! | `config.rs`, `policy.rs` | the configuration, and the part of it that a reload replaces |
-//! | `access.rs`, `token.rs` | authentication and permissions |
+//! | `access.rs`, `rights.rs`, `token.rs` | authentication and permissions |
 //! | `app.rs` | the sessions with the broker |
 //! | `topics.rs`, `payload.rs` | topics and payloads as attributes, and topic filters as filters |
 //! | `problem.rs` | the error type of all requests |
@@ -48,6 +48,7 @@ mod mqtt;
 mod payload;
 mod policy;
 mod problem;
+mod rights;
 mod server;
 mod status;
 mod tls;

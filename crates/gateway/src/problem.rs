@@ -39,7 +39,7 @@ impl Problem {
     /// Adds a suggested remedy.
     #[must_use]
     pub(crate) fn hint(self, hint: impl Into<String>) -> Problem {
-        // `hint` is the name under which earlier releases sent the hint.
+        // `cure` is the name under which earlier releases sent the hint.
         let hint = hint.into();
         self.with("hint", hint.clone()).with("cure", hint)
     }

@@ -114,7 +114,7 @@ mod tests {
         for pattern in open.chain(patterns.iter().cloned()).chain(["#".to_owned()]) {
             let filter = filter(&pattern).unwrap();
             for topic in &topics {
-                let event = payload::event(attributes(topic).unwrap(), Bytes::new()).unwrap();
+                let event = payload::event(attributes(topic).unwrap(), Bytes::new()).unwrap().event;
                 assert_eq!(filter.matches(&event), matches(&pattern, topic), "{pattern:?} and {topic:?}: {filter}");
             }
         }

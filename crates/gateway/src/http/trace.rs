@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::response::Response;
 
 pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Parameters) -> Result<Response, Problem> {
-    parameters.only(&["event", "time"])?;
+    parameters.only(&["event", "time", "document"])?;
     let Some(event) = parameters.all("event").last() else {
         return Err(Problem::bad("no_event", "the parameter `event` is missing").hint(r#"add ?event={"dest":"SFO"}"#));
     };

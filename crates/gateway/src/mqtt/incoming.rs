@@ -5,6 +5,7 @@ use super::packet::{Malformed, Packet, Publish, PublishAckReason, QoS, Reason, a
 use super::retained::Retained;
 use super::service::Service;
 use crate::access::Caller;
+use crate::payload::Converted;
 use crate::problem::Problem;
 use enroute_filter::Event;
 use enroute_protocol::{Receipt, Refusal};
@@ -40,7 +41,8 @@ struct Pending {
 
 #[derive(Debug)]
 enum State {
-    Published(Publication),
+    /// The publication, and a warning for the client.
+    Published(Publication, Option<String>),
     Refused(PublishAckReason, String),
     /// A retransmission of a message that is already published.
     Duplicate,
@@ -84,16 +86,19 @@ impl Incoming {
                 service.refusals.add(client, &publish.topic, &detail);
                 State::Refused(reason, detail)
             }
-            Ok(event) => {
+            Ok(Converted { event, warning }) => {
+                if let Some(warning) = &warning {
+                    service.refusals.warn(client, &publish.topic, warning);
+                }
                 retained = publish.retain.then(|| (Arc::clone(&service.retained), event.clone()));
                 let sessions = service.app.sessions(caller).await.map_err(|error| broken(&error))?;
                 let publication = sessions.publisher.publish_as_nowait(service.mode(&publish), event).await;
-                State::Published(publication.map_err(|error| broken(&error))?)
+                State::Published(publication.map_err(|error| broken(&error))?, warning)
             }
         };
         match (id, state) {
             (Some(id), state) => self.open.push_back(Pending { id, qos, state, retained }),
-            (None, State::Published(publication)) => {
+            (None, State::Published(publication, _)) => {
                 if let Some((retained, event)) = retained
                     && publication.await.is_ok()
                 {
@@ -105,12 +110,12 @@ impl Incoming {
         Ok(())
     }
 
-    fn event(&mut self, publish: &Publish, caller: &Caller) -> Result<Event, (PublishAckReason, String)> {
+    fn event(&mut self, publish: &Publish, caller: &Caller) -> Result<Converted, (PublishAckReason, String)> {
         let invalid = |problem: Problem| (PublishAckReason::TopicNameInvalid, problem.detail().to_owned());
-        let event = self.converter.event(publish).map_err(invalid)?;
+        let converted = self.converter.event(publish).map_err(invalid)?;
         let denied = |problem: Problem| (PublishAckReason::NotAuthorized, problem.detail().to_owned());
-        caller.authorize_publish(&event).map_err(denied)?;
-        Ok(event)
+        caller.authorize_publish(&converted.event).map_err(denied)?;
+        Ok(converted)
     }
 
     /// Resolves or records the message's topic alias.
@@ -139,7 +144,7 @@ impl Incoming {
     pub(super) async fn acknowledgement(&mut self) -> Result<Packet, ClientError> {
         let Some(oldest) = self.open.front_mut() else { return std::future::pending().await };
         let answer = match &mut oldest.state {
-            State::Published(publication) => published(publication.await),
+            State::Published(publication, warning) => published(publication.await, warning.take()),
             State::Refused(reason, detail) => Ok((*reason, Some(std::mem::take(detail)))),
             State::Duplicate => Ok((PublishAckReason::Success, None)),
         };
@@ -182,9 +187,12 @@ fn check(publish: &Publish) -> Result<(), Malformed> {
 
 /// Maps the broker's answer to a reason code. A transient error closes the connection instead, because MQTT clients
 /// retransmit only after reconnecting.
-fn published(answer: Result<Receipt, ClientError>) -> Result<(PublishAckReason, Option<String>), ClientError> {
+fn published(
+    answer: Result<Receipt, ClientError>,
+    warning: Option<String>,
+) -> Result<(PublishAckReason, Option<String>), ClientError> {
     match answer {
-        Ok(_) => Ok((PublishAckReason::Success, None)),
+        Ok(_) => Ok((PublishAckReason::Success, warning)),
         Err(error @ ClientError::Refused(Refusal::NotPermitted(_))) => {
             Ok((PublishAckReason::NotAuthorized, Some(error.to_string())))
         }

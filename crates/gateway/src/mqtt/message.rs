@@ -12,6 +12,7 @@
 //! | the sender, if it has a No Local subscription | `mqtt.client` |
 
 use super::packet::{Publish, PublishProperties, QoS};
+use crate::payload::Converted;
 use crate::problem::Problem;
 use crate::{payload, topics};
 use bytes::Bytes;
@@ -67,20 +68,20 @@ pub(super) fn now() -> i64 {
 }
 
 impl MessageConverter {
-    pub(super) fn event(&mut self, publish: &Publish) -> Result<Event, Problem> {
+    pub(super) fn event(&mut self, publish: &Publish) -> Result<Converted, Problem> {
         let is_plain = publish.properties.as_ref().is_none_or(is_plain) && !publish.retain && self.client.is_none();
         if let Some(plain) = self.plain.as_deref().filter(|_| is_plain)
             && (&plain.0.topic, plain.0.qos) == (&publish.topic, publish.qos)
             && !payload::may_have_fields(&publish.payload)
         {
-            return plain.1.with_payload(&publish.payload, &Limits::default()).map_err(Problem::from);
+            return Ok(Converted { event: plain.1.with_payload(&publish.payload, &Limits::default())?, warning: None });
         }
-        let event = payload::event(self.attributes(publish)?, publish.payload.clone())?;
+        let Converted { event, warning } = payload::event(self.attributes(publish)?, publish.payload.clone())?;
         if is_plain && !payload::may_have_fields(&publish.payload) {
             let like = Publish { payload: Bytes::new(), properties: None, ..publish.clone() };
             self.plain = Some(Box::new((like, event.with_payload(&[], &Limits::default()).unwrap_or(event.clone()))));
         }
-        Ok(event)
+        Ok(Converted { event, warning })
     }
 
     fn attributes(&self, publish: &Publish) -> Result<Vec<(String, Value)>, Problem> {
@@ -159,7 +160,7 @@ pub(super) fn publish(event: &Event, topic: Option<&str>) -> Option<Publish> {
     let qos = qos(event);
     let written: Option<Properties> = text(PROPERTIES).and_then(|json| serde_json::from_str(json).ok());
     let mut properties = PublishProperties::default();
-    let mut payload = event.payload();
+    let mut payload = payload::or_document(event);
     match written {
         Some(written) => written.restore(&mut properties),
         // The event consists only of attributes, so send those as the payload.

@@ -1,4 +1,5 @@
-//! Counts and logs rejected messages. MQTT 3.1.1 cannot report a rejection to the client, nor can MQTT 5 for QoS 0.
+//! Counts and logs rejected messages, and logs warnings about accepted ones. MQTT 3.1.1 cannot report either to the
+//! client, nor can MQTT 5 for QoS 0.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -17,25 +18,39 @@ const MAX_LOGGED_TOPIC_CHARS: usize = 200;
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     count: AtomicU64,
-    /// The time of the last log line about each client.
-    logged: Mutex<HashMap<String, Instant>>,
+    refused: LogLimiter,
+    warned: LogLimiter,
 }
+
+/// The time of the last log line about each client.
+#[derive(Debug, Default)]
+struct LogLimiter(Mutex<HashMap<String, Instant>>);
 
 impl Refusals {
     pub(super) fn add(&self, client: &str, topic: &str, reason: &str) {
         self.count.fetch_add(1, Ordering::Relaxed);
-        if self.should_log(client, Instant::now()) {
+        if self.refused.should_log(client, Instant::now()) {
             let topic: String = topic.chars().take(MAX_LOGGED_TOPIC_CHARS).collect();
             tracing::info!(client, topic, reason, "refused an MQTT message");
+        }
+    }
+
+    /// Logs a warning about a message that is not refused.
+    pub(super) fn warn(&self, client: &str, topic: &str, reason: &str) {
+        if self.warned.should_log(client, Instant::now()) {
+            let topic: String = topic.chars().take(MAX_LOGGED_TOPIC_CHARS).collect();
+            tracing::info!(client, topic, reason, "filters cannot see all arrays of an MQTT message");
         }
     }
 
     pub(super) fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
+}
 
+impl LogLimiter {
     fn should_log(&self, client: &str, now: Instant) -> bool {
-        let mut logged = self.logged.lock();
+        let mut logged = self.0.lock();
         let is_new = |at: &Instant| now.duration_since(*at) < LOG_INTERVAL;
         if logged.get(client).is_some_and(is_new) {
             return false;
@@ -57,11 +72,11 @@ mod tests {
 
     #[test]
     fn each_client_is_logged_once_a_minute() {
-        let (refusals, start) = (Refusals::default(), Instant::now());
+        let (limiter, start) = (LogLimiter::default(), Instant::now());
         let logged = [("a", 0), ("a", 59), ("b", 59), ("a", 60), ("a", 61)]
-            .map(|(client, second)| refusals.should_log(client, start + Duration::from_secs(second)));
+            .map(|(client, second)| limiter.should_log(client, start + Duration::from_secs(second)));
         assert_eq!(logged, [true, false, true, true, false]);
-        let crowd = (0..5_000).filter(|client| refusals.should_log(&client.to_string(), start + LOG_INTERVAL)).count();
-        assert!(crowd < MAX_LOGGED_CLIENTS && refusals.logged.lock().len() == MAX_LOGGED_CLIENTS, "{crowd}");
+        let crowd = (0..5_000).filter(|client| limiter.should_log(&client.to_string(), start + LOG_INTERVAL)).count();
+        assert!(crowd < MAX_LOGGED_CLIENTS && limiter.0.lock().len() == MAX_LOGGED_CLIENTS, "{crowd}");
     }
 }

@@ -78,7 +78,11 @@ impl Retained {
         let store = self.0.lock();
         let near = store.topics.range::<str, _>((Bound::Included(start), Bound::Unbounded));
         let near = near.take_while(|(topic, _)| topic.starts_with(start));
-        near.filter_map(|(_, kept)| kept.event.clone()).filter(|event| filter.matches(event)).collect()
+        let mut events: Vec<Event> = near.filter_map(|(_, kept)| kept.event.clone()).collect();
+        // Regular expressions and tests of arrays can be slow, and must not block the publishers of retained messages.
+        drop(store);
+        events.retain(|event| filter.matches(event));
+        events
     }
 }
 
@@ -99,7 +103,7 @@ mod tests {
     fn event(topic: &str, at: i64, payload: &str) -> Event {
         let mut attributes = topics::attributes(topic).unwrap();
         attributes.push((message::AT.to_owned(), at.into()));
-        payload::event(attributes, payload.to_owned().into()).unwrap()
+        payload::event(attributes, payload.to_owned().into()).unwrap().event
     }
 
     fn found(retained: &Retained, pattern: &str) -> Vec<String> {

@@ -95,7 +95,7 @@ impl Service {
 
     /// Publishes a will.
     pub(super) async fn publish_will(&self, will: &Publish, caller: &Caller) {
-        let published = match MessageConverter::default().event(will) {
+        let published = match MessageConverter::default().event(will).map(|converted| converted.event) {
             Ok(event) if caller.authorize_publish(&event).is_ok() => {
                 self.publish(will, caller, event).await.map_err(|error| error.to_string())
             }

@@ -155,10 +155,11 @@ async fn people_see_the_network_and_try_a_filter() {
     browser.shows("#tried", "Waiting for events").await;
     let mut tried = "Waiting".to_owned();
     while tried.starts_with("Waiting") {
-        site.call("POST /v1/events", "", r#"{"dest":"SFO","dep_delay":75}"#).await;
+        site.call("POST /v1/events", "", r#"{"dest":"SFO","dep_delay":75,"legs":[{"to":"<b>"}]}"#).await;
         tried = browser.get("document.querySelector('#tried').innerText").await.as_str().unwrap().to_owned();
     }
     browser.shows("#example", "dep_delay 75").await;
+    browser.shows("#example", r#"legs [{"to":"<b>"}]"#).await;
 
     browser.click("#example button").await;
     browser.shows("#goes", "1 other broker would receive it, over 1 link.").await;

@@ -57,14 +57,14 @@ async fn batches_are_accepted_in_common_formats() {
 async fn parameters_are_those_of_the_command() {
     let site = Site::start().await;
     let client = everything(&site).await;
-    let body = r#"{"at":"2013-01-01T06:00:00Z","tags":["a"]}"#;
+    let body = r#"{"at":"2013-01-01T06:00:00Z","x":NaN}"#;
     let answer = site.call("POST /v1/events?time=at&time=gone&payload&reliable=true", "", body).await;
     let warnings = answer.json()["warnings"].to_string();
-    assert!(warnings.contains("line 1: \\\"tags\\\" is an array") && warnings.contains("gone"), "{warnings}");
+    assert!(warnings.contains("line 1: \\\"x\\\" is NaN") && warnings.contains("gone"), "{warnings}");
     let delivery = soon(client.next()).await.unwrap();
     assert_eq!(delivery.event.payload(), body);
     assert!("at < TIMESTAMP '2013-01-01T06:00:01Z'".parse::<enroute_node::Filter>().unwrap().matches(&delivery.event));
-    assert_eq!(site.call("POST /v1/events?strict", "", body).await.problem(), "event_array");
+    assert_eq!(site.call("POST /v1/events?strict", "", body).await.problem(), "event_syntax");
 }
 
 #[tokio::test]

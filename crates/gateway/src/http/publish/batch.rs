@@ -16,6 +16,8 @@ use std::collections::VecDeque;
 const MAX_PENDING_RECEIPTS: usize = 256;
 /// Maximum receipts listed in a response.
 const MAX_LISTED_RECEIPTS: usize = 1_000;
+/// Maximum warnings listed in a response. A body may be endless.
+const MAX_LISTED_WARNINGS: usize = 1_000;
 
 /// The publications of one request, in order.
 pub(crate) struct Batch<'c> {
@@ -70,7 +72,8 @@ impl Batch<'_> {
 
     /// Adds warnings to the response.
     pub(crate) fn warn(&mut self, warnings: impl IntoIterator<Item = String>) {
-        self.published.warnings.extend(warnings);
+        let room = MAX_LISTED_WARNINGS - self.published.warnings.len();
+        self.published.warnings.extend(warnings.into_iter().take(room));
     }
 
     /// Waits for all receipts. Events that were already added stay published, even if a later one failed.

@@ -3,13 +3,13 @@
 //! The context attributes become the event's attributes, and the data becomes its payload.
 
 use crate::http::header_text;
-use crate::payload;
+use crate::payload::{self, Converted};
 use crate::problem::Problem;
 use axum::body::Bytes;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue};
 use data_encoding::BASE64;
-use enroute_filter::{Event, Timestamp, Value};
+use enroute_filter::{Timestamp, Value};
 use percent_encoding::percent_decode_str;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -33,7 +33,7 @@ pub(crate) fn is_structured_mode(headers: &HeaderMap) -> bool {
     content_type.trim_start().to_ascii_lowercase().starts_with("application/cloudevents")
 }
 
-pub(crate) fn from_headers(headers: &HeaderMap, data: Bytes) -> Result<Event, Problem> {
+pub(crate) fn from_headers(headers: &HeaderMap, data: Bytes) -> Result<Converted, Problem> {
     let mut attributes = Vec::new();
     for (name, value) in headers {
         let name = match name.as_str() {
@@ -51,7 +51,7 @@ pub(crate) fn from_headers(headers: &HeaderMap, data: Bytes) -> Result<Event, Pr
     event(attributes, data)
 }
 
-pub(crate) fn from_json(text: &str) -> Result<Event, Problem> {
+pub(crate) fn from_json(text: &str) -> Result<Converted, Problem> {
     let members: BTreeMap<Cow<'_, str>, &RawValue> =
         serde_json::from_str(text).map_err(|error| Problem::bad("event_syntax", error.to_string()))?;
     let mut attributes = Vec::new();
@@ -101,7 +101,7 @@ fn infer_value(name: &str, text: &str) -> Value {
     }
 }
 
-fn event(attributes: Vec<(String, Value)>, data: Bytes) -> Result<Event, Problem> {
+fn event(attributes: Vec<(String, Value)>, data: Bytes) -> Result<Converted, Problem> {
     let is_there = |required: &&str| attributes.iter().any(|(name, _)| name == required);
     match REQUIRED.iter().find(|required| !is_there(required)) {
         Some(missing) => Err(invalid(format!("the CloudEvent lacks the required attribute {missing}"))),

@@ -10,6 +10,7 @@ pub(super) use records::discard;
 use crate::access::Caller;
 use crate::app::App;
 use crate::http::parameters::Parameters;
+use crate::payload::Converted;
 use crate::problem::Problem;
 use crate::{payload, topics};
 use axum::body::{Body, Bytes};
@@ -18,15 +19,22 @@ use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use batch::Batch;
-use enroute_filter::{Event, JsonEvents, JsonReader, Limit, Limits};
+use enroute_filter::{Event, JsonError, JsonEvent, JsonEvents, JsonReader, Limit, Limits};
 use enroute_session::Mode;
 use http_body_util::BodyExt;
 use records::{Record, Records};
+use std::fmt::Display;
 
 /// The format of the objects in a request body.
 enum Reader {
-    Json { events: JsonEvents, payload: bool },
+    Json { reader: Box<ObjectReader>, payload: bool },
     CloudEvents,
+}
+
+/// Reads JSON objects as flat events, or as documents.
+struct ObjectReader {
+    events: JsonEvents,
+    is_document: bool,
 }
 
 pub(crate) async fn publish(
@@ -40,9 +48,7 @@ pub(crate) async fn publish(
     let mut batch = Batch::new(&sessions.publisher, caller, mode(&parameters)?);
     if cloud_events::is_binary_mode(&headers) {
         parameters.only(&["reliable", "durable"])?;
-        let event = cloud_events::from_headers(&headers, read_body(body).await?)?;
-        let added = batch.add(1, event).await;
-        return batch.finish(added).await;
+        return publish_one(batch, cloud_events::from_headers(&headers, read_body(body).await?)?).await;
     }
     let reader = Reader::of(&parameters, &headers)?;
     let mut records = Records::of(&headers, body, app.stopping())?;
@@ -65,10 +71,14 @@ pub(crate) async fn publish_to_topic(
     let Path(topic) = topic.map_err(|error| Problem::bad("topic", error.body_text()))?;
     parameters.only(&["reliable", "durable"])?;
     let sessions = app.sessions(&caller).await?;
-    let mut batch = Batch::new(&sessions.publisher, caller, mode(&parameters)?);
+    let batch = Batch::new(&sessions.publisher, caller, mode(&parameters)?);
     let attributes = topics::attributes(&topic)?;
-    let event = payload::event(attributes, read_body(body).await?)?;
-    let added = batch.add(1, event).await;
+    publish_one(batch, payload::event(attributes, read_body(body).await?)?).await
+}
+
+async fn publish_one(mut batch: Batch<'_>, converted: Converted) -> Result<Response, Problem> {
+    batch.warn(converted.warning);
+    let added = batch.add(1, converted.event).await;
     batch.finish(added).await
 }
 
@@ -88,14 +98,21 @@ async fn read_body(mut body: Body) -> Result<Bytes, Problem> {
     Ok(read.into())
 }
 
-fn json_reader(parameters: &Parameters) -> Result<JsonEvents, Problem> {
-    let times = parameters.all("time").map(str::to_owned).collect();
-    Ok(JsonEvents::new(JsonReader { times, strict: parameters.flag("strict")?, ..JsonReader::default() }))
+impl ObjectReader {
+    fn of(parameters: &Parameters) -> Result<ObjectReader, Problem> {
+        let times = parameters.all("time").map(str::to_owned).collect();
+        let events = JsonEvents::new(JsonReader { times, strict: parameters.flag("strict")?, ..JsonReader::default() });
+        Ok(ObjectReader { events, is_document: parameters.flag("document")? })
+    }
+
+    fn read(&mut self, json: &str) -> Result<JsonEvent, JsonError> {
+        if self.is_document { self.events.read_document(json) } else { self.events.read(json) }
+    }
 }
 
 /// Reads one event exactly as publishing it would.
 pub(crate) fn read_event(parameters: &Parameters, json: &str) -> Result<Event, Problem> {
-    json_reader(parameters)?.read(json).map(|read| read.event).map_err(Problem::from)
+    ObjectReader::of(parameters)?.read(json).map(|read| read.event).map_err(Problem::from)
 }
 
 /// Returns the delivery guarantee that a request asks for.
@@ -115,8 +132,8 @@ async fn add_all(batch: &mut Batch<'_>, mut reader: Reader, records: &mut Record
         batch.warn(warnings);
         batch.add(line, event).await?;
     }
-    if let Reader::Json { events, .. } = reader {
-        batch.warn(events.unread_times().iter().map(ToString::to_string));
+    if let Reader::Json { reader, .. } = reader {
+        batch.warn(reader.events.unread_times().iter().map(ToString::to_string));
     }
     Ok(())
 }
@@ -127,19 +144,24 @@ impl Reader {
             parameters.only(&["reliable", "durable"])?;
             return Ok(Reader::CloudEvents);
         }
-        parameters.only(&["time", "strict", "payload", "reliable", "durable"])?;
-        Ok(Reader::Json { events: json_reader(parameters)?, payload: parameters.flag("payload")? })
+        parameters.only(&["document", "time", "strict", "payload", "reliable", "durable"])?;
+        Ok(Reader::Json { reader: Box::new(ObjectReader::of(parameters)?), payload: parameters.flag("payload")? })
     }
 
     /// Converts a record to an event, with warnings about dropped or altered values.
     fn read(&mut self, record: &Record<'_>) -> Result<(Event, Vec<String>), Problem> {
-        let (events, payload) = match self {
-            Reader::CloudEvents => return Ok((cloud_events::from_json(record.json)?, Vec::new())),
-            Reader::Json { events, payload } => (events, *payload),
+        let at_line = |warning: &dyn Display| format!("line {}: {warning}", record.line);
+        let (reader, payload) = match self {
+            Reader::CloudEvents => {
+                let Converted { event, warning } = cloud_events::from_json(record.json)?;
+                return Ok((event, warning.iter().map(|warning| at_line(warning)).collect()));
+            }
+            Reader::Json { reader, payload } => (reader, *payload),
         };
-        let read = events.read(record.json)?;
-        let warnings = read.warnings.iter().map(|warning| format!("line {}: {warning}", record.line)).collect();
-        if !payload {
+        let read = reader.read(record.json)?;
+        let warnings = read.warnings.iter().map(|warning| at_line(warning)).collect();
+        // A document that its attributes cannot hold has its text as the payload already.
+        if !payload || !read.event.payload().is_empty() {
             return Ok((read.event, warnings));
         }
         let event = read.event.with_payload(record.json.as_bytes(), &Limits::default());

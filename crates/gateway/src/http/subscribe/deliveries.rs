@@ -2,7 +2,7 @@
 
 use super::source::{ReplayStart, Source};
 use crate::access::{Caller, REVOKED, ended_by_rules};
-use crate::topics;
+use crate::{payload, topics};
 use data_encoding::BASE64;
 use enroute_filter::Event;
 use enroute_protocol::Gap;
@@ -10,6 +10,7 @@ use enroute_session::Delivery;
 use futures::stream::{Stream, unfold};
 use serde::Serialize;
 use serde_json::json;
+use serde_json::value::RawValue;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,6 +45,8 @@ pub(crate) struct Deliveries {
     revoked: CancellationToken,
     /// Whether the reader selects by topic, and so relies on the `topic` attribute.
     pub(crate) checks_topics: bool,
+    /// Whether events are written as documents instead of flat attributes.
+    pub(crate) as_documents: bool,
     is_over: bool,
     _permit: OwnedSemaphorePermit,
 }
@@ -53,7 +56,10 @@ pub(crate) struct Deliveries {
 struct Full<'a> {
     id: String,
     subscriptions: &'a [Arc<str>],
-    attributes: &'a Event,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attributes: Option<&'a Event>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    document: Option<Box<RawValue>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     payload: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -114,6 +120,7 @@ impl Deliveries {
             stopping,
             revoked: caller.revoked().clone(),
             checks_topics: false,
+            as_documents: false,
             is_over: false,
             _permit: permit,
         }
@@ -178,12 +185,17 @@ impl Deliveries {
     }
 
     fn write(&mut self, delivery: &Delivery) {
-        let bytes = delivery.event.payload();
+        let event = &delivery.event;
+        let document = self.as_documents.then(|| RawValue::from_string(event.to_document()).ok()).flatten();
+        // A subscriber to a topic expects the message in the payload, as with MQTT.
+        let is_message = self.checks_topics && document.is_none();
+        let bytes = if is_message { payload::or_document(event) } else { event.payload() };
         let payload = std::str::from_utf8(&bytes).ok();
         let full = Full {
             id: delivery.id.to_string(),
             subscriptions: &delivery.subscriptions,
-            attributes: &delivery.event,
+            attributes: document.is_none().then_some(event),
+            document,
             payload: payload.filter(|payload| !payload.is_empty()),
             payload_base64: payload.is_none().then(|| BASE64.encode(&bytes)),
         };

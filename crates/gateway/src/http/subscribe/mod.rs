@@ -30,9 +30,10 @@ pub(crate) async fn subscribe(
     parameters: Parameters,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    parameters.only(&["filter", ":NAME", "topic", "since", "count"])?;
+    parameters.only(&["filter", ":NAME", "topic", "since", "count", "document"])?;
     let values = Values::of(&parameters)?;
     let (filters, count) = (filters(&parameters, &values, &caller)?, parameters.number("count")?);
+    let as_documents = parameters.flag("document")?;
     let past = ReplayStart::of(&parameters, &headers)?;
     let format = if header_text(&headers, ACCEPT).contains("text/event-stream") {
         StreamFormat::EventStream
@@ -44,6 +45,7 @@ pub(crate) async fn subscribe(
     let (source, missing) = Source::begin(client, filters, past).await?;
     let mut deliveries = Deliveries::new(source, format, count, missing, &caller, app.stopping(), permit);
     deliveries.checks_topics = parameters.all("topic").next().is_some();
+    deliveries.as_documents = as_documents;
     for warning in parameters.all("filter").flat_map(|text| values.warnings(text)) {
         deliveries.warn(&warning);
     }
