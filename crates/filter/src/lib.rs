@@ -32,7 +32,7 @@ pub use event::{Attributes, Event, EventBuilder, EventError, RawAttribute, RawAt
 pub use filter::{Conjunction, Constraint, Filter, FilterBuilder, Test};
 /// Old name of [`OutlineScratch`].
 pub use formula::OutlineScratch as Room;
-pub use formula::{Constants, Formula, FormulaTest, Outline, OutlineScratch};
+pub use formula::{ArrayCache, Constants, Formula, FormulaTest, Outline, OutlineScratch};
 pub use json::{JsonBoundary, JsonError, JsonEvent, JsonEvents, JsonReader, JsonScanner, JsonSelector, JsonWarning};
 pub use language::{Explanation, Expression, Operator, ParseError, ParseErrorKind, Warning, WarningKind};
 pub use limits::{Limit, LimitExceeded, Limits};

@@ -5,7 +5,7 @@
 //! ```text
 //! filter      = version, count, conjunctions
 //! conjunction = count, constraints               (with the version in front where it stands alone)
-//!               in version 2 then count, tests of formulas, see [`formula`]
+//!               from version 2 then count, tests of formulas, see [`formula`]
 //! constraint  = attribute as a string, test
 //! test        = 0 absent | 1 present | the parts that follow, as bits: 2 false, 4 true, 8 numbers, 16 times,
 //!               32 intervals of strings, 64 terms with patterns
@@ -19,25 +19,33 @@
 //! string      = length, UTF-8
 //! ```
 //!
-//! A filter without formulas is encoded as version 1, which every reader supports.
+//! A filter takes the oldest version that can represent it: 1 without formulas, 2 with formulas on numbers and strings,
+//! and 3 with the steps that version 0.1.2 added, such as tests of arrays. See also [`differences`].
 //!
 //! Integers are zigzag varints and floats are eight little-endian bytes. A filter has exactly one encoding: the decoder
-//! re-encodes its result and rejects the input if the bytes differ. The format has no nesting, and the decoder never
-//! trusts a count for an allocation.
+//! re-encodes its result and rejects the input if the bytes differ. Only quantifiers nest. The decoder checks their
+//! depth before it descends, and never trusts a count for an allocation.
 
+mod differences;
 mod formula;
 
+use crate::formula::Check;
 use crate::pattern::{Like, Pattern};
 use crate::pool::SharedConstraint;
 use crate::set::{
     BoolSet, DiscreteOrder, Interval, Intervals, NumberSet, StringSet, StringTerm, TimeSet, prefix_interval,
 };
 use crate::{Conjunction, Constraint, Filter, Limit, Number, Test, Timestamp, ValueRef, ValueSet};
+use enroute_tables::Order;
+use std::borrow::Cow;
+use std::sync::Arc;
 
 /// The layout version for filters without formulas.
 const VERSION: u8 = 1;
 /// The layout version that adds formula tests to each conjunction.
 const VERSION_WITH_FORMULAS: u8 = 2;
+/// The layout version that adds further kinds of steps to formulas.
+const VERSION_WITH_ARRAYS: u8 = 3;
 
 const ABSENT: u8 = 0;
 const PRESENT: u8 = 1;
@@ -72,10 +80,16 @@ const NOT_CANONICAL: DecodeError = DecodeError("not in canonical form");
 impl Filter {
     /// Encodes the canonical form in a versioned binary format. Equal filters produce equal bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let version = version_for(self.conjunctions());
+        let (version, conjunctions) = layout(self.conjunctions());
         let mut writer = Writer::new(version);
-        writer.list(self.conjunctions(), |writer, conjunction| writer.conjunction(conjunction, version));
+        writer.list(&*conjunctions, |writer, conjunction| writer.conjunction(conjunction, version));
         writer.0
+    }
+
+    /// Returns the version of the encoding that [`Filter::to_bytes`] uses: 1 without expressions, 2 with expressions
+    /// that version 0.1.1 reads, and otherwise 3.
+    pub fn encoding(&self) -> u8 {
+        layout(self.conjunctions()).0
     }
 
     /// Returns a cheap upper bound on the length of [`Filter::to_bytes`], or `usize::MAX` if the filter has patterns or
@@ -109,9 +123,13 @@ impl Filter {
     /// Fails if the input is not canonical or exceeds the default [`Limits`](crate::Limits).
     pub fn from_bytes(bytes: &[u8]) -> Result<Filter, DecodeError> {
         let mut reader = Reader::new(bytes)?;
-        let conjunctions = reader.list(Reader::conjunction)?;
+        let mut conjunctions = reader.list(Reader::conjunction)?;
         if conjunctions.len() > Limit::Conjunctions.default_maximum() {
             return Err(DecodeError("too many conjunctions"));
+        }
+        // Widening the operands of differences may have changed the order.
+        if reader.version == VERSION_WITH_FORMULAS {
+            conjunctions.order();
         }
         reader.finish()?;
         let filter = Filter::from_canonical(conjunctions).ok_or(NOT_CANONICAL)?;
@@ -122,10 +140,23 @@ impl Filter {
 impl Conjunction {
     /// Encodes the canonical form in a versioned binary format. Equal conjunctions produce equal bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let version = version_for(std::slice::from_ref(self));
+        let (version, conjunctions) = layout(std::slice::from_ref(self));
+        let mut writer = Writer::new(version);
+        writer.conjunction(&conjunctions[0], version);
+        writer.0
+    }
+
+    /// Returns the version of the encoding that [`Conjunction::to_bytes`] uses. See [`Filter::encoding`].
+    pub fn encoding(&self) -> u8 {
+        layout(std::slice::from_ref(self)).0
+    }
+
+    /// Returns the most bytes that the conjunction takes, alone or in a filter of any encoding.
+    pub(crate) fn max_encoded_len(&self) -> usize {
+        let version = if self.formulas().is_empty() { VERSION } else { VERSION_WITH_ARRAYS };
         let mut writer = Writer::new(version);
         writer.conjunction(self, version);
-        writer.0
+        writer.0.len()
     }
 
     /// Decodes and validates the output of [`Conjunction::to_bytes`].
@@ -140,10 +171,21 @@ impl Conjunction {
     }
 }
 
-/// Returns the oldest layout version that can encode the conjunctions.
-fn version_for(conjunctions: &[Conjunction]) -> u8 {
-    let has_formulas = conjunctions.iter().any(|conjunction| !conjunction.formulas().is_empty());
-    if has_formulas { VERSION_WITH_FORMULAS } else { VERSION }
+/// Returns the oldest layout version that can encode the conjunctions, and the conjunctions as it writes them.
+fn layout(conjunctions: &[Conjunction]) -> (u8, Cow<'_, [Conjunction]>) {
+    let formulas = || conjunctions.iter().flat_map(Conjunction::formulas).map(|test| test.formula());
+    let version = if formulas().next().is_none() {
+        VERSION
+    } else if formulas().any(|formula| formula.needs_encoding_3()) {
+        VERSION_WITH_ARRAYS
+    } else if !formulas().any(|formula| formula.subtracts_attributes()) {
+        VERSION_WITH_FORMULAS
+    } else if let Some(narrowed) = differences::narrow(conjunctions) {
+        return (VERSION_WITH_FORMULAS, Cow::Owned(narrowed));
+    } else {
+        VERSION_WITH_ARRAYS
+    };
+    (version, Cow::Borrowed(conjunctions))
 }
 
 struct Writer(Vec<u8>);
@@ -194,7 +236,7 @@ impl Writer {
                 Test::In(set) => writer.set(set),
             }
         });
-        if version == VERSION_WITH_FORMULAS {
+        if version >= VERSION_WITH_FORMULAS {
             self.list(conjunction.formulas(), Writer::formula_test);
         }
     }
@@ -279,6 +321,10 @@ struct Reader<'a> {
     patterns: usize,
     /// Formula steps read so far.
     steps: usize,
+    /// The number of quantifiers around the current position.
+    depth: usize,
+    /// The distinct regular expressions read so far, so that each is compiled once.
+    regexes: Vec<Arc<Check>>,
 }
 
 impl<'a> Reader<'a> {
@@ -287,9 +333,9 @@ impl<'a> Reader<'a> {
         if bytes.len() > Limit::FilterBytes.default_maximum() {
             return Err(DecodeError("too long"));
         }
-        let mut reader = Reader { rest: bytes, version: 0, patterns: 0, steps: 0 };
+        let mut reader = Reader { rest: bytes, version: 0, patterns: 0, steps: 0, depth: 0, regexes: Vec::new() };
         reader.version = reader.byte()?;
-        let is_known = [VERSION, VERSION_WITH_FORMULAS].contains(&reader.version);
+        let is_known = (VERSION..=VERSION_WITH_ARRAYS).contains(&reader.version);
         if is_known { Ok(reader) } else { Err(DecodeError("unknown version")) }
     }
 
@@ -347,10 +393,19 @@ impl<'a> Reader<'a> {
             return Err(NOT_CANONICAL);
         }
         let conjunction = Conjunction::from_sorted(constraints);
-        if self.version == VERSION_WITH_FORMULAS { self.formulas(conjunction) } else { Ok(conjunction) }
+        match self.version {
+            VERSION => Ok(conjunction),
+            VERSION_WITH_FORMULAS => self.formulas(conjunction).map(differences::widen),
+            _ => self.formulas(conjunction),
+        }
     }
 
     fn constraint(&mut self) -> Result<Constraint, DecodeError> {
+        let attribute = self.name()?;
+        Ok(Constraint(SharedConstraint::pooled(attribute, self.test()?)))
+    }
+
+    fn name(&mut self) -> Result<&'a str, DecodeError> {
         let attribute = self.string()?;
         if attribute.is_empty() {
             return Err(DecodeError("an attribute has no name"));
@@ -358,7 +413,7 @@ impl<'a> Reader<'a> {
         if attribute.len() > Limit::AttributeName.default_maximum() {
             return Err(DecodeError("an attribute's name is too long"));
         }
-        Ok(Constraint(SharedConstraint::pooled(attribute, self.test()?)))
+        Ok(attribute)
     }
 
     fn test(&mut self) -> Result<Test, DecodeError> {

@@ -1,7 +1,8 @@
 //! Conjunctions of constraints in canonical form.
 
 use super::constraint_list::ConstraintList;
-use crate::{Constraint, Event, FormulaTest, Test};
+use crate::formula::number_or_time;
+use crate::{ArrayCache, Constraint, Event, FormulaTest, Test};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,9 +56,10 @@ impl Conjunction {
         Conjunction { formulas: (!formulas.is_empty()).then(|| Arc::new(formulas)), ..self }
     }
 
-    /// Returns the conjunction for one formula test, or `None` if no event can pass it.
-    pub(crate) fn from_formula_test(test: FormulaTest) -> Option<Conjunction> {
-        if test.formula().attributes().next().is_none() {
+    /// Returns the conjunction of one expression test and the constraints that it needs, or `None` if no event can pass
+    /// the test.
+    pub fn from_test(test: FormulaTest) -> Option<Conjunction> {
+        if test.formula().is_constant() {
             // A formula without attributes remains when constants evaluate to infinity, which has no literal.
             return test.matches(&Event::builder().build().ok()?).then(Conjunction::always);
         }
@@ -73,7 +75,9 @@ impl Conjunction {
     /// Returns the constraints, except those that only require an expression's attribute to have the right type.
     pub fn own_constraints(&self) -> impl Iterator<Item = &Constraint> {
         let implied = self.implied();
-        self.constraints.iter().filter(move |one| !one.test().is_any() || !implied.contains(one))
+        self.constraints
+            .iter()
+            .filter(move |one| !implied.contains(one) || !(one.test().is_any() || *one.test() == number_or_time()))
     }
 
     /// Returns the constraints that the formulas imply, one per attribute.
@@ -82,11 +86,11 @@ impl Conjunction {
         all.map_or_else(Vec::new, |all| all.constraints.to_vec())
     }
 
-    /// Returns the conjunction without its expression tests. This is the part that an index can look up, and it matches
-    /// a superset of the events.
+    /// Returns the conjunction with its expression tests replaced by their [bounds](Conjunction::with_bounds). This is
+    /// the part that an index can look up, and it matches a superset of the events.
     #[must_use]
     pub fn without_formulas(&self) -> Conjunction {
-        Conjunction { constraints: self.constraints.clone(), formulas: None }
+        Conjunction { formulas: None, ..self.with_bounds() }
     }
 
     /// Returns the constraints, sorted by attribute.
@@ -103,8 +107,13 @@ impl Conjunction {
 
     /// Returns whether the event passes every constraint and expression test.
     pub fn matches(&self, event: &Event) -> bool {
+        self.matches_with(event, &mut ArrayCache::default())
+    }
+
+    /// Like [`Conjunction::matches`], but shares parsed arrays with other evaluations for the same event.
+    pub fn matches_with(&self, event: &Event, cache: &mut ArrayCache) -> bool {
         self.constraints.iter().all(|constraint| constraint.matches(event.get(constraint.attribute())))
-            && self.formulas().iter().all(|test| test.matches(event))
+            && self.formulas().iter().all(|test| test.matches_with(event, cache))
     }
 
     /// Returns whether any constraint has a pattern. Without patterns and [expressions](Conjunction::formulas),
@@ -120,13 +129,13 @@ impl Conjunction {
             Test::Absent | Test::Present => 0,
             Test::In(set) => set.strings().pattern_count(),
         };
-        let of_formulas = self.formulas().iter().map(|test| test.values().strings().pattern_count());
+        let of_formulas = self.formulas().iter().map(FormulaTest::pattern_count);
         self.constraints.iter().map(count).chain(of_formulas).sum()
     }
 
     /// Returns the total number of formula steps.
-    pub(crate) fn cost(&self) -> usize {
-        self.formulas().iter().map(FormulaTest::cost).sum()
+    pub(crate) fn step_count(&self) -> usize {
+        self.formulas().iter().map(FormulaTest::step_count).sum()
     }
 
     /// Returns whether every event that matches `other` also matches `self`. Returns `false` if patterns or expressions

@@ -5,15 +5,18 @@ mod conjunction;
 mod constraint;
 mod constraint_list;
 mod serialize;
+mod widen;
 
 pub use builder::FilterBuilder;
 pub use conjunction::Conjunction;
 pub use constraint::{Constraint, Test};
 
+use crate::formula::MAX_REGEXES;
 use crate::inline_vec::InlineVec;
-use crate::{Event, Limit, LimitExceeded, Limits, ValueSet};
+use crate::{ArrayCache, Event, Limit, LimitExceeded, Limits, ValueSet};
 use conjunction::{Pair, pairs};
 use enroute_tables::Order;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A condition over an event's attributes, stored as an OR of [`Conjunction`]s in canonical form. A filter without
@@ -100,7 +103,12 @@ impl Filter {
 
     /// Returns whether the event matches any of the conjunctions.
     pub fn matches(&self, event: &Event) -> bool {
-        self.conjunctions.iter().any(|conjunction| conjunction.matches(event))
+        self.matches_with(event, &mut ArrayCache::default())
+    }
+
+    /// Like [`Filter::matches`], but shares parsed arrays with other evaluations for the same event.
+    pub fn matches_with(&self, event: &Event, cache: &mut ArrayCache) -> bool {
+        self.conjunctions.iter().any(|conjunction| conjunction.matches_with(event, cache))
     }
 
     /// Returns the sorted names of the attributes that every matching event has. The list is empty for FALSE.
@@ -170,8 +178,8 @@ impl<'a> Union<'a> {
 
     fn add(&mut self, conjunction: Conjunction) -> Result<(), LimitExceeded> {
         self.weight += 1 + conjunction.pattern_count();
-        self.cost += conjunction.cost();
-        self.bytes += conjunction.to_bytes().len();
+        self.cost += conjunction.step_count();
+        self.bytes += conjunction.max_encoded_len();
         self.conjunctions.push(conjunction);
         let maximum = |limit| self.limits.maximum(limit);
         let is_large = self.weight > 2 * (maximum(Limit::Conjunctions) + maximum(Limit::Patterns))
@@ -190,11 +198,18 @@ impl<'a> Union<'a> {
         self.conjunctions.order();
         let patterns = self.conjunctions.iter().map(Conjunction::pattern_count).sum();
         self.weight = self.conjunctions.len() + patterns;
-        self.cost = self.conjunctions.iter().map(Conjunction::cost).sum();
+        self.cost = self.conjunctions.iter().map(Conjunction::step_count).sum();
         // The filter's own version and count add at most two bytes.
-        self.bytes = 2 + self.conjunctions.iter().map(|conjunction| conjunction.to_bytes().len()).sum::<usize>();
+        self.bytes = 2 + self.conjunctions.iter().map(Conjunction::max_encoded_len).sum::<usize>();
         self.limits.check(Limit::Conjunctions, self.conjunctions.len())?;
         self.limits.check(Limit::Patterns, patterns)?;
+        let mut regexes = BTreeSet::new();
+        for test in self.conjunctions.iter().flat_map(Conjunction::formulas) {
+            test.collect_regexes(&mut regexes);
+        }
+        if regexes.len() > MAX_REGEXES {
+            return Err(LimitExceeded { limit: Limit::Patterns, found: regexes.len(), maximum: MAX_REGEXES });
+        }
         // An event may have to be evaluated against every formula, so their total size is limited too.
         self.limits.check(Limit::Tokens, self.cost)?;
         self.limits.check(Limit::FilterBytes, self.bytes)

@@ -20,3 +20,19 @@ pub(super) fn distance([latitude, longitude, other_latitude, other_longitude]: [
     let haversine = (north * north + cosines * east * east).min(1.0);
     Some(2.0 * EARTH_RADIUS_KM * asin(haversine.sqrt()))
 }
+
+/// Converts a distance to degrees of latitude, with a margin for rounding errors. Returns `None` from 90 degrees.
+///
+/// The result is part of encoded filters and decoders verify it, so this computation must not change.
+pub(super) fn latitude_reach(kilometres: f64) -> Option<f64> {
+    let degrees = (kilometres / EARTH_RADIUS_KM).to_degrees() * 1.000_001 + 0.000_001;
+    (degrees < 90.0).then_some(degrees)
+}
+
+/// Returns the greatest difference in longitude within a circle that has its centre at `latitude` and a radius of
+/// `reach` degrees. Returns `None` if the circle contains or nearly touches a pole.
+pub(super) fn longitude_reach(latitude: f64, reach: f64) -> Option<f64> {
+    // The tangent meridian, the radius and the centre's meridian form a right spherical triangle.
+    let sine = sin(reach.to_radians()) / cos(latitude.to_radians());
+    (reach > 0.0 && latitude.abs() + reach < 89.999).then(|| asin(sine).to_degrees() * 1.000_001 + 0.000_001)
+}

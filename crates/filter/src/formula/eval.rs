@@ -1,8 +1,9 @@
 //! Evaluation of a formula for an event.
 
+use super::array::{self, ArrayCache};
 use super::distance::distance;
 use super::{Formula, MAX_STACK_DEPTH, Operation, Step};
-use crate::{Class, Event, Number, Timestamp, Value, ValueRef};
+use crate::{Event, Number, Timestamp, Value, ValueRef};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
@@ -13,18 +14,30 @@ pub(super) enum StackValue<'a> {
     Number(Number),
     String(Cow<'a, str>),
     Time(Timestamp),
+    /// An attribute that is present but is not a number, and has no order.
+    NaN,
+    Unknown,
 }
 
 impl<'a> StackValue<'a> {
-    /// Converts a value. Returns `None` for NaN.
-    pub(super) fn of(value: ValueRef<'a>) -> Option<StackValue<'a>> {
-        Some(match value {
+    pub(super) fn of(value: ValueRef<'a>) -> StackValue<'a> {
+        match value {
             ValueRef::Bool(bool) => StackValue::Bool(bool),
             ValueRef::Int(int) => StackValue::Number(Number::from(int)),
-            ValueRef::Float(float) => StackValue::Number(Number::from_f64(float)?),
+            ValueRef::Float(float) => Number::from_f64(float).map_or(StackValue::NaN, StackValue::Number),
             ValueRef::String(string) => StackValue::String(Cow::Borrowed(string)),
             ValueRef::Time(time) => StackValue::Time(time),
-        })
+        }
+    }
+
+    fn owned(value: Value) -> StackValue<'a> {
+        match value {
+            Value::Bool(bool) => StackValue::Bool(bool),
+            Value::Int(int) => StackValue::of(ValueRef::Int(int)),
+            Value::Float(float) => StackValue::of(ValueRef::Float(float)),
+            Value::String(string) => StackValue::String(Cow::Owned(string)),
+            Value::Time(time) => StackValue::Time(time),
+        }
     }
 
     pub(super) fn as_ref(&self) -> ValueRef<'_> {
@@ -33,14 +46,15 @@ impl<'a> StackValue<'a> {
             StackValue::Number(number) => number.to_value(),
             StackValue::String(string) => ValueRef::String(string),
             StackValue::Time(time) => ValueRef::Time(*time),
+            StackValue::NaN | StackValue::Unknown => ValueRef::Float(f64::NAN),
         }
     }
 
-    fn number(&self) -> Option<Number> {
+    pub(super) fn number(&self) -> Option<Number> {
         if let StackValue::Number(number) = self { Some(*number) } else { None }
     }
 
-    fn string(&self) -> Option<&str> {
+    pub(super) fn string(&self) -> Option<&str> {
         if let StackValue::String(string) = self { Some(string) } else { None }
     }
 
@@ -51,7 +65,7 @@ impl<'a> StackValue<'a> {
             (StackValue::Number(mine), StackValue::Number(theirs)) => Some(mine.cmp(theirs)),
             (StackValue::String(mine), StackValue::String(theirs)) => Some(mine.cmp(theirs)),
             (StackValue::Time(mine), StackValue::Time(theirs)) => Some(mine.cmp(theirs)),
-            (StackValue::Bool(_) | StackValue::Number(_) | StackValue::String(_) | StackValue::Time(_), _) => None,
+            _ => None,
         }
     }
 }
@@ -59,7 +73,12 @@ impl<'a> StackValue<'a> {
 impl Formula {
     /// Evaluates the expression for an event. Returns `None` if the value is unknown.
     pub fn evaluate(&self, event: &Event) -> Option<Value> {
-        self.evaluate_borrowed(event).map(|quantity| quantity.as_ref().to_value())
+        self.evaluate_with(event, &mut ArrayCache::default())
+    }
+
+    /// Like [`Formula::evaluate`], but shares parsed arrays with other evaluations for the same event.
+    pub fn evaluate_with(&self, event: &Event, cache: &mut ArrayCache) -> Option<Value> {
+        self.evaluate_borrowed(event, cache).map(|value| value.as_ref().to_value())
     }
 
     /// Old name of [`Formula::evaluate`].
@@ -68,30 +87,39 @@ impl Formula {
     }
 
     /// Like [`Formula::evaluate`], but borrows strings from the event.
-    pub(super) fn evaluate_borrowed<'a>(&'a self, event: &'a Event) -> Option<StackValue<'a>> {
+    pub(super) fn evaluate_borrowed<'a>(&'a self, event: &'a Event, cache: &mut ArrayCache) -> Option<StackValue<'a>> {
         // Fast path: most formulas combine two attributes and need no stack.
-        if let [Step::Attribute(first), Step::Attribute(second), Step::Apply(operation)] = self.steps() {
-            return operation.apply(&[StackValue::of(event.get(first)?)?, StackValue::of(event.get(second)?)?]);
+        if let [Step::Attribute(first), Step::Attribute(second), Step::Apply(operation)] = self.steps()
+            && !operation.accepts_unknown()
+        {
+            return operation.apply(&[StackValue::of(event.get(first)?), StackValue::of(event.get(second)?)]);
         }
-        let mut results = [const { StackValue::Bool(false) }; MAX_STACK_DEPTH];
+        let mut results = [const { StackValue::Unknown }; MAX_STACK_DEPTH];
         let mut height = 0;
         for step in self.steps() {
+            let first = height - step.arity();
             let result = match step {
-                Step::Attribute(name) => StackValue::of(event.get(name)?)?,
-                Step::Constant(constant) => StackValue::of(constant.as_ref())?,
-                Step::Apply(operation) => {
-                    let taken = height - operation.arity();
-                    let result = operation.apply(&results[taken..height])?;
-                    height = taken;
-                    result
+                Step::Attribute(name) => event.get(name).map(StackValue::of),
+                Step::Constant(constant) => Some(StackValue::of(constant.as_ref())),
+                Step::Apply(operation) => operation.apply(&results[first..height]),
+                Step::Check(check) => check.apply(&results[first..height]).map(StackValue::Bool),
+                Step::Index(index) => index.evaluate(event, cache).map(StackValue::owned),
+                Step::Size(name) => {
+                    array::size(name, event, cache).map(|size| StackValue::Number((size as i64).into()))
                 }
+                Step::Quantifier(quantifier) => quantifier.evaluate(event, cache).map(StackValue::Bool),
+                Step::Below(name) => Some(StackValue::Bool(has_attribute_below(event, name))),
             };
-            results[height] = result;
-            height += 1;
+            results[first] = result.unwrap_or(StackValue::Unknown);
+            height = first + 1;
         }
         let [result, ..] = results;
-        Some(result)
+        (result != StackValue::Unknown).then_some(result)
     }
+}
+
+fn has_attribute_below(event: &Event, name: &str) -> bool {
+    event.attributes().any(|(attribute, _)| attribute.strip_prefix(name).is_some_and(|rest| rest.starts_with('.')))
 }
 
 impl Operation {
@@ -104,6 +132,13 @@ impl Operation {
             }
             Operation::Lower => Some(StackValue::String(values[0].string()?.to_lowercase().into())),
             Operation::Upper => Some(StackValue::String(values[0].string()?.to_uppercase().into())),
+            Operation::Casefold => Some(StackValue::String(values[0].string()?.chars().map(casefold).collect())),
+            Operation::Coalesce => values.iter().find(|value| **value != StackValue::Unknown).cloned(),
+            Operation::Same => Some(StackValue::Bool(values[0] == values[1])),
+            Operation::Missing => Some(StackValue::Bool(values[0] == StackValue::Unknown)),
+            Operation::Subtract if let [StackValue::Time(later), StackValue::Time(earlier)] = values => {
+                Some(StackValue::Number(later.seconds_since(*earlier)))
+            }
             Operation::Equal => Some(StackValue::Bool(values[0].compare(&values[1])?.is_eq())),
             // Bools have no order.
             Operation::Less if matches!(values[0], StackValue::Bool(_)) => None,
@@ -120,7 +155,8 @@ impl Operation {
 
     /// Returns whether both the operands and the result are numbers.
     pub(super) fn is_numeric(self) -> bool {
-        (self.operand_class(), self.result_class()) == (Some(Class::Number), Class::Number)
+        use Operation::{Abs, Add, Distance, Divide, Multiply, Negate, Remainder, Subtract};
+        matches!(self, Add | Subtract | Multiply | Divide | Remainder | Negate | Abs | Distance)
     }
 
     /// Applies a numeric operation. Returns `None` if the result is unknown or the operation is not numeric.
@@ -134,6 +170,26 @@ impl Operation {
             (_, [left, right]) => arithmetic(self, *left, *right),
             _ => None,
         }
+    }
+}
+
+/// Returns a character's simple lowercase mapping, which is what PostgreSQL's `ILIKE` compares. Unlike
+/// [`str::to_lowercase`], it keeps the number of characters and does not treat the end of a word specially.
+pub(crate) fn casefold(character: char) -> char {
+    character.to_lowercase().next().unwrap_or(character)
+}
+
+impl Timestamp {
+    /// Returns the seconds from `earlier` to this time, which is the value of their difference in a filter. The result
+    /// is negative if `earlier` is later.
+    pub fn seconds_since(self, earlier: Timestamp) -> Number {
+        const NANOSECONDS: i64 = 1_000_000_000;
+        let seconds = self.0.div_euclid(NANOSECONDS) - earlier.0.div_euclid(NANOSECONDS);
+        if self.0.rem_euclid(NANOSECONDS) == earlier.0.rem_euclid(NANOSECONDS) {
+            return Number::from(seconds);
+        }
+        let nanoseconds = (self.0.abs_diff(earlier.0) as f64).copysign(if self < earlier { -1.0 } else { 1.0 });
+        Number::from_f64(nanoseconds / NANOSECONDS as f64).unwrap_or(Number::from(seconds))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Constant folding, which brings formulas into canonical form.
 
 use super::eval::StackValue;
-use super::{Constant, Formula, Operation, Step};
+use super::{Constant, Formula, Operation, Step, class_of};
 use crate::{Class, LimitExceeded, Number, ValueRef};
 use enroute_tables::Order;
 
@@ -21,34 +21,12 @@ impl Formula {
     /// # Errors
     /// As [`Formula::new`].
     pub(crate) fn folded(&self) -> Result<Folded, LimitExceeded> {
-        let mut results: Vec<Vec<Step>> = Vec::new();
+        let mut results = Vec::new();
         for step in self.steps() {
-            let Step::Apply(operation) = step else {
-                results.push(vec![step.clone()]);
-                continue;
-            };
-            let mut taken = results.split_off(results.len() - operation.arity());
-            if let Some(constants) = constants(&taken) {
-                let values: Option<Vec<_>> = constants.iter().map(|constant| StackValue::of(*constant)).collect();
-                let result = values.and_then(|values| Constant::of(&operation.apply(&values)?.as_ref().to_value()));
-                let Some(result) = result else { return Ok(Folded::Unknown) };
-                // Infinity has no literal.
-                if !result.is_infinite() {
-                    results.push(vec![Step::Constant(result)]);
-                    continue;
-                }
-            }
-            // Longer operands keep their order, because swapping them could need a deeper stack.
-            if operation.commutes() && taken.iter().all(|operand| operand.len() == 1) {
-                taken.order();
-            }
-            // The first operand may be long, so extend it in place.
-            let mut steps = taken.remove(0);
-            steps.extend(taken.into_iter().flatten());
-            steps.push(Step::Apply(*operation));
-            results.push(steps);
+            let operands = results.split_off(results.len() - step.arity());
+            results.push(fold(step, operands));
         }
-        match results.pop() {
+        match results.pop().flatten() {
             Some(steps) => match &steps[..] {
                 [Step::Constant(constant)] => Ok(Folded::Constant(constant.clone())),
                 _ => Formula::new(steps).map(Folded::Open),
@@ -59,33 +37,17 @@ impl Formula {
 
     /// Validates untrusted steps. Returns `None` unless they are a formula in canonical form.
     pub(crate) fn from_canonical(steps: Vec<Step>) -> Option<Formula> {
-        let mut results: Vec<Option<Class>> = Vec::new();
-        for (index, step) in steps.iter().enumerate() {
-            let class = match step {
-                Step::Attribute(_) => None,
-                Step::Constant(constant) => Some(constant.as_ref().class()),
-                Step::Apply(operation) => {
-                    let taken = results.split_off(results.len().checked_sub(operation.arity())?);
-                    let class = operation.operand_class().or_else(|| taken.iter().find_map(|class| *class));
-                    let is_last = index + 1 == steps.len();
-                    if !taken.iter().all(|taken| taken.is_none() || *taken == class)
-                        || (operation.result_class() == Class::Bool && !is_last)
-                    {
-                        return None;
-                    }
-                    Some(operation.result_class())
-                }
-            };
-            results.push(class);
-        }
-        if results.len() != 1 {
+        let height = steps.iter().try_fold(0_usize, |height, step| Some(height.checked_sub(step.arity())? + 1))?;
+        let is_condition = |step: &Step| !matches!(step, Step::Constant(_)) && step.class() == Some(Class::Bool);
+        if height != 1 || steps.iter().rev().skip(1).any(is_condition) {
             return None;
         }
         let formula = Formula::new(steps).ok()?;
         let is_reduced = formula.negated().is_none() && formula.strip_unary_plus().is_none();
+        // Folding also verifies the types of the operands.
         (is_reduced
-            && formula.attributes().next().is_some()
-            && formula.class().is_some()
+            && !formula.is_constant()
+            && formula.as_attribute().is_none()
             && formula.folded().ok()? == Folded::Open(formula.clone()))
         .then_some(formula)
     }
@@ -128,6 +90,55 @@ impl Formula {
     }
 }
 
+/// Applies a step to folded operands. `None` stands for a value that is unknown for every event.
+fn fold(mut step: &Step, operands: Vec<Option<Vec<Step>>>) -> Option<Vec<Step>> {
+    if operands.is_empty() {
+        return Some(vec![step.clone()]);
+    }
+    let is_constant = |operand: &Vec<Step>| matches!(operand[..], [Step::Constant(_)]);
+    let mut known: Vec<Vec<Step>> = operands.into_iter().flatten().collect();
+    match step {
+        Step::Apply(Operation::Coalesce) if known.len() < 2 || is_constant(&known[0]) => {
+            return known.into_iter().next();
+        }
+        Step::Apply(Operation::Same | Operation::Missing) if known.is_empty() => {
+            return Some(vec![Step::Constant(Constant::Bool(true))]);
+        }
+        Step::Apply(Operation::Same) if known.len() == 1 => step = &Step::Apply(Operation::Missing),
+        _ if known.len() < step.arity() => return None,
+        _ => {}
+    }
+    let classes = || known.iter().filter_map(|operand| class_of(operand));
+    if step.operand_class(classes().next()).is_some_and(|needed| classes().any(|class| class != needed)) {
+        return None;
+    }
+    if let Some(constants) = constants(&known) {
+        let values: Vec<_> = constants.into_iter().map(StackValue::of).collect();
+        let result = match step {
+            Step::Apply(operation) => Constant::of(&operation.apply(&values)?.as_ref().to_value())?,
+            Step::Check(check) => Constant::Bool(check.apply(&values)?),
+            _ => return None,
+        };
+        // Infinity has no literal.
+        if !result.is_infinite() {
+            return Some(vec![Step::Constant(result)]);
+        }
+    }
+    match step {
+        Step::Apply(Operation::Same) if known.iter().any(is_constant) => known.order_by_key(is_constant),
+        // Longer operands keep their order, because swapping them could need a deeper stack.
+        Step::Apply(operation) if operation.commutes() && known.iter().all(|operand| operand.len() == 1) => {
+            known.order()
+        }
+        _ => {}
+    }
+    // The first operand may be long, so extend it in place.
+    let mut steps = known.remove(0);
+    steps.extend(known.into_iter().flatten());
+    steps.push(step.clone());
+    Some(steps)
+}
+
 /// The operands' values, if all are constant.
 fn constants(operands: &[Vec<Step>]) -> Option<Vec<ValueRef<'_>>> {
     let constants = operands.iter().map(|operand| match &operand[..] {
@@ -139,6 +150,6 @@ fn constants(operands: &[Vec<Step>]) -> Option<Vec<ValueRef<'_>>> {
 
 impl Operation {
     fn commutes(self) -> bool {
-        matches!(self, Operation::Add | Operation::Multiply | Operation::Equal)
+        matches!(self, Operation::Add | Operation::Multiply | Operation::Equal | Operation::Same)
     }
 }

@@ -2,8 +2,12 @@
 //!
 //! An index finds candidate filters by their constraints on single attributes, and then evaluates each candidate's
 //! [`FormulaTest`]s. A formula is a flat list of steps in postfix order, `price quantity *`, so comparing, encoding and
-//! dropping it needs no recursion.
+//! dropping it needs no recursion, except into the body of a quantifier, whose nesting is limited.
 
+mod array;
+mod bounds;
+mod check;
+mod cost;
 mod distance;
 mod eval;
 mod fold;
@@ -12,10 +16,17 @@ mod outline;
 mod predicate;
 
 use crate::{Class, Limit, LimitExceeded, Number, Timestamp, Value, ValueRef};
+pub use array::ArrayCache;
+pub(crate) use array::{
+    ARRAY_SUFFIX, ELEMENT, Index, MAX_ARRAY_DEPTH, Quantifier, Quantity, after_variable, array_name,
+};
+pub(crate) use check::{Check, CheckKind, MAX_REGEXES};
+pub(crate) use eval::casefold;
 pub(crate) use fold::Folded;
 pub(crate) use order::contradict_each_other;
 pub use outline::{Constants, Outline, OutlineScratch};
 pub use predicate::FormulaTest;
+pub(crate) use predicate::number_or_time;
 use std::sync::Arc;
 
 /// Maximum number of intermediate results on the evaluation stack. `(a + b) * (c + d)` needs three.
@@ -31,11 +42,20 @@ pub struct Formula {
 }
 
 /// A postfix instruction: pushes a value, or applies an operation to the top of the stack.
+///
+/// Encoded filters are sorted by the order of these variants and of [`Operation`]'s, so add new ones at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum Step {
     Attribute(Arc<str>),
     Constant(Constant),
     Apply(Operation),
+    Check(Arc<Check>),
+    Index(Arc<Index>),
+    /// The number of elements of the array in this attribute.
+    Size(Arc<str>),
+    Quantifier(Arc<Quantifier>),
+    /// Whether the name of some attribute starts with this name and a dot.
+    Below(Arc<str>),
 }
 
 /// A literal.
@@ -65,38 +85,47 @@ pub(crate) enum Operation {
     /// Compares two values of the same type. Only the last step may be a comparison.
     Equal,
     Less,
+    /// Converts each character to lowercase, regardless of its neighbours.
+    Casefold,
+    /// The first operand if it is known, and otherwise the second.
+    Coalesce,
+    /// `IS NOT DISTINCT FROM`: whether the operands are equal or both unknown.
+    Same,
+    /// Whether the operand is unknown.
+    Missing,
 }
 
 use Operation::{Abs, Add, Distance, Divide, Equal, Length, Less, Lower, Multiply, Negate, Remainder, Subtract, Upper};
+use Operation::{Casefold, Coalesce, Missing, Same};
 
 impl Operation {
-    pub(crate) const ALL: [Operation; 13] =
-        [Add, Subtract, Multiply, Divide, Remainder, Negate, Abs, Length, Lower, Upper, Distance, Equal, Less];
+    /// All operations, in the order of their tags in the encoding.
+    pub(crate) const ALL: [Operation; 17] = [
+        Add, Subtract, Multiply, Divide, Remainder, Negate, Abs, Length, Lower, Upper, Distance, Equal, Less, Casefold,
+        Coalesce, Same, Missing,
+    ];
 
     /// Returns the number of operands.
     pub(crate) fn arity(self) -> usize {
         match self {
-            Negate | Abs | Length | Lower | Upper => 1,
+            Negate | Abs | Length | Lower | Upper | Casefold | Missing => 1,
             Distance => 4,
-            Add | Subtract | Multiply | Divide | Remainder | Equal | Less => 2,
+            Add | Subtract | Multiply | Divide | Remainder | Equal | Less | Coalesce | Same => 2,
         }
     }
 
-    /// Returns the required operand type, or `None` if the operands only need to have the same type.
-    pub(crate) fn operand_class(self) -> Option<Class> {
-        match self {
-            Length | Lower | Upper => Some(Class::String),
-            Equal | Less => None,
-            Add | Subtract | Multiply | Divide | Remainder | Negate | Abs | Distance => Some(Class::Number),
-        }
+    /// Returns whether the result can be known although an operand is not.
+    pub(crate) fn accepts_unknown(self) -> bool {
+        matches!(self, Coalesce | Same | Missing)
     }
 
-    /// Returns the result type.
-    pub(crate) fn result_class(self) -> Class {
+    /// Returns the result type, or `None` if it depends on the event.
+    pub(crate) fn result_class(self) -> Option<Class> {
         match self {
-            Lower | Upper => Class::String,
-            Equal | Less => Class::Bool,
-            Add | Subtract | Multiply | Divide | Remainder | Negate | Abs | Length | Distance => Class::Number,
+            Lower | Upper | Casefold => Some(Class::String),
+            Equal | Less | Same | Missing => Some(Class::Bool),
+            Add | Subtract | Multiply | Divide | Remainder | Negate | Abs | Length | Distance => Some(Class::Number),
+            Coalesce => None,
         }
     }
 
@@ -108,7 +137,54 @@ impl Operation {
             Lower => Some("LOWER"),
             Upper => Some("UPPER"),
             Distance => Some("DISTANCE"),
-            Add | Subtract | Multiply | Divide | Remainder | Negate | Equal | Less => None,
+            Casefold => Some("CASEFOLD"),
+            Coalesce => Some("COALESCE"),
+            Add | Subtract | Multiply | Divide | Remainder | Negate | Equal | Less | Same | Missing => None,
+        }
+    }
+}
+
+impl Step {
+    /// Returns the number of operands.
+    pub(crate) fn arity(&self) -> usize {
+        match self {
+            Step::Apply(operation) => operation.arity(),
+            Step::Check(check) => check.kind.arity(),
+            _ => 0,
+        }
+    }
+
+    /// Returns the result type, or `None` if it depends on the event.
+    pub(crate) fn class(&self) -> Option<Class> {
+        match self {
+            Step::Attribute(_) | Step::Index(_) => None,
+            Step::Constant(constant) => Some(constant.as_ref().class()),
+            Step::Apply(operation) => operation.result_class(),
+            Step::Size(_) => Some(Class::Number),
+            Step::Check(_) | Step::Quantifier(_) | Step::Below(_) => Some(Class::Bool),
+        }
+    }
+
+    /// Returns the type that all operands need, given the first type that is known among them. Returns `None` if no
+    /// single type is needed.
+    pub(crate) fn operand_class(&self, known: Option<Class>) -> Option<Class> {
+        match self {
+            Step::Apply(Length | Lower | Upper | Casefold) => Some(Class::String),
+            Step::Apply(Add | Multiply | Divide | Remainder | Negate | Abs | Distance) => Some(Class::Number),
+            Step::Apply(Subtract) => known.map(|class| if class == Class::Time { class } else { Class::Number }),
+            Step::Apply(Equal | Less) => known,
+            Step::Check(check) => Some(check.kind.operand_class()),
+            _ => None,
+        }
+    }
+
+    /// Returns the attribute that the step reads.
+    pub(crate) fn attribute(&self) -> Option<&Arc<str>> {
+        match self {
+            Step::Attribute(name) | Step::Size(name) => Some(name),
+            Step::Index(index) => Some(&index.array),
+            Step::Quantifier(quantifier) => Some(&quantifier.array),
+            Step::Constant(_) | Step::Apply(_) | Step::Check(_) | Step::Below(_) => None,
         }
     }
 }
@@ -121,10 +197,7 @@ impl Formula {
     pub(crate) fn new(steps: Vec<Step>) -> Result<Formula, LimitExceeded> {
         let mut height = 0;
         for step in &steps {
-            height = match step {
-                Step::Attribute(_) | Step::Constant(_) => height + 1,
-                Step::Apply(operation) => height + 1 - operation.arity(),
-            };
+            height = height + 1 - step.arity();
             if height > MAX_STACK_DEPTH {
                 return Err(LimitExceeded { limit: Limit::Nesting, found: height, maximum: MAX_STACK_DEPTH });
             }
@@ -137,29 +210,64 @@ impl Formula {
         &self.steps
     }
 
-    /// Iterates over the attributes in the expression, in order and with repetitions.
+    /// Iterates over the attributes in the expression, in order and with repetitions. An array appears as its
+    /// attribute, such as `tags[]`. `EXISTS after.*` names no attribute.
     pub fn attributes(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.steps.iter().filter_map(|step| if let Step::Attribute(name) = step { Some(name) } else { None })
+        self.steps.iter().filter_map(Step::attribute)
+    }
+
+    /// Returns an attribute without which the expression has no value. There may be none: `COALESCE(a, 0)` has a value
+    /// even for an empty event.
+    pub fn required_attribute(&self) -> Option<&Arc<str>> {
+        self.required_attributes().next()
+    }
+
+    /// Iterates over the attributes without which the expression has no value, in order and with repetitions.
+    pub(crate) fn required_attributes(&self) -> impl Iterator<Item = &Arc<str>> {
+        let requirements = self.requirements();
+        self.attributes().filter(move |name| requirements.iter().any(|(required, _)| required == name))
     }
 
     /// Returns whether the expression has no literal, which makes it likely that other filters share it.
     pub fn is_without_constants(&self) -> bool {
-        !self.steps.iter().any(|step| matches!(step, Step::Constant(_)))
+        !self.steps.iter().any(|step| matches!(step, Step::Constant(_) | Step::Check(_) | Step::Quantifier(_)))
     }
 
-    /// Returns the result type, or `None` if the formula is a single attribute.
+    /// Returns whether the value is the same for every event.
+    pub(crate) fn is_constant(&self) -> bool {
+        self.steps.iter().all(|step| matches!(step, Step::Constant(_) | Step::Apply(_) | Step::Check(_)))
+    }
+
+    /// Returns whether the formula has a step that encoding 2 lacks.
+    pub(crate) fn needs_encoding_3(&self) -> bool {
+        self.steps.iter().any(|step| match step {
+            Step::Attribute(_) | Step::Constant(Constant::Number(_)) => false,
+            Step::Apply(operation) => *operation > Less,
+            _ => true,
+        })
+    }
+
+    /// Returns whether the formula contains `a - b` for two attributes, which may be numbers or times.
+    pub(crate) fn subtracts_attributes(&self) -> bool {
+        self.steps
+            .windows(3)
+            .any(|steps| matches!(steps, [Step::Attribute(_), Step::Attribute(_), Step::Apply(Subtract)]))
+    }
+
+    /// Returns the quantifier if the formula is one.
+    pub(crate) fn as_quantifier(&self) -> Option<&Quantifier> {
+        if let [Step::Quantifier(quantifier)] = self.steps() { Some(quantifier) } else { None }
+    }
+
+    /// Returns the result type, or `None` if it depends on the event.
     pub(crate) fn class(&self) -> Option<Class> {
         class_of(&self.steps)
     }
 }
 
-/// Returns the result type of some steps, or `None` for a single attribute.
+/// Returns the result type of some steps, or `None` if it depends on the event.
 pub(crate) fn class_of(steps: &[Step]) -> Option<Class> {
-    match steps.last()? {
-        Step::Attribute(_) => None,
-        Step::Constant(constant) => Some(constant.as_ref().class()),
-        Step::Apply(operation) => Some(operation.result_class()),
-    }
+    steps.last()?.class()
 }
 
 impl Constant {

@@ -26,10 +26,7 @@ impl FormulaTest {
         // Scan backwards until the steps yield exactly one value. The second operand starts there.
         let mut needed = 1;
         let start = steps.iter().rposition(|step| {
-            needed -= 1;
-            if let Step::Apply(operation) = step {
-                needed += operation.arity();
-            }
+            needed = needed - 1 + step.arity();
             needed == 0
         });
         let (first, second) = steps.split_at(start?);

@@ -80,7 +80,7 @@ impl FormulaTest {
                         height -= operation.arity();
                         Part::Apply(operation)
                     }
-                    Step::Constant(_) | Step::Apply(_) => return None,
+                    _ => return None,
                 });
                 if height > MAX_STACK_DEPTH {
                     return None;
@@ -140,6 +140,16 @@ impl Outline {
     /// Iterates over the attributes, with repetitions.
     pub fn attributes(&self) -> impl Iterator<Item = &Arc<str>> {
         self.parts.iter().filter_map(|part| if let Part::Attribute(name) = part { Some(name) } else { None })
+    }
+
+    /// Iterates over the indexes `i` in [`Outline::attributes`] for which attribute `i + 1` is subtracted from attribute
+    /// `i`. An outline computes only with numbers. If both attributes are times, supply
+    /// [their difference](crate::Timestamp::seconds_since) as the first number and zero as the second.
+    pub fn differences(&self) -> impl Iterator<Item = usize> {
+        let attributes = (0..self.parts.len()).filter(|at| matches!(self.parts[*at], Part::Attribute(_)));
+        attributes.enumerate().filter_map(|(index, at)| {
+            matches!(self.parts[at + 1..], [Part::Attribute(_), Part::Apply(Operation::Subtract), ..]).then_some(index)
+        })
     }
 
     /// Returns a bit mask of the constants that can serve as a sort key: if tests differ only in such a constant and

@@ -1,8 +1,9 @@
 //! The test that a conjunction applies to a formula.
 
-use super::distance::EARTH_RADIUS_KM;
-use super::{Constant, Formula, Operation, Step, class_of};
-use crate::{Class, Constraint, Event, Test, ValueSet};
+use super::distance::latitude_reach;
+use super::{ArrayCache, CheckKind, Constant, Formula, Operation, Step};
+use crate::{Class, Conjunction, Constraint, Event, Test, ValueSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// An expression and the set of values that it must have, as in `price * quantity > 1000`.
@@ -14,14 +15,14 @@ pub struct FormulaTest {
 
 impl FormulaTest {
     /// Keeps only the values of the formula's result type, and returns `None` if there are none. The formula must
-    /// contain an attribute.
+    /// not be a single attribute.
     pub(crate) fn new(formula: Formula, values: &ValueSet) -> Option<FormulaTest> {
-        let class = formula.class()?;
-        let values = match class {
-            Class::Bool => values.bools().into(),
-            Class::Number => values.numbers().clone().into(),
-            Class::String => values.strings().clone().into(),
-            Class::Time => values.times().clone().into(),
+        let values = match formula.class() {
+            Some(Class::Bool) => values.bools().into(),
+            Some(Class::Number) => values.numbers().clone().into(),
+            Some(Class::String) => values.strings().clone().into(),
+            Some(Class::Time) => values.times().clone().into(),
+            None => values.clone(),
         };
         (!ValueSet::is_empty(&values)).then_some(FormulaTest { formula, values })
     }
@@ -38,7 +39,12 @@ impl FormulaTest {
 
     /// Returns whether the expression has one of these values for the event. An unknown value does not pass.
     pub fn matches(&self, event: &Event) -> bool {
-        self.formula.evaluate_borrowed(event).is_some_and(|value| self.values.contains(value.as_ref()))
+        self.matches_with(event, &mut ArrayCache::default())
+    }
+
+    /// Like [`FormulaTest::matches`], but shares parsed arrays with other evaluations for the same event.
+    pub fn matches_with(&self, event: &Event, cache: &mut ArrayCache) -> bool {
+        self.formula.evaluate_borrowed(event, cache).is_some_and(|value| self.values.contains(value.as_ref()))
     }
 
     /// Returns whether every event that passes `other` passes this test. Only tests of the same formula are compared.
@@ -57,29 +63,19 @@ impl FormulaTest {
         FormulaTest::new(tests.first()?.formula.clone(), &ValueSet::union_of(&sets))
     }
 
-    /// Returns the constraints that the test implies: each attribute must be present and have the type that the formula
-    /// needs. An attribute may appear more than once.
+    /// Returns the constraints that the canonical form stores beside the test: the attributes that the formula needs
+    /// must be present and have the right types. An attribute may appear more than once. The decoder verifies these
+    /// constraints, so new kinds belong in [`FormulaTest::bounds`].
     pub(crate) fn implied(&self) -> Vec<Constraint> {
-        let mut implied = Vec::new();
-        // The steps that produce each intermediate result.
-        let mut results: Vec<&[Step]> = Vec::new();
-        let steps = self.formula.steps();
-        for (index, step) in steps.iter().enumerate() {
-            let Step::Apply(operation) = step else {
-                results.push(&steps[index..=index]);
-                continue;
+        let types = self.formula.requirements().into_iter().map(|(name, requirement)| {
+            let test = match requirement {
+                Requirement::Present => Test::Present,
+                Requirement::Class(class) => Test::In(ValueSet::all_of(class)),
+                Requirement::NumberOrTime => number_or_time(),
             };
-            let taken = results.split_off(results.len() - operation.arity());
-            let class = operation.operand_class().or_else(|| taken.iter().find_map(|steps| class_of(steps)));
-            implied.extend(taken.iter().filter_map(|steps| match steps {
-                [Step::Attribute(name)] => Some(Constraint::new(Arc::clone(name), present(class))),
-                _ => None,
-            }));
-            let length = 1 + taken.iter().map(|steps| steps.len()).sum::<usize>();
-            results.push(&steps[index + 1 - length..=index]);
-        }
-        implied.extend(self.latitude_bound());
-        implied
+            Constraint::new(Arc::clone(name), test)
+        });
+        types.chain(self.latitude_bound()).collect()
     }
 
     /// Turns a maximum distance from a fixed point into a latitude range, which an index can look up.
@@ -94,20 +90,81 @@ impl FormulaTest {
         else {
             return None;
         };
-        let (_, farthest) = self.values.numbers().intervals().last()?;
-        // The margin covers rounding errors.
-        let degrees = (farthest.to_f64_rounded() / EARTH_RADIUS_KM).to_degrees() * 1.000_001 + 0.000_001;
-        let place = place.to_f64_rounded();
-        (degrees < 90.0).then(|| Constraint::new(latitude.clone(), Test::between(place - degrees, place + degrees)))
+        let (place, reach) = (place.to_f64_rounded(), latitude_reach(self.max_distance()?)?);
+        Some(Constraint::new(latitude.clone(), Test::between(place - reach, place + reach)))
     }
 
-    /// Returns the number of steps in the formula.
-    pub(crate) fn cost(&self) -> usize {
-        self.formula.steps().len()
+    /// Returns the conjunctions in the body if the formula is a quantifier.
+    fn body(&self) -> &[Conjunction] {
+        self.formula.as_quantifier().map_or(&[], |quantifier| quantifier.body.conjunctions())
+    }
+
+    /// Returns the number of steps in the formula. Each further conjunction of a body counts as a step.
+    pub(crate) fn step_count(&self) -> usize {
+        let in_body: usize = self.body().iter().map(Conjunction::step_count).sum();
+        self.formula.steps().len() + self.body().len().saturating_sub(1) + in_body
+    }
+
+    /// Returns the number of patterns, including those in a body.
+    pub(crate) fn pattern_count(&self) -> usize {
+        self.values.strings().pattern_count() + self.body().iter().map(Conjunction::pattern_count).sum::<usize>()
+    }
+
+    /// Adds the regular expressions, including those in a body, to `found`.
+    pub(crate) fn collect_regexes<'a>(&'a self, found: &mut BTreeSet<&'a str>) {
+        if let Some(Step::Check(check)) = self.formula.steps().last()
+            && check.kind == CheckKind::Matches
+        {
+            found.insert(&check.text);
+        }
+        for test in self.body().iter().flat_map(Conjunction::formulas) {
+            test.collect_regexes(found);
+        }
     }
 }
 
-/// Returns the test that an attribute is present, and has the given type if there is one.
-fn present(class: Option<Class>) -> Test {
-    class.map_or(Test::Present, |class| Test::In(ValueSet::all_of(class)))
+/// What an attribute must be for a formula to have a value.
+#[derive(Clone, Copy)]
+pub(super) enum Requirement {
+    Present,
+    Class(Class),
+    NumberOrTime,
+}
+
+impl Formula {
+    /// Returns the attributes without which the formula has no value, with repetitions.
+    pub(super) fn requirements(&self) -> Vec<(&Arc<str>, Requirement)> {
+        let mut required = Vec::new();
+        // For each intermediate result, its last step and the start of its entries in `required`.
+        let mut results: Vec<(&Step, usize)> = Vec::new();
+        for step in self.steps() {
+            let operands = results.split_off(results.len() - step.arity());
+            let start = operands.first().map_or(required.len(), |(_, start)| *start);
+            match step {
+                Step::Apply(operation) if operation.accepts_unknown() => required.truncate(start),
+                Step::Apply(_) | Step::Check(_) => {
+                    let requirement = match step.operand_class(operands.iter().find_map(|(last, _)| last.class())) {
+                        Some(class) => Requirement::Class(class),
+                        None if *step == Step::Apply(Operation::Subtract) => Requirement::NumberOrTime,
+                        None => Requirement::Present,
+                    };
+                    required.extend(operands.iter().filter_map(|(last, _)| match last {
+                        Step::Attribute(name) => Some((name, requirement)),
+                        _ => None,
+                    }));
+                }
+                Step::Index(_) | Step::Size(_) | Step::Quantifier(_) => {
+                    required.extend(step.attribute().map(|array| (array, Requirement::Class(Class::String))));
+                }
+                Step::Attribute(_) | Step::Constant(_) | Step::Below(_) => {}
+            }
+            results.push((step, start));
+        }
+        required
+    }
+}
+
+/// Returns the test for an operand of a subtraction.
+pub(crate) fn number_or_time() -> Test {
+    Test::In(ValueSet::all_of(Class::Number).union(&ValueSet::all_of(Class::Time)))
 }

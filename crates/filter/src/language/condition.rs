@@ -4,7 +4,7 @@
 
 use super::expression::{Operator, compare, decide};
 use super::reference;
-use crate::formula::Formula;
+use crate::formula::{Formula, Quantity};
 use crate::{Comparison, Event, Value};
 
 /// A filter as written, except that signs are folded and literals are moved to the right of comparisons.
@@ -24,6 +24,10 @@ pub(super) enum Condition {
     Computed { formula: Formula, operator: Operator },
     /// A comparison in which neither side is a literal.
     Compared { left: Formula, comparison: Comparison, right: Formula },
+    /// A formula whose value is a truth value, such as `code MATCHES '[a-z]+'`.
+    Holds(Formula),
+    /// `ANY` or `ALL` over the array in an attribute. The body names the element [`x`](crate::formula::ELEMENT).
+    Quantified { quantity: Quantity, array: String, body: Box<Condition> },
 }
 
 impl Condition {
@@ -45,6 +49,11 @@ impl Condition {
             Condition::Compared { left, comparison, right } => {
                 let (left, right) = (reference::evaluate(left, event)?, reference::evaluate(right, event)?);
                 compare(left.as_ref(), *comparison, &right)
+            }
+            Condition::Holds(formula) => reference::evaluate(formula, event)?.as_ref().as_bool(),
+            Condition::Quantified { quantity, array, body } => {
+                let results = reference::elements(event, array)?.into_iter().map(|element| body.evaluate(&element?));
+                decide(results, *quantity == Quantity::Any)
             }
         }
     }

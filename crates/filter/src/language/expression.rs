@@ -110,7 +110,10 @@ impl Condition {
             Condition::And(operands) => Expression::And(all(operands)?),
             Condition::Or(operands) => Expression::Or(all(operands)?),
             Condition::Constraint { attribute, operator } => Expression::Constraint { attribute, operator },
-            Condition::Computed { .. } | Condition::Compared { .. } => return None,
+            Condition::Computed { .. }
+            | Condition::Compared { .. }
+            | Condition::Holds(_)
+            | Condition::Quantified { .. } => return None,
         })
     }
 }

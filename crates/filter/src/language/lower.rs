@@ -1,13 +1,13 @@
 //! Lowers the syntax tree to the canonical form: pushes NOT down to the leaves, turns them into constraints, and
 //! combines those.
 //!
-//! A constraint is true only if its attribute is present with the right type, and a formula has a value only if all its
-//! operands do. Once NOT appears only at the leaves, UNKNOWN can therefore be treated as FALSE, and two-valued logic
+//! A constraint is true only if its attribute is present with the right type, and a test of a formula only if the
+//! formula has a value. `NOT ANY(p)` becomes `ALL(NOT p)`, and the reverse. Once NOT appears only at the leaves, UNKNOWN can therefore be treated as FALSE, and two-valued logic
 //! suffices.
 
 use super::condition::Condition;
 use super::expression::Operator;
-use crate::formula::{Constant, Folded, Formula, Operation};
+use crate::formula::{Constant, Folded, Formula, Operation, Quantifier, Step};
 use crate::{Comparison, Conjunction, Constraint, Filter, FormulaTest, LimitExceeded, Limits, Test, Value};
 use crate::{ValueRef, ValueSet};
 
@@ -40,7 +40,30 @@ pub(super) fn lower(condition: &Condition, negated: bool, limits: &Limits) -> Re
             let conjunction = compared(left.folded()?, comparison, right.folded()?)?;
             Filter::any_of(conjunction, limits)
         }
+        (Condition::Holds(formula), _) => match formula.folded()? {
+            Folded::Unknown => Ok(Filter::never()),
+            Folded::Constant(constant) => Ok(always_if(constant == Constant::Bool(!negated))),
+            Folded::Open(formula) => Filter::any_of(has_truth_value(formula, !negated)?, limits),
+        },
+        (Condition::Quantified { quantity, array, body }, _) => {
+            let quantity = if negated { quantity.dual() } else { *quantity };
+            let quantifier = Quantifier::new(quantity, array.as_str().into(), lower(body, negated, limits)?);
+            Filter::any_of(quantifier.and_then(Quantifier::into_conjunction), limits)
+        }
     }
+}
+
+/// Lowers the test that a boolean formula is `value`, to a constraint where one has the same meaning.
+fn has_truth_value(formula: Formula, value: bool) -> Result<Option<Conjunction>, LimitExceeded> {
+    Ok(match formula.steps() {
+        [Step::Attribute(name), Step::Apply(Operation::Missing)] => {
+            Conjunction::new([Constraint::new(name.clone(), if value { Test::Absent } else { Test::Present })])
+        }
+        [subject @ .., Step::Constant(constant), Step::Apply(Operation::Same)] if value => {
+            apply_test(Formula::new(subject.to_vec())?, ValueSet::compare(Comparison::Eq, constant.as_ref()))
+        }
+        _ => apply_test(formula, ValueSet::compare(Comparison::Eq, ValueRef::Bool(value))),
+    })
 }
 
 fn always_if(holds: bool) -> Filter {
@@ -88,7 +111,7 @@ fn apply_test(formula: Formula, values: ValueSet) -> Option<Conjunction> {
     if let Some(formula) = formula.negated() {
         return apply_test(formula, ValueSet::from(values.numbers().negated()));
     }
-    Conjunction::from_formula_test(FormulaTest::new(formula, &values)?)
+    Conjunction::from_test(FormulaTest::new(formula, &values)?)
 }
 
 /// Lowers the AND of the operands, or of their negations. It combines halves, because each AND compares the patterns of

@@ -5,16 +5,22 @@
 //! or         = and { ("OR" | "||") and } ;
 //! and        = unary { ("AND" | "&&") unary } ;
 //! unary      = { "NOT" | "!" } primary ;
-//! primary    = "(" or ")" | "TRUE" | "FALSE" | constraint ;
-//! constraint = attr cmp literal | literal cmp attr
-//!            | attr ["NOT"] "IN" "(" literal { "," literal } ")"
-//!            | attr ["NOT"] "BETWEEN" literal "AND" literal
-//!            | attr ["NOT"] "LIKE" string [ "ESCAPE" string ]
-//!            | attr ["NOT"] ("PREFIX" | "SUFFIX" | "CONTAINS") string
-//!            | attr "IS" ["NOT"] "NULL" | "EXISTS" ( attr | "(" attr ")" )
-//!            | attr ;
+//! primary    = "(" or ")" | value | test | quantifier
+//!            | "EXISTS" ( attr [".*"] | "(" attr [".*"] ")" )
+//!            | "IN_CIDR" "(" value "," string ")" | "IN_POLYGON" "(" value "," value "," string ")" ;
+//! test       = value cmp value
+//!            | value ["NOT"] "IN" "(" value { "," value } ")" | literal ["NOT"] "IN" attr
+//!            | value ["NOT"] "BETWEEN" value "AND" value
+//!            | value ["NOT"] ("LIKE" | "ILIKE") string [ "ESCAPE" string ]
+//!            | value ["NOT"] ("PREFIX" | "SUFFIX" | "CONTAINS" | "MATCHES") string
+//!            | attr "IS" ["NOT"] "NULL" | value "IS" ["NOT"] "DISTINCT" "FROM" ( value | "NULL" ) ;
+//! quantifier = ("ANY" | "ALL") "(" name "IN" attr "WHERE" or ")" ;
 //! cmp        = "=" | "==" | "<>" | "!=" | "<" | "<=" | ">" | ">=" ;
-//! attr       = name { "." part } | "`" { any | "``" } "`" | "[" { any | "]]" } "]" ;
+//! value      = product { ("+" | "-") product } ;
+//! product    = signed { ("*" | "/" | "%") signed } ;
+//! signed     = { "+" | "-" } ( literal | attr { index } | name "(" value { "," value } ")" | "(" value ")" ) ;
+//! index      = "[" ["-"] int "]" [ "." ( part { "." part } | "`" { any | "``" } "`" ) ] ;
+//! attr       = ( name { "." part } | "`" { any | "``" } "`" | "[" { any | "]]" } "]" ) ["[]"] ;
 //! part       = name { "-" name } ;
 //! name       = (letter | "_" | "$") { letter | digit | "_" | "$" } ;
 //! literal    = ["-" | "+"] (int | float) | string | "TRUE" | "FALSE" | "TIMESTAMP" string | parameter ;
@@ -24,10 +30,11 @@
 //!
 //! Keywords are case-insensitive; names and strings are case-sensitive. A bare attribute means `= TRUE`. A dotted name
 //! has no spaces, and its segments may be keywords. A name that is itself a keyword needs backticks or brackets, except
-//! for `timestamp` and `exists`, which are keywords only before a string and a name respectively.
+//! for `timestamp` and `exists`, which are keywords only before a string and a name respectively. The words of
+//! functions, quantifiers, `ILIKE`, `MATCHES` and `DISTINCT FROM` are not keywords: their position identifies them.
 //!
-//! A parameter refers to a value supplied with the text. It may also replace the string after PREFIX, SUFFIX and
-//! CONTAINS.
+//! A parameter refers to a value supplied with the text. It may also replace the string after PREFIX, SUFFIX,
+//! CONTAINS and MATCHES, and in IN_CIDR and IN_POLYGON.
 //!
 //! A constraint is UNKNOWN if its attribute is absent, NaN, or of a different type than its literal. AND, OR and NOT
 //! follow Kleene logic, and an event matches only if the whole filter is TRUE. So `a <> 1` and `NOT (a = 1)` both skip
@@ -52,6 +59,7 @@ pub use explain::{Explanation, Warning, WarningKind};
 pub(crate) use expression::order_of_int_and_float;
 pub use expression::{Expression, Operator};
 
+use crate::formula::MAX_REGEXES;
 use crate::{Filter, Limit, Limits};
 use condition::Condition;
 use parameters::Parameters;
@@ -84,9 +92,13 @@ fn parse_condition(text: &str, parameters: Parameters<'_>, limits: &Limits) -> R
 /// Lowers the syntax tree of `text` to the canonical form.
 fn canonical(condition: &Condition, text: &str, limits: &Limits) -> Result<Filter, ParseError> {
     lower::lower(condition, false, limits).map_err(|excess| {
-        let is_cost = excess.limit == Limit::Tokens;
-        let expected =
-            if is_cost { "fewer expressions (each counts once per conjunction after normalisation)" } else { "" };
+        let expected = match excess.limit {
+            Limit::Tokens => "fewer expressions (each counts once per conjunction after normalisation)",
+            Limit::Patterns if excess.maximum == MAX_REGEXES && limits.maximum(Limit::Patterns) != MAX_REGEXES => {
+                "fewer regular expressions (join alternatives with |)"
+            }
+            _ => "",
+        };
         ParseError::new(ParseErrorKind::Limit(excess), 0..text.len(), expected)
     })
 }

@@ -23,8 +23,8 @@ impl Filter {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
-    /// A parameter is allowed wherever a literal is, and after `PREFIX`, `SUFFIX` and `CONTAINS`. It cannot be a `LIKE`
-    /// pattern.
+    /// A parameter is allowed wherever a literal is, and after `PREFIX`, `SUFFIX`, `CONTAINS` and `MATCHES`. It cannot
+    /// be a `LIKE` or `ILIKE` pattern.
     ///
     /// # Errors
     /// Fails as [`Filter::parse_with`] does, or if a parameter is unbound, NaN or infinite.

@@ -1,29 +1,104 @@
 //! A simple evaluator for formulas: the reference that the optimised evaluation is tested against.
 
-use crate::formula::{Formula, Operation, Step};
-use crate::{Event, Value, ValueRef};
+use super::expression::compare;
+use crate::formula::{Check, CheckKind, ELEMENT, Formula, Index, Operation, Step};
+use crate::json::{array_elements, element_event};
+use crate::{Comparison, Event, Value, ValueRef};
+use std::net::IpAddr;
 
 /// Evaluates a formula for an event. Returns `None` if the value is unknown.
 pub(super) fn evaluate(formula: &Formula, event: &Event) -> Option<Value> {
-    let mut stack: Vec<Value> = Vec::new();
+    let mut stack: Vec<Option<Value>> = Vec::new();
     for step in formula.steps() {
-        let value = match step {
-            Step::Attribute(name) => event.get(name)?.to_value(),
-            Step::Constant(constant) => constant.as_ref().to_value(),
-            Step::Apply(operation) => {
-                let operands = stack.split_off(stack.len() - operation.arity());
-                apply(*operation, &operands)?
+        let operands = stack.split_off(stack.len() - step.arity());
+        let known: Option<Vec<Value>> = operands.iter().cloned().collect();
+        stack.push(match step {
+            Step::Attribute(name) => event.get(name).map(ValueRef::to_value),
+            Step::Constant(constant) => Some(constant.as_ref().to_value()),
+            Step::Apply(Operation::Coalesce) => operands.into_iter().flatten().next(),
+            Step::Apply(Operation::Missing) => Some(Value::Bool(known.is_none())),
+            Step::Apply(Operation::Same) => Some(Value::Bool(is_same(operands[0].as_ref(), operands[1].as_ref()))),
+            Step::Apply(operation) => known.and_then(|operands| apply(*operation, &operands)),
+            Step::Check(check) => known.and_then(|operands| passes(check, &operands)).map(Value::Bool),
+            Step::Index(index) => at_index(index, event),
+            Step::Size(array) => elements(event, array).and_then(|elements| number(elements.len() as f64)),
+            Step::Below(name) => {
+                Some(Value::Bool(event.attributes().any(|(other, _)| other.starts_with(&format!("{name}.")))))
             }
-        };
-        stack.push(value);
+            // The syntax tree has quantifiers as conditions.
+            Step::Quantifier(_) => None,
+        });
     }
-    stack.pop()
+    stack.pop().flatten()
+}
+
+/// Returns each element of the array in an attribute as an event, or as `None` if it gives no valid one.
+pub(super) fn elements(event: &Event, attribute: &str) -> Option<Vec<Option<Event>>> {
+    let elements = array_elements(event.get(attribute)?.as_str()?)?;
+    Some(elements.into_iter().map(|element| element_event(element, ELEMENT)).collect())
+}
+
+fn at_index(index: &Index, event: &Event) -> Option<Value> {
+    let (mut event, mut name) = (event.clone(), &index.array);
+    for (position, next) in &index.path {
+        let elements = elements(&event, name)?;
+        let at = if *position < 0 { elements.len() as i64 + position } else { *position };
+        (event, name) = (elements.into_iter().nth(at.try_into().ok()?)??, next);
+    }
+    event.get(name).map(ValueRef::to_value)
+}
+
+fn is_same(left: Option<&Value>, right: Option<&Value>) -> bool {
+    match (left, right) {
+        (Some(Value::Float(left)), Some(Value::Float(right))) if left.is_nan() => right.is_nan(),
+        (Some(left), Some(right)) => compare(left.as_ref(), Comparison::Eq, right) == Some(true),
+        _ => left.is_none() && right.is_none(),
+    }
+}
+
+/// Evaluates a check from its literal, which the parser has validated.
+fn passes(check: &Check, operands: &[Value]) -> Option<bool> {
+    match (check.kind, operands) {
+        (CheckKind::Matches, [Value::String(text)]) => {
+            Some(regex_lite::Regex::new(&format!("^(?:{})$", check.text)).ok()?.is_match(text))
+        }
+        (CheckKind::InCidr, [Value::String(text)]) => {
+            let bits = |address: &str| match address.parse().ok()? {
+                IpAddr::V4(address) => Some(format!("{:032b}", address.to_bits())),
+                IpAddr::V6(address) => Some(format!("{:0128b}", address.to_bits())),
+            };
+            let mut parts = check.text.split('/');
+            let (address, block) = (bits(text)?, bits(parts.next()?)?);
+            let length = parts.next().and_then(|length| length.parse().ok()).unwrap_or(block.len());
+            Some(address.len() == block.len() && address[..length] == block[..length])
+        }
+        (CheckKind::InPolygon, [latitude, longitude]) => {
+            let (x, y) = (float(longitude)?, float(latitude)?);
+            let numbers: Vec<f64> =
+                check.text.split(['(', ')', ',', ' ']).filter_map(|word| word.parse().ok()).collect();
+            let mut is_inside = false;
+            for edge in numbers.windows(4).step_by(2) {
+                let (x1, y1, x2, y2) = (edge[0], edge[1], edge[2], edge[3]);
+                is_inside ^= (y1 > y) != (y2 > y) && x < x1 + (y - y1) * (x2 - x1) / (y2 - y1);
+            }
+            Some(is_inside)
+        }
+        _ => None,
+    }
 }
 
 fn apply(operation: Operation, operands: &[Value]) -> Option<Value> {
     match (operation, operands) {
         (Operation::Lower, [Value::String(text)]) => Some(Value::String(text.to_lowercase())),
         (Operation::Upper, [Value::String(text)]) => Some(Value::String(text.to_uppercase())),
+        (Operation::Casefold, [Value::String(text)]) => {
+            Some(Value::String(text.chars().filter_map(|character| character.to_lowercase().next()).collect()))
+        }
+        (Operation::Subtract, [Value::Time(later), Value::Time(earlier)]) => {
+            let nanoseconds = i128::from(later.0) - i128::from(earlier.0);
+            let is_whole = nanoseconds % 1_000_000_000 == 0;
+            number(if is_whole { (nanoseconds / 1_000_000_000) as f64 } else { nanoseconds as f64 / 1e9 })
+        }
         (Operation::Length, [Value::String(text)]) => number(text.chars().count() as f64),
         (Operation::Abs | Operation::Negate, [operand]) => {
             let is_positive = float(operand)? >= 0.0;

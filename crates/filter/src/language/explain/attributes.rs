@@ -2,13 +2,13 @@
 //! function, or a timestamp in arithmetic. Events have no schema, so these checks can only go by names and usage.
 
 use super::strings::reads_as_number;
-use crate::formula::{Formula, Operation, Step};
+use crate::formula::{Formula, Operation, Step, array_name};
 use crate::language::condition::Condition;
 use crate::language::expression::Operator;
 use crate::language::lexer::{Lexer, TokenKind};
 use crate::language::parser;
 use crate::language::print::{attribute as named, string_literal};
-use crate::{Class, Comparison, Limits};
+use crate::{Class, Comparison, Limits, Value};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -83,11 +83,14 @@ impl<'e> Usage<'e> {
 /// Returns the warnings about the attributes of one comparison.
 pub(super) fn check(condition: &Condition, usage: &Usage<'_>, limits: &Limits) -> Vec<String> {
     let formulas = match condition {
+        Condition::Constraint { attribute, operator } if let Some(array) = array_name(attribute) => {
+            return array_as_value(array, operator).into_iter().collect();
+        }
         // `current_user = 'ann'` is an ordinary constraint. Only capitals suggest a function here.
         Condition::Constraint { attribute, .. } if !attribute.contains(char::is_lowercase) => {
             return sql_function(attribute, usage).into_iter().collect();
         }
-        Condition::Computed { formula, .. } => vec![formula],
+        Condition::Computed { formula, .. } | Condition::Holds(formula) => vec![formula],
         Condition::Compared { left, right, .. } => vec![left, right],
         _ => return Vec::new(),
     };
@@ -98,6 +101,15 @@ pub(super) fn check(condition: &Condition, usage: &Usage<'_>, limits: &Limits) -
     }
     messages.extend(formulas.iter().filter_map(|formula| timestamp_arithmetic(formula, usage)));
     messages
+}
+
+/// Checks for `tags[] = 'rush'`, which compares the JSON text of the whole array.
+fn array_as_value(array: &str, operator: &Operator) -> Option<String> {
+    let Operator::Compare(Comparison::Eq | Comparison::Ne, Value::String(text)) = operator else { return None };
+    let (array, value) = (named(array), string_literal(text));
+    (!text.starts_with('[')).then(|| {
+        format!("{array}[] is the JSON text of the whole array; to look for an element, write {value} IN {array}")
+    })
 }
 
 fn sql_function(name: &str, usage: &Usage<'_>) -> Option<String> {
@@ -148,29 +160,31 @@ fn are_related(left: &str, right: &str) -> bool {
     !is_constant && words(left).iter().any(|word| others.contains(word))
 }
 
-/// Checks for `end_time - start_time` and `created_at + 60`, which are unknown for every event with timestamps there.
+/// Checks for `created_at + 60` and `end_time - 60`, which are unknown for every event with timestamps there.
 fn timestamp_arithmetic(formula: &Formula, usage: &Usage<'_>) -> Option<String> {
     // For each intermediate result, the step that produced it.
     let mut results: Vec<&Step> = Vec::new();
     for step in formula.steps() {
-        if let Step::Apply(operation) = step {
-            let operands = results.split_off(results.len().saturating_sub(operation.arity()));
+        let operands = results.split_off(results.len() - step.arity());
+        let is_shift = match step {
             // A sum such as `queue_time + run_time` adds durations.
-            let is_shift = *operation == Operation::Add
-                && operands
-                    .iter()
-                    .any(|operand| !matches!(operand, Step::Attribute(name) if usage.may_be_timestamp(name)));
-            for operand in operands {
-                if let Step::Attribute(name) = operand
-                    && (is_shift || *operation == Operation::Subtract)
-                    && usage.may_be_timestamp(name)
-                {
-                    return Some(format!(
-                        "arithmetic works only on numbers, so this never matches if {} is a timestamp or a date \
-                         string; publish it as a number, such as seconds since 1970, without --time",
-                        named(name)
-                    ));
-                }
+            Step::Apply(Operation::Add) => {
+                operands.iter().any(|operand| !matches!(operand, Step::Attribute(name) if usage.may_be_timestamp(name)))
+            }
+            Step::Apply(Operation::Subtract) => operands.iter().any(|operand| operand.class() == Some(Class::Number)),
+            _ => false,
+        };
+        for operand in operands {
+            if let Step::Attribute(name) = operand
+                && is_shift
+                && usage.may_be_timestamp(name)
+            {
+                return Some(format!(
+                    "a number cannot be added to or subtracted from a time, so this never matches if {} is a \
+                     timestamp or a date string; compare the difference of two timestamps with seconds, as in \
+                     end - start > 60",
+                    named(name)
+                ));
             }
         }
         results.push(step);

@@ -2,7 +2,7 @@
 
 use super::attributes::{self, Usage};
 use super::{Warning, WarningKind, strings};
-use crate::formula::contradict_each_other;
+use crate::formula::{Formula, Quantity, contradict_each_other};
 use crate::language::condition::Condition;
 use crate::language::expression::Operator;
 use crate::language::lower::lower;
@@ -15,6 +15,7 @@ const MAX_QUOTED_BYTES: usize = 200;
 
 /// The findings about one filter.
 pub(super) struct Review<'e> {
+    text: &'e str,
     limits: &'e Limits,
     usage: Usage<'e>,
     /// Attributes under `IS NULL` or `IS NOT NULL`, whose absence the author has considered.
@@ -28,7 +29,14 @@ pub(super) struct Review<'e> {
 impl<'e> Review<'e> {
     /// Reviews `condition`, which was parsed from `text`.
     pub(super) fn of(condition: &'e Condition, text: &'e str, limits: &'e Limits) -> Review<'e> {
+        let mut review = Review::new(condition, text, limits);
+        review.part(condition, false);
+        review
+    }
+
+    fn new(condition: &'e Condition, text: &'e str, limits: &'e Limits) -> Review<'e> {
         let mut review = Review {
+            text,
             limits,
             usage: Usage::new(text, limits),
             null_tested: BTreeSet::new(),
@@ -37,7 +45,6 @@ impl<'e> Review<'e> {
             warnings: Vec::new(),
         };
         review.collect_names(condition);
-        review.part(condition, false);
         review
     }
 
@@ -64,7 +71,12 @@ impl<'e> Review<'e> {
                     self.null_tested.insert(attribute);
                 }
             }
-            Condition::Computed { formula, .. } => self.mentioned.extend(formula.attributes().map(|name| &**name)),
+            Condition::Computed { formula, .. } | Condition::Holds(formula) => {
+                self.mentioned.extend(formula.attributes().map(|name| &**name));
+            }
+            Condition::Quantified { array, .. } => {
+                self.mentioned.insert(array);
+            }
             Condition::Compared { left, right, .. } => {
                 self.mentioned.extend(left.attributes().chain(right.attributes()).map(|name| &**name));
             }
@@ -93,9 +105,25 @@ impl<'e> Review<'e> {
             (Condition::Or(operands), false) | (Condition::And(operands), true) => {
                 operands.iter().filter(|operand| self.part(operand, negated)).count() == operands.len()
             }
-            (Condition::Constraint { .. } | Condition::Computed { .. } | Condition::Compared { .. }, _) => {
-                self.comparison(condition, negated, false)
+            (Condition::Quantified { quantity, array, body }, _) => {
+                if negated {
+                    self.skips(array, condition);
+                }
+                // The body has its own names. An element without a member is not an event that a negation skips.
+                let mut inner = Review::new(body, self.text, self.limits);
+                let is_body_never = inner.part(body, negated);
+                for warning in inner.warnings.into_iter().filter(|warning| warning.kind != WarningKind::SkipsAbsent) {
+                    self.warn(warning.kind, warning.message);
+                }
+                is_body_never && (*quantity == Quantity::Any) != negated
             }
+            (
+                Condition::Constraint { .. }
+                | Condition::Computed { .. }
+                | Condition::Compared { .. }
+                | Condition::Holds(_),
+                _,
+            ) => self.comparison(condition, negated, false),
         }
     }
 
@@ -112,10 +140,9 @@ impl<'e> Review<'e> {
                 }
             }
             Condition::Computed { formula, operator } if is_negation(operator, negated) => {
-                for attribute in formula.attributes() {
-                    self.skips(attribute, condition);
-                }
+                self.skips_required(formula, condition);
             }
+            Condition::Holds(formula) if negated => self.skips_required(formula, condition),
             _ => {}
         }
         for message in attributes::check(condition, &self.usage, self.limits) {
@@ -133,6 +160,12 @@ impl<'e> Review<'e> {
             self.warn(WarningKind::NeverTrue, format!("this is never true: {part}"));
         }
         is_never
+    }
+
+    fn skips_required(&mut self, formula: &Formula, condition: &Condition) {
+        for attribute in formula.required_attributes() {
+            self.skips(attribute, condition);
+        }
     }
 
     /// Warns that a negation does not match events without the attribute, unless the filter tests for its absence.

@@ -1,5 +1,7 @@
 //! The lexer, which produces one token at a time.
 
+mod path;
+
 use super::error::{ParseError, ParseErrorKind};
 use super::suggest;
 use crate::{Comparison, Limit, Limits};
@@ -18,6 +20,10 @@ pub(super) enum TokenKind<'a> {
     Keyword(Keyword),
     /// An attribute name, either bare or the content of backticks or brackets.
     Attribute(Cow<'a, str>),
+    /// The name of an array and the [path](crate::formula::Index::path) to a scalar in it, as in `items[0].sku`.
+    Indexed(Cow<'a, str>, Vec<(i64, String)>),
+    /// The name before `.*`.
+    Below(Cow<'a, str>),
     String(Cow<'a, str>),
     /// Digits, without sign.
     Integer(&'a str),
@@ -189,6 +195,7 @@ impl<'a> Lexer<'a> {
                 let expected = match first {
                     '|' => "OR or `||` between conditions (filters have no bitwise operators)",
                     '&' => "AND or `&&` between conditions (filters have no bitwise operators)",
+                    '~' => "MATCHES and a regular expression for the whole string, such as name MATCHES '.*text.*'",
                     '.' => "an attribute (inside backticks, dots are part of the name)",
                     _ if suggest::is_quote(first) => "a plain quote, ' or \"",
                     _ => match suggest::character(first) {
@@ -240,6 +247,15 @@ impl<'a> Lexer<'a> {
 
     fn word(&mut self) -> Result<TokenKind<'a>, ParseError> {
         let start = self.position;
+        let word = self.dotted_name(start)?;
+        match keyword(word) {
+            Some(keyword) if self.is_keyword_here(keyword) => Ok(TokenKind::Keyword(keyword)),
+            _ => self.attribute(start, Cow::Borrowed(word)),
+        }
+    }
+
+    /// Reads the rest of a name that began at `start`, and returns the whole name.
+    fn dotted_name(&mut self, start: usize) -> Result<&'a str, ParseError> {
         loop {
             self.take_while(continues_name);
             // Headers often have a minus in their names.
@@ -253,7 +269,7 @@ impl<'a> Lexer<'a> {
                 self.position += 1;
                 continue;
             }
-            if !self.rest().starts_with('.') {
+            if !self.rest().starts_with('.') || self.rest().starts_with(".*") {
                 break;
             }
             self.position += 1;
@@ -261,11 +277,7 @@ impl<'a> Lexer<'a> {
                 return Err(self.unexpected("the rest of the attribute's name"));
             }
         }
-        let word = &self.source[start..self.position];
-        match keyword(word) {
-            Some(keyword) if self.is_keyword_here(keyword) => Ok(TokenKind::Keyword(keyword)),
-            _ => self.attribute(start, Cow::Borrowed(word)),
-        }
+        Ok(&self.source[start..self.position])
     }
 
     /// Decides from the following text whether a word is a keyword, because `timestamp` and `exists` are also common
@@ -279,7 +291,7 @@ impl<'a> Lexer<'a> {
                 let is_name = |next| matches!(next, None | Some(Keyword::Exists | Keyword::Timestamp));
                 next.starts_with(['(', '`', '[']) || (next.starts_with(starts_name) && is_name(keyword(&next[..end])))
             }
-            _ => true,
+            _ => !self.rest().starts_with(".*"),
         }
     }
 
@@ -293,13 +305,6 @@ impl<'a> Lexer<'a> {
             return Err(ParseError::new(ParseErrorKind::EmptyName, start..self.position, expected));
         }
         self.attribute(start, name)
-    }
-
-    fn attribute(&self, start: usize, name: Cow<'a, str>) -> Result<TokenKind<'a>, ParseError> {
-        match self.limits.check(Limit::AttributeName, name.len()) {
-            Ok(()) => Ok(TokenKind::Attribute(name)),
-            Err(excess) => Err(ParseError::limit(excess, start..self.position)),
-        }
     }
 
     /// Reads up to the closing quote. A doubled quote is a literal one.

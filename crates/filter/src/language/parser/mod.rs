@@ -3,6 +3,8 @@
 //! Only parentheses recurse, and their depth is checked on entry. Operator chains are loops. Parentheses may hold a
 //! condition or an [operand], and only the following token tells which: `(a) AND b`, `(a) > 1`.
 
+mod array;
+mod function;
 mod operand;
 
 use super::condition::Condition;
@@ -10,15 +12,18 @@ use super::error::{ParseError, ParseErrorKind};
 use super::expression::Operator;
 use super::lexer::{Keyword, Lexer, Token, TokenKind};
 use super::parameters::Parameters;
+use crate::formula::{CheckKind, Operation, Step};
 use crate::{Comparison, Limit, Limits, Test, Value};
 use operand::{Operand, apply_test, compare};
 use std::ops::Range;
+
+const NO_INDEX: &str = "an attribute without an index (to test the length of an array, use SIZE)";
 
 /// Parses a whole text, substituting parameters.
 pub(super) fn parse(source: &str, parameters: Parameters<'_>, limits: &Limits) -> Result<Condition, ParseError> {
     let mut lexer = Lexer::new(source, limits)?;
     let token = lexer.next_token()?;
-    let mut parser = Parser { source, parameters, lexer, token, nesting: 0, limits };
+    let mut parser = Parser { source, parameters, lexer, token, nesting: 0, variables: Vec::new(), limits };
     let node = parser.or()?;
     match parser.token.kind {
         TokenKind::End => parser.condition(node),
@@ -34,6 +39,8 @@ struct Parser<'a> {
     token: Token<'a>,
     /// Number of open parentheses.
     nesting: usize,
+    /// The variables of the open quantifiers, outermost first.
+    variables: Vec<String>,
     limits: &'a Limits,
 }
 
@@ -58,6 +65,20 @@ impl<'a> Parser<'a> {
             self.advance()?;
         }
         Ok(found)
+    }
+
+    /// Consumes the next token if it is this word without quotes. Such a word is not reserved, so it is accepted only
+    /// where no attribute may stand.
+    fn accept_word(&mut self, word: &str) -> Result<bool, ParseError> {
+        let found = self.is_word(word);
+        if found {
+            self.advance()?;
+        }
+        Ok(found)
+    }
+
+    fn is_word(&self, word: &str) -> bool {
+        self.source[self.token.span.clone()].eq_ignore_ascii_case(word)
     }
 
     /// Consumes the next token, which must be of this kind.
@@ -124,12 +145,11 @@ impl<'a> Parser<'a> {
         match node {
             Node::Condition(condition) => Ok(condition),
             Node::Operand(Operand::Literal { value: Value::Bool(value), .. }) => Ok(Condition::Constant(value)),
-            Node::Operand(Operand::Attribute { name, .. }) => {
-                let operator = Operator::Compare(Comparison::Eq, Value::Bool(true));
-                Ok(Condition::Constraint { attribute: name, operator })
+            Node::Operand(operand) if operand.class().is_none() => {
+                apply_test(operand, Operator::Compare(Comparison::Eq, Value::Bool(true)))
             }
             Node::Operand(Operand::Literal { .. }) => Err(self.unexpected("a comparison with an attribute")),
-            Node::Operand(Operand::Formula { .. }) => Err(self.unexpected("a comparison")),
+            Node::Operand(_) => Err(self.unexpected("a comparison")),
         }
     }
 
@@ -176,11 +196,22 @@ impl<'a> Parser<'a> {
         if parenthesised {
             self.advance()?;
         }
-        let (attribute, _) = self.attribute("an attribute")?;
+        let condition = match &self.token.kind {
+            TokenKind::Below(name) => {
+                let steps = vec![Step::Below(self.resolve(name, &self.token.span)?.into())];
+                Condition::Holds(Operand::Formula { steps, span: self.advance()?.span }.into_formula()?)
+            }
+            TokenKind::Indexed(..) => return Err(self.unexpected(NO_INDEX)),
+            _ => {
+                let (name, span) = self.attribute("an attribute")?;
+                let attribute = self.resolve(&name, &span)?;
+                negate_if(true, Condition::Constraint { attribute, operator: Operator::IsNull })
+            }
+        };
         if parenthesised {
             self.require(&TokenKind::Close, "`)`")?;
         }
-        Ok(negate_if(true, Condition::Constraint { attribute, operator: Operator::IsNull }))
+        Ok(condition)
     }
 
     fn attribute(&mut self, expected: &str) -> Result<(String, Range<usize>), ParseError> {
@@ -199,36 +230,63 @@ impl<'a> Parser<'a> {
             return compare(subject, comparison, other, self.source).map(Node::Condition);
         }
         if self.token.kind == TokenKind::Keyword(Keyword::Is) {
-            return self.is_null(subject).map(Node::Condition);
+            return self.is(subject).map(Node::Condition);
         }
         let negated = self.accept(Keyword::Not)?;
-        let condition = match self.token.kind {
-            TokenKind::Keyword(Keyword::In) => self.one_of(subject)?,
-            TokenKind::Keyword(Keyword::Between) => self.between(subject)?,
-            TokenKind::Keyword(Keyword::Like) => apply_test(subject, self.like()?)?,
-            TokenKind::Keyword(Keyword::Prefix) => apply_test(subject, Operator::Prefix(self.operand_string()?))?,
-            TokenKind::Keyword(Keyword::Suffix) => apply_test(subject, Operator::Suffix(self.operand_string()?))?,
-            TokenKind::Keyword(Keyword::Contains) => apply_test(subject, Operator::Contains(self.operand_string()?))?,
-            _ if negated => return Err(self.unexpected("IN, BETWEEN, LIKE, PREFIX, SUFFIX or CONTAINS")),
+        let keyword = if let TokenKind::Keyword(keyword) = self.token.kind { Some(keyword) } else { None };
+        let condition = match keyword {
+            Some(Keyword::In) => self.one_of(subject)?,
+            Some(Keyword::Between) => self.between(subject)?,
+            Some(Keyword::Like) => apply_test(subject, self.like()?)?,
+            Some(Keyword::Prefix) => apply_test(subject, Operator::Prefix(self.operand_string()?))?,
+            Some(Keyword::Suffix) => apply_test(subject, Operator::Suffix(self.operand_string()?))?,
+            Some(Keyword::Contains) => apply_test(subject, Operator::Contains(self.operand_string()?))?,
+            _ if self.accept_word("MATCHES")? => self.check(CheckKind::Matches, vec![subject])?,
+            _ if self.accept_word("ILIKE")? => self.ilike(subject)?,
+            _ if negated => {
+                return Err(self.unexpected("IN, BETWEEN, LIKE, ILIKE, MATCHES, PREFIX, SUFFIX or CONTAINS"));
+            }
+            _ if ["REGEXP", "RLIKE"].iter().any(|word| self.is_word(word)) => {
+                return Err(self.unexpected("MATCHES and a regular expression for the whole string"));
+            }
             _ => return Ok(Node::Operand(subject)),
         };
         Ok(Node::Condition(negate_if(negated, condition)))
     }
 
-    fn is_null(&mut self, subject: Operand) -> Result<Condition, ParseError> {
-        let Operand::Attribute { name: attribute, .. } = subject else {
-            return Err(self.unexpected("a comparison (IS NULL applies only to an attribute)"));
-        };
-        self.advance()?;
+    /// Parses `IS [NOT] NULL` or `IS [NOT] DISTINCT FROM`.
+    fn is(&mut self, subject: Operand) -> Result<Condition, ParseError> {
+        let span = self.advance()?.span;
         let negated = self.accept(Keyword::Not)?;
-        self.require(&TokenKind::Keyword(Keyword::Null), if negated { "NULL" } else { "NULL or NOT NULL" })?;
-        Ok(negate_if(negated, Condition::Constraint { attribute, operator: Operator::IsNull }))
+        if self.accept_word("DISTINCT")? {
+            return Ok(negate_if(negated, self.distinct_from(subject)?));
+        }
+        match &subject {
+            Operand::Attribute { .. } => {}
+            Operand::Formula { steps, .. } if steps.last() == Some(&Step::Apply(Operation::Coalesce)) => {}
+            Operand::Formula { steps, span } if matches!(steps[..], [Step::Index(_)]) => {
+                return Err(self.unexpected_at(span.clone(), NO_INDEX));
+            }
+            _ => return Err(self.unexpected_at(span, "a comparison (IS NULL applies only to an attribute)")),
+        }
+        let expected = if negated { "NULL or DISTINCT FROM" } else { "NULL, NOT NULL or DISTINCT FROM" };
+        self.require(&TokenKind::Keyword(Keyword::Null), expected)?;
+        Ok(negate_if(negated, self.is_unknown(subject)?))
     }
 
     /// Parses IN. The literals form one list, and each other operand becomes a separate comparison.
     fn one_of(&mut self, subject: Operand) -> Result<Condition, ParseError> {
         self.advance()?;
-        self.require(&TokenKind::Open, "`(`")?;
+        if let (Operand::Literal { .. }, TokenKind::Attribute(_) | TokenKind::Indexed(..)) =
+            (&subject, &self.token.kind)
+        {
+            return self.membership(subject);
+        }
+        let is_array = matches!(self.token.kind, TokenKind::Attribute(_))
+            && !self.source[self.token.span.start..].starts_with('[');
+        let expected =
+            if is_array { "`(` (only a literal or a parameter can be looked up in an array)" } else { "`(`" };
+        self.require(&TokenKind::Open, expected)?;
         let (mut values, mut others) = (Vec::new(), Vec::new());
         loop {
             let operand = self.operand()?;
@@ -280,34 +338,26 @@ impl<'a> Parser<'a> {
             return Err(self.unexpected("a pattern in quotes (for a parameter, use PREFIX, SUFFIX or CONTAINS)"));
         }
         let (pattern, span) = self.string("a pattern in quotes")?;
-        let mut escape = None;
-        if self.accept(Keyword::Escape)? {
-            let (text, span) = self.string("one character in quotes")?;
-            let mut characters = text.chars();
-            escape = match (characters.next(), characters.next()) {
-                (Some(character), None) => Some(character),
-                (None, _) | (Some(_), Some(_)) => {
-                    let kind = ParseErrorKind::EscapeLength(text.chars().count());
-                    return Err(ParseError::new(kind, span, "one character in quotes"));
-                }
-            };
-        }
+        let escape = if self.accept(Keyword::Escape)? { self.escape(false)? } else { None };
         if let Some(escape) = escape {
             check_escapes(&pattern, escape, span)?;
         }
         Ok(Operator::Like { pattern, escape })
     }
 
+    /// Parses the string after ESCAPE.
+    fn escape(&mut self, may_be_empty: bool) -> Result<Option<char>, ParseError> {
+        let (text, span) = self.string("one character in quotes")?;
+        match text.chars().count() {
+            0 if may_be_empty => Ok(None),
+            1 => Ok(text.chars().next()),
+            count => Err(ParseError::new(ParseErrorKind::EscapeLength(count), span, "one character in quotes")),
+        }
+    }
+
     fn operand_string(&mut self) -> Result<String, ParseError> {
         self.advance()?;
-        if let TokenKind::Parameter(_) = self.token.kind {
-            let unexpected = self.unexpected("a parameter whose value is a string");
-            return match self.atom()? {
-                Node::Operand(Operand::Literal { value: Value::String(text), .. }) => Ok(text),
-                Node::Operand(_) | Node::Condition(_) => Err(unexpected),
-            };
-        }
-        Ok(self.string("a string in quotes")?.0)
+        self.string_or_parameter()
     }
 
     fn string(&mut self, expected: &str) -> Result<(String, Range<usize>), ParseError> {

@@ -1,7 +1,7 @@
 //! Operands: literals, attributes, and formulas computed from them.
 
 use super::{Node, Parser, order_of_booleans, quote};
-use crate::formula::{Constant, Formula, Operation, Step, class_of};
+use crate::formula::{Constant, Formula, Index, Operation, Step, class_of};
 use crate::language::condition::Condition;
 use crate::language::error::{ParseError, ParseErrorKind};
 use crate::language::expression::Operator;
@@ -10,6 +10,7 @@ use crate::language::parameters;
 use crate::language::print::{attribute, string_literal};
 use crate::{Class, Comparison, Number, Timestamp, Value};
 use std::ops::Range;
+use std::sync::Arc;
 
 /// An operand with its byte range in the text.
 #[derive(Clone)]
@@ -39,13 +40,13 @@ impl Operand {
         }
     }
 
-    fn into_formula(self) -> Result<Formula, ParseError> {
+    pub(super) fn into_formula(self) -> Result<Formula, ParseError> {
         let span = self.span();
         Formula::new(self.into_steps()).map_err(|excess| ParseError::limit(excess, span))
     }
 
     /// Returns the operand's type, if it is known without an event.
-    fn class(&self) -> Option<Class> {
+    pub(super) fn class(&self) -> Option<Class> {
         match self {
             Operand::Literal { value, .. } => Some(value.class()),
             Operand::Attribute { .. } => None,
@@ -107,6 +108,8 @@ impl Parser<'_> {
         match self.token.kind {
             TokenKind::Open
             | TokenKind::Attribute(_)
+            | TokenKind::Indexed(..)
+            | TokenKind::Below(_)
             | TokenKind::String(_)
             | TokenKind::Integer(_)
             | TokenKind::Float(_)
@@ -157,22 +160,23 @@ impl Parser<'_> {
         while let Some(operation) = operation(&self.token.kind) {
             self.advance()?;
             let right = self.parse_operand_with(part)?;
-            left = self.apply(operation, vec![left, right])?;
+            left = self.apply(Step::Apply(operation), vec![left, right])?;
         }
         Ok(Node::Operand(left))
     }
 
-    /// Applies an operation, after checking the operand types that are known.
-    fn apply(&self, operation: Operation, operands: Vec<Operand>) -> Result<Operand, ParseError> {
+    /// Applies a step, after checking the operand types that are known.
+    pub(super) fn apply(&self, step: Step, operands: Vec<Operand>) -> Result<Operand, ParseError> {
+        let class = step.operand_class(operands.iter().find_map(Operand::class));
         let mut span = operands[0].span();
         let mut steps = Vec::new();
         for operand in operands {
-            self.check_class(&operand, operation.operand_class())?;
+            self.check_class(&operand, class)?;
             span.end = span.end.max(operand.span().end);
             // The first operand may be long, so extend it in place.
             if steps.is_empty() { steps = operand.into_steps() } else { steps.extend(operand.into_steps()) }
         }
-        steps.push(Step::Apply(operation));
+        steps.push(step);
         Ok(Operand::Formula { steps, span })
     }
 
@@ -183,7 +187,12 @@ impl Parser<'_> {
         let text = &self.source[operand.span()];
         let expected = match (class, text.starts_with('"')) {
             (Some(Class::String), _) => "a string",
-            _ if operand.class() == Some(Class::Time) => "a number (arithmetic on timestamps is not supported)",
+            (Some(Class::Time), _) => {
+                "a timestamp (a timestamp can only be subtracted from another, which gives seconds)"
+            }
+            _ if operand.class() == Some(Class::Time) => {
+                "a number (a timestamp can only be subtracted from another, which gives seconds)"
+            }
             (_, true) => "a number (write an attribute name without quotes, or in [brackets])",
             (_, false) => "a number",
         };
@@ -210,7 +219,7 @@ impl Parser<'_> {
                 let operand = self.parse_operand_with(Parser::atom)?;
                 let steps = if is_negative { vec![operand] } else { vec![operand, zero()] };
                 let operation = if is_negative { Operation::Negate } else { Operation::Add };
-                let mut signed = self.apply(operation, steps)?;
+                let mut signed = self.apply(Step::Apply(operation), steps)?;
                 signed.span_mut().start = start;
                 return Ok(Node::Operand(signed));
             }
@@ -223,7 +232,9 @@ impl Parser<'_> {
         let span = self.token.span.clone();
         let value = match &self.token.kind {
             TokenKind::Open => return self.parenthesised(),
-            TokenKind::Attribute(_) => return self.attribute_or_function().map(Node::Operand),
+            TokenKind::Attribute(_) => return self.attribute_or_function(),
+            TokenKind::Indexed(..) => return self.indexed().map(Node::Operand),
+            TokenKind::Below(_) => return Err(self.unexpected("EXISTS or NOT EXISTS before a name that ends in .*")),
             TokenKind::String(text) => Value::String(text.clone().into_owned()),
             TokenKind::Parameter(name) => parameters::value(self.parameters, name, &span)?,
             TokenKind::Keyword(Keyword::True) => Value::Bool(true),
@@ -243,28 +254,23 @@ impl Parser<'_> {
     }
 
     /// Parses an attribute, or a function call if a parenthesis follows the name.
-    fn attribute_or_function(&mut self) -> Result<Operand, ParseError> {
-        let (name, mut span) = self.attribute("an attribute")?;
-        if self.token.kind != TokenKind::Open {
-            return Ok(Operand::Attribute { name, span });
+    fn attribute_or_function(&mut self) -> Result<Node, ParseError> {
+        let (name, span) = self.attribute("an attribute")?;
+        if self.token.kind == TokenKind::Open {
+            return self.call(&name, span);
         }
-        let named = |operation: &&Operation| operation.name().is_some_and(|known| known.eq_ignore_ascii_case(&name));
-        let Some(&function) = Operation::ALL.iter().find(named) else {
-            let kind = ParseErrorKind::UnexpectedToken(quote(&self.source[span.clone()]));
-            let names: Vec<_> = Operation::ALL.iter().filter_map(|operation| operation.name()).collect();
-            return Err(ParseError::new(kind, span, format!("a function: {}", names.join(", "))));
-        };
-        self.open()?;
-        let mut operands = vec![self.operand()?];
-        while operands.len() < function.arity() {
-            self.require(&TokenKind::Comma, &format!("`,`: {name} takes {} arguments", function.arity()))?;
-            operands.push(self.operand()?);
+        Ok(Node::Operand(Operand::Attribute { name: self.resolve(&name, &span)?, span }))
+    }
+
+    fn indexed(&mut self) -> Result<Operand, ParseError> {
+        let TokenKind::Indexed(name, path) = &self.token.kind else { return Err(self.unexpected("an index")) };
+        let array = self.array_attribute(name, &self.token.span)?.into();
+        let index =
+            Index { array, path: path.iter().map(|(position, name)| (*position, name.as_str().into())).collect() };
+        if !index.is_valid() {
+            return Err(self.unexpected("members whose names do not end in []"));
         }
-        span.end = self.token.span.end;
-        self.close("`)`")?;
-        let mut result = self.apply(function, operands)?;
-        *result.span_mut() = span;
-        Ok(result)
+        Ok(Operand::Formula { steps: vec![Step::Index(Arc::new(index))], span: self.advance()?.span })
     }
 
     fn timestamp(&mut self) -> Result<Operand, ParseError> {

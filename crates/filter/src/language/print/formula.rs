@@ -1,8 +1,8 @@
 //! Prints formulas in infix notation, with only the necessary parentheses.
 
-use super::{Piece, attribute, literal, value_set};
-use crate::FormulaTest;
-use crate::formula::{Formula, Operation, Step};
+use super::{Piece, attribute, literal, string_literal, value_set};
+use crate::formula::{Check, CheckKind, ELEMENT, Formula, Index, Operation, Quantifier, Quantity, Step, array_name};
+use crate::{Class, FormulaTest};
 
 /// Operator precedence, from loosest to tightest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,6 +28,10 @@ pub(super) fn test(test: &FormulaTest) -> Piece {
     let steps = test.formula().steps();
     let (operation, steps) = match steps {
         [steps @ .., Step::Apply(operation @ (Operation::Equal | Operation::Less))] => (*operation, steps),
+        _ if test.formula().class() == Some(Class::Bool) => {
+            let values = [true, false].into_iter().filter(|value| test.values().bools().contains(*value));
+            return Piece::any(values.map(|value| Piece::tight(truth(test.formula(), value))).collect());
+        }
         _ => return value_set(&text(test.formula()), test.values()),
     };
     let [(left, _), (right, _)] = &parts(steps)[..] else { return Piece::tight(String::new()) };
@@ -44,9 +48,62 @@ pub(super) fn test(test: &FormulaTest) -> Piece {
     Piece::any(signs.into_iter().filter(|(holds, _)| bools.contains(*holds)).map(|(_, sign)| compared(sign)).collect())
 }
 
+/// Prints the condition that a boolean formula has the given value.
+pub(super) fn truth(formula: &Formula, value: bool) -> String {
+    let Some((last, operands)) = formula.steps().split_last() else { return String::new() };
+    condition(last, &parts(operands), value)
+}
+
+fn condition(step: &Step, operands: &[(String, Precedence)], value: bool) -> String {
+    let (not, is) = if value { ("", "IS NOT") } else { ("NOT ", "IS") };
+    match (step, operands) {
+        (Step::Apply(Operation::Same), [(left, _), (right, _)]) => format!("{left} {is} DISTINCT FROM {right}"),
+        (Step::Apply(Operation::Missing), [(operand, _)]) => format!("{operand} {is} DISTINCT FROM NULL"),
+        (Step::Check(check), _) => self::check(check, operands, not),
+        (Step::Quantifier(quantifier), _) => format!("{not}{}", self::quantifier(quantifier)),
+        (Step::Below(name), _) => format!("{not}EXISTS {}.*", attribute(name)),
+        _ => String::new(),
+    }
+}
+
+fn check(check: &Check, operands: &[(String, Precedence)], not: &str) -> String {
+    let operands = operands.iter().map(|(text, _)| text.as_str()).collect::<Vec<_>>().join(", ");
+    let (name, literal) = (check.kind.name(), string_literal(&check.text));
+    match check.kind {
+        CheckKind::Matches => format!("{operands} {not}{name} {literal}"),
+        CheckKind::InCidr | CheckKind::InPolygon => format!("{not}{name}({operands}, {literal})"),
+    }
+}
+
+fn quantifier(quantifier: &Quantifier) -> String {
+    let array = array(&quantifier.array);
+    match (quantifier.member().and_then(|value| literal(value.as_ref())), quantifier.quantity) {
+        (Some(value), Quantity::Any) => format!("{value} IN {array}"),
+        (Some(value), Quantity::All) => format!("{value} NOT IN {array}"),
+        (None, quantity) => format!("{}({ELEMENT} IN {array} WHERE {})", quantity.name(), quantifier.body),
+    }
+}
+
+/// Prints the name of the array that an attribute holds.
+pub(super) fn array(name: &str) -> String {
+    attribute(array_name(name).unwrap_or(name))
+}
+
+fn index(index: &Index) -> String {
+    let mut text = array(&index.array);
+    for (position, name) in &index.path {
+        text += &format!("[{position}]");
+        if let Some((_, member)) = array_name(name).unwrap_or(name).split_once('.') {
+            text += &format!(".{}", attribute(member));
+        }
+    }
+    text
+}
+
 fn parts(steps: &[Step]) -> Parts {
     let mut parts = Parts::new();
     for step in steps {
+        let operands = parts.split_off(parts.len() - step.arity());
         let part = match step {
             Step::Attribute(name) => (attribute(name), Precedence::Atom),
             // No constant of a formula is infinite.
@@ -55,10 +112,13 @@ fn parts(steps: &[Step]) -> Parts {
                 let rank = if text.starts_with('-') { Precedence::Signed } else { Precedence::Atom };
                 (text, rank)
             }
-            Step::Apply(operation) => {
-                let operands = parts.split_off(parts.len() - operation.arity());
-                applied(*operation, operands)
-            }
+            Step::Index(path) => (index(path), Precedence::Atom),
+            Step::Size(name) => (format!("SIZE({})", array(name)), Precedence::Atom),
+            Step::Apply(Operation::Same | Operation::Missing)
+            | Step::Check(_)
+            | Step::Quantifier(_)
+            | Step::Below(_) => (condition(step, &operands, true), Precedence::Comparison),
+            Step::Apply(operation) => applied(*operation, operands),
         };
         parts.push(part);
     }
@@ -66,6 +126,11 @@ fn parts(steps: &[Step]) -> Parts {
 }
 
 fn applied(operation: Operation, operands: Parts) -> (String, Precedence) {
+    if let (Operation::Coalesce, [(first, Precedence::Atom), (next, _)]) = (operation, &operands[..])
+        && let Some(arguments) = first.strip_prefix("COALESCE(").and_then(|rest| rest.strip_suffix(')'))
+    {
+        return (format!("COALESCE({arguments}, {next})"), Precedence::Atom);
+    }
     if let Some(name) = operation.name() {
         let operands: Vec<_> = operands.into_iter().map(|(text, _)| text).collect();
         return (format!("{name}({})", operands.join(", ")), Precedence::Atom);

@@ -1,7 +1,8 @@
 //! Syntax trees as text.
 
-use super::formula::text;
+use super::formula::{array, text, truth};
 use super::{Binding, Piece, attribute, literal, string_literal};
+use crate::formula::ELEMENT;
 use crate::language::condition::Condition;
 use crate::language::expression::Operator;
 use crate::{Comparison, Value};
@@ -18,11 +19,16 @@ pub(super) fn condition(condition: &Condition) -> Piece {
         Condition::Compared { left, comparison, right } => {
             Piece::tight(format!("{} {} {}", text(left), comparison_text(*comparison), text(right)))
         }
+        Condition::Holds(formula) => Piece::tight(truth(formula, true)),
+        Condition::Quantified { quantity, array: name, body } => {
+            Piece::tight(format!("{}({ELEMENT} IN {} WHERE {body})", quantity.name(), array(name)))
+        }
         Condition::Not(operand) => Piece::tight(match &**operand {
             Condition::Constraint { attribute, operator } => {
                 self::operator(&self::attribute(attribute), "NOT ", operator)
             }
             Condition::Computed { formula, operator } => self::operator(&text(formula), "NOT ", operator),
+            Condition::Holds(formula) => truth(formula, false),
             operand => {
                 let piece = self::condition(operand);
                 // The parser would cancel NOT NOT.

@@ -1,0 +1,220 @@
+//! Tests whose last argument is a literal that has to be compiled: `MATCHES`, `IN_CIDR` and `IN_POLYGON`.
+
+use super::eval::StackValue;
+use crate::Class;
+use regex_lite::RegexBuilder;
+use std::cmp::Ordering;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::net::IpAddr;
+use std::panic::{RefUnwindSafe, UnwindSafe};
+
+/// Maximum number of distinct regular expressions in a filter.
+pub(crate) const MAX_REGEXES: usize = 16;
+/// Maximum length of a regular expression.
+const MAX_REGEX_BYTES: usize = 256;
+/// The sizes, in bytes, in which compiling a regular expression is attempted. The library does not report a size, so
+/// the first that suffices serves as the estimate. The last is the limit.
+const COMPILED_REGEX_BYTES: [usize; 3] = [1024, 4 * 1024, 16 * 1024];
+/// Maximum number of points in a polygon, including the one that closes it.
+const MAX_POLYGON_POINTS: usize = 256;
+/// Maximum magnitude of a polygon's coordinates. Integers up to this are exact as floats.
+const MAX_COORDINATE: f64 = 1e15;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) enum CheckKind {
+    Matches,
+    InCidr,
+    InPolygon,
+}
+
+impl CheckKind {
+    pub(crate) const ALL: [CheckKind; 3] = [CheckKind::Matches, CheckKind::InCidr, CheckKind::InPolygon];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            CheckKind::Matches => "MATCHES",
+            CheckKind::InCidr => "IN_CIDR",
+            CheckKind::InPolygon => "IN_POLYGON",
+        }
+    }
+
+    /// Returns the number of operands before the literal.
+    pub(crate) fn arity(self) -> usize {
+        if self == CheckKind::InPolygon { 2 } else { 1 }
+    }
+
+    pub(crate) fn operand_class(self) -> Class {
+        if self == CheckKind::InPolygon { Class::Number } else { Class::String }
+    }
+}
+
+/// A test with its compiled literal. Checks are compared, printed and encoded by the literal as it was written.
+pub(crate) struct Check {
+    pub(crate) kind: CheckKind,
+    pub(crate) text: Box<str>,
+    pub(super) compiled: Compiled,
+}
+
+/// A regular expression's search. The closure hides the library's scratch space, which would otherwise make Clippy
+/// report every map with filters as keys for interior mutability.
+type Search = Box<dyn Fn(&str) -> bool + Send + Sync + UnwindSafe + RefUnwindSafe>;
+
+pub(super) enum Compiled {
+    Regex { is_match: Search, bytes: usize },
+    Block { address: IpAddr, prefix_bits: u32 },
+    Polygon(Polygon),
+}
+
+impl Check {
+    /// Compiles a literal. The error describes a valid one, phrased to follow the word "expected".
+    pub(crate) fn new(kind: CheckKind, text: &str) -> Result<Check, String> {
+        let compiled = match kind {
+            CheckKind::Matches => regex(text)?,
+            CheckKind::InCidr => block(text).ok_or("an address block such as '10.0.0.0/8' or '2001:db8::/32'")?,
+            CheckKind::InPolygon => Compiled::Polygon(Polygon::parse(text)?),
+        };
+        Ok(Check { kind, text: text.into(), compiled })
+    }
+
+    /// Applies the test to its operands. Returns `None` if the result is unknown.
+    pub(super) fn apply(&self, operands: &[StackValue<'_>]) -> Option<bool> {
+        Some(match &self.compiled {
+            Compiled::Regex { is_match, .. } => is_match(operands[0].string()?),
+            Compiled::Block { address, prefix_bits } => match (operands[0].string()?.parse().ok()?, address) {
+                (IpAddr::V4(one), IpAddr::V4(other)) => {
+                    (one.to_bits() ^ other.to_bits()).leading_zeros() >= *prefix_bits
+                }
+                (IpAddr::V6(one), IpAddr::V6(other)) => {
+                    (one.to_bits() ^ other.to_bits()).leading_zeros() >= *prefix_bits
+                }
+                (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => false,
+            },
+            Compiled::Polygon(polygon) => {
+                polygon.contains(operands[1].number()?.to_f64_rounded(), operands[0].number()?.to_f64_rounded())
+            }
+        })
+    }
+
+    fn key(&self) -> (CheckKind, &str) {
+        (self.kind, &self.text)
+    }
+}
+
+fn regex(pattern: &str) -> Result<Compiled, String> {
+    if pattern.len() > MAX_REGEX_BYTES {
+        return Err(format!("a regular expression of at most {MAX_REGEX_BYTES} bytes, not {}", pattern.len()));
+    }
+    let [.., limit] = COMPILED_REGEX_BYTES;
+    let too_large = || format!("a regular expression that compiles to at most {limit} bytes (use smaller repetitions)");
+    // The pattern must be valid on its own, or `a)|(b` would escape from the anchors.
+    if let Err(error) = RegexBuilder::new(pattern).size_limit(limit).build() {
+        let is_too_large = error.to_string().contains("size limit");
+        return Err(if is_too_large { too_large() } else { format!("a valid regular expression ({error})") });
+    }
+    // With the flag `x`, a comment at the end of the pattern needs a line break, which that flag then ignores.
+    for anchored in [format!(r"\A(?:{pattern})\z"), format!("\\A(?:{pattern}\n)\\z")] {
+        for bytes in COMPILED_REGEX_BYTES {
+            if let Ok(regex) = RegexBuilder::new(&anchored).size_limit(bytes).build() {
+                return Ok(Compiled::Regex { is_match: Box::new(move |text| regex.is_match(text)), bytes });
+            }
+        }
+    }
+    Err(too_large())
+}
+
+/// Parses CIDR notation (RFC 4632). An address without a prefix length is a block of its own.
+fn block(text: &str) -> Option<Compiled> {
+    let (address, length) = text.split_once('/').map_or((text, None), |(address, length)| (address, Some(length)));
+    let address: IpAddr = address.parse().ok()?;
+    let address_bits = if address.is_ipv4() { 32 } else { 128 };
+    let prefix_bits = length.map_or(Some(address_bits), |length| length.parse().ok())?;
+    (prefix_bits <= address_bits).then_some(Compiled::Block { address, prefix_bits })
+}
+
+/// A closed ring in the plane. Each point is `[x, y]`, that is, longitude first.
+pub(super) struct Polygon {
+    pub(super) points: Vec<[f64; 2]>,
+    /// The corners of the bounding box.
+    pub(super) least: [f64; 2],
+    pub(super) greatest: [f64; 2],
+}
+
+impl Polygon {
+    /// Parses well-known text (WKT) with a single ring.
+    fn parse(text: &str) -> Result<Polygon, String> {
+        const EXPECTED: &str = "a polygon with longitude before latitude, such as 'POLYGON((0 0, 10 0, 10 4, 0 0))'";
+        fn inside_parentheses(text: &str) -> Option<&str> {
+            text.trim().strip_prefix('(')?.strip_suffix(')')
+        }
+        let (word, rest) = text.trim_start().split_at_checked("POLYGON".len()).ok_or(EXPECTED)?;
+        let ring = inside_parentheses(rest).and_then(inside_parentheses);
+        let ring = ring.filter(|_| word.eq_ignore_ascii_case("POLYGON")).ok_or(EXPECTED)?;
+        if ring.contains('(') {
+            return Err("a polygon with one ring (for a hole, add AND NOT IN_POLYGON(…))".to_owned());
+        }
+        let count = ring.split(',').count();
+        if count > MAX_POLYGON_POINTS {
+            return Err(format!("a polygon of at most {MAX_POLYGON_POINTS} points, not {count}"));
+        }
+        let points: Vec<_> = ring.split(',').map(point).collect::<Option<_>>().ok_or(EXPECTED)?;
+        if count < 4 || points.first() != points.last() {
+            return Err("a polygon with at least three corners, whose last point repeats the first".to_owned());
+        }
+        let corner = |pick: fn(f64, f64) -> f64| {
+            points.iter().fold(points[0], |[x, y], point| [pick(x, point[0]), pick(y, point[1])])
+        };
+        Ok(Polygon { least: corner(f64::min), greatest: corner(f64::max), points })
+    }
+
+    /// Applies the even-odd rule to a ray towards increasing `x`.
+    fn contains(&self, x: f64, y: f64) -> bool {
+        let crosses = |edge: &&[[f64; 2]]| {
+            let ([x1, y1], [x2, y2]) = (edge[0], edge[1]);
+            (y1 > y) != (y2 > y) && x < x1 + (y - y1) * (x2 - x1) / (y2 - y1)
+        };
+        // The index relies on the box, so rounding must not admit a point outside it.
+        (self.least[0]..=self.greatest[0]).contains(&x)
+            && (self.least[1]..=self.greatest[1]).contains(&y)
+            && self.points.windows(2).filter(crosses).count() % 2 == 1
+    }
+}
+
+fn point(text: &str) -> Option<[f64; 2]> {
+    let mut words = text.split_whitespace();
+    let mut coordinate = || words.next()?.parse().ok().filter(|number: &f64| number.abs() <= MAX_COORDINATE);
+    let point = [coordinate()?, coordinate()?];
+    words.next().is_none().then_some(point)
+}
+
+impl fmt::Debug for Check {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.key().fmt(f)
+    }
+}
+
+impl PartialEq for Check {
+    fn eq(&self, other: &Check) -> bool {
+        self.key() == other.key()
+    }
+}
+
+impl Eq for Check {}
+
+impl PartialOrd for Check {
+    fn partial_cmp(&self, other: &Check) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Check {
+    fn cmp(&self, other: &Check) -> Ordering {
+        self.key().cmp(&other.key())
+    }
+}
+
+impl Hash for Check {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.key().hash(state);
+    }
+}

@@ -1,0 +1,88 @@
+//! Estimates the work of evaluating a formula test, so that a broker can bound what the filters of others cause.
+
+use super::check::Compiled;
+use super::predicate::Requirement;
+use super::{FormulaTest, Operation, Step};
+use crate::{Class, Conjunction, Test};
+
+/// The most elements that a KiB of an array can hold, as in `[0,0,0]`.
+const MAX_ELEMENTS_PER_KIB: u64 = 512;
+/// The approximate size of one state of a compiled regular expression. Each state may be visited for each byte.
+const REGEX_STATE_BYTES: u64 = 32;
+
+// Steps per KiB of attribute data.
+const READ_STRING: u64 = 8;
+const SCAN_STRING: u64 = 256;
+const SPLIT_ARRAY: u64 = 2_000;
+const FLATTEN_ARRAY: u64 = 10_000;
+
+/// A number of steps that is linear in the size of the event.
+#[derive(Clone, Copy, Default)]
+struct Cost {
+    fixed: u64,
+    per_kib: u64,
+}
+
+impl std::iter::Sum for Cost {
+    fn sum<I: Iterator<Item = Cost>>(costs: I) -> Cost {
+        costs.fold(Cost::default(), |sum, cost| Cost {
+            fixed: sum.fixed + cost.fixed,
+            per_kib: sum.per_kib + cost.per_kib,
+        })
+    }
+}
+
+impl FormulaTest {
+    /// Estimates the worst-case work of one evaluation for an event with `attribute_bytes` of attribute data. The unit
+    /// is one arithmetic step, which takes roughly 10 ns. The result is linear in `attribute_bytes`, and independent of
+    /// it for arithmetic on numbers.
+    pub fn cost(&self, attribute_bytes: usize) -> u64 {
+        let Cost { fixed, per_kib } = of_test(self);
+        fixed + per_kib.saturating_mul(attribute_bytes as u64).div_ceil(1024)
+    }
+}
+
+fn of_test(test: &FormulaTest) -> Cost {
+    let formula = test.formula();
+    let is_numeric = |requirement: Requirement| {
+        matches!(requirement, Requirement::Class(Class::Number | Class::Time) | Requirement::NumberOrTime)
+    };
+    let numeric = formula.requirements().into_iter().filter(|(_, requirement)| is_numeric(*requirement)).count();
+    let strings = (formula.attributes().count() - numeric) as u64;
+    let patterns = test.values().strings().pattern_count() as u64;
+    let reading = Cost { fixed: patterns, per_kib: strings * READ_STRING + patterns * SCAN_STRING };
+    formula.steps().iter().map(of_step).chain([reading]).sum()
+}
+
+fn of_step(step: &Step) -> Cost {
+    let (fixed, per_kib) = match step {
+        Step::Apply(Operation::Distance) => (10, 0),
+        Step::Apply(Operation::Length | Operation::Coalesce) => (1, READ_STRING),
+        Step::Apply(Operation::Lower | Operation::Upper | Operation::Casefold) | Step::Below(_) => (4, SCAN_STRING),
+        Step::Attribute(_) | Step::Constant(_) | Step::Apply(_) => (1, 0),
+        Step::Check(check) => match &check.compiled {
+            Compiled::Regex { bytes, .. } => {
+                let states = *bytes as u64 / REGEX_STATE_BYTES;
+                (states, states * 1024)
+            }
+            Compiled::Block { .. } => (4, 0),
+            Compiled::Polygon(polygon) => (polygon.points.len() as u64, 0),
+        },
+        Step::Size(_) => (10, SPLIT_ARRAY),
+        Step::Index(index) => (30 * index.path.len() as u64, FLATTEN_ARRAY + SPLIT_ARRAY * index.path.len() as u64),
+        Step::Quantifier(quantifier) => {
+            let body: Cost = quantifier.body.conjunctions().iter().map(of_conjunction).sum();
+            let search = quantifier.needles.len() as u64 * SCAN_STRING;
+            (10, search + FLATTEN_ARRAY + body.fixed * MAX_ELEMENTS_PER_KIB + body.per_kib)
+        }
+    };
+    Cost { fixed, per_kib }
+}
+
+fn of_conjunction(conjunction: &Conjunction) -> Cost {
+    let constraints = conjunction.constraints().iter().map(|constraint| {
+        let patterns = if let Test::In(set) = constraint.test() { set.strings().pattern_count() as u64 } else { 0 };
+        Cost { fixed: 1 + patterns, per_kib: READ_STRING + patterns * SCAN_STRING }
+    });
+    constraints.chain(conjunction.formulas().iter().map(of_test)).sum()
+}
