@@ -8,6 +8,7 @@ pub struct Scratch {
     pub(crate) marks: Marks,
     /// The slot values and lookup buffers of the current event.
     pub(crate) state: crate::engine::EventState,
+    pub(crate) evaluator: crate::engine::Evaluator,
     pub(crate) counts: Counts,
     /// Buffers for evaluating many variants of a formula together.
     pub(crate) room: enroute_filter::OutlineScratch,

@@ -9,6 +9,7 @@
 //!   *codes*, which preserve the order of values in 32 bits ([`codes`]); lower bits break ties. String operands get
 //!   dictionary codes ([`predicates::dictionary`]). A constraint that codes cannot express is stored once and evaluated
 //!   in full ([`predicates::sets`]). Each pattern has its own slot, and is found through an n-gram index.
+//!   Membership in an array is an equality with any of its elements ([`predicates::elements`]).
 //!   [`predicates::translate`] lists the cases.
 //! - **Statistics.** Each slot has a *histogram* that divides its codes into at most 253 *buckets* of about equal
 //!   probability ([`statistics`]), based first on operands and later on events. A *position* refines a bucket to 16
@@ -59,6 +60,7 @@ use enroute_filter::{Conjunction, Event, Filter};
 use enroute_tables::{Directory, Order, hash_number, prefetch};
 pub(crate) use event::EventState;
 use event::Generations;
+pub(crate) use event::evaluator::Evaluator;
 use postings::keys::{self, keys_of, view};
 use postings::{CERTAIN, Lists};
 use predicates::codes;
@@ -327,10 +329,10 @@ impl Enindex {
     /// Replaces the contents of `out` with the subscriptions that match the event, each once and in arbitrary order.
     pub fn matches(&self, event: &Event, scratch: &mut Scratch, out: &mut Vec<SubscriptionId>) {
         out.clear();
-        let Scratch { marks, state, counts, room } = scratch;
+        let Scratch { marks, state, evaluator, counts, room } = scratch;
         marks.begin(self.subscribers.bound());
         state.wants_ids = true;
-        self.collect_candidates(event, state, counts);
+        self.collect_candidates(event, state, evaluator, counts);
         if !state.tags.is_empty() {
             state.resolve_tags(out);
             state.tags.iter().take(PREFETCH_GROUPS).for_each(|&group| self.subscribers.prefetch_group(group));
@@ -354,12 +356,12 @@ impl Enindex {
                 variants.prefetch();
             }
             let row = self.rows.row(candidate & !CERTAIN);
-            if candidate & CERTAIN == 0 && !state.satisfies(row, event, &self.slots, &self.sets) {
+            if candidate & CERTAIN == 0 && !state.satisfies(row, event, &self.slots, &self.sets, evaluator) {
                 continue;
             }
             if row[5] & VARIANTS != 0 && row[0] & SHARED != 0 {
                 let variants = &self.sets.formulas.variants[row[0] & !SHARED];
-                variants.matches(&self.sets.formulas, &state.numbers, room, marks, out);
+                variants.matches(&self.sets.formulas, &state.inputs, room, marks, out);
             } else if row[0] & SHARED != 0 {
                 state.tags.push(row[0] & !SHARED);
             } else if row[5] & ALONE != 0 || marks.report(row[0]) {
@@ -394,16 +396,17 @@ impl Enindex {
     /// After an owner's first match, its other subscriptions are not tested.
     pub fn interested(&self, event: &Event, scratch: &mut Scratch, out: &mut Vec<Owner>) {
         out.clear();
-        let Scratch { marks, state, counts, room } = scratch;
+        let Scratch { marks, state, evaluator, counts, room } = scratch;
         marks.begin(self.subscribers.owner_bound());
         state.wants_ids = false;
-        self.collect_candidates(event, state, counts);
+        self.collect_candidates(event, state, evaluator, counts);
         for &candidate in &state.candidates {
             if out.len() == self.subscribers.owner_count() {
                 break;
             }
             let row = self.rows.row(candidate & !CERTAIN);
-            let satisfies = || candidate & CERTAIN != 0 || state.satisfies(row, event, &self.slots, &self.sets);
+            let mut satisfies =
+                || candidate & CERTAIN != 0 || state.satisfies(row, event, &self.slots, &self.sets, evaluator);
             if row[0] & SHARED == 0 {
                 if !marks.is_reported(row[1]) && satisfies() {
                     marks.report(row[1]);
@@ -414,7 +417,7 @@ impl Enindex {
             if row[5] & VARIANTS != 0 && row[0] & SHARED != 0 {
                 if satisfies() {
                     let variants = &self.sets.formulas.variants[row[0] & !SHARED];
-                    variants.interested(&self.sets.formulas, &state.numbers, room, |owner| {
+                    variants.interested(&self.sets.formulas, &state.inputs, room, |owner| {
                         if marks.report(owner) {
                             out.push(self.subscribers.owner(owner));
                         }
@@ -431,17 +434,23 @@ impl Enindex {
     }
 
     /// Reads the event, and collects the rows that it may match.
-    fn collect_candidates(&self, event: &Event, state: &mut EventState, counts: &mut Counts) {
+    fn collect_candidates(
+        &self,
+        event: &Event,
+        state: &mut EventState,
+        evaluator: &mut Evaluator,
+        counts: &mut Counts,
+    ) {
         simd::vectorised(
             #[inline(always)]
-            || self.collect_inlined(event, state, counts),
+            || self.collect_inlined(event, state, evaluator, counts),
         );
     }
 
     #[inline(always)]
-    fn collect_inlined(&self, event: &Event, state: &mut EventState, counts: &mut Counts) {
+    fn collect_inlined(&self, event: &Event, state: &mut EventState, evaluator: &mut Evaluator, counts: &mut Counts) {
         let few = self.by_predicates.all_if_few(MAX_SCANNED_ROWS);
-        state.read(event, &self.slots, &self.sets, few.is_some());
+        state.read(event, &self.slots, &self.sets, evaluator, few.is_some());
         match few {
             Some(rows) => {
                 state.read_words(&self.slots);
@@ -484,6 +493,11 @@ impl Enindex {
         state.view(words..all, &self.slots, self.generations);
         for index in (words..all).chain(0..words) {
             self.queue_keys(index, state);
+        }
+        for index in 0..state.elements.len() {
+            if let Some((slot, code)) = state.further_element(index) {
+                self.lists.queue_key(keys::equality(slot, code), true, state);
+            }
         }
         for dense in self.dense.iter().filter(|dense| !dense.is_empty()) {
             dense.candidates(state, &self.slots);
@@ -552,7 +566,7 @@ fn random_secrets() -> [u64; 2] {
 }
 
 /// Returns whether a row has exactly these predicates, in any order. None occurs twice, because each is on a different
-/// attribute or formula.
+/// attribute, element or formula.
 fn is_same(row: &[u32], others: &[Predicate]) -> bool {
     const MAX_UNSORTED: usize = 32;
     let mut mine: PerPredicate<Predicate> = predicates(row).collect();

@@ -171,7 +171,7 @@ impl Enindex {
         });
         let mut shape = Shape::new(rest);
         if let Placement::Equality(..) = placement
-            && !matches!(rated[key_index].predicate.kind, Kind::Codes | Kind::Keys)
+            && !matches!(rated[key_index].predicate.kind, Kind::Codes | Kind::Keys | Kind::Element)
         {
             shape.is_complete = false;
         }
@@ -323,6 +323,9 @@ impl Enindex {
         observations.begin();
         for &slot in &state.present {
             observations.add(slot, codes::code_of(state.keys[slot as usize]));
+        }
+        for (slot, code) in (0..state.elements.len()).filter_map(|index| state.further_element(index)) {
+            observations.add_further(slot, code);
         }
     }
 }

@@ -66,6 +66,8 @@ pub(super) enum Kind {
     /// The formulas of an outline must pass. An extra word has the outline's number. This predicate uses slot 0 and
     /// comes last, followed by the constants of the row's first subscription.
     Outline = 11,
+    /// An element of the array has this code, which is both the first and the last.
+    Element = 12,
 }
 
 impl Kind {
@@ -82,8 +84,8 @@ impl Kind {
         Kind::WideMask,
         Kind::Formula,
         Kind::Outline,
+        Kind::Element,
         // These are never written. They pad the table, so that indexing by four bits needs no bounds check.
-        Kind::Absent,
         Kind::Absent,
         Kind::Absent,
         Kind::Absent,
@@ -92,7 +94,7 @@ impl Kind {
     #[inline]
     pub(super) fn words(self) -> usize {
         match self {
-            Kind::Codes | Kind::Keys | Kind::NotCodes | Kind::Mask | Kind::Absent => 3,
+            Kind::Codes | Kind::Keys | Kind::NotCodes | Kind::Mask | Kind::Absent | Kind::Element => 3,
             Kind::KeysWithLows | Kind::Outside | Kind::WideMask => 5,
             Kind::Edges | Kind::Test | Kind::Formula | Kind::Outline => 4,
         }
@@ -143,7 +145,8 @@ impl Predicate {
             | Kind::WideMask
             | Kind::Absent
             | Kind::Formula
-            | Kind::Outline => (implied_key(first), implied_key(last)),
+            | Kind::Outline
+            | Kind::Element => (implied_key(first), implied_key(last)),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Reads an event into slots, and tests rows against it.
 
+pub(super) mod evaluator;
 pub(super) mod name_cache;
 pub(super) mod name_filter;
 
@@ -7,6 +8,8 @@ use super::postings::CERTAIN;
 use super::postings::keys::view;
 use super::predicates::codes::{Key, code_of, head_code, implied_key, implied_low, number_of, time_of, with_low};
 use super::predicates::dictionary::{Text, UNKNOWN};
+use super::predicates::elements::{self, Elements, TextBuffer};
+use super::predicates::inputs::InputValues;
 use super::predicates::sets::Sets;
 use super::predicates::slots::{Aspect, NO_SLOT, Slots};
 use super::rows::{HEADER, Kind, SHARED};
@@ -15,6 +18,7 @@ use super::subscribers::owner_tag::OwnerTag;
 use crate::SubscriptionId;
 use enroute_filter::{Event, Number, RawText, RawValue, Value, ValueRef};
 use enroute_tables::{prefetch, prefetch_all};
+use evaluator::Evaluator;
 use name_cache::NameCache;
 use name_filter::NameHit;
 
@@ -63,11 +67,12 @@ pub(crate) struct EventState {
     /// The pattern tests that a string may pass. `grams` holds the grams that led to them.
     patterns: Vec<u32>,
     grams: Vec<u64>,
+    /// The slots of the arrays whose elements have yet to be looked up.
+    arrays: Vec<u32>,
+    pub(super) elements: Elements,
     /// The values of computed attributes, with their attribute numbers.
     computed_values: Vec<(u32, Value)>,
-    /// The numeric value of each attribute that formulas use. `numbered` lists the attributes that are set.
-    pub(super) numbers: Vec<Option<Number>>,
-    numbered: Vec<u32>,
+    pub(super) inputs: InputValues,
 }
 
 /// The current generation of histograms.
@@ -95,9 +100,17 @@ impl EventState {
     /// [`EventState::read_words`] completes them. With `in_any_order`, reading starts where the previous event had its
     /// first indexed attribute.
     #[inline(always)]
-    pub(super) fn read(&mut self, event: &Event, slots: &Slots, sets: &Sets, in_any_order: bool) {
+    pub(super) fn read(
+        &mut self,
+        event: &Event,
+        slots: &Slots,
+        sets: &Sets,
+        evaluator: &mut Evaluator,
+        in_any_order: bool,
+    ) {
         prefetch_all(&event.as_bytes()[..event.as_bytes().len().min(PREFETCH_BYTES)]);
         self.clear();
+        evaluator.begin();
         let bound = slots.bound().max(1);
         if self.keys.len() < bound {
             self.keys.resize(bound, 0);
@@ -113,8 +126,11 @@ impl EventState {
         } else {
             self.read_attributes(event, if in_any_order { self.names.first } else { 0 }, slots, sets);
         }
-        if !sets.formulas.attributes().is_empty() {
-            self.read_formulas(event, slots, sets);
+        if !self.arrays.is_empty() {
+            self.read_elements(event, slots, evaluator);
+        }
+        if sets.formulas.has_slots() {
+            self.read_formulas(event, slots, sets, evaluator);
         }
     }
 
@@ -161,11 +177,38 @@ impl EventState {
         }
     }
 
+    /// Looks up the elements of the arrays that have membership tests. Each array's slot gets the first known one.
+    #[inline(never)]
+    fn read_elements(&mut self, event: &Event, slots: &Slots, evaluator: &mut Evaluator) {
+        while let Some(slot) = self.arrays.pop() {
+            evaluator.arrays().for_each_scalar(event, &slots.attribute_of(slot).name, |value| {
+                let mut buffer = TextBuffer::default();
+                let code =
+                    elements::text_of(value, &mut buffer).map_or(UNKNOWN, |text| slots.word(slot, Text::of(text)));
+                if code != UNKNOWN {
+                    self.elements.push(slot, code);
+                    if self.keys[slot as usize] == 0 {
+                        self.set(slot, u64::from(code) << 32);
+                    }
+                }
+            });
+        }
+        self.elements.finish();
+    }
+
+    /// Returns the slot and the code of the element at `index`, unless it is the one that the slot holds.
+    #[inline]
+    pub(super) fn further_element(&self, index: usize) -> Option<(u32, u32)> {
+        let (slot, code) = self.elements.get(index);
+        (code != code_of(self.keys[slot as usize])).then_some((slot, code))
+    }
+
     /// Fills in the slots of computed attributes.
     #[inline(never)]
-    fn read_formulas(&mut self, event: &Event, slots: &Slots, sets: &Sets) {
+    fn read_formulas(&mut self, event: &Event, slots: &Slots, sets: &Sets, evaluator: &mut Evaluator) {
+        self.set(sets.formulas.universal_slot(), 1 << 32);
         for computed in sets.formulas.attributes() {
-            let Some(value) = computed.formula.evaluate(event) else { continue };
+            let Some(value) = computed.formula.evaluate_with(event, evaluator.arrays()) else { continue };
             self.read_value(computed.attribute, raw(&value), slots, sets);
             self.computed_values.push((computed.attribute, value));
         }
@@ -176,7 +219,7 @@ impl EventState {
     fn read_value(&mut self, number: u32, value: RawValue<'_>, slots: &Slots, sets: &Sets) {
         let attribute = slots.attribute_at(number);
         if attribute.is_formula_input {
-            self.keep_number(number, value, slots);
+            self.inputs.set(number, value);
         }
         self.set(attribute.slot(Aspect::Present), 1 << 32);
         match value {
@@ -195,24 +238,14 @@ impl EventState {
                         text @ Text::Long(_) => self.set(word, u64::from(slots.word(word, text)) << 32),
                     }
                 }
+                if attribute.slot(Aspect::Element) != NO_SLOT {
+                    self.arrays.push(attribute.slot(Aspect::Element));
+                }
                 if attribute.has_patterns {
                     self.read_patterns(number, string, sets);
                 }
             }
         }
-    }
-
-    /// Stores the numeric value of an attribute that formulas use.
-    fn keep_number(&mut self, attribute: u32, value: RawValue<'_>, slots: &Slots) {
-        if self.numbers.len() < slots.attribute_bound() {
-            self.numbers.resize(slots.attribute_bound(), None);
-        }
-        self.numbers[attribute as usize] = match value {
-            RawValue::Int(int) => Some(Number::from(int)),
-            RawValue::Float(float) => Number::from_f64(float),
-            RawValue::Bool(_) | RawValue::String(_) | RawValue::Time(_) => None,
-        };
-        self.numbered.push(attribute);
     }
 
     /// Returns the value of an attribute, which may be computed.
@@ -340,10 +373,9 @@ impl EventState {
         self.pending_keys.clear();
         self.lists.clear();
         self.ungrouped.clear();
+        self.elements.clear();
         self.computed_values.clear();
-        for attribute in self.numbered.drain(..) {
-            self.numbers[attribute as usize] = None;
-        }
+        self.inputs.clear();
         self.has_inexact = false;
     }
 
@@ -352,15 +384,26 @@ impl EventState {
     pub(super) fn is_short(&self, aspect: Aspect, key: u64) -> bool {
         match aspect {
             Aspect::Number | Aspect::Time => !self.has_inexact && key as u32 == implied_low(code_of(key)),
-            Aspect::Present | Aspect::Bool | Aspect::Order | Aspect::Word | Aspect::Numeral | Aspect::Pattern(_) => {
-                true
-            }
+            Aspect::Present
+            | Aspect::Bool
+            | Aspect::Order
+            | Aspect::Word
+            | Aspect::Numeral
+            | Aspect::Element
+            | Aspect::Pattern(_) => true,
         }
     }
 
     /// Returns whether the event satisfies all predicates of a row.
     #[inline]
-    pub(super) fn satisfies(&self, row: &[u32], event: &Event, slots: &Slots, sets: &Sets) -> bool {
+    pub(super) fn satisfies(
+        &self,
+        row: &[u32],
+        event: &Event,
+        slots: &Slots,
+        sets: &Sets,
+        evaluator: &mut Evaluator,
+    ) -> bool {
         let mut rest = &row[HEADER..];
         while let [head, first, last, ref later @ ..] = *rest {
             let (slot, key) = (head >> 4, self.keys[head as usize >> 4]);
@@ -395,11 +438,12 @@ impl EventState {
                 Kind::NotCodes => key != 0 && !is_within,
                 Kind::Edges => is_within && ((code != first && code != last) || self.passes_test(rest[3], event, sets)),
                 Kind::Test => is_within && self.passes_test(rest[3], event, sets),
-                Kind::Formula => is_within && sets.formulas.passes(rest[3], event),
+                Kind::Formula => is_within && evaluator.passes(rest[3], sets.formulas.test(rest[3]), event),
+                Kind::Element => self.elements.contains(slot, first),
                 // An outline is always last. In a shared row, the variants evaluate it.
                 Kind::Outline => {
                     return is_within
-                        && (row[0] & SHARED != 0 || sets.formulas.passes_outline(rest[3], &rest[4..], &self.numbers));
+                        && (row[0] & SHARED != 0 || sets.formulas.passes_outline(rest[3], &rest[4..], &self.inputs));
                 }
                 Kind::Mask | Kind::WideMask => {
                     let words = &rest[1..kind.words()];

@@ -160,6 +160,8 @@ impl RatedPredicate {
                 if inside > 0.5 { (above, span, 1.0 - inside) } else { (1, 254, 1.0 - inside) }
             }
             Kind::NotCodes => (1, 254, 1.0),
+            // The slot holds only one of the elements, so its bucket says nothing about the others.
+            Kind::Element => (1, 254, histogram.probability_in(predicate.first(), start)),
             Kind::Absent => (0, 0, 1.0 - present),
         };
         RatedPredicate { predicate, view, first, span, positions, present, truth: truth.clamp(0.0001, 1.0) }
@@ -184,7 +186,8 @@ impl RatedPredicate {
             | Kind::Edges
             | Kind::Test
             | Kind::Formula
-            | Kind::Outline => first_and_last.0 == first_and_last.1,
+            | Kind::Outline
+            | Kind::Element => first_and_last.0 == first_and_last.1,
             Kind::Outside | Kind::NotCodes | Kind::Mask | Kind::WideMask | Kind::Absent => false,
         }
     }
@@ -234,7 +237,8 @@ impl RatedPredicate {
             | Kind::Absent
             | Kind::Test
             | Kind::Formula
-            | Kind::Outline => false,
+            | Kind::Outline
+            | Kind::Element => false,
         }
     }
 }
@@ -263,7 +267,7 @@ fn positions(predicate: &Predicate, aspect: Aspect, [from, to]: [u16; 2]) -> [u1
             }
         }
         Kind::NotCodes => (sharpen(from, from + 1), from - 1),
-        Kind::Mask | Kind::WideMask => (BEFORE_ALL, AFTER_ALL),
+        Kind::Mask | Kind::WideMask | Kind::Element => (BEFORE_ALL, AFTER_ALL),
         Kind::Absent => (AFTER_ALL, 1),
     };
     [from, to.wrapping_sub(from)]

@@ -111,7 +111,8 @@ impl EncodedPredicate {
             | Kind::Edges
             | Kind::Test
             | Kind::Formula
-            | Kind::Outline => {
+            | Kind::Outline
+            | Kind::Element => {
                 if first + span == u16::MAX {
                     ColumnLayout::AtLeast
                 } else if first < 1 << 8 {
@@ -145,7 +146,8 @@ impl Shape {
     pub(crate) fn new(rated: impl Iterator<Item = (RatedPredicate, f32)>) -> Shape {
         let mut shape = Shape { encoded: PerPredicate::new(), is_complete: true };
         for (rated, probability) in rated {
-            shape.is_complete &= !matches!(rated.predicate.kind, Kind::Test | Kind::Formula | Kind::Outline);
+            shape.is_complete &=
+                !matches!(rated.predicate.kind, Kind::Test | Kind::Formula | Kind::Outline | Kind::Element);
             // A formula shares the slot of its first attribute, but a group can hold only one predicate per view.
             if shape.encoded.iter().any(|other| other.view == rated.view) {
                 shape.is_complete = false;

@@ -4,18 +4,20 @@
 //! | --- | --- |
 //! | on numbers | together with all entries that differ only in their constants: see [`Variants`] |
 //! | on a formula that many entries share, such as `LOWER(kind)` | once per event, as a computed attribute |
-//! | any other | per entry, after its other predicates have matched |
+//! | any other | at most once per event, when the other predicates of an entry have matched |
 //!
 //! A computed attribute has slots, codes and keys like an event's own attributes. Its name is longer than any name that
 //! an event may have. A numeric formula without constants, such as `price * quantity`, can also become one, if the
-//! entry has nothing else to be found by.
+//! entry has nothing else to be found by. The same goes for a quantifier such as `ANY`, so that an array is parsed only
+//! if a candidate needs it.
 
+use super::inputs::{Input, InputValues};
 use super::interner::Interner;
-use super::slots::Slots;
+use super::slots::{Aspect, NO_SLOT, Slots};
 use crate::engine::rows;
 use crate::engine::simd::vectorised;
 use crate::engine::subscribers::variants::Variants;
-use enroute_filter::{Constants, Event, Formula, FormulaTest, Number, Outline, OutlineScratch};
+use enroute_filter::{Constants, Formula, FormulaTest, Outline, OutlineScratch};
 use enroute_tables::Pages;
 use std::ops::Range;
 use std::sync::Arc;
@@ -35,11 +37,13 @@ pub(crate) struct Formulas {
     formulas: Interner<Formula>,
     tests: Interner<FormulaTest>,
     outlines: Interner<Outline>,
-    /// The attribute numbers of each outline.
-    outline_attributes: Pages<Box<[u32]>>,
+    /// The inputs of each outline.
+    outline_inputs: Pages<Box<[Input]>>,
     /// The subscribers of the shared rows that have an outline.
     pub(crate) variants: Pages<Variants>,
     attributes: Vec<ComputedAttribute>,
+    /// The slot of the tests that need no attribute, such as `COALESCE(a, 0) = 0`. Every event has it.
+    universal_slot: Option<u32>,
 }
 
 /// A formula that is evaluated once per event and indexed like an attribute.
@@ -68,13 +72,17 @@ pub(crate) enum Evaluation {
 }
 
 impl Formulas {
-    /// Adds a reference to a test's formula, and decides how the test is evaluated.
-    pub(crate) fn acquire(&mut self, test: &FormulaTest, slots: &mut Slots) -> Evaluation {
+    /// Adds a reference to a test's formula, and decides how the test is evaluated. Only with `may_promote` can the
+    /// formula become a new computed attribute.
+    pub(crate) fn acquire(&mut self, test: &FormulaTest, may_promote: bool, slots: &mut Slots) -> Evaluation {
         let number = self.formulas.acquire(test.formula());
         if let Some(computed) = self.attributes.iter().find(|computed| computed.number == number) {
             return Evaluation::Attribute(Arc::clone(&computed.name));
         }
-        if self.formulas.references(number) < PROMOTION_THRESHOLD || self.attributes.len() == MAX_COMPUTED {
+        if !may_promote
+            || self.formulas.references(number) < PROMOTION_THRESHOLD
+            || self.attributes.len() == MAX_COMPUTED
+        {
             return Evaluation::Test(self.tests.acquire(test));
         }
         let name: Arc<str> = format!("{number:0>NAME_BYTES$}").into();
@@ -84,20 +92,39 @@ impl Formulas {
         Evaluation::Attribute(name)
     }
 
+    /// Adds a reference to a slot that every event has if it passes a test on the formula, and returns that slot.
+    pub(crate) fn acquire_slot(&mut self, formula: &Formula, slots: &mut Slots) -> u32 {
+        match formula.required_attribute() {
+            Some(attribute) => slots.acquire(attribute, Aspect::Present),
+            None => *self.universal_slot.insert(slots.acquire(&"*".repeat(NAME_BYTES).into(), Aspect::Present)),
+        }
+    }
+
+    /// Notes that a slot is no longer in use.
+    pub(crate) fn forget_slot(&mut self, slot: u32) {
+        self.universal_slot.take_if(|universal| *universal == slot);
+    }
+
+    /// Returns the slot that every event has, or [`NO_SLOT`].
+    pub(crate) fn universal_slot(&self) -> u32 {
+        self.universal_slot.unwrap_or(NO_SLOT)
+    }
+
+    /// Returns whether there are slots that no attribute of an event fills in.
+    #[inline]
+    pub(crate) fn has_slots(&self) -> bool {
+        !self.attributes.is_empty() || self.universal_slot.is_some()
+    }
+
     /// Adds a reference to an outline, and returns its number.
     pub(crate) fn acquire_outline(&mut self, outline: &Outline, slots: &mut Slots) -> u32 {
         let number = self.outlines.acquire(outline);
         if self.outlines.references(number) == 1 {
-            let attributes = outline.attributes().map(|name| {
-                let attribute = slots.acquire_attribute(name);
-                slots.attribute_mut(attribute).is_formula_input = true;
-                attribute
-            });
-            let attributes = attributes.collect();
-            if number as usize == self.outline_attributes.bound() {
-                self.outline_attributes.insert(attributes);
+            let inputs = Input::acquire_all(outline, slots);
+            if number as usize == self.outline_inputs.bound() {
+                self.outline_inputs.insert(inputs);
             } else {
-                self.outline_attributes[number] = attributes;
+                self.outline_inputs[number] = inputs;
             }
         }
         number
@@ -106,8 +133,8 @@ impl Formulas {
     /// Drops a reference to an outline.
     pub(crate) fn release_outline(&mut self, number: u32, slots: &mut Slots) {
         if self.outlines.release(number) {
-            for &attribute in &self.outline_attributes[number] {
-                slots.release_attribute(attribute);
+            for input in &self.outline_inputs[number] {
+                slots.release_attribute(input.attribute);
             }
         }
     }
@@ -141,17 +168,16 @@ impl Formulas {
         &self.attributes
     }
 
-    #[cold]
-    pub(crate) fn passes(&self, test: u32, event: &Event) -> bool {
-        self.tests[test].matches(event)
+    #[inline]
+    pub(crate) fn test(&self, number: u32) -> &FormulaTest {
+        &self.tests[number]
     }
 
-    /// Returns whether the event passes an outline with the constants from a row. `numbers` has the event's numbers by
-    /// attribute.
+    /// Returns whether the event passes an outline with the constants from a row.
     #[inline]
-    pub(crate) fn passes_outline(&self, outline: u32, constants: &[u32], numbers: &[Option<Number>]) -> bool {
-        let attributes = &self.outline_attributes[outline];
-        let number_of = |index: usize| numbers.get(attributes[index] as usize).copied().flatten();
+    pub(crate) fn passes_outline(&self, outline: u32, constants: &[u32], values: &InputValues) -> bool {
+        let inputs = &self.outline_inputs[outline];
+        let number_of = |index: usize| values.number(inputs, index);
         self.outlines[outline].passes(number_of, rows::constants(constants))
     }
 
@@ -163,13 +189,13 @@ impl Formulas {
         outline: u32,
         constants: Constants<'_>,
         is_ordered: bool,
-        numbers: &[Option<Number>],
+        values: &InputValues,
         room: &mut OutlineScratch,
         mut found: impl FnMut(Passing),
     ) {
-        let attributes = &self.outline_attributes[outline];
-        let number_of = |index: usize| numbers.get(attributes[index] as usize).copied().flatten();
-        if !(0..attributes.len()).all(|index| number_of(index).is_some()) {
+        let inputs = &self.outline_inputs[outline];
+        let number_of = |index: usize| values.number(inputs, index);
+        if !(0..inputs.len()).all(|index| number_of(index).is_some()) {
             return;
         }
         let outline = &self.outlines[outline];
@@ -194,7 +220,7 @@ impl Formulas {
         self.formulas.memory_usage()
             + self.tests.memory_usage()
             + self.outlines.memory_usage()
-            + self.outline_attributes.memory_usage()
+            + self.outline_inputs.memory_usage()
             + self.variants.memory_usage()
             + self.variants.iter().map(Variants::memory_usage).sum::<usize>()
             + self.attributes.capacity() * (size_of::<ComputedAttribute>() + NAME_BYTES)

@@ -2,7 +2,9 @@
 
 pub(super) mod codes;
 pub(super) mod dictionary;
+pub(super) mod elements;
 pub(super) mod formulas;
+pub(super) mod inputs;
 mod interner;
 mod patterns;
 pub(super) mod sets;

@@ -1,8 +1,8 @@
 //! Attributes, and the slots into which their values are read.
 //!
 //! A slot is one aspect of an attribute that predicates test: its presence, its value as a bool, number or time, the
-//! sort order or dictionary code of its string, or whether it passes a pattern. A slot exists while a predicate uses
-//! it. Slot 0 belongs to no attribute, and always has the code 1.
+//! sort order or dictionary code of its string, the elements of its array, or whether it passes a pattern. A slot
+//! exists while a predicate uses it. Slot 0 belongs to no attribute, and always has the code 1.
 
 use super::codes::{Key, code_of, implied_key};
 use super::dictionary::{Codes, Dictionary, Text, UNKNOWN};
@@ -35,12 +35,14 @@ pub(crate) enum Aspect {
     Word,
     /// The dictionary code of a number.
     Numeral,
+    /// The dictionary code of one element of an array. See [`super::elements`].
+    Element,
     /// 1 if the value is a string that passes the test with this number.
     Pattern(u32),
 }
 
 /// The number of aspects with at most one slot per attribute. Patterns have one slot per test.
-const ASPECTS: usize = 7;
+const ASPECTS: usize = 8;
 
 impl Aspect {
     /// Returns the least and the greatest possible key.
@@ -48,9 +50,13 @@ impl Aspect {
         match self {
             Aspect::Number => (Key::of_number(Number::MIN).bits, Key::of_number(Number::MAX).bits),
             Aspect::Time => (1 << 32, u64::MAX),
-            Aspect::Present | Aspect::Bool | Aspect::Order | Aspect::Word | Aspect::Numeral | Aspect::Pattern(_) => {
-                (implied_key(1), implied_key(u32::MAX))
-            }
+            Aspect::Present
+            | Aspect::Bool
+            | Aspect::Order
+            | Aspect::Word
+            | Aspect::Numeral
+            | Aspect::Element
+            | Aspect::Pattern(_) => (implied_key(1), implied_key(u32::MAX)),
         }
     }
 
@@ -59,9 +65,13 @@ impl Aspect {
     pub(crate) fn full_key(self, key: u64) -> u64 {
         match self {
             Aspect::Number | Aspect::Time => key,
-            Aspect::Present | Aspect::Bool | Aspect::Order | Aspect::Word | Aspect::Numeral | Aspect::Pattern(_) => {
-                implied_key(code_of(key))
-            }
+            Aspect::Present
+            | Aspect::Bool
+            | Aspect::Order
+            | Aspect::Word
+            | Aspect::Numeral
+            | Aspect::Element
+            | Aspect::Pattern(_) => implied_key(code_of(key)),
         }
     }
 
@@ -74,6 +84,7 @@ impl Aspect {
             Aspect::Order => Some(4),
             Aspect::Word => Some(5),
             Aspect::Numeral => Some(6),
+            Aspect::Element => Some(7),
             Aspect::Pattern(_) => None,
         }
     }
@@ -91,7 +102,7 @@ pub(crate) struct Attribute {
     slots: [u32; ASPECTS],
     /// Whether the attribute has had pattern tests. See [`super::patterns`].
     pub(crate) has_patterns: bool,
-    /// Whether formulas need the attribute's numeric value.
+    /// Whether outlines need the attribute's number or time.
     pub(crate) is_formula_input: bool,
 }
 
@@ -379,11 +390,6 @@ impl Slots {
     pub(crate) fn release_word(&mut self, slot: u32, code: u32) {
         let codes = self.slots[slot as usize].words.as_mut().expect("a slot with words in use");
         self.dictionary.release(slot, code, codes);
-    }
-
-    /// Returns an exclusive upper bound on attribute numbers.
-    pub(crate) fn attribute_bound(&self) -> usize {
-        self.attributes.bound()
     }
 
     /// Returns an exclusive upper bound on slot numbers.

@@ -11,18 +11,21 @@
 //! | all strings except one | `NotCodes` with its dictionary code |
 //! | one interval of strings | a range of order codes, with a test at the edges if four bytes do not decide |
 //! | patterns with literals | the code 1 in the pattern's slot |
+//! | arrays with one given element | `Element` with its dictionary code |
 //! | anything else | the range of codes that may pass, and a test |
 //!
 //! [`super::formulas`] describes the translation of formulas.
 
 use super::codes::{Key, code_of, implied_low, is_least_of_code, string_code};
+use super::elements::{self, TextBuffer};
 use super::formulas::Evaluation;
 use super::sets::Sets;
 use super::slots::{Aspect, Slot, Slots};
 use crate::engine::PerPredicate;
 use crate::engine::rows::{Kind, Predicate};
-use enroute_filter::{Class, Conjunction, Constraint, Outline, Test, ValueSet};
+use enroute_filter::{Class, Conjunction, Constraint, FormulaTest, Outline, Test, ValueSet};
 use smallvec::SmallVec;
+use std::sync::Arc;
 
 /// The most values in a set that becomes a mask.
 const MAX_MASK_VALUES: usize = 128;
@@ -64,30 +67,46 @@ impl Translator<'_> {
         predicate.unwrap_or_else(|| self.tested(constraint, Aspect::Present, 1, 1))
     }
 
-    /// Returns the predicates of a conjunction, and the constants of its outline. Constraints that only its formulas
+    /// Returns the predicates of a conjunction, and the constants of its outline. The types that its formulas
     /// imply are omitted, unless the entry would have nothing else to be found by.
     pub(crate) fn acquire_all(&mut self, conjunction: &Conjunction) -> (PerPredicate<Predicate>, Vec<f64>) {
         if conjunction.formulas().is_empty() {
             return (conjunction.constraints().iter().map(|constraint| self.acquire(constraint)).collect(), Vec::new());
         }
-        let mut predicates: PerPredicate<_> =
-            conjunction.own_constraints().map(|constraint| self.acquire(constraint)).collect();
+        let (mut predicates, mut arrays, mut formulas) = (PerPredicate::new(), Vec::new(), Vec::new());
+        for test in conjunction.formulas() {
+            match self.element(test) {
+                Some((array, predicate)) => {
+                    arrays.push(array);
+                    predicates.push(predicate);
+                }
+                None => formulas.push(test),
+            }
+        }
+        // A membership is a better key than the substrings that other tests imply for its array.
+        let bounds = formulas.iter().flat_map(|test| test.bounds());
+        let bounds: Vec<_> = bounds.filter(|bound| is_key(bound) && !arrays.contains(&bound.attribute())).collect();
+        let is_bounded = |constraint: &&Constraint| bounds.iter().any(|it| it.attribute() == constraint.attribute());
+        predicates.extend(conjunction.own_constraints().filter(|it| !is_bounded(it)).map(|it| self.acquire(it)));
+        if !bounds.is_empty() {
+            predicates
+                .extend(conjunction.with_bounds().constraints().iter().filter(is_bounded).map(|it| self.acquire(it)));
+        }
         let is_alone = predicates.is_empty();
         let (mut tests, mut outline, mut constants) = (Vec::new(), Outline::default(), Vec::new());
-        for test in conjunction.formulas() {
+        for test in formulas {
             if let Some((part, more)) = test.outline().filter(|_| !(is_alone && test.formula().is_without_constants()))
             {
                 outline.and(part);
                 constants.extend(more);
                 continue;
             }
-            match self.sets.formulas.acquire(test, self.slots) {
+            match self.sets.formulas.acquire(test, is_alone || !is_quantifier(test), self.slots) {
                 Evaluation::Attribute(name) => {
                     predicates.push(self.acquire(&Constraint::new(name, Test::In(test.values().clone()))));
                 }
                 Evaluation::Test(number) => {
-                    let attribute = test.formula().attributes().next().expect("every formula has an attribute");
-                    let slot = self.slots.acquire(attribute, Aspect::Present);
+                    let slot = self.sets.formulas.acquire_slot(test.formula(), self.slots);
                     tests.push(Predicate { slot, kind: Kind::Formula, words: [1, 1, number, 0] });
                 }
             }
@@ -101,6 +120,16 @@ impl Translator<'_> {
         }
         predicates.extend(tests);
         (predicates, constants)
+    }
+
+    /// Returns the array and the predicate of a membership test. Returns `None` and changes nothing for other tests.
+    fn element<'t>(&mut self, test: &'t FormulaTest) -> Option<(&'t Arc<str>, Predicate)> {
+        let (array, value) = test.membership()?;
+        let mut buffer = TextBuffer::default();
+        let text = elements::text_of(value.as_ref(), &mut buffer)?;
+        let slot = self.slots.acquire(array, Aspect::Element);
+        let code = self.slots.acquire_word(slot, text);
+        Some((array, Predicate { slot, kind: Kind::Element, words: [code, code, 0, 0] }))
     }
 
     fn codes(&mut self, constraint: &Constraint, aspect: Aspect, kind: Kind, first: u32, last: u32) -> Predicate {
@@ -240,9 +269,9 @@ impl Translator<'_> {
         }
         let Slot { attribute, aspect, .. } = self.slots[predicate.slot];
         let slot = predicate.slot;
-        if matches!(aspect, Aspect::Word | Aspect::Numeral) {
+        if matches!(aspect, Aspect::Word | Aspect::Numeral | Aspect::Element) {
             match predicate.kind {
-                Kind::Codes | Kind::NotCodes => self.slots.release_word(slot, predicate.first()),
+                Kind::Codes | Kind::NotCodes | Kind::Element => self.slots.release_word(slot, predicate.first()),
                 Kind::Mask | Kind::WideMask => {
                     for code in predicate.codes() {
                         self.slots.release_word(slot, code);
@@ -259,6 +288,9 @@ impl Translator<'_> {
             }
         }
         let is_last = self.slots.release(slot);
+        if is_last {
+            self.sets.formulas.forget_slot(slot);
+        }
         if let Aspect::Pattern(test) = aspect {
             self.sets.release(test, self.slots);
         }
@@ -272,6 +304,17 @@ impl Translator<'_> {
         }
         is_last.then_some(slot)
     }
+}
+
+/// Returns whether a bound that a formula implies can serve as a key. The intervals of a longitude cannot, because
+/// together they span all numbers.
+fn is_key(bound: &Constraint) -> bool {
+    !matches!(bound.test(), Test::In(set) if set.numbers().intervals().len() > 1)
+}
+
+/// Returns whether the test is a truth value computed from an array. As an attribute, it would narrow down little.
+fn is_quantifier(test: &FormulaTest) -> bool {
+    test.values().classes().eq([Class::Bool]) && test.formula().attributes().any(|name| name.ends_with("[]"))
 }
 
 /// Returns whether a set of times starts at the earliest possible time.

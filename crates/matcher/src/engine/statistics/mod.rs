@@ -327,6 +327,11 @@ impl Observations {
         self.slots[slot].sample.add(code);
     }
 
+    /// Samples another element of an array, after [`Observations::add`] has counted its slot.
+    pub(super) fn add_further(&mut self, slot: u32, code: u32) {
+        self.slots[slot as usize].sample.add(code);
+    }
+
     pub(super) fn forget(&mut self, slot: u32) {
         if let Some(seen) = self.slots.get_mut(slot as usize) {
             *seen = SlotStatistics::default();

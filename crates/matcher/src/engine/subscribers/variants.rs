@@ -4,9 +4,10 @@
 use super::position_index::PositionIndex;
 use crate::SubscriptionId;
 use crate::engine::predicates::formulas::{Formulas, Passing};
+use crate::engine::predicates::inputs::InputValues;
 use crate::engine::simd::set_bits;
 use crate::scratch::Marks;
-use enroute_filter::{Constants, Number, OutlineScratch};
+use enroute_filter::{Constants, OutlineScratch};
 use enroute_tables::prefetch;
 use std::mem::size_of;
 
@@ -141,13 +142,13 @@ impl Variants {
     pub(crate) fn matches(
         &self,
         formulas: &Formulas,
-        numbers: &[Option<Number>],
+        values: &InputValues,
         room: &mut OutlineScratch,
         marks: &mut Marks,
         out: &mut Vec<SubscriptionId>,
     ) {
         let mut is_new = |index: &usize| marks.report(self.members[*index].number);
-        formulas.passing(self.outline, self.constants(), self.is_ordered, numbers, room, |passing| match passing {
+        formulas.passing(self.outline, self.constants(), self.is_ordered, values, room, |passing| match passing {
             Passing::Range(indexes) if self.has_others => {
                 out.extend(indexes.filter(&mut is_new).map(|index| self.ids[index]));
             }
@@ -163,11 +164,11 @@ impl Variants {
     pub(crate) fn interested(
         &self,
         formulas: &Formulas,
-        numbers: &[Option<Number>],
+        values: &InputValues,
         room: &mut OutlineScratch,
         mut found: impl FnMut(u32),
     ) {
-        formulas.passing(self.outline, self.constants(), self.is_ordered, numbers, room, |passing| match passing {
+        formulas.passing(self.outline, self.constants(), self.is_ordered, values, room, |passing| match passing {
             Passing::Range(indexes) => self.members[indexes].iter().for_each(|member| found(member.owner)),
             Passing::Bits(from, bits) => set_bits(bits).for_each(|index| found(self.members[from + index].owner)),
         });
