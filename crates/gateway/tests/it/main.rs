@@ -1,6 +1,7 @@
 //! Tests a gateway and its broker through HTTP and MQTT clients.
 
 mod browser;
+mod documents;
 mod everywhere;
 mod forms;
 mod guard;

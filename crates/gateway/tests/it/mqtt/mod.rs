@@ -1,6 +1,7 @@
 //! Tests with MQTT clients.
 
 pub(crate) mod client;
+mod documents;
 mod hostile;
 mod messages;
 mod rights;
