@@ -34,6 +34,7 @@ pub use filter::{Conjunction, Constraint, Filter, FilterBuilder, Test};
 pub use formula::OutlineScratch as Room;
 pub use formula::{ArrayCache, Constants, Formula, FormulaTest, Outline, OutlineScratch};
 pub use json::{JsonBoundary, JsonError, JsonEvent, JsonEvents, JsonReader, JsonScanner, JsonSelector, JsonWarning};
+pub use language::{EventBridgeError, EventBridgeFilter, Hint};
 pub use language::{Explanation, Expression, Operator, ParseError, ParseErrorKind, Warning, WarningKind};
 pub use limits::{Limit, LimitExceeded, Limits};
 pub use number::Number;

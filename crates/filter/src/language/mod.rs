@@ -42,8 +42,10 @@
 
 mod condition;
 mod error;
+mod eventbridge;
 mod explain;
 mod expression;
+mod hints;
 mod lexer;
 mod lints;
 mod lower;
@@ -54,10 +56,12 @@ mod reference;
 mod suggest;
 
 pub use error::{ParseError, ParseErrorKind};
+pub use eventbridge::{EventBridgeError, EventBridgeFilter};
 pub use explain::{Explanation, Warning, WarningKind};
 #[cfg(test)]
 pub(crate) use expression::order_of_int_and_float;
 pub use expression::{Expression, Operator};
+pub use hints::Hint;
 
 use crate::formula::MAX_REGEXES;
 use crate::{Filter, Limit, Limits};
