@@ -54,7 +54,8 @@ impl Parameters {
         Explanation::of_bound(text, self.values(), &Limits::default()).map_err(|error| explain(&error, text))
     }
 
-    fn values(&self) -> impl Iterator<Item = (&str, Value)> {
+    /// Returns the names and values of the parameters.
+    pub(crate) fn values(&self) -> impl Iterator<Item = (&str, Value)> {
         self.values.iter().map(|(name, value)| (name.as_str(), value.clone()))
     }
 }

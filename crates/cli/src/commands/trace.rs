@@ -4,19 +4,30 @@ use super::status::Names;
 use crate::connection::BrokerOption;
 use crate::event_text::{EventOptions, warn_of_timestamp_arithmetic};
 use crate::failure::Failure;
+use crate::input::json_argument;
 use crate::output::Output;
 use crate::table::{Table, count, counted};
 use clap::Args;
 use enroute_client::{BrokerTrace, Client, NodeStatus, SubscriptionTrace, Trace, Verdict};
-use enroute_filter::{Event, Filter};
+use enroute_filter::{Event, Filter, Hint};
+use serde::Serialize;
+use std::collections::BTreeSet;
+
+/// A trace can list thousands of filters, and those with the same mistake would bury the tables under hints.
+const MAX_HINTS: usize = 20;
+/// The most filters that are checked for hints.
+const MAX_CHECKED_FILTERS: usize = 1_000;
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// The event as a JSON object, such as '{"dest":"SFO","dep_delay":75}'
+    /// The event as a JSON object, such as '{"dest":"SFO","dep_delay":75}', a file, or - for standard input
     #[arg(value_name = "EVENT")]
     event: String,
     #[command(flatten)]
     reading: EventOptions,
+    /// Read the event as a whole document, as `pub --document` does
+    #[arg(long)]
+    document: bool,
     #[command(flatten)]
     broker: BrokerOption,
     /// Print the full result as one JSON object
@@ -24,28 +35,60 @@ pub(crate) struct Options {
     json: bool,
 }
 
+#[derive(Serialize)]
+struct Answer<'a> {
+    #[serde(flatten)]
+    trace: &'a Trace,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hints: Vec<Hint>,
+}
+
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
-    let event = options.reading.read(&options.event)?;
+    let event = options.reading.read_as(&json_argument(&options.event, "event")?, options.document)?;
     options.broker.with_client(async |client| print(client, event, options.json).await)
 }
 
 async fn print(client: &Client, event: Event, json: bool) -> Result<(), Failure> {
     let failed = |error| Failure::new("cannot trace the event").because(&error);
     let trace = client.trace(event.clone()).await.map_err(failed)?;
-    // Only local subscriptions can have expressions: other brokers do not announce theirs.
-    for text in trace.subscriptions.iter().filter_map(|subscription| subscription.verdict.filter.as_deref()) {
+    for text in conditions(&trace) {
         if Filter::parse(text).is_ok_and(|filter| warn_of_timestamp_arithmetic(&filter, &event)) {
             break;
         }
     }
+    let hints = hints(&trace, &event);
     let mut output = Output::new();
     if json {
-        output.json(&trace)?;
+        output.json(&Answer { trace: &trace, hints })?;
     } else {
         let status = client.status().await.map_err(failed)?;
         output.line(render(&trace, &status))?;
+        for (index, hint) in hints.iter().enumerate() {
+            output.line(format_args!("{}hint: {hint}", if index == 0 { "\n" } else { "" }))?;
+        }
     }
     output.flush()
+}
+
+/// Returns the distinct filters of a trace, those that do not match first. The broker truncates long filters, so these
+/// are represented by their failed conditions.
+fn conditions(trace: &Trace) -> impl Iterator<Item = &String> {
+    let brokers = trace.brokers.iter().chain(&trace.leaves).chain(&trace.parent).map(|broker| &broker.verdict);
+    let verdicts = trace.subscriptions.iter().map(|subscription| &subscription.verdict).chain(brokers);
+    let (wanting, others): (Vec<_>, Vec<_>) = verdicts.partition(|verdict| verdict.wants);
+    let texts = others.into_iter().chain(wanting).flat_map(|verdict| match &verdict.filter {
+        Some(filter) if !filter.ends_with('…') => std::slice::from_ref(filter),
+        _ => &verdict.fails[..],
+    });
+    let mut seen = BTreeSet::new();
+    texts.filter(move |text| seen.insert(*text)).take(MAX_CHECKED_FILTERS)
+}
+
+/// Checks the filters that match too, because `after IS NULL` is true for an object.
+fn hints(trace: &Trace, event: &Event) -> Vec<Hint> {
+    let mut seen = BTreeSet::new();
+    let hints = conditions(trace).flat_map(|text| Hint::find(text, [], event));
+    hints.filter(|hint| seen.insert(hint.condition.clone())).take(MAX_HINTS).collect()
 }
 
 /// A recipient, the route to it, and whether it matches.

@@ -1,9 +1,11 @@
 //! Reads a file or pipe as UTF-8 text: decompresses gzip, decodes UTF-16 and strips a byte-order mark.
 
+mod argument;
 mod gunzip;
 mod lines;
 mod text;
 
+pub(crate) use argument::json_argument;
 pub(crate) use lines::Lines;
 pub(crate) use text::Text;
 

@@ -1,6 +1,6 @@
 //! `enroute filter`.
 
-use crate::support::{Broker, Running, run};
+use crate::support::{Broker, Running, Scratch, run};
 
 const EVAL: &str = include_str!("../../testdata/eval.txt");
 const COVERS: &str = include_str!("../../testdata/covers.txt");
@@ -60,7 +60,7 @@ fn eval_and_trace_read_an_event_as_pub_does() {
     let broker = Broker::start(&[]);
     let _subscriber = broker.subscriber(&[filter]);
     for (at, expected) in [("1600000000", true), ("1600000000000", true), ("\"1600000000\"", true), ("15", false)] {
-        let event = format!(r#"{{"at":{at},"tags":[1]}}"#);
+        let event = format!(r#"{{"at":{at},"tags":1e999}}"#);
         let evaluated = run(&["filter", "eval", "--time", "at"], format!(r#"{{"filter":"{filter}","event":{event}}}"#));
         assert_eq!(evaluated.stdout.trim(), format!(r#"{{"match":{expected}}}"#), "{event}");
         let traced = broker.run(&["trace", "--json", "--time", "at", &event], "");
@@ -70,13 +70,13 @@ fn eval_and_trace_read_an_event_as_pub_does() {
     }
     let misspelt = broker.run(&["trace", "--time", "ta", r#"{"at":1}"#], "");
     assert!(misspelt.stderr.contains("\"ta\""), "{misspelt:?}");
-    assert_eq!(run(&["trace", "--broker", &broker.address, "--strict", r#"{"tags":[1]}"#], "").code, Some(2));
+    assert_eq!(run(&["trace", "--broker", &broker.address, "--strict", r#"{"tags":1e999}"#], "").code, Some(2));
 }
 
 #[test]
 fn eval_and_trace_warn_of_arithmetic_on_timestamps() {
     let event = r#"{"a":1600000000,"b":1600000100}"#;
-    for (filter, warnings) in [("b - a > 60", 1), ("b > a", 0)] {
+    for (filter, warnings) in [("b > a + 60", 1), ("b - a > 60", 0), ("b > a", 0)] {
         let broker = Broker::start(&[]);
         let _subscriber = broker.subscriber(&[filter]);
         let line = format!("{{\"filter\":\"{filter}\",\"event\":{event}}}\n");
@@ -86,6 +86,42 @@ fn eval_and_trace_warn_of_arithmetic_on_timestamps() {
             assert_eq!(ended.stderr.matches("is a timestamp").count(), warnings, "{filter}: {ended:?}");
         }
     }
+}
+
+#[test]
+fn explain_and_trace_give_hints_for_the_shape_of_an_event() {
+    let (filter, event) = ("tags = 'a' AND after IS NULL", r#"{"tags":["a"],"after":{"id":1},"before":null}"#);
+    let broker = Broker::start(&[]);
+    let _subscriber = broker.subscriber(&[filter]);
+    let explained = run(&["filter", "explain", filter, "--json", "--event", "-"], event).json();
+    assert_eq!(explained["match"], false);
+    for answer in [explained, broker.run(&["trace", "--json", "--document", event], "").json()] {
+        let mut found: Vec<_> =
+            answer["hints"].as_array().unwrap().iter().map(|it| it["replacement"].as_str()).collect();
+        found.sort();
+        assert_eq!(found, [Some("'a' IN tags"), Some("NOT EXISTS after.*")]);
+    }
+    assert!(broker.run(&["trace", "-"], event).stdout.contains("\nhint: tags = 'a' is never true"));
+    assert!(!broker.run(&["trace", "--json", r#"{"tags":"a"}"#], "").stdout.contains("hints"));
+    for arguments in [["x", "--time", "at"], ["-", "--event", "-"], ["x", "--event", "nonsense"]] {
+        assert_eq!(run(&[&["filter", "explain"][..], &arguments].concat(), "").code, Some(2), "{arguments:?}");
+    }
+}
+
+#[test]
+fn convert_reads_an_argument_a_file_or_standard_input() {
+    let pattern = "\u{feff}{\r\n  \"a\": [1],\r\n  \"b\": [2]\r\n}\r\n";
+    let scratch = Scratch::new("convert");
+    let file = scratch.write("pattern.json", pattern);
+    for (source, input) in [(vec![pattern], ""), (vec![&*file], ""), (vec!["-"], pattern), (vec![], pattern)] {
+        let ended = run(&[vec!["filter", "convert", "--arrays", "b"], source].concat(), input).succeeds();
+        assert_eq!((&*ended.stdout, &*ended.stderr), ("a = 1 AND (b = 2 OR 2 IN b)\n", ""));
+    }
+    assert_eq!(run(&["filter", "convert", "--arrays", ""], pattern).stdout, "a = 1 AND b = 2\n");
+    assert!(run(&["filter", "convert", "--arrays", "a,c"], pattern).stderr.contains("no field \"c\""));
+    let refused = run(&["filter", "convert", r#"{"a":{"b":[1,{"prefix":2}]}}"#], "");
+    assert_eq!((refused.code, &*refused.stdout), (Some(2), ""));
+    assert!(refused.stderr.contains("at a.b[1].prefix: expected a string"), "{}", refused.stderr);
 }
 
 #[test]

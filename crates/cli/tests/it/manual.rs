@@ -69,7 +69,7 @@ fn every_setting_is_in_the_manual() {
 #[test]
 fn examples_print_what_the_manual_says() {
     let program = enroute(&[]).get_program().to_str().unwrap().to_owned();
-    for page in ["commands.md", "filters.md"].map(page) {
+    for page in ["commands.md", "filters.md", "eventbridge.md"].map(page) {
         run_examples(&page, |command| command.replacen("enroute", &program, 1));
     }
 }

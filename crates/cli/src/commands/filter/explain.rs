@@ -1,9 +1,11 @@
 //! `enroute filter explain`.
 
 use super::ExplainOptions;
+use crate::event_text::{EventOptions, warn_of_timestamp_arithmetic};
 use crate::failure::{Context, Failure};
+use crate::input::json_argument;
 use crate::output::Output;
-use enroute_filter::{Class, Conjunction, Constraint, Explanation, Test, ValueSet};
+use enroute_filter::{Class, Conjunction, Constraint, Event, Explanation, Hint, Test, ValueSet};
 use serde::Serialize;
 use std::io::{self, Read};
 
@@ -15,6 +17,15 @@ struct Answer {
     #[serde(flatten)]
     explanation: Explanation,
     parts: Vec<Part>,
+    #[serde(flatten)]
+    sample: Option<Sample>,
+}
+
+/// How the filter fares with the sample event.
+#[derive(Serialize)]
+struct Sample {
+    r#match: bool,
+    hints: Vec<Hint>,
 }
 
 /// How one conjunction of a filter is matched.
@@ -27,12 +38,17 @@ struct Part {
 }
 
 pub(super) fn run(options: &ExplainOptions) -> Result<(), Failure> {
+    let event = read_sample(options)?;
     let text = if options.filter == "-" { read_all()? } else { options.filter.clone() };
     let (explanation, filter) = (options.parameters.explain(&text)?, options.parameters.parse(&text)?);
     let parts: Vec<Part> = filter.conjunctions().iter().map(Part::of).collect();
+    let sample = event.map(|event| {
+        warn_of_timestamp_arithmetic(&filter, &event);
+        Sample { r#match: filter.matches(&event), hints: Hint::find(&text, options.parameters.values(), &event) }
+    });
     let mut output = Output::new();
     if options.json {
-        output.json(&Answer { explanation, parts })?;
+        output.json(&Answer { explanation, parts, sample })?;
         return output.flush();
     }
     let Explanation { canonical, required, mentioned, warnings } = explanation;
@@ -51,16 +67,39 @@ pub(super) fn run(options: &ExplainOptions) -> Result<(), Failure> {
     for warning in warnings {
         output.line(format_args!("warning:   {}", warning.message))?;
     }
+    if let Some(Sample { r#match, hints }) = sample {
+        output.line(format_args!("event:     {}", if r#match { "matches" } else { "does not match" }))?;
+        for hint in hints {
+            output.line(format_args!("hint:      {hint}"))?;
+        }
+    }
     output.flush()
+}
+
+fn read_sample(options: &ExplainOptions) -> Result<Option<Event>, Failure> {
+    match (options.event.as_deref(), &options.reading) {
+        (None, None) => Ok(None),
+        (None, Some(_)) => Err(Failure::usage("--time and --strict apply to a sample event").hint("add --event EVENT")),
+        (Some("-"), _) if options.filter == "-" => {
+            Err(Failure::usage("the filter and the event cannot both come from standard input"))
+        }
+        (Some(argument), reading) => {
+            let text = json_argument(argument, "event")?;
+            reading.as_ref().unwrap_or(&EventOptions::default()).read(&text).map(Some)
+        }
+    }
 }
 
 impl Part {
     fn of(conjunction: &Conjunction) -> Part {
-        let mut indexed: Vec<String> = conjunction.own_constraints().map(Constraint::to_string).collect();
+        let mut indexed: Vec<String> = conjunction.with_bounds().own_constraints().map(Constraint::to_string).collect();
         if indexed.is_empty() {
             indexed = conjunction.constraints().iter().map(presence).collect();
         }
         let tested: Vec<String> = conjunction.formulas().iter().map(|test| test.to_string()).collect();
+        if indexed.is_empty() && !tested.is_empty() {
+            indexed.push("nothing".to_owned());
+        }
         Part { indexed: indexed.join(" AND "), tested: tested.join(" AND ") }
     }
 }
@@ -71,7 +110,10 @@ fn presence(constraint: &Constraint) -> String {
     let attribute = constraint.attribute();
     match (is_any(Class::Number), is_any(Class::String)) {
         (true, _) => format!("{attribute} is a number"),
-        (_, true) => format!("{attribute} is a string"),
+        (_, true) => match attribute.strip_suffix(Event::ARRAY_SUFFIX) {
+            Some(array) => format!("{array} is an array"),
+            None => format!("{attribute} is a string"),
+        },
         (false, false) => constraint.to_string(),
     }
 }

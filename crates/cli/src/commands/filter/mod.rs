@@ -1,8 +1,9 @@
-//! `enroute filter`: explain, evaluate and compare filters without any broker.
+//! `enroute filter`: explain, evaluate, compare and convert filters without any broker.
 //!
 //! `eval` and `covers` print one line per input line, in order, and flush before they block on input. A program can
 //! therefore drive them interactively through pipes.
 
+mod convert;
 mod covers;
 mod eval;
 mod explain;
@@ -29,6 +30,11 @@ pub(crate) enum FilterCommand {
     /// an error in the format of `eval`, where "in" names the invalid filter. If the relation cannot be decided, the
     /// result is "overlaps" with "exact":false.
     Covers,
+    /// Convert an AWS EventBridge event pattern to a filter
+    ///
+    /// As in EventBridge, a field of the pattern matches a value or any element of an array. If you know which fields
+    /// are arrays, name them with --arrays: the filter is then shorter and faster.
+    Convert(ConvertOptions),
 }
 
 /// See [`FilterCommand::Explain`].
@@ -39,6 +45,13 @@ pub(crate) struct ExplainOptions {
     filter: String,
     #[command(flatten)]
     parameters: Parameters,
+    /// Check the filter against a sample event: a JSON object, a file, or - for standard input
+    ///
+    /// Shows whether the event matches, and gives a hint for each condition that does not fit its arrays and objects.
+    #[arg(long, alias = "sample", value_name = "EVENT")]
+    event: Option<String>,
+    #[command(flatten)]
+    reading: Option<EventOptions>,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -51,10 +64,22 @@ pub(crate) struct EvalOptions {
     reading: EventOptions,
 }
 
+/// See [`FilterCommand::Convert`].
+#[derive(Args)]
+pub(crate) struct ConvertOptions {
+    /// The pattern as a JSON object, a file that contains it, or - for standard input
+    #[arg(value_name = "PATTERN", default_value = "-")]
+    pattern: String,
+    /// Expect arrays only at these dotted paths, such as resources,detail.items, or nowhere with ''; repeatable
+    #[arg(long, value_name = "PATHS", value_delimiter = ',')]
+    arrays: Option<Vec<String>>,
+}
+
 pub(crate) fn run(command: FilterCommand) -> Result<(), Failure> {
     match command {
         FilterCommand::Explain(options) => explain::run(&options),
         FilterCommand::Eval(options) => eval::run(&options),
         FilterCommand::Covers => covers::run(),
+        FilterCommand::Convert(options) => convert::run(&options),
     }
 }
