@@ -3,7 +3,7 @@
 use crate::broker::Broker;
 use crate::envelope::reserved::PARENT;
 use crate::status::{MAX_LISTED_ROOTS, broker_status, merging_status, predicate_status, root_status};
-use crate::trace::{MAX_COMPARED, Tracer, trace_brokers, trace_leaves, trace_parent};
+use crate::trace::{Tracer, trace_brokers, trace_leaves, trace_parent};
 use crate::{BrokerId, ClientId, Command, Refusal, Reply, RequestId, Status, StatusExt, Time, Trace};
 use enroute_filter::Event;
 use std::sync::Arc;
@@ -137,8 +137,8 @@ impl Broker {
         let Broker { net, local, streams, .. } = self;
         net.cx.now = net.cx.now.max(now);
         let brokers = net.router.topology().brokers().count() + net.interest.leaves.interests().count();
-        let mut here = Tracer { event, left: MAX_COMPARED, brokers: 0 };
-        let mut tracer = Tracer { event, left: MAX_COMPARED, brokers };
+        let mut here = Tracer::new(event, 0);
+        let mut tracer = Tracer::new(event, brokers);
         let (slots, links) = local.clients.index.matches(event);
         let subscriptions =
             here.subscriptions(local.clients.subscriptions_at(&slots), local.clients.all_subscriptions());

@@ -115,7 +115,9 @@ pub use common::{Bound, CleanupBudget, is_revocation};
 pub use config::{Config, Identity};
 pub use enroute_covering::{Budget, MergingConfig};
 pub use enroute_protocol::*;
-pub use envelope::{event_of, group_event_of, invites_to, is_about_request, is_control, is_parcel, without_event};
+pub use envelope::{
+    event_of, group_event_of, invites_to, is_about_request, is_control, is_parcel, restore_tests, without_event,
+};
 pub use extension::{ConfigExt, InputExt, OutputExt, RetentionPolicy};
 
 pub use interest::{Changes, RemoteFilters, WatchId};

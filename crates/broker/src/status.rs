@@ -1,5 +1,6 @@
 //! Helpers that build a broker's [`Status`](crate::Status).
 
+use crate::envelope::restore_tests;
 use crate::interest::Network;
 use crate::{BrokerId, BrokerStatus, ImperfectStatus, MergingStatus, PredicateStatus, RootStatus};
 use enroute_covering::{Budget, MergingConfig, PredicateSummary, RootSummary};
@@ -25,9 +26,9 @@ pub(super) fn predicate_status(summary: PredicateSummary) -> PredicateStatus {
 
 pub(super) fn root_status(summary: &RootSummary) -> RootStatus {
     RootStatus {
-        filter: abbreviate(&summary.conjunction),
+        filter: abbreviate(&restore_tests(&summary.conjunction)),
         subscriptions: summary.owners as u64,
-        example: summary.example.as_ref().map(abbreviate),
+        example: summary.example.as_ref().map(|example| abbreviate(&restore_tests(example))),
     }
 }
 

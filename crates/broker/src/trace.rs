@@ -1,18 +1,19 @@
 //! Explains where an event would go, and why other filters reject it. Tracing sends and counts nothing.
 
+use crate::common::TestRestorer;
+use crate::envelope::has_reserved_constraint;
 use crate::envelope::reserved::PARENT;
-use crate::envelope::uses_reserved_attribute;
 use crate::interest::{FilterSet, Network};
 use crate::status::abbreviate;
 use crate::subscribers::Subscription;
 use crate::{BrokerId, BrokerTrace, LinkId, SubscriptionTrace, Verdict};
-use enroute_filter::{Conjunction, Event, Filter, Test, Timestamp, Value, ValueRef, ValueSet};
+use enroute_filter::{Conjunction, Event, Test, Timestamp, Value, ValueRef, ValueSet};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
 /// The maximum number of conjunctions that are searched for matches and near misses. It applies separately to local
 /// clients and to other brokers.
-pub(super) const MAX_COMPARED: usize = 1 << 14;
+const MAX_COMPARED: usize = 1 << 14;
 /// The maximum number of non-matching subscriptions in a trace.
 const MAX_NEAR_MISSES: usize = 10;
 /// The maximum numbers of matching subscriptions and of brokers in a trace.
@@ -53,18 +54,24 @@ pub(super) fn trace_parent(
 
 /// Explains why filters match an event or not, within a budget.
 pub(super) struct Tracer<'e> {
-    pub(super) event: &'e Event,
+    event: &'e Event,
     /// The number of conjunctions that may still be examined.
-    pub(super) left: usize,
+    left: usize,
     /// The number of brokers still to be traced. Each gets an equal share of `left`, and at least one conjunction.
-    pub(super) brokers: usize,
+    brokers: usize,
+    restorer: TestRestorer<'e>,
 }
 
 /// The distance of a conjunction from a match: the number of failing predicates, and then their total distance. The
 /// latter is stored as the bits of a float, which sort like the float if it is not negative.
 type Distance = (usize, u64);
 
-impl Tracer<'_> {
+impl<'e> Tracer<'e> {
+    /// A tracer that shares its limit among this many other brokers.
+    pub(super) fn new(event: &'e Event, brokers: usize) -> Tracer<'e> {
+        Tracer { event, left: MAX_COMPARED, brokers, restorer: TestRestorer::new(event) }
+    }
+
     /// The verdict for the matching or closest conjunction.
     fn verdict(&mut self, wants: bool, conjunctions: impl Iterator<Item = Conjunction>) -> (Distance, Verdict) {
         let looked_at = conjunctions.inspect(|_| self.left = self.left.saturating_sub(1));
@@ -82,8 +89,9 @@ impl Tracer<'_> {
         let share = self.left / self.brokers.max(1);
         self.brokers = self.brokers.saturating_sub(1);
         // The filters of groups are skipped, because they contain a marker besides the members' filter.
-        let filters = filters.filter(|one| !uses_reserved_attribute(&Filter::from(one.clone())));
-        self.verdict(wants, filters.take(share.max(1))).1
+        let filters = filters.filter(|one| !has_reserved_constraint(one)).take(share.max(1));
+        let filters: Vec<Conjunction> = filters.map(|one| self.restorer.restore(one)).collect();
+        self.verdict(wants, filters.into_iter()).1
     }
 
     fn subscription(

@@ -1,7 +1,9 @@
 //! Parts that durable subscriptions, replays and groups share: a filter index, the window of unacknowledged deliveries,
 //! and the expiry of events.
 
+use super::PeerIndex;
 use crate::Position;
+use crate::envelope::has_tests;
 use crate::envelope::reserved::attribute::TTL;
 use enroute_filter::{Event, Filter, ValueRef};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
@@ -31,6 +33,8 @@ pub(crate) fn is_expired(event: &Event, age: Duration) -> bool {
 pub(crate) struct FilterIndex<K> {
     /// Allocated only while there are filters, because most indexes of most brokers are empty.
     matcher: Option<Box<Matcher>>,
+    /// The filters of other brokers that have expression tests. Each has its id as its owner.
+    peer_tests: PeerIndex,
     keys: BTreeMap<SubscriptionId, K>,
     filters: BTreeMap<K, (SubscriptionId, Arc<Filter>)>,
 }
@@ -44,7 +48,7 @@ struct Matcher {
 
 impl<K> Default for FilterIndex<K> {
     fn default() -> FilterIndex<K> {
-        FilterIndex { matcher: None, keys: BTreeMap::new(), filters: BTreeMap::new() }
+        FilterIndex { matcher: None, peer_tests: PeerIndex::default(), keys: BTreeMap::new(), filters: BTreeMap::new() }
     }
 }
 
@@ -61,6 +65,25 @@ impl<K: Ord + Clone> FilterIndex<K> {
         filter: &Arc<Filter>,
     ) -> Option<(SubscriptionId, Arc<Filter>)> {
         self.matcher.get_or_insert_default().engine.insert(id, Owner(0), filter);
+        self.register(id, key, filter)
+    }
+
+    /// Like [`FilterIndex::insert`], for a filter that another broker sent. It may then match events that fail its
+    /// expression tests; see [`PeerIndex`].
+    pub(crate) fn insert_for_peer(
+        &mut self,
+        id: SubscriptionId,
+        key: K,
+        filter: &Arc<Filter>,
+    ) -> Option<(SubscriptionId, Arc<Filter>)> {
+        if !filter.conjunctions().iter().any(has_tests) {
+            return self.insert(id, key, filter);
+        }
+        self.peer_tests.insert(id, Owner(id.0), filter.conjunctions());
+        self.register(id, key, filter)
+    }
+
+    fn register(&mut self, id: SubscriptionId, key: K, filter: &Arc<Filter>) -> Option<(SubscriptionId, Arc<Filter>)> {
         let replaced = self.filters.insert(key.clone(), (id, filter.clone()));
         self.keys.insert(id, key);
         self.unregister(replaced)
@@ -76,6 +99,7 @@ impl<K: Ord + Clone> FilterIndex<K> {
             if let Some(matcher) = &mut self.matcher {
                 matcher.engine.remove(*id);
             }
+            self.peer_tests.remove(*id);
             self.keys.remove(id);
         }
         if self.is_empty() {
@@ -85,10 +109,14 @@ impl<K: Ord + Clone> FilterIndex<K> {
     }
 
     pub(crate) fn matches(&mut self, event: &Event) -> Vec<K> {
-        let Some(matcher) = &mut self.matcher else { return Vec::new() };
-        let Matcher { engine, scratch, matching } = &mut **matcher;
-        engine.matches(event, scratch, matching);
-        matching.iter().filter_map(|id| self.keys.get(id).cloned()).collect()
+        let mut owners = Vec::new();
+        self.peer_tests.add_owners(event, &mut owners);
+        let mut keys: Vec<K> = owners.iter().filter_map(|id| self.keys.get(&SubscriptionId(id.0)).cloned()).collect();
+        if let Some(Matcher { engine, scratch, matching }) = self.matcher.as_deref_mut() {
+            engine.matches(event, scratch, matching);
+            keys.extend(matching.iter().filter_map(|id| self.keys.get(id).cloned()));
+        }
+        keys
     }
 }
 

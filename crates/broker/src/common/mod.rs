@@ -5,6 +5,7 @@ mod batch_match;
 mod bound;
 mod cleanup;
 mod consumer;
+mod peer_tests;
 mod publications;
 
 pub(crate) use backoff::{Backoff, INITIAL_RETRY_DELAY, MAX_RETRY_DELAY};
@@ -12,4 +13,5 @@ pub(crate) use batch_match::{EVENTS_PER_THREAD, MatchCache, PREFETCH_BATCH};
 pub use bound::{Bound, is_revocation};
 pub use cleanup::CleanupBudget;
 pub(crate) use consumer::{FilterIndex, Window, is_expired};
+pub(crate) use peer_tests::{PeerFilter, PeerIndex, TestRestorer};
 pub(crate) use publications::PublicationQueue;

@@ -4,6 +4,7 @@
 //! support therefore store the filter, and nothing matches it. The attribute's name encodes the group, the broker, and
 //! the number of members that have this filter.
 
+use super::is_mark;
 use super::reserved::attribute::{GROUP_PREFIX, INTERNAL_PREFIX};
 use crate::{AnnouncedFilter, BrokerId};
 use enroute_filter::{Conjunction, Constraint, Filter, Test};
@@ -68,6 +69,12 @@ pub(crate) fn without_marker(filter: &AnnouncedFilter) -> Conjunction {
 pub(crate) fn uses_reserved_attribute(filter: &Filter) -> bool {
     let mut firsts = filter.conjunctions().iter().filter_map(|conjunction| conjunction.constraints().first());
     firsts.any(|first| first.attribute().starts_with(INTERNAL_PREFIX))
+}
+
+/// Whether an announced conjunction has a reserved attribute that is not the mark of a test, such as a group's marker.
+pub(crate) fn has_reserved_constraint(conjunction: &Conjunction) -> bool {
+    let mut names = conjunction.constraints().iter().map(Constraint::attribute);
+    names.any(|name| name.starts_with(INTERNAL_PREFIX) && !is_mark(name))
 }
 
 /// Rounds a member count down to three significant bits, so that not every join or leave is announced to all brokers.

@@ -10,6 +10,7 @@ mod marker;
 mod reply;
 pub(crate) mod reserved;
 mod stream;
+mod test_marks;
 
 pub use group::group_event_of;
 pub(crate) use group::{
@@ -17,7 +18,8 @@ pub(crate) use group::{
 };
 pub(crate) use lookup::{Location, LookupMessage};
 pub(crate) use marker::{
-    GroupMarker, MAX_GROUP_NAME_BYTES, has_group_marker, round_member_count, uses_reserved_attribute, without_marker,
+    GroupMarker, MAX_GROUP_NAME_BYTES, has_group_marker, has_reserved_constraint, round_member_count,
+    uses_reserved_attribute, without_marker,
 };
 pub use reply::is_about_request;
 pub(crate) use reply::{ReplyKind, ReplyMessage, ResponderCount};
@@ -26,6 +28,10 @@ pub(crate) use stream::{
     max_event_bytes,
 };
 pub use stream::{invites_to, is_control, is_parcel};
+pub use test_marks::restore_tests;
+pub(crate) use test_marks::{
+    and_tests, as_written, for_request, has_tests, is_mark, marked_tests, plain_part, with_marks, without_tests,
+};
 
 use crate::{EventFrame, MAX_PATH};
 use bytes::Bytes;

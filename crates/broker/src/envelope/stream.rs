@@ -35,6 +35,7 @@
 //! | feed event, from the leaf itself | The leaf has been sent a position for every reachable source. |
 //! | feed gap | The source is unreachable. |
 
+use super::for_request;
 use super::reserved::CONTROL_MARKER;
 use super::reserved::stream_kind::*;
 use crate::{BrokerId, EventFrame, Position};
@@ -253,7 +254,7 @@ impl StreamMessage {
             StreamMessage::FetchResponse(part) => head.write_response(FETCH_RESPONSE, part),
             StreamMessage::Ack { upto } => head.write(ACK, &[*upto], [], &[]),
             StreamMessage::ReplayFetch { fetch_id, after, since, filter } => {
-                head.write(REPLAY, &[*fetch_id, *after], [micros(*since)], &filter.to_bytes())
+                head.write(REPLAY, &[*fetch_id, *after], [micros(*since)], &for_request(filter).to_bytes())
             }
             StreamMessage::ReplayResponse(part) => head.write_response(REPLAY_RESPONSE, part),
             StreamMessage::Offer { invitation, head: upto } => head.write(OFFER, &[*invitation, *upto], [], &[]),
@@ -373,7 +374,7 @@ impl Header {
         let FeedRequest { feed, since, after, filter } = request;
         let count = after.len() as u64;
         let after = after.iter().flat_map(|(source, at)| [source.0, at.incarnation, at.number]);
-        self.write(kind, &[*feed], [micros(*since), count].into_iter().chain(after), &filter.to_bytes())
+        self.write(kind, &[*feed], [micros(*since), count].into_iter().chain(after), &for_request(filter).to_bytes())
     }
 
     fn write_response(&self, kind: u8, part: &FetchResponse) -> Bytes {

@@ -76,7 +76,7 @@ impl RemoteMembers {
         if *refcounts == 1 {
             self.last_id += 1;
             let filter = (marker, filter.clone());
-            self.index.insert(SubscriptionId(self.last_id), filter, &Arc::new(Filter::from(conjunction)));
+            self.index.insert_for_peer(SubscriptionId(self.last_id), filter, &Arc::new(Filter::from(conjunction)));
         }
     }
 

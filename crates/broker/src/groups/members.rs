@@ -237,7 +237,11 @@ impl Groups {
     ) {
         let id: SubscriptionId = net.cx.new_subscription_id();
         let key: FilterKey = (name.clone(), consumer, number);
-        self.index.insert(id, key, &Arc::new(member_filter.filter.clone()));
+        let filter = Arc::new(member_filter.filter.clone());
+        match consumer {
+            Consumer::Client(_) => self.index.insert(id, key, &filter),
+            Consumer::Leaf(_) => self.index.insert_for_peer(id, key, &filter),
+        };
         let group = self.local.entry(name.clone()).or_default();
         let served = group.members.values().map(|member| member.served).min().unwrap_or(0);
         let member = group.members.entry(consumer).or_insert_with(|| Member { served, ..Member::default() });

@@ -57,7 +57,7 @@ impl Groups {
             net.interest.update_member_filter(name, &old, false, &mut net.router, &mut net.cx);
             let (id, key) = (net.cx.new_subscription_id(), (name.clone(), consumer, number));
             self.index.remove(&key);
-            self.index.insert(id, key, &Arc::new(new.filter.clone()));
+            self.index.insert_for_peer(id, key, &Arc::new(new.filter.clone()));
             if let Some(group) = self.local.get_mut(name) {
                 group.replace_filter(consumer, number, new);
             }

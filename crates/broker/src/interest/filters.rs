@@ -1,7 +1,8 @@
 //! Stores the filters of other brokers, and finds the brokers that an event matches.
 
 use super::sync::receiver::{Changes, FilterSet, Step};
-use crate::common::{CleanupBudget, MatchCache, PREFETCH_BATCH};
+use crate::common::{CleanupBudget, MatchCache, PREFETCH_BATCH, PeerIndex};
+use crate::envelope::{has_reserved_constraint, has_tests};
 use crate::{AnnouncedFilter, BrokerId};
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch};
@@ -75,6 +76,8 @@ pub(crate) struct PrivateFilters {
     /// The discarded sets whose filters have not been freed yet.
     garbage: VecDeque<FilterSet>,
     matcher: Enindex,
+    /// The filters that have expression tests, which are not in `matcher`.
+    tests: PeerIndex,
     cache: MatchCache<Owner>,
     last_id: u64,
 }
@@ -103,7 +106,16 @@ impl RemoteFilters for PrivateFilters {
         let changes = set.change(Step { whole, added, removed }, &mut self.last_id);
         self.cache.invalidate();
         for some in changes.added.chunks(PREFETCH_BATCH) {
-            let filters: Vec<_> = some.iter().map(|(filter, id)| (*id, Filter::from(filter.or_always()))).collect();
+            let mut filters = Vec::with_capacity(some.len());
+            for (filter, id) in some {
+                let conjunction = filter.or_always();
+                if !has_tests(&conjunction) {
+                    filters.push((*id, Filter::from(conjunction)));
+                } else if !has_reserved_constraint(&conjunction) {
+                    // The filter of a group matches nothing here, and would only use up the limits.
+                    self.tests.insert(*id, Owner(origin.0), &[conjunction]);
+                }
+            }
             self.matcher.prefetch_subscriptions(filters.iter().map(|(id, filter)| (*id, filter)));
             for (id, filter) in &filters {
                 self.matcher.insert(*id, Owner(origin.0), filter);
@@ -111,6 +123,7 @@ impl RemoteFilters for PrivateFilters {
         }
         for (_, id) in &changes.removed {
             self.matcher.remove(*id);
+            self.tests.remove(*id);
         }
         changes
     }
@@ -132,6 +145,7 @@ impl RemoteFilters for PrivateFilters {
         self.cache.invalidate();
         for (_, id) in &removed {
             self.matcher.remove(*id);
+            self.tests.remove(*id);
         }
         Changes { added: Vec::new(), removed }
     }
@@ -152,6 +166,7 @@ impl RemoteFilters for PrivateFilters {
             // Without remote filters, the event need not even be read.
             self.matcher.interested(event, self.cache.scratch(), origins);
         }
+        self.tests.add_owners(event, origins);
         if !self.garbage.is_empty() {
             origins.retain(|origin| self.sets.contains_key(&BrokerId(origin.0)));
         }

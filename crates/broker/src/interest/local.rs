@@ -1,8 +1,9 @@
 //! The local interest, which consists of the filters of clients and leaves, and the propagation of its changes.
 
-use super::{Interests, Subscribed, announced};
+use super::marking::MarkedSubscriptions;
+use super::{Interests, Subscribed};
 use crate::context::Context;
-use crate::envelope::without_marker;
+use crate::envelope::{is_mark, without_marker};
 use crate::routing::Router;
 use crate::{AnnouncedFilter, Changes, LinkId};
 use enroute_covering::{Forest, Joined, Merging, MergingConfig, Part, PredicateSummary, RootChange};
@@ -28,6 +29,7 @@ pub(crate) enum Source {
 pub(crate) struct LocalInterest {
     forests: Joined,
     merging: Option<Merging>,
+    marked: MarkedSubscriptions,
 }
 
 /// The clients' forest comes first, because it can be much larger.
@@ -37,7 +39,7 @@ const LEAVES: Part = Part::Second;
 impl LocalInterest {
     pub(super) fn new(config: MergingConfig) -> LocalInterest {
         let merging = (config != MergingConfig::default()).then(|| Merging::new(config));
-        LocalInterest { forests: Joined::default(), merging }
+        LocalInterest { forests: Joined::default(), merging, marked: MarkedSubscriptions::default() }
     }
 
     /// The forest over the clients' subscriptions.
@@ -65,7 +67,7 @@ impl LocalInterest {
 
     /// A summary of the predicates of the joint roots, per attribute.
     pub(crate) fn predicates(&self) -> Vec<PredicateSummary> {
-        self.forests.predicates()
+        self.forests.predicates().into_iter().filter(|summary| !is_mark(&summary.attribute)).collect()
     }
 
     /// The estimated share of sampled events that match an announced filter but no subscription.
@@ -88,9 +90,8 @@ impl LocalInterest {
 
     /// Adds and removes client subscriptions. Returns the change of the roots of the clients' forest.
     pub(super) fn change(&mut self, added: &[Subscribed], removed: &[Subscribed]) -> RootChange {
-        let [added, removed] = [added, removed].map(|subscriptions| {
-            subscriptions.iter().map(|(id, filter)| (id.0, announced(filter))).collect::<Vec<_>>()
-        });
+        let removed: Vec<_> = removed.iter().map(|(id, filter)| (id.0, self.marked.remove(*id, filter))).collect();
+        let added: Vec<_> = added.iter().map(|(id, filter)| (id.0, self.marked.add(*id, filter))).collect();
         let [added, removed] = [&added, &removed]
             .map(|filters| filters.iter().flat_map(|(id, filter)| filter.iter().map(|conjunction| (*id, conjunction))));
         self.forests.forest_mut(CLIENTS).change(added, removed)

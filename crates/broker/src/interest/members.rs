@@ -45,7 +45,8 @@ impl Interests {
             ordering_key: ordering_key.clone(),
             confirms,
         };
-        for conjunction in filter.conjunctions().iter().map(Conjunction::without_formulas) {
+        for conjunction in filter.conjunctions() {
+            let conjunction = self.marked_members.update(conjunction, is_added);
             let wish = self.members.entry((group.clone(), ordering_key.clone(), conjunction.clone())).or_default();
             let before =
                 std::mem::replace(wish, if is_added { *wish + members } else { wish.saturating_sub(*members) });

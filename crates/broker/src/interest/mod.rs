@@ -8,6 +8,7 @@ mod deadlines;
 mod filters;
 mod leaves;
 mod local;
+mod marking;
 mod members;
 mod network;
 mod remote;
@@ -27,10 +28,10 @@ use enroute_covering::RootChange;
 use enroute_filter::{Conjunction, Event, Filter};
 use enroute_matcher::{Owner, SubscriptionId};
 use local::LocalInterest;
+use marking::MarkedMembers;
 use members::MemberCounts;
 use remote::RemoteInterest;
 use scope::OwnScope;
-use std::borrow::Cow;
 use std::sync::Arc;
 use view::View;
 use watch::Watches;
@@ -65,6 +66,7 @@ pub(crate) struct Interests {
     waits: Waits,
     watches: Watches,
     members: MemberCounts,
+    marked_members: MarkedMembers,
     unsettled: Unsettled,
     changes: InterestChanges,
 }
@@ -124,6 +126,7 @@ impl Interests {
             waits: Waits::default(),
             watches: Watches::default(),
             members: MemberCounts::new(),
+            marked_members: MarkedMembers::default(),
             unsettled: Unsettled::default(),
             changes: InterestChanges::default(),
         }
@@ -183,16 +186,6 @@ impl Interests {
 
 /// A client's filter with its subscription id.
 pub(crate) type Subscribed = (SubscriptionId, Arc<Filter>);
-
-/// The conjunctions that are announced for a filter. Expressions are left out, because some releases cannot read them.
-/// The result is wider, and this broker matches the additional events against the full filter.
-fn announced(filter: &Filter) -> Cow<'_, [Conjunction]> {
-    let conjunctions = filter.conjunctions();
-    if conjunctions.iter().all(|conjunction| conjunction.formulas().is_empty()) {
-        return Cow::Borrowed(conjunctions);
-    }
-    Cow::Owned(conjunctions.iter().map(Conjunction::without_formulas).collect())
-}
 
 impl Interests {
     /// Announces what merging has learnt, and answers the requests that no longer wait. Returns whether the view may

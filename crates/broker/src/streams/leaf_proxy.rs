@@ -308,7 +308,7 @@ impl Streams {
     /// Fetches the next page of a response from a leaf broker. `since` applies if the response has no position yet.
     pub(super) fn fetch_from_leaf(&mut self, response: Response, since: Duration, net: &mut Network) {
         let ((leaf, stream), after) = (response.origin, response.at);
-        let filter = response.filter.clone().unwrap_or_else(|| Arc::new(Filter::always()));
+        let filter = response.filter.as_ref().map_or_else(|| Arc::new(Filter::always()), |it| it.requested.clone());
         let (now, leaf_proxy) = (net.cx.now, &mut self.leaf_proxy);
         leaf_proxy.fetches.retain(|_, fetch_id| now < fetch_id.last_message_at + LEAF_FETCH_TIMEOUT);
         if let Some(same) =

@@ -10,7 +10,7 @@
 use super::replay::{Key, Target};
 use super::{Streams, event_id, gap_between};
 use crate::envelope::reserved::FIRST_RELAY_NUMBER;
-use crate::envelope::{Age, FeedRequest, Stream, StreamMessage, uses_reserved_attribute};
+use crate::envelope::{Age, FeedRequest, Stream, StreamMessage, has_reserved_constraint};
 use crate::interest::Network;
 use crate::{BrokerId, ClientId, EventId, Gap, Output, Position, Time};
 use bytes::Bytes;
@@ -187,6 +187,7 @@ impl Streams {
                 if !relay.delivered_early.remove(&id)
                     && relay.in_window.contains(&id.origin)
                     && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits)
+                    && self.replays.replays.get(&key).is_some_and(|replay| replay.accepts(&event))
                 {
                     self.replays.deliver(&key, id, &event, true, age, net);
                 } else {
@@ -318,7 +319,7 @@ impl Streams {
         self.end_replay(&key, net);
         // The leaf reports a request without an answer to its client.
         if filter.conjunctions().is_empty()
-            || uses_reserved_attribute(&filter)
+            || filter.conjunctions().iter().any(has_reserved_constraint)
             || self.replays.replays_of(key.0).count() > MAX_RELAYS
         {
             return;

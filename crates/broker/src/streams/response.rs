@@ -4,6 +4,7 @@
 use super::positions::Probe;
 use super::source::{ReaderState, Retained};
 use super::{FOREVER, Streams};
+use crate::common::PeerFilter;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, MAX_RETRY_DELAY, is_expired};
 use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Stream, StreamMessage};
 use crate::interest::Network;
@@ -27,7 +28,7 @@ pub(crate) struct Response {
     pub(super) origin: Origin,
     fetch_id: Position,
     /// The filter of a [replay](super::replay). Without one, the reader gets all events that match its interest.
-    pub(super) filter: Option<Arc<Filter>>,
+    pub(super) filter: Option<Arc<PeerFilter>>,
     /// The last position that was sent to the reader.
     previous: Position,
     /// The position up to which the stream has been scanned.
@@ -61,6 +62,7 @@ impl Response {
         at: Position,
     ) -> Response {
         let (events, bytes, downtime) = (0, 0, Duration::ZERO);
+        let filter = filter.map(|filter| Arc::new(PeerFilter::new(filter)));
         Response { to, origin, fetch_id, filter, previous: at, at, events, bytes, downtime, probe: None }
     }
 
@@ -166,7 +168,7 @@ impl Streams {
         let (fetch_id, previous) = (response.fetch_id, response.previous);
         response.at = at;
         let is_wanted = match &response.filter {
-            Some(filter) => filter.matches(event) && net.interest.bounds().may_get(response.to, event),
+            Some(filter) => filter.may_match(event) && net.interest.bounds().may_get(response.to, event),
             None if response.to == net.cx.identity.id => true,
             None => net.interest.interested(event).iter().any(|owner| owner.0 == response.to.0),
         };

@@ -1,7 +1,8 @@
 //! One matcher for the subscriptions of clients and the filters of leaves.
 
 use super::insertions::DeferredMatcher;
-use crate::common::MatchCache;
+use crate::common::{MatchCache, PeerIndex};
+use crate::envelope::has_tests;
 use crate::interest::Subscribed;
 use crate::{ClientId, LinkId, Time};
 use enroute_filter::{Conjunction, Event, Filter, RawText};
@@ -98,6 +99,8 @@ pub(crate) enum Receiver {
 pub(crate) struct SubscriptionIndex {
     owners: Owners,
     pub(crate) matcher: DeferredMatcher,
+    /// The filters of leaves that have expression tests. They are not in `matcher`, and their owners are links.
+    leaf_tests: PeerIndex,
     cache: MatchCache<Receiver>,
     /// A reusable buffer for the matcher's result.
     matching: Vec<SubscriptionId>,
@@ -168,7 +171,7 @@ impl Index<Slot> for SubscriptionIndex {
 impl SubscriptionIndex {
     /// The number of filters of clients and leaves.
     pub(crate) fn len(&self) -> usize {
-        self.matcher.len()
+        self.matcher.len() + self.leaf_tests.len()
     }
 
     /// Prefetches the memory for inserting these filters.
@@ -201,6 +204,9 @@ impl SubscriptionIndex {
     }
 
     pub(crate) fn insert_leaf_filter(&mut self, link: LinkId, id: SubscriptionId, conjunction: &Conjunction) {
+        if has_tests(conjunction) {
+            return self.leaf_tests.insert(id, Owner(link.0), std::slice::from_ref(conjunction));
+        }
         self.cache.invalidate();
         self.matcher.insert(leaf_matcher_id(id), Owner(link.0), &Filter::from(conjunction.clone()));
         self.owners.leaves.insert(leaf_matcher_id(id), link);
@@ -210,18 +216,30 @@ impl SubscriptionIndex {
         self.cache.invalidate();
         self.matcher.remove(leaf_matcher_id(id));
         self.owners.leaves.remove(&leaf_matcher_id(id));
+        self.leaf_tests.remove(id);
+    }
+
+    /// The links to the leaves whose filters with expression tests match an event.
+    #[inline]
+    fn leaves_by_tests(&mut self, event: &Event) -> impl Iterator<Item = LinkId> + use<> {
+        let mut owners = Vec::new();
+        self.leaf_tests.add_owners(event, &mut owners);
+        owners.into_iter().map(|owner| LinkId(owner.0))
     }
 
     /// Calls `each` with the recipients of an event. Each client occurs once and in order, with its subscriptions that
     /// existed at `latest`.
     pub(crate) fn receivers(&mut self, event: &Event, latest: Time, mut each: impl FnMut(Receiver)) {
+        for link in self.leaves_by_tests(event) {
+            each(Receiver::Leaf(link));
+        }
         match self.cache.take(event).filter(|_| latest == ANY_TIME) {
             Some(receivers) => {
                 for receiver in receivers {
                     each(receiver);
                 }
             }
-            None if self.len() == 0 => {}
+            None if self.matcher.len() == 0 => {}
             None => {
                 self.matcher.index().matches(event, self.cache.scratch(), &mut self.matching);
                 self.owners.receivers(&self.matching, latest, each);
@@ -256,7 +274,7 @@ impl SubscriptionIndex {
     }
 
     pub(crate) fn should_match_batch(&self) -> bool {
-        self.len() > 0 && self.cache.should_batch()
+        self.matcher.len() > 0 && self.cache.should_batch()
     }
 
     /// The subscriptions that match an event, and the links of the leaves with a matching filter.
@@ -264,13 +282,15 @@ impl SubscriptionIndex {
         let mut matching = Vec::new();
         self.matcher.index().matches(event, &mut Scratch::default(), &mut matching);
         let subscriptions = matching.iter().filter_map(|id| Slot::of(*id)).collect();
-        (subscriptions, matching.iter().filter_map(|id| self.owners.leaves.get(id).copied()).collect())
+        let mut links: BTreeSet<LinkId> = self.leaves_by_tests(event).collect();
+        links.extend(matching.iter().filter_map(|id| self.owners.leaves.get(id).copied()));
+        (subscriptions, links)
     }
 
     /// Whether any subscription or leaf matches an event.
     pub(crate) fn has_match(&mut self, event: &Event) -> bool {
         self.matcher.index().matches(event, self.cache.scratch(), &mut self.matching);
-        !self.matching.is_empty()
+        !self.matching.is_empty() || self.leaves_by_tests(event).next().is_some()
     }
 }
 

@@ -9,7 +9,7 @@
 //! Two brokers share a set only because they have applied the same updates, not because they name the same version. A
 //! broker that has missed an update holds a different set, and forwards and loses events accordingly.
 
-use enroute_broker::{AnnouncedFilter, BrokerId, Changes, CleanupBudget, RemoteFilters};
+use enroute_broker::{AnnouncedFilter, BrokerId, Changes, CleanupBudget, RemoteFilters, restore_tests};
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
 use std::collections::{BTreeMap, HashMap};
@@ -121,7 +121,7 @@ impl Index {
         }
         let number = self.filters.insert(Known { filter: filter.clone(), sets: Vec::new() });
         self.filter_numbers.insert(filter.clone(), number);
-        self.matcher.insert(SubscriptionId(number.into()), Owner(0), &Filter::from(filter.or_always()));
+        self.matcher.insert(SubscriptionId(number.into()), Owner(0), &Filter::from(restore_tests(&filter.or_always())));
         number
     }
 

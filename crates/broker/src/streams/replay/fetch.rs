@@ -155,6 +155,7 @@ impl Streams {
                 self.replays.send_mark(&key, id, Duration::ZERO, net);
             } else if let Ok(event) = Event::from_bytes(part.event, &net.cx.config.limits)
                 && net.interest.is_authorized(self.proxy_or_source((source, Stream::Durable)), &event, &mut net.cx)
+                && self.replays.replays.get(&key).is_some_and(|replay| replay.accepts(&event))
             {
                 self.replays.deliver(&key, id, &event, true, age, net);
             }

@@ -13,7 +13,7 @@ mod fetch;
 
 use super::relay::Relay;
 use super::{FOREVER, Streams, event_id, gap_between};
-use crate::common::{Backoff, FilterIndex, Window};
+use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, Stream, StreamMessage};
 use crate::interest::{Network, Requester};
@@ -72,6 +72,8 @@ pub(super) struct Replay {
     /// Set at a leaf broker.
     pub(super) relay: Option<Relay>,
     pub(super) filter: Arc<Filter>,
+    /// The same filter, if it comes from a leaf broker.
+    leaf_filter: Option<PeerFilter>,
     /// The length of its time window before the moment of its creation.
     since: Duration,
     created: Time,
@@ -88,6 +90,12 @@ pub(super) struct Replay {
 }
 
 impl Replay {
+    /// Whether an event of a response is for this replay. The source may have applied a wider filter, because it is an
+    /// older release or has reached its limit of work.
+    pub(super) fn accepts(&self, event: &Event) -> bool {
+        self.leaf_filter.as_ref().map_or_else(|| self.filter.matches(event), |filter| filter.may_match(event))
+    }
+
     /// The time from the start of the replay's window until now.
     pub(super) fn window_length(&self, now: Time) -> Duration {
         self.since + now.since(self.created)
@@ -326,7 +334,10 @@ impl Streams {
     ) -> Arc<Filter> {
         let filter = Arc::new(filter);
         let id = net.cx.new_subscription_id();
-        let replaced = self.replays.index.insert(id, key.clone(), &filter);
+        let replaced = match target {
+            Target::Client => self.replays.index.insert(id, key.clone(), &filter),
+            Target::Feed(..) | Target::Relay(..) => self.replays.index.insert_for_peer(id, key.clone(), &filter),
+        };
         // A leaf's own interest covers its feed. A relay must not go live before the sources know its filter.
         if !target.is_feed() {
             net.interest.replace_subscriptions(
@@ -352,6 +363,7 @@ impl Streams {
             target,
             relay,
             filter: filter.clone(),
+            leaf_filter: target.leaf().map(|_| PeerFilter::new(filter.clone())),
             since: since.min(FOREVER),
             created: net.cx.now,
             sources,

@@ -2,6 +2,7 @@
 
 mod cleanup;
 mod deadlines;
+mod expressions;
 mod full_sync;
 mod merging;
 mod restrictions;

@@ -48,7 +48,9 @@ fn version(version: Version) -> String {
 }
 
 fn filters(filters: &[AnnouncedFilter]) -> String {
-    let text = |filter: &AnnouncedFilter| filter.conjunction().map_or("unreadable".into(), |it| it.to_string());
+    let text = |filter: &AnnouncedFilter| {
+        filter.conjunction().map_or("unreadable".into(), |it| restore_tests(&it).to_string())
+    };
     format!("[{}]", filters.iter().map(text).collect::<Vec<_>>().join("; "))
 }
 

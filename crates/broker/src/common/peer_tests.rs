@@ -1,0 +1,322 @@
+//! Evaluates the expression tests of other brokers and leaves, within limits that do not depend on their good conduct.
+//!
+//! A test that exceeds a limit counts as passed. The event is then forwarded, and the subscriber's broker applies the
+//! exact filter, so the limits cost traffic and never lose an event. Work is counted in the steps of
+//! [`FormulaTest::cost`], which are an upper estimate of about 10 ns each.
+//!
+//! 1. A test whose cost does not depend on the event, such as `a > b + 30`, goes into a matcher, which evaluates many
+//!    similar tests together. These tests cost at most [`MAX_INDEXED_STEPS`] in all.
+//! 2. Every other test is evaluated only if the rest of its conjunction matches. It is charged for the strings and
+//!    arrays that it reads, up to [`MAX_STEPS_PER_EVENT`] for all tests.
+//! 3. The tests of rule 2 weigh at most [`MAX_HELD_WEIGHT`], which limits the memory of compiled regular expressions.
+
+use crate::envelope::{and_tests, as_written, has_tests, marked_tests, plain_part};
+use enroute_filter::{ArrayCache, Conjunction, Event, Filter, FormulaTest, ValueRef};
+use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const MAX_INDEXED_STEPS: u64 = 250_000;
+const MAX_STEPS_PER_EVENT: u64 = 1_000_000;
+/// Enough for about 100,000 array tests, or 2,000 of the largest regular expressions.
+const MAX_HELD_WEIGHT: u64 = 1 << 30;
+/// The weight of the tests that are decoded for one replay or trace.
+const MAX_REQUEST_WEIGHT: u64 = 1 << 26;
+/// The steps that are charged for reaching a test, apart from evaluating it.
+const STEPS_PER_TEST: u64 = 10;
+
+/// The cost of a test for 1 KiB of input, which also grows with the memory that the test takes.
+fn weight(test: &FormulaTest) -> u64 {
+    test.cost(1 << 10)
+}
+
+/// Takes tests until they have used up `room`. The remaining ones are not decoded.
+fn take_within(mut tests: impl Iterator<Item = FormulaTest>, room: &mut u64) -> Vec<FormulaTest> {
+    let mut taken = Vec::new();
+    while *room > 0
+        && let Some(test) = tests.next()
+    {
+        *room = room.saturating_sub(weight(&test));
+        taken.push(test);
+    }
+    taken
+}
+
+/// A peer can also send a test without a mark, so both forms count.
+fn all_tests(conjunction: &Conjunction) -> impl Iterator<Item = FormulaTest> {
+    conjunction.formulas().iter().cloned().chain(marked_tests(conjunction))
+}
+
+/// The work that is left for one event.
+struct Evaluation<'a> {
+    event: &'a Event,
+    steps: u64,
+    arrays: ArrayCache,
+}
+
+impl<'a> Evaluation<'a> {
+    fn new(event: &'a Event) -> Evaluation<'a> {
+        Evaluation { event, steps: MAX_STEPS_PER_EVENT, arrays: ArrayCache::default() }
+    }
+
+    /// Charges one evaluation of a test. Returns false if too little is left for it.
+    fn charge(&mut self, test: &FormulaTest) -> bool {
+        if self.steps < STEPS_PER_TEST {
+            return false;
+        }
+        let length = |name: &Arc<str>| match self.event.get(name) {
+            Some(ValueRef::String(text)) => text.len(),
+            _ => 0,
+        };
+        let (names, bytes) = test.formula().attributes().fold((0, 0), |(n, bytes), name| (n + 1, bytes + length(name)));
+        // `EXISTS a.*` names no attribute, and may read all of them.
+        let cost = test.cost(if names == 0 { self.event.as_bytes().len() - self.event.payload().len() } else { bytes });
+        // Finding the cost is work too, even if the test is then skipped.
+        self.steps = self.steps.saturating_sub(STEPS_PER_TEST + names);
+        let left = self.steps.checked_sub(cost);
+        self.steps = left.unwrap_or(self.steps);
+        left.is_some()
+    }
+
+    /// Returns false if the event is known to fail one of the tests.
+    fn may_pass(&mut self, tests: &[FormulaTest]) -> bool {
+        tests.iter().all(|test| !self.charge(test) || test.matches_with(self.event, &mut self.arrays))
+    }
+}
+
+/// A matcher for the filters of peers that have expression tests. It takes no memory while there are none.
+#[derive(Default)]
+pub(crate) struct PeerIndex(Option<Box<Contents>>);
+
+#[derive(Default)]
+struct Contents {
+    matcher: Enindex,
+    scratch: Scratch,
+    candidates: Vec<SubscriptionId>,
+    /// The conjunctions, by their ids in the matcher.
+    entries: BTreeMap<SubscriptionId, Entry>,
+    /// The conjunctions of each filter.
+    filters: BTreeMap<SubscriptionId, Vec<SubscriptionId>>,
+    last_id: u64,
+    indexed_steps: u64,
+    held_weight: u64,
+}
+
+struct Entry {
+    owner: Owner,
+    /// The cost of the tests that are in the matcher.
+    indexed_steps: u64,
+    /// The other tests.
+    tests: Vec<FormulaTest>,
+}
+
+impl Contents {
+    fn insert(&mut self, owner: Owner, conjunction: &Conjunction) -> SubscriptionId {
+        let mut entry = Entry { owner, indexed_steps: 0, tests: Vec::new() };
+        let mut indexed = Vec::new();
+        for test in take_within(all_tests(conjunction), &mut MAX_HELD_WEIGHT.saturating_sub(self.held_weight)) {
+            let weight = weight(&test);
+            if weight == test.cost(0) && self.indexed_steps + weight <= MAX_INDEXED_STEPS {
+                self.indexed_steps += weight;
+                entry.indexed_steps += weight;
+                indexed.push(test);
+            } else {
+                self.held_weight += weight;
+                entry.tests.push(test);
+            }
+        }
+        self.last_id += 1;
+        let id = SubscriptionId(self.last_id);
+        self.matcher.insert(id, owner, &and_tests(plain_part(conjunction), indexed).into());
+        self.entries.insert(id, entry);
+        id
+    }
+
+    fn remove(&mut self, id: SubscriptionId) {
+        self.matcher.remove(id);
+        if let Some(entry) = self.entries.remove(&id) {
+            self.indexed_steps -= entry.indexed_steps;
+            self.held_weight -= entry.tests.iter().map(weight).sum::<u64>();
+        }
+    }
+
+    fn add_owners(&mut self, event: &Event, owners: &mut Vec<Owner>) {
+        self.matcher.matches(event, &mut self.scratch, &mut self.candidates);
+        let mut evaluation = Evaluation::new(event);
+        for entry in self.candidates.iter().filter_map(|id| self.entries.get(id)) {
+            if let Err(place) = owners.binary_search(&entry.owner)
+                && evaluation.may_pass(&entry.tests)
+            {
+                owners.insert(place, entry.owner);
+            }
+        }
+    }
+}
+
+impl PeerIndex {
+    /// The number of filters.
+    pub(crate) fn len(&self) -> usize {
+        self.0.as_ref().map_or(0, |contents| contents.filters.len())
+    }
+
+    /// Adds a filter under a new id.
+    pub(crate) fn insert(&mut self, id: SubscriptionId, owner: Owner, conjunctions: &[Conjunction]) {
+        let contents = self.0.get_or_insert_default();
+        let entries = conjunctions.iter().map(|conjunction| contents.insert(owner, conjunction)).collect();
+        contents.filters.insert(id, entries);
+    }
+
+    /// Removes a filter, if it is here.
+    pub(crate) fn remove(&mut self, id: SubscriptionId) {
+        let Some(contents) = &mut self.0 else { return };
+        for entry in contents.filters.remove(&id).unwrap_or_default() {
+            contents.remove(entry);
+        }
+        if contents.filters.is_empty() {
+            self.0 = None;
+        }
+    }
+
+    /// Adds the owners of the filters that may match an event to a sorted list of distinct owners.
+    #[inline]
+    pub(crate) fn add_owners(&mut self, event: &Event, owners: &mut Vec<Owner>) {
+        if let Some(contents) = &mut self.0 {
+            contents.add_owners(event, owners);
+        }
+    }
+}
+
+/// The filter of one replay or feed that a peer has requested.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct PeerFilter {
+    /// The filter as it was requested.
+    pub(crate) requested: Arc<Filter>,
+    /// For each conjunction, the part that is always evaluated and the tests that count against the limit.
+    conjunctions: Vec<(Conjunction, Vec<FormulaTest>)>,
+}
+
+impl PeerFilter {
+    pub(crate) fn new(requested: Arc<Filter>) -> PeerFilter {
+        let mut room = MAX_REQUEST_WEIGHT;
+        let split = |conjunction: &Conjunction| {
+            if !has_tests(conjunction) {
+                (conjunction.clone(), Vec::new())
+            } else if conjunction.encoding() < 3 {
+                // Release 0.1.1 does not match the response again, so the tests that it can send must be exact. The
+                // limits of a filter bound their cost.
+                let exact = and_tests(plain_part(conjunction), conjunction.formulas().iter().cloned());
+                (exact, take_within(marked_tests(conjunction), &mut room))
+            } else {
+                (plain_part(conjunction), take_within(all_tests(conjunction), &mut room))
+            }
+        };
+        let conjunctions = requested.conjunctions().iter().map(split).collect();
+        PeerFilter { requested, conjunctions }
+    }
+
+    /// Returns false if the event is known not to match.
+    pub(crate) fn may_match(&self, event: &Event) -> bool {
+        let mut evaluation = Evaluation::new(event);
+        self.conjunctions.iter().any(|(exact, tests)| exact.matches(event) && evaluation.may_pass(tests))
+    }
+}
+
+/// Restores the tests of announced conjunctions for the trace of one event.
+pub(crate) struct TestRestorer<'a> {
+    evaluation: Evaluation<'a>,
+    room: u64,
+}
+
+impl<'a> TestRestorer<'a> {
+    pub(crate) fn new(event: &'a Event) -> TestRestorer<'a> {
+        TestRestorer { evaluation: Evaluation::new(event), room: MAX_REQUEST_WEIGHT }
+    }
+
+    /// Returns the conjunction without marks, and with those of its tests that the limits allow to be evaluated.
+    pub(crate) fn restore(&mut self, announced: Conjunction) -> Conjunction {
+        if !has_tests(&announced) {
+            return announced;
+        }
+        let tests = take_within(all_tests(&announced), &mut self.room);
+        as_written(&announced, tests.into_iter().filter(|test| self.evaluation.charge(test)).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::envelope::{for_request, with_marks};
+
+    fn conjunction(text: &str) -> Conjunction {
+        Filter::parse(text).expect("a filter").conjunctions()[0].clone()
+    }
+
+    /// An index in which each conjunction has its position as id and owner.
+    fn index_of(conjunctions: impl IntoIterator<Item = Conjunction>) -> PeerIndex {
+        let mut index = PeerIndex::default();
+        for (number, conjunction) in (0..).zip(conjunctions) {
+            index.insert(SubscriptionId(number), Owner(number), &[conjunction]);
+        }
+        index
+    }
+
+    fn owners(index: &mut PeerIndex, event: &Event) -> Vec<Owner> {
+        let mut owners = Vec::new();
+        index.add_owners(event, &mut owners);
+        owners
+    }
+
+    fn text_event(letters: usize) -> Event {
+        Event::builder().attribute("text", "a".repeat(letters)).build().expect("an event")
+    }
+
+    #[test]
+    fn tests_beyond_the_work_for_one_event_count_as_passed_with_or_without_marks() {
+        let exact: Vec<_> = (0..200).map(|number| conjunction(&format!("LOWER(text) = 'b{number}'"))).collect();
+        for mut index in [index_of(exact.iter().map(with_marks)), index_of(exact.clone())] {
+            assert_eq!(owners(&mut index, &text_event(10)), []);
+            let evaluated = 200 - owners(&mut index, &text_event(60_000)).len() as u64;
+            assert!(evaluated > 0 && evaluated * exact[0].formulas()[0].cost(60_000) <= MAX_STEPS_PER_EVENT);
+        }
+    }
+
+    #[test]
+    fn an_expensive_test_does_not_widen_cheap_ones() {
+        let texts = ["text MATCHES '(a|b)*c[a-z]{30}'", "LOWER(text) = 'b'"];
+        let mut index = index_of(texts.map(|text| with_marks(&conjunction(text))));
+        assert_eq!(owners(&mut index, &text_event(10)), []);
+        assert_eq!(owners(&mut index, &text_event(60_000)), [Owner(0)]);
+    }
+
+    #[test]
+    fn the_matcher_takes_a_limited_number_of_steps_and_the_rest_stays_exact() {
+        let sum = " + a * b".repeat(100);
+        let mut index = index_of((1..=700).map(|number| with_marks(&conjunction(&format!("a{sum} > {number}")))));
+        let contents = index.0.as_ref().expect("there are filters");
+        assert!(contents.indexed_steps <= MAX_INDEXED_STEPS && contents.held_weight > 0);
+        let event = Event::builder().attribute("a", 690).attribute("b", 0).build().expect("an event");
+        assert_eq!(owners(&mut index, &event), (0..689).map(Owner).collect::<Vec<_>>());
+        for number in 1..700 {
+            index.remove(SubscriptionId(number));
+        }
+        assert_eq!(index.0.as_ref().map(|contents| (contents.held_weight, contents.entries.len())), Some((0, 1)));
+    }
+
+    #[test]
+    fn tests_beyond_the_held_weight_are_not_kept() {
+        let marked = with_marks(&conjunction("LOWER(text) = 'b'"));
+        let mut index = index_of([marked.clone()]);
+        index.0.as_mut().expect("there is a filter").held_weight = MAX_HELD_WEIGHT;
+        index.insert(SubscriptionId(1), Owner(1), &[marked]);
+        assert_eq!(owners(&mut index, &text_event(1)), [Owner(1)]);
+    }
+
+    #[test]
+    fn a_request_is_widened_only_in_tests_that_its_sender_matches_again() {
+        let request = |text: &str| PeerFilter::new(for_request(&Filter::parse(text).expect("a filter")).into());
+        let new = request("text MATCHES '(a|b)*c[a-z]{30}'");
+        assert!(!new.may_match(&text_event(10)) && new.may_match(&text_event(60_000)));
+        let old = request(&format!("LENGTH(text){} = 1", " + LENGTH(LOWER(text))".repeat(20)));
+        assert!(!old.may_match(&text_event(60_000)));
+    }
+}
