@@ -19,7 +19,8 @@ const ORIGINAL: &str = "failed.";
 pub fn guard_dead_letters(permission: &Filter) -> Filter {
     let all = permission.conjunctions();
     let is_exposed = |conjunction: &Conjunction| {
-        may_match_dead_letter(conjunction) && conjunction.constraints().iter().any(is_about_original)
+        may_match_dead_letter(conjunction)
+            && (conjunction.constraints().iter().any(is_about_original) || has_test_of_original(conjunction))
     };
     if !all.iter().any(is_exposed) {
         return permission.clone();
@@ -68,6 +69,15 @@ fn describes_dead_letter(attribute: &str) -> bool {
     attribute.starts_with(ORIGINAL) || [FAILED, "enroute.reason", "enroute.event"].contains(&attribute)
 }
 
+/// Whether an expression reads the original event. `COALESCE` and `NOT EXISTS a.*` can pass when their attributes are
+/// absent, so no constraint shows that. The latter names no attribute at all.
+fn has_test_of_original(conjunction: &Conjunction) -> bool {
+    conjunction.formulas().iter().any(|test| {
+        let mut attributes = test.formula().attributes().peekable();
+        attributes.peek().is_none() || !attributes.all(|attribute| describes_dead_letter(attribute))
+    })
+}
+
 fn is_about_original(constraint: &Constraint) -> bool {
     !describes_dead_letter(constraint.attribute())
 }
@@ -75,8 +85,7 @@ fn is_about_original(constraint: &Constraint) -> bool {
 /// The conjunction's conditions on the original event, under the names that a dead letter uses. `None` if they cannot
 /// be expressed that way.
 fn rename(conjunction: &Conjunction) -> Option<Conjunction> {
-    let mut in_expressions = conjunction.formulas().iter().flat_map(|test| test.formula().attributes());
-    if !in_expressions.all(|attribute| describes_dead_letter(attribute)) {
+    if has_test_of_original(conjunction) {
         return None;
     }
     let renamed = conjunction.constraints().iter().filter(|it| is_about_original(it)).map(|constraint| {
@@ -106,6 +115,9 @@ mod tests {
             ("secret IS NULL", Some(true), false, false),
             ("secret IS NULL OR secret = FALSE", Some(false), true, true),
             ("secret IS NULL OR secret = FALSE", Some(true), false, false),
+            ("secret IS DISTINCT FROM TRUE", Some(true), false, false),
+            ("COALESCE(secret, FALSE) = FALSE", Some(true), false, false),
+            ("NOT EXISTS secret.*", None, true, false),
             ("secret IS NULL OR n * 2 > 5", Some(true), false, false),
             ("secret IS NULL AND enroute.failed = 'pay'", None, false, true),
             ("secret IS NULL AND enroute.failed = 'pay'", Some(true), false, false),

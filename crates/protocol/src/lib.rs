@@ -2,6 +2,7 @@
 //!
 //! `enroute-wire` encodes these types. `enroute-broker` implements their behaviour and re-exports them.
 
+mod arrays;
 mod client;
 mod close_reason;
 mod control_batch;
@@ -14,6 +15,7 @@ mod status;
 mod trace;
 mod types;
 
+pub use arrays::guard_arrays;
 pub use client::{Command, ConsumerLimits, Delivery, Gap, Home, MemberOptions, Mode, Purpose, Receipt, Refusal, Reply};
 pub use close_reason::CloseReason;
 pub use control_batch::{ControlBatch, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES};

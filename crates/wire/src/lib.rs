@@ -67,9 +67,9 @@ pub use names::Names;
 pub use signed::{Claim, SIGNATURE, VerifyError, check_record, seal_link_state, seal_scope};
 pub use text::{MAX_TEXT, ShortText};
 pub use versions::{
-    BROKER_VERSIONS, CLIENT_VERSIONS, MAX_V1_ATTRIBUTES, can_encode, check_command, refusal_for, supports_extensions,
-    supports_keepalive, supports_loss_reports, supports_narrowing, supports_reliable, supports_signatures,
-    supports_traces,
+    BROKER_VERSIONS, CLIENT_VERSIONS, MAX_V1_ATTRIBUTES, can_encode, check_command, filter_for, refusal_for,
+    supports_extensions, supports_keepalive, supports_loss_reports, supports_narrowing, supports_reliable,
+    supports_signatures, supports_traces,
 };
 
 /// Old name of [`mac_input`].

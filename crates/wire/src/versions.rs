@@ -5,12 +5,12 @@
 //! | --- | --- | --- |
 //! | 1 | everything not listed below | everything not listed below |
 //! | 2 | events with [many attributes](can_encode); [signed records](supports_signatures) | events with many attributes; [heartbeats](supports_keepalive) in both directions; [loss reports](supports_loss_reports); [reliable and durable events, request-reply](supports_reliable); [traces](supports_traces); [groups, durable subscriptions, and filters with expressions](check_command); [access rules](refusal_for) |
-//! | 3 | not used | [extension commands](supports_extensions) |
+//! | 3 | not used | [extension commands](supports_extensions); [filters in encoding 3](filter_for), such as array tests |
 //!
 //! A new version needs a row in this table, and a function that tells senders whether the peer supports the feature.
 
 use crate::{VersionRange, WireError};
-use enroute_filter::Conjunction;
+use enroute_filter::{Conjunction, Filter};
 use enroute_protocol::{Command, Refusal};
 
 /// The versions of the protocol between brokers that this crate speaks.
@@ -67,6 +67,15 @@ pub const fn supports_traces(version: u16) -> bool {
 /// The broker is too old for the command.
 pub fn check_command(version: u16, command: &Command) -> Result<(), WireError> {
     let what = match command {
+        Command::Subscribe { filter, .. }
+        | Command::Advertise { filter, .. }
+        | Command::Join { filter, .. }
+        | Command::Replay { filter, .. }
+        | Command::SubscribeDurably { filter, .. }
+            if version < 3 && filter.encoding() >= 3 =>
+        {
+            "array tests, MATCHES, IN_CIDR, IN_POLYGON, ILIKE, IS DISTINCT FROM, COALESCE or EXISTS with `.*`"
+        }
         _ if version >= 2 => return Ok(()),
         Command::Unsubscribe { .. } | Command::Unadvertise { .. } => return Ok(()),
         Command::Subscribe { filter, .. } | Command::Advertise { filter, .. } => {
@@ -89,11 +98,23 @@ pub fn check_command(version: u16, command: &Command) -> Result<(), WireError> {
     Err(WireError::Older { what })
 }
 
+/// Converts a filter that a broker reports to a client of version 2 or later. Version 2 cannot decode the tests of
+/// encoding 3, and receives the wider filter without them.
+pub fn filter_for(version: u16, filter: Filter) -> Filter {
+    if version >= 3 { filter } else { filter.without_new_tests() }
+}
+
 /// Converts a refusal for a client that speaks this version of the client protocol. Version 1 knows four reasons, and
 /// receives any other as a [`Refusal::Limit`] with the original message.
 pub fn refusal_for(version: u16, refusal: Refusal) -> Refusal {
     match refusal {
         Refusal::NotAdvertised | Refusal::UnknownName { .. } | Refusal::Limit { .. } | Refusal::ShuttingDown => refusal,
+        Refusal::NotPermitted(mut denial) if version == 2 => {
+            denial.may = filter_for(version, denial.may);
+            // A wider suggestion would be refused too.
+            denial.instead.take_if(|instead| instead.encoding() >= 3);
+            Refusal::NotPermitted(denial)
+        }
         _ if version >= 2 => refusal,
         newer => Refusal::Limit { what: newer.to_string(), limit: 0 },
     }

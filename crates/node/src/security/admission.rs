@@ -383,6 +383,17 @@ mod tests {
     }
 
     #[test]
+    fn an_invitation_refuses_filters_that_older_brokers_cannot_read() {
+        let (key, peer, _) = closed_network();
+        let whole = Invitation::new(&key, peer, Invited::Core, NOW, 1);
+        for (text, is_accepted) in [("a > b + 1", true), ("'a' IN tags", false), ("tags[] IS NULL", false)] {
+            let filter = Some(Filter::parse(text).unwrap());
+            assert_eq!(Invitation { publish: filter.clone(), ..whole.clone() }.sign(&key).is_ok(), is_accepted);
+            assert_eq!(Invitation { subscribe: filter, ..whole.clone() }.sign(&key).is_ok(), is_accepted);
+        }
+    }
+
+    #[test]
     fn an_invitation_can_restrict_a_brokers_events() {
         let (key, peer, admission) = closed_network();
         let whole = Invitation::new(&key, peer, Invited::Core, NOW, 1);

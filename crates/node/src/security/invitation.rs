@@ -6,7 +6,7 @@
 use crate::security::expiry;
 use bytes::Bytes;
 use data_encoding::BASE64URL_NOPAD;
-use enroute_broker::{Bound, guard_dead_letters};
+use enroute_broker::{Bound, guard_arrays, guard_dead_letters};
 use enroute_filter::Filter;
 use libp2p::PeerId;
 use libp2p::identity::{Keypair, PublicKey};
@@ -80,8 +80,13 @@ impl Invitation {
     /// Signs the invitation, and returns it as one line of text for its holder.
     ///
     /// # Errors
-    /// The key cannot sign, or the invitation exceeds 2 KiB.
+    /// The key cannot sign, the invitation exceeds 2 KiB, or a filter has a test that release 0.1.1 cannot enforce.
     pub fn sign(&self, key: &Keypair) -> Result<String, String> {
+        if !self.is_enforceable() {
+            return Err("an invitation's filter cannot have array tests, MATCHES, IN_CIDR, IN_POLYGON, ILIKE, IS DISTINCT \
+                        FROM, COALESCE or EXISTS with `.*`, because older brokers could not enforce it: use an access rule"
+                .into());
+        }
         let signed = sign_statement(key, INVITATION_PREFIX, self)?;
         match signed.len() {
             length if length > MAX_INVITATION_BYTES => {
@@ -89,6 +94,15 @@ impl Invitation {
             }
             _ => Ok(BASE64URL_NOPAD.encode(&signed)),
         }
+    }
+
+    /// Whether every release with invitations can read the filters. A restriction must never be widened for a peer.
+    fn is_enforceable(&self) -> bool {
+        let mut conjunctions = self.publish.iter().chain(&self.subscribe).flat_map(Filter::conjunctions);
+        let mut constraints = conjunctions.clone().flat_map(|conjunction| conjunction.constraints());
+        // `tags[] IS NULL` has the first encoding, but an invitation holds the filter as text.
+        !constraints.any(|constraint| constraint.attribute().ends_with("[]"))
+            && conjunctions.all(|conjunction| conjunction.encoding() < 3)
     }
 
     /// A warning if the invitation has expired at the time `now`, or will expire within 14 days.
@@ -106,7 +120,7 @@ impl Invitation {
     /// The filters that other brokers enforce, which also exclude the dead letters of excluded events.
     pub(crate) fn bound(&self) -> Option<Arc<Bound>> {
         let Bound { publish, subscribe } = self.filters()?;
-        Some(Arc::new(Bound { publish, subscribe: guard_dead_letters(&subscribe) }))
+        Some(Arc::new(Bound { publish, subscribe: guard_dead_letters(&guard_arrays(&subscribe)) }))
     }
 
     /// Decodes an invitation if the network that it names has signed it.

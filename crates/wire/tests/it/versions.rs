@@ -2,11 +2,11 @@
 
 use crate::sample::Sample;
 use bytes::{BufMut, Bytes, BytesMut};
-use enroute_broker::{BrokerId, Command};
+use enroute_broker::{BrokerId, Command, Denial, Refusal, Right};
 use enroute_filter::{Event, Filter};
 use enroute_wire::{
     BROKER_VERSIONS, CLIENT_VERSIONS, ClientFrame, ControlFrame, DataFrame, Frame, Hello, HelloAck, HelloRefused, Kind,
-    MAX_TEXT, RefusalCode, ServerFrame, Traffic, VersionRange, WireError, can_encode, check_command,
+    MAX_TEXT, RefusalCode, ServerFrame, Traffic, VersionRange, WireError, can_encode, check_command, refusal_for,
 };
 
 fn hello(versions: VersionRange) -> Hello {
@@ -175,4 +175,31 @@ fn expressions_are_not_sent_to_version_1() {
     let error = check_command(1, &subscribe("kind = 'flight' OR a > b")).unwrap_err().to_string();
     assert!(error.starts_with("the broker runs an older release"), "{error}");
     assert_eq!(check_command(2, &subscribe("a > b")), Ok(()));
+}
+
+#[test]
+fn new_tests_are_not_sent_below_version_3() {
+    let (name, filter) = (std::sync::Arc::<str>::from("s"), Filter::parse("n = 1 OR 'a' IN tags").unwrap());
+    let commands = [
+        Command::Subscribe { name: name.clone(), filter: filter.clone() },
+        Command::Advertise { name: name.clone(), filter: filter.clone() },
+        Command::SubscribeDurably { name: name.clone(), filter: filter.clone(), shared: None },
+        Command::Replay { name, filter, since: std::time::Duration::ZERO, after: Vec::new() },
+    ];
+    for command in commands {
+        for version in [1, 2] {
+            assert!(check_command(version, &command).unwrap_err().to_string().contains("array tests"));
+        }
+        assert_eq!(check_command(3, &command), Ok(()));
+    }
+}
+
+#[test]
+fn a_denial_reaches_version_2_without_new_tests() {
+    let may = Filter::parse("n = 1 AND SIZE(tags) > 2").unwrap();
+    let denial = Denial::new("client".into(), None, Right::Subscribe).with_permitted(may.clone(), Some(may));
+    let refusal = Refusal::NotPermitted(denial.into());
+    assert_eq!(refusal_for(3, refusal.clone()), refusal);
+    let Refusal::NotPermitted(denial) = refusal_for(2, refusal) else { panic!("the kind of refusal has changed") };
+    assert_eq!((denial.may.encoding(), denial.may.conjunctions()[0].constraints().len(), denial.instead), (1, 2, None));
 }

@@ -74,7 +74,7 @@ impl LeafAuthorizer {
 
     /// The filters that an event must all match for the leaf to read it.
     pub(crate) fn readable(&self) -> Vec<Filter> {
-        let by_rule = enroute_broker::guard_dead_letters(&self.current().permit.may(Right::Subscribe));
+        let by_rule = self.current().permit.guarded_or_readable();
         let by_invitation = self.bound.iter().map(|bound| bound.subscribe.clone());
         by_invitation.chain([by_rule]).filter(|filter| *filter != Filter::always()).collect()
     }

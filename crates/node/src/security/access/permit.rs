@@ -51,7 +51,7 @@ impl Permit {
     pub(crate) fn get(&self, event: &Event) -> Result<(), Denial> {
         let permits = |rule: &Arc<Rule>| match &rule.guarded {
             Some(guarded) if is_dead_letter(event) => guarded.matches(event),
-            _ => rule.subscribe.matches(event),
+            _ => rule.without_arrays.as_ref().unwrap_or(&rule.subscribe).matches(event),
         };
         if self.is_unrestricted || self.rule.as_ref().is_some_and(permits) {
             return Ok(());
@@ -106,7 +106,7 @@ impl Permit {
         self.authorize(Right::Subscribe, filter)
     }
 
-    /// Whether the rule's filter matches dead letters that the client must not receive.
+    /// Whether the rule's filter matches dead letters or arrays that the client must not receive.
     pub(crate) fn hides_dead_letters(&self) -> bool {
         self.guarded().is_some()
     }
@@ -115,11 +115,17 @@ impl Permit {
         self.rule.as_ref().filter(|_| !self.is_unrestricted)?.guarded.as_ref()
     }
 
-    /// Removes from a granted filter the dead letters of events that the client may not read.
+    /// The events that the client may receive, without forbidden dead letters and arrays.
+    pub(crate) fn guarded_or_readable(&self) -> Filter {
+        self.guarded().cloned().unwrap_or_else(|| self.may(Right::Subscribe))
+    }
+
+    /// Removes from a granted filter the dead letters and the arrays that the client may not read.
     pub(crate) fn guard(&self, granted: &Filter) -> Result<Filter, Denial> {
         let Some(guarded) = self.guarded() else { return Ok(granted.clone()) };
+        let hides_arrays = self.rule.as_ref().is_some_and(|rule| rule.without_arrays.is_some());
         let (exposed, safe): (Vec<_>, Vec<_>) = granted.conjunctions().iter().cloned().partition(|conjunction| {
-            may_match_dead_letter(conjunction) && !filter_covers(guarded, &conjunction.clone().into())
+            (hides_arrays || may_match_dead_letter(conjunction)) && !filter_covers(guarded, &conjunction.clone().into())
         });
         if exposed.is_empty() {
             return Ok(granted.clone());

@@ -4,7 +4,7 @@ use super::Permit;
 use super::names::{self, NamePattern};
 use crate::NodeError;
 use crate::config::units;
-use enroute_broker::{Bound, guard_dead_letters};
+use enroute_broker::{Bound, guard_arrays, guard_dead_letters};
 use enroute_filter::{Filter, LimitExceeded, Limits};
 use enroute_transport::parse_peer_id;
 use serde::{Deserialize, Deserializer, de::Error};
@@ -37,7 +37,10 @@ pub(super) struct Rule {
     pub(super) publish: Filter,
     #[serde(default = "Filter::never")]
     pub(super) subscribe: Filter,
-    /// `subscribe` without the dead letters of events that it excludes, if that makes a difference.
+    /// `subscribe` without the events that pass only because an array counts as absent, if that makes a difference.
+    #[serde(skip)]
+    pub(super) without_arrays: Option<Filter>,
+    /// The same, and also without the dead letters of excluded events.
     #[serde(skip)]
     pub(super) guarded: Option<Filter>,
     #[serde(default, alias = "operate")]
@@ -69,7 +72,9 @@ impl Rule {
         let Bound { publish, subscribe } = bound.clone();
         let (name, who) = (INVITATION_RULE.into(), vec![WILDCARD.to_owned()]);
         let (owns, limits) = Default::default();
-        Rule { name, who, publish, subscribe, guarded: None, admin: true, narrow: false, owns, limits }.with_guard()
+        let (without_arrays, guarded) = (None, None);
+        Rule { name, who, publish, subscribe, without_arrays, guarded, admin: true, narrow: false, owns, limits }
+            .with_guard()
     }
 
     /// The rule, restricted to the filters of an invitation.
@@ -80,7 +85,7 @@ impl Rule {
     }
 
     pub(super) fn without_events(&self) -> Rule {
-        Rule { publish: Filter::never(), subscribe: Filter::never(), guarded: None, ..self.clone() }
+        Rule { publish: Filter::never(), subscribe: Filter::never(), ..self.clone() }.with_guard()
     }
 
     pub(super) fn claims(&self, name: &str) -> bool {
@@ -88,8 +93,10 @@ impl Rule {
     }
 
     fn with_guard(self) -> Rule {
-        let guarded = Some(guard_dead_letters(&self.subscribe)).filter(|guarded| *guarded != self.subscribe);
-        Rule { guarded, ..self }
+        let without_arrays = guard_arrays(&self.subscribe);
+        let guarded = guard_dead_letters(&without_arrays);
+        let [without_arrays, guarded] = [without_arrays, guarded].map(|it| (it != self.subscribe).then_some(it));
+        Rule { without_arrays, guarded, ..self }
     }
 }
 

@@ -129,3 +129,19 @@ fn a_reload_is_atomic() {
     assert_eq!((access.reload(), rules.has_changed().unwrap(), rules.borrow().count()), (Ok(1), true, 1));
     assert!(Access::load(RuleSource::default(), None).unwrap().reload().unwrap_err().contains("configuration file"));
 }
+
+#[test]
+fn a_rule_that_requires_an_absent_attribute_withholds_its_array() {
+    let rules = "[[access.rule]]\nname = 'all'\nwho = ['*']\nsubscribe = \"ssn IS NULL AND 'open' IN tags\"";
+    let permit = AccessRules::from_toml(rules).unwrap().permit(&[]);
+    let granted = permit.subscribe(&filter("ssn IS NULL AND 'open' IN tags AND n = 1")).unwrap();
+    let effective = permit.guard(&granted).unwrap();
+    for (text, may_read) in [
+        (r#"{"n":1,"tags":["open"]}"#, true),
+        (r#"{"n":1,"tags":["closed"]}"#, false),
+        (r#"{"n":1,"tags":["open"],"ssn":["1"]}"#, false),
+    ] {
+        let event = Event::from_document(text).unwrap();
+        assert_eq!([effective.matches(&event), permit.get(&event).is_ok()], [may_read; 2], "{text}");
+    }
+}

@@ -16,7 +16,7 @@ use crate::security::revocations;
 use enroute_broker::{Bound, Command, Denial, Purpose, Refusal, RejectionKind, Reply, RequestId, Right};
 use enroute_filter::{Event, Filter};
 use enroute_session::{NodeStatus, RefusedStatus};
-use enroute_wire::{Goodbye, ServerFrame, ShortText, refusal_for, supports_narrowing};
+use enroute_wire::{Goodbye, ServerFrame, ShortText, filter_for, refusal_for, supports_narrowing};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -350,6 +350,7 @@ impl ClientAuthorizer {
     /// disconnected instead, and learns the reason when it reconnects and subscribes again.
     fn notify_filter_change(&self, name: &Arc<str>, left: Result<Filter, Refusal>, again: bool) {
         if supports_narrowing(self.version) {
+            let left = left.map(|it| filter_for(self.version, it)).map_err(|it| refusal_for(self.version, it));
             self.send(ServerFrame::Judged { name: name.clone(), left, again });
         } else if let Err(refusal) = left {
             self.entry.outbox.finish(Goodbye::Other(ShortText::clip(refusal.to_string())));

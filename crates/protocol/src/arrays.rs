@@ -1,0 +1,51 @@
+//! Read permissions for events with arrays.
+//!
+//! A filter treats an array under a scalar's name as absent, so `ssn IS NULL` matches `{"ssn": ["1"]}`. That is harmless
+//! in a subscription, but a permission with this filter must not deliver the array.
+
+use enroute_filter::{Conjunction, Constraint, Event, Filter, Limit, Limits, Test};
+
+/// Narrows a permission, so that an array does not count as the absence of an attribute: `ssn IS NULL` and
+/// `COALESCE(ssn, '') = ''` also require `ssn[] IS NULL`. A conjunction that tests the array itself is unchanged.
+pub fn guard_arrays(permission: &Filter) -> Filter {
+    let guarded: Vec<Conjunction> = permission.conjunctions().iter().filter_map(guard).collect();
+    if guarded == permission.conjunctions() {
+        return permission.clone();
+    }
+    Filter::any_of(guarded, &Limits::default()).unwrap_or_else(|_| Filter::never())
+}
+
+fn guard(conjunction: &Conjunction) -> Option<Conjunction> {
+    let is_scalar = |name: &&str| !name.ends_with(Event::ARRAY_SUFFIX) && !name.starts_with("enroute.");
+    let may_be_absent = |name: &&str| matches!(conjunction.test(name), None | Some(Test::Absent));
+    let scalars = attributes(conjunction).filter(is_scalar).filter(may_be_absent);
+    let arrays = scalars.map(|name| format!("{name}{}", Event::ARRAY_SUFFIX)).filter(|array| {
+        array.len() <= Limit::AttributeName.default_maximum() && attributes(conjunction).all(|name| name != array)
+    });
+    conjunction.and(&Conjunction::new(arrays.map(|array| Constraint::new(array, Test::Absent)))?)
+}
+
+/// The attributes that a conjunction tests, with repeats.
+fn attributes(conjunction: &Conjunction) -> impl Iterator<Item = &str> {
+    let in_expressions = conjunction.formulas().iter().flat_map(|test| test.formula().attributes());
+    conjunction.constraints().iter().map(Constraint::attribute).chain(in_expressions).map(|name| &**name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_array_does_not_count_as_an_absent_attribute() {
+        let [array, other] = [r#"{"ssn":["1"]}"#, r#"{"tags":["1"]}"#].map(|it| Event::from_document(it).unwrap());
+        for (text, reads_array) in [
+            ("ssn IS NULL", false),
+            ("COALESCE(ssn, '') = ''", false),
+            ("ssn IS NULL OR '1' IN ssn", true),
+            ("enroute.failed IS NULL", true),
+        ] {
+            let guarded = guard_arrays(&Filter::parse(text).unwrap());
+            assert_eq!([guarded.matches(&array), guarded.matches(&other)], [reads_array, true], "{text}");
+        }
+    }
+}
