@@ -3,6 +3,7 @@
 pub(crate) mod action;
 pub(crate) mod chaos;
 pub(crate) mod error;
+mod expressions;
 pub(crate) mod link_plan;
 pub(crate) mod names;
 pub(crate) mod parse;

@@ -1,6 +1,7 @@
 //! Events and filters for simulations. Random ones use a small domain, so that filters often match and cover each
 //! other. Recorded events come from a file.
 
+use super::expressions;
 use crate::{Random, ScenarioError};
 use enroute_filter::{Event, Filter, JsonReader};
 use flate2::read::GzDecoder;
@@ -41,6 +42,9 @@ pub struct Traffic {
     attributes: Vec<Attribute>,
     /// The number of values per attribute.
     values: u16,
+    /// Decides which comparisons are written as expressions. It is a separate stream, so that a seed draws equivalent
+    /// filters and events with and without it.
+    expressions: Option<Random>,
 }
 
 #[derive(Debug)]
@@ -74,7 +78,13 @@ impl Traffic {
         };
         let kinds = [Kind::Integer, Kind::String, Kind::Halves].into_iter().cycle();
         let attributes = (0..domain.attributes.get()).zip(kinds).map(attribute).collect();
-        Traffic { random, attributes, values: domain.values.get() }
+        Traffic { random, attributes, values: domain.values.get(), expressions: None }
+    }
+
+    /// Makes the generator write half of its comparisons as equivalent [expressions], and give its events the arrays
+    /// that those read. `None` turns that off.
+    pub(crate) fn with_expressions(self, expressions: Option<Random>) -> Traffic {
+        Traffic { expressions, ..self }
     }
 
     /// Draws an event. Each attribute is present with a probability of 3/4.
@@ -82,7 +92,7 @@ impl Traffic {
         let mut event = Event::builder();
         for place in 0..self.attributes.len() {
             if self.chance(3, 4) {
-                let Traffic { random, attributes, values } = self;
+                let Traffic { random, attributes, values, .. } = self;
                 let Attribute { name, kind } = &attributes[place];
                 event = match kind {
                     Kind::Integer => event.attribute(name, random.random_range(0..i64::from(*values))),
@@ -93,7 +103,8 @@ impl Traffic {
                 };
             }
         }
-        event.build().expect("so few short attributes are within all limits")
+        let event = event.build().expect("so few short attributes are within all limits");
+        if self.expressions.is_some() { expressions::with_arrays(&event) } else { event }
     }
 
     /// Draws a filter with one to three constraints, or sometimes two such conjunctions.
@@ -134,19 +145,25 @@ impl Traffic {
     }
 
     fn constraint(&mut self, place: usize) -> String {
-        let Traffic { random, attributes, values } = self;
+        let Traffic { random, attributes, values, .. } = self;
         let Attribute { name: attribute, kind } = &attributes[place];
         let value = match kind {
             Kind::String => format!("'{}'", string(random, *values)),
             Kind::Integer | Kind::Halves => random.random_range(0..i32::from(*values)).to_string(),
         };
-        match self.random.random_range(0..8) {
-            0 | 1 => format!("{attribute} = {value}"),
-            2 | 3 => format!("{attribute} >= {value}"),
-            4 | 5 => format!("{attribute} <= {value}"),
-            6 => format!("{attribute} <> {value}"),
-            _ => format!("{attribute} IS NULL"),
+        let operator = match random.random_range(0..8) {
+            0 | 1 => "=",
+            2 | 3 => ">=",
+            4 | 5 => "<=",
+            6 => "<>",
+            _ => return format!("{attribute} IS NULL"),
+        };
+        if let Some(random) = &mut self.expressions
+            && random.random_bool(0.5)
+        {
+            return expressions::equivalent(attribute, operator, &value, random);
         }
+        format!("{attribute} {operator} {value}")
     }
 
     fn chance(&mut self, numerator: u32, denominator: u32) -> bool {
@@ -223,6 +240,23 @@ mod tests {
     fn few_roots_cover_many_filters_unless_the_domain_is_wide() {
         let [narrow, wide] = [Domain::default(), domain(20, 1_000)].map(roots);
         assert!(narrow < 20 && wide > 50, "{narrow} and {wide} roots");
+    }
+
+    #[test]
+    fn expressions_change_neither_the_draws_nor_the_matches() {
+        let mut plain = Traffic::new(seeded(1, "traffic"));
+        let mut rewritten = Traffic::new(seeded(1, "traffic")).with_expressions(Some(seeded(1, "expressions")));
+        let events: Vec<_> = (0..60).map(|_| (plain.event(), rewritten.event())).collect();
+        let mut encodings = BTreeSet::new();
+        for _ in 0..300 {
+            let (filter, equivalent) = (plain.filter(), rewritten.filter());
+            encodings.insert(equivalent.encoding());
+            for (event, with_arrays) in &events {
+                let with_arrays = read_event(&with_arrays.to_json()).expect("an event");
+                assert_eq!(filter.matches(event), equivalent.matches(&with_arrays), "{filter} and {equivalent}");
+            }
+        }
+        assert_eq!(encodings, [1, 2, 3].into());
     }
 
     #[test]

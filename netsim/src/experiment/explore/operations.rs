@@ -62,7 +62,7 @@ impl Operations {
         let share = [0.0, 0.3, 0.6, 1.0][random.random_range(0..4)];
         let drawn = KINDS.into_iter().filter(|_| random.random_bool(share));
         let kinds = drawn.flat_map(|(kind, weight)| std::iter::repeat_n(kind, weight)).collect();
-        let traffic = Traffic::new(seeded(seed, "explored operated events"));
+        let traffic = super::schedule::traffic(seed, "explored operated events");
         Operations { random, traffic, kinds, backed_up: BTreeSet::new() }
     }
 

@@ -60,6 +60,12 @@ pub fn schedule(seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
     })
 }
 
+/// A generator of filters and events. A third of the seeds use expressions and arrays in all their generators.
+pub(super) fn traffic(seed: u64, purpose: &str) -> Traffic {
+    let mut expressions = seeded(seed, "explored expressions");
+    Traffic::new(seeded(seed, purpose)).with_expressions(expressions.random_ratio(1, 3).then_some(expressions))
+}
+
 fn link_settings(random: &mut Random) -> LinkSettings {
     LinkSettings {
         delay_us: [[1_000, 10_000], [100, 2_000], [1_000, 60_000]][random.random_range(0..3)],
@@ -178,13 +184,13 @@ impl ScheduleBuilder {
             tasks: seeded(seed, "explored tasks"),
             has_bad_disks: fault_percent > 0 && disks.random_bool(0.3),
             disks,
-            shared_traffic: Traffic::new(seeded(seed, "explored parts")),
+            shared_traffic: traffic(seed, "explored parts"),
             has_groups: groups.random_bool(0.5),
             groups,
             group_filters: Vec::new(),
             has_requests: requests.random_bool(0.4),
             requests,
-            request_traffic: Traffic::new(seeded(seed, "explored subjects")),
+            request_traffic: traffic(seed, "explored subjects"),
             has_liars: lies.random_bool(0.3),
             lies,
             operations: Operations::new(seed),
@@ -194,7 +200,7 @@ impl ScheduleBuilder {
             grace_ms,
             narrowing_ms,
             detection_ms,
-            traffic: Traffic::new(seeded(seed, "explored traffic")),
+            traffic: traffic(seed, "explored traffic"),
             core: topology.names.len(),
             brokers,
             links,
