@@ -25,7 +25,10 @@
 //!   string does (`s IN ('a', 'b', 'c')` and `s LIKE '_' AND s BETWEEN 'a' AND 'cz'`). [`relation`] reports whether a
 //!   result is certain, by searching for an event that proves it.
 //! - **Expressions** (`price * quantity > 1000`) are compared syntactically. Each expression in `f` must also appear in
-//!   `g`, with the same or fewer accepted values. There is no algebra: `a + 1 > 2` does not cover `a > 1`.
+//!   `g`, with the same or fewer accepted values. There is no algebra: `a + 1 > 2` does not cover `a > 1`. This
+//!   includes tests on arrays: quantifiers are compared only if their bodies are equal, and two memberships overlap.
+//! - **Marks**, by which brokers announce expressions, are ordinary `IS NULL` constraints here. A conjunction with a
+//!   mark covers only conjunctions with the same mark, and merging either keeps a mark or drops it, which only widens.
 //!
 //! `covers` is reflexive, and it is transitive wherever it is exact.
 //!

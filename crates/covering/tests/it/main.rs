@@ -1,5 +1,7 @@
 //! Checks the table of filter pairs and their relations in `testdata/covers.txt`.
 
+mod documents;
+
 use enroute_covering::{Kind, Relation, filter_covers, filter_overlaps, relation};
 use enroute_filter::Filter;
 use std::collections::BTreeSet;

@@ -3,6 +3,7 @@
 mod boundaries;
 mod cases;
 mod checked;
+mod documents;
 mod formulas;
 mod inputs;
 mod large;

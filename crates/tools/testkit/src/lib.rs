@@ -2,6 +2,7 @@
 
 pub mod allocation;
 mod cases;
+pub mod documents;
 mod programs;
 mod random;
 
