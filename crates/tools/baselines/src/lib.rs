@@ -27,8 +27,8 @@
 //!   once.
 //! - A predicate that an algorithm does not support is dropped from its index, or widened to an interval. The index
 //!   then returns candidates, and `Conjunction::matches` verifies them. Verification also handles whatever codes cannot
-//!   express exactly: patterns, integers beyond 2^53, strings longer than seven bytes, and sets of several types. Each
-//!   algorithm's module lists what else it leaves to verification.
+//!   express exactly: patterns, integers beyond 2^53, strings longer than seven bytes, sets of several types, and
+//!   expressions. Each algorithm's module lists what else it leaves to verification.
 //!
 //! ```
 //! use enroute_baselines::{Engine, all};

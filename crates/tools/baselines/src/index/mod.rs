@@ -91,6 +91,7 @@ impl<I: Index> Indexed<I> {
         conjunction: &Conjunction,
     ) -> u32 {
         let (coded, mut exact) = self.encoder.conjunction(conjunction);
+        exact &= conjunction.formulas().is_empty();
         let mut kept = Vec::with_capacity(coded.predicates.len());
         for predicate in &coded.predicates {
             let precision = I::precision(predicate);

@@ -3,7 +3,7 @@
 
 use crate::inputs;
 use enroute_baselines::all;
-use enroute_filter::{Conjunction, Event, Filter, Limits};
+use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
@@ -20,16 +20,10 @@ enum Operation {
 const OPERATIONS: usize = 400;
 const CASES: u32 = 150;
 
-/// Removes expressions, which the published algorithms do not support.
-fn plain(filter: &Filter) -> Filter {
-    let conjunctions = filter.conjunctions().iter().map(Conjunction::without_formulas);
-    Filter::any_of(conjunctions, &Limits::default()).expect("fewer conditions are within the limits too")
-}
-
 fn operation() -> impl Strategy<Value = Operation> {
     let id = || (0..60_u64).prop_map(SubscriptionId);
     prop_oneof![
-        4 => (id(), inputs::filter()).prop_map(|(id, filter)| Operation::Insert(id, plain(&filter))),
+        4 => (id(), inputs::filter()).prop_map(|(id, filter)| Operation::Insert(id, filter)),
         2 => id().prop_map(Operation::Remove),
         6 => inputs::event().prop_map(Operation::Match),
     ]

@@ -38,7 +38,7 @@ mod tests;
 use crate::Engine;
 use crate::index::slab::Slab;
 use colours::Group;
-use enroute_filter::{Event, Filter};
+use enroute_filter::{Conjunction, Event, Filter, Limits};
 use enroute_matcher::SubscriptionId;
 use entry::{Entry, PLAIN, Pointer};
 use lists::SubscriptionLists;
@@ -65,6 +65,8 @@ pub(crate) struct Enindex {
 struct Subscription {
     id: SubscriptionId,
     entries: Box<[u32]>,
+    /// The filter, if it has expressions. Its entries then describe a wider filter, and their matches are verified.
+    check: Option<Box<Filter>>,
 }
 
 impl Enindex {
@@ -74,10 +76,16 @@ impl Enindex {
         if self.by_id.contains_key(&id) {
             return None;
         }
-        let subscription = self.subscriptions.insert(Subscription { id, entries: Box::default() });
+        let has_formulas = filter.conjunctions().iter().any(|conjunction| !conjunction.formulas().is_empty());
+        let check = has_formulas.then(|| Box::new(filter.clone()));
+        let wider = has_formulas.then(|| {
+            let conjunctions = filter.conjunctions().iter().map(Conjunction::without_formulas);
+            Filter::any_of(conjunctions, &Limits::default()).unwrap_or_else(|_| Filter::always())
+        });
+        let subscription = self.subscriptions.insert(Subscription { id, entries: Box::default(), check });
         self.by_id.insert(id, subscription);
         let mut numbers = Vec::new();
-        for groups in colours::entries(filter) {
+        for groups in colours::entries(wider.as_ref().unwrap_or(filter)) {
             let entry = self.entry(subscription, &groups);
             self.lists.count_users(&entry.keys);
             numbers.push(self.entries.insert(entry));
@@ -195,7 +203,10 @@ impl Engine for Enindex {
         scratch.begin(self.predicates.predicate_bound(), self.predicates.attribute_bound(), self.subscriptions.bound());
         self.visit(event, &mut scratch, |entry, readings, scratch| {
             if self.remaining_count::<true>(entry, readings, scratch) == 0 && scratch.report(entry.subscription) {
-                out.push(self.subscriptions[entry.subscription].id);
+                let Subscription { id, check, .. } = &self.subscriptions[entry.subscription];
+                if check.as_ref().is_none_or(|filter| filter.matches(event)) {
+                    out.push(*id);
+                }
             }
         });
         self.scratch = scratch;
