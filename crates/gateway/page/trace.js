@@ -17,6 +17,7 @@ async function traceEvent() {
   const answer = await ask("v1/trace?" + new URLSearchParams({ event: byId("event").value })).catch(
     (problem) => problem,
   );
+  byId("hints").replaceChildren(...(answer.hints ?? []).map((hint) => html("p", { class: "small" }, hint.message)));
   if (!answer.brokers) {
     setText(byId("goes"), answer.detail ?? "The broker does not respond.");
     byId("wanting").replaceChildren();

@@ -6,7 +6,7 @@ use crate::http::parameters::Parameters;
 use crate::http::publish::read_event;
 use crate::problem::Problem;
 use axum::response::Response;
-use enroute_filter::{Explanation, Filter, Limits};
+use enroute_filter::{Explanation, Filter, Hint, Limits};
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -18,6 +18,9 @@ struct Explained {
     /// Whether the event matches, if there is one.
     #[serde(rename = "match", skip_serializing_if = "Option::is_none")]
     is_match: Option<bool>,
+    /// The conditions that look right but cannot work on an event of this form.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hints: Vec<Hint>,
 }
 
 /// The top-level parts of a filter, each of which is itself a filter.
@@ -50,6 +53,7 @@ pub(crate) async fn explain(parameters: Parameters) -> Result<Response, Problem>
     let explanation = explanation.map_err(|error| invalid_filter(error, text))?;
     let event = parameters.all("event").last().map(|event| read_event(&parameters, event)).transpose()?;
     let filter = values.parse(text)?;
-    let is_match = event.map(|event| filter.matches(&event));
-    Ok(json(&Explained { explanation, parts: Parts::of(&filter), is_match }))
+    let is_match = event.as_ref().map(|event| filter.matches(event));
+    let hints = event.map(|event| Hint::find(text, values.iter(), &event)).unwrap_or_default();
+    Ok(json(&Explained { explanation, parts: Parts::of(&filter), is_match, hints }))
 }

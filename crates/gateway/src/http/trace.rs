@@ -8,6 +8,21 @@ use crate::http::publish::read_event;
 use crate::problem::Problem;
 use axum::extract::State;
 use axum::response::Response;
+use enroute_filter::{Event, Hint};
+use enroute_protocol::Trace;
+use serde::Serialize;
+use std::collections::HashSet;
+
+/// Maximum hints in a response. A trace can list thousands of filters.
+const MAX_HINTS: usize = 20;
+
+#[derive(Serialize)]
+struct Traced {
+    #[serde(flatten)]
+    trace: Trace,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hints: Vec<Hint>,
+}
 
 pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Parameters) -> Result<Response, Problem> {
     parameters.only(&["event", "time", "document"])?;
@@ -17,5 +32,20 @@ pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Pa
     let event = read_event(&parameters, event)?;
     // A temporary client, so that the trace does not share a session with publications.
     let client = app.client(caller.behalf(), "http trace", 1).await?;
-    Ok(json(&client.trace(event).await?))
+    let trace = client.trace(event.clone()).await?;
+    Ok(json(&Traced { hints: hints(&trace, &event), trace }))
+}
+
+/// Checks the filters that match too, because `after IS NULL` is true for an object.
+fn hints(trace: &Trace, event: &Event) -> Vec<Hint> {
+    let brokers = trace.brokers.iter().chain(&trace.leaves).chain(&trace.parent).map(|broker| &broker.verdict);
+    let verdicts = trace.subscriptions.iter().map(|subscription| &subscription.verdict).chain(brokers);
+    // The broker truncates a long filter, so the conditions that failed stand in for it.
+    let texts = verdicts.flat_map(|verdict| match &verdict.filter {
+        Some(filter) if !filter.ends_with('…') => std::slice::from_ref(filter),
+        Some(_) | None => &verdict.fails[..],
+    });
+    let (mut seen_texts, mut seen_conditions) = (HashSet::new(), HashSet::new());
+    let hints = texts.filter(|text| seen_texts.insert(*text)).flat_map(|text| Hint::find(text, [], event));
+    hints.filter(|hint| seen_conditions.insert(hint.condition.clone())).take(MAX_HINTS).collect()
 }

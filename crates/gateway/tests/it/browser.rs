@@ -163,6 +163,9 @@ async fn people_see_the_network_and_try_a_filter() {
 
     browser.click("#example button").await;
     browser.shows("#goes", "1 other broker would receive it, over 1 link.").await;
+    browser.write("#event", r#"{"dep_delay":[75]}"#).await;
+    browser.click("#ask").await;
+    browser.shows("#hints", "IN dep_delay").await;
     browser.close().await;
 }
 

@@ -147,3 +147,19 @@ async fn access_rules_of_the_broker_can_test_arrays() {
     }
     assert_eq!(content(&mut stream).await, r#""attributes":{"tags":["a"]}"#);
 }
+
+#[tokio::test]
+async fn explain_and_trace_read_arrays_and_give_hints() {
+    let site = Site::start().await;
+    let event = encoded(ORDER);
+    for (filter, matches) in [("'rush' IN tags", true), ("tags = 'rush'", false)] {
+        let _stream = subscribe(&site, filter, "", "").await;
+        let explained = site.call(&format!("GET /v1/explain?filter={}&event={event}", encoded(filter)), "", "").await;
+        let traced = site.call(&format!("GET /v1/trace?document&event={event}"), "", "").await.json();
+        assert_eq!(explained.json()["match"], matches, "{explained:?}");
+        assert!(traced["subscriptions"].as_array().unwrap().iter().any(|it| it["wants"] == matches), "{traced}");
+        let replacement = if matches { json!(null) } else { json!("'rush' IN tags") };
+        assert_eq!(explained.json()["hints"][0]["replacement"], replacement, "{explained:?}");
+        assert_eq!(traced["hints"][0]["replacement"], replacement, "{traced}");
+    }
+}
