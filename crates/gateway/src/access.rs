@@ -3,12 +3,13 @@
 use crate::config::{GatewayConfig, User};
 use crate::http::Parameters;
 use crate::problem::Problem;
-use crate::rights::{guard_arrays, may_publish};
+use crate::rights::may_publish;
 use crate::token::{self, TokenHash};
 use axum::extract::{FromRequestParts, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use enroute_filter::{Event, Filter, Limits};
+use enroute_protocol::{guard_arrays, guard_dead_letters};
 use enroute_session::{Client, ClientError, Notice};
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -67,7 +68,7 @@ impl Access {
         let caller = |user: &User| {
             let mut user = user.clone();
             user.publish = user.publish.as_ref().map(guard_arrays);
-            user.subscribe = user.subscribe.map(|right| enroute_protocol::guard_dead_letters(&guard_arrays(&right)));
+            user.subscribe = user.subscribe.map(|right| guard_dead_letters(&guard_arrays(&right)));
             Caller { user: Some(Arc::new(user)), ..Caller::default() }
         };
         let users = config.users.iter().map(|user| (user.token, caller(user))).collect();

@@ -1,25 +1,11 @@
-//! Keeps arrays from bypassing the filters that restrict a user.
+//! Keeps an array in the payload from bypassing the filter that restricts what a user may publish.
 //!
-//! A filter treats an array under a scalar's name as absent, and cannot see an array that is only in the payload. Both
-//! are harmless in a subscription, but a right must fail closed.
+//! A filter cannot see an array that is only in the payload. That is harmless in a subscription, but a right must fail
+//! closed.
 
 use crate::payload::Fields;
-use enroute_filter::{Conjunction, Constraint, Event, Filter, Limit, Limits, Test};
+use enroute_filter::{Conjunction, Constraint, Event, Filter};
 use std::cell::LazyCell;
-
-/// Narrows a right, so that an array does not count as the absence of an attribute: `ssn IS NULL` and
-/// `COALESCE(ssn, '') = ''` also require `ssn[] IS NULL`. A conjunction that tests the array itself is left alone.
-pub(crate) fn guard_arrays(right: &Filter) -> Filter {
-    let guarded = right.conjunctions().iter().filter_map(|conjunction| {
-        let may_be_absent = |name: &&str| matches!(conjunction.test(name), None | Some(Test::Absent));
-        let scalars = attributes(conjunction).filter(|name| !name.ends_with(Event::ARRAY_SUFFIX)).filter(may_be_absent);
-        let arrays = scalars.map(|name| format!("{name}{}", Event::ARRAY_SUFFIX)).filter(|array| {
-            array.len() <= Limit::AttributeName.default_maximum() && attributes(conjunction).all(|name| name != array)
-        });
-        conjunction.and(&Conjunction::new(arrays.map(|array| Constraint::new(array, Test::Absent)))?)
-    });
-    Filter::any_of(guarded, &Limits::default()).unwrap_or_else(|_| Filter::never())
-}
 
 /// Returns whether a right matches an event without relying on an array that differs in the payload, for example
 /// because it was too long for an attribute.
@@ -34,22 +20,4 @@ pub(crate) fn may_publish(right: &Filter, event: &Event) -> bool {
 fn attributes(conjunction: &Conjunction) -> impl Iterator<Item = &str> {
     let in_expressions = conjunction.formulas().iter().flat_map(|test| test.formula().attributes());
     conjunction.constraints().iter().map(Constraint::attribute).chain(in_expressions).map(|name| &**name)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_attributes_that_may_be_absent_are_guarded() {
-        for (right, guarded) in [
-            ("site = 7 AND a > b", "site = 7 AND a > b"),
-            ("ssn IS NULL OR site = 7", "ssn IS NULL AND ssn[] IS NULL OR site = 7"),
-            ("COALESCE(level, 0) < 3", "COALESCE(level, 0) < 3 AND level[] IS NULL"),
-            ("tags IS NULL AND 'a' IN tags", "tags IS NULL AND 'a' IN tags"),
-            ("tags[] IS NULL", "tags[] IS NULL"),
-        ] {
-            assert_eq!(guard_arrays(&right.parse().unwrap()), guarded.parse::<Filter>().unwrap(), "{right}");
-        }
-    }
 }
