@@ -60,7 +60,9 @@ pub(crate) fn warn_of_timestamp_arithmetic(filter: &Filter, event: &Event) -> bo
         for name in conjunction.formulas().iter().flat_map(|test| test.formula().attributes()) {
             let is_timestamp = event.get(name).is_some_and(|value| value.class() == Class::Time);
             if is_timestamp && conjunction.test(name).is_some_and(|test| needs_number.covers(test)) {
-                tell(format_args!("warning: {name:?} is a timestamp, but arithmetic works only on numbers"));
+                tell(format_args!(
+                    "warning: {name:?} is a timestamp, but the only arithmetic on timestamps is their difference"
+                ));
                 return true;
             }
         }

@@ -108,6 +108,9 @@ impl Part {
 fn presence(constraint: &Constraint) -> String {
     let is_any = |class| *constraint.test() == Test::In(ValueSet::all_of(class));
     let attribute = constraint.attribute();
+    if *constraint.test() == Test::In(ValueSet::all_of(Class::Number).union(&ValueSet::all_of(Class::Time))) {
+        return format!("{attribute} is a number or a timestamp");
+    }
     match (is_any(Class::Number), is_any(Class::String)) {
         (true, _) => format!("{attribute} is a number"),
         (_, true) => match attribute.strip_suffix(Event::ARRAY_SUFFIX) {
