@@ -4,7 +4,7 @@
 //! - `matching/`: [`measure`] and [`report`] compare the engines of [`contender`] and [`atree`]. [`churn`],
 //!   [`formulas`] and [`threads`] measure one engine, and [`paper`] repeats the papers' experiments.
 //! - `interest/`: [`covering`], [`merging`] and [`leaves`] measure how brokers reduce the filters that they announce.
-//! - `broker/`: [`placing`] and [`steps`] measure the core, and [`restart`] and [`siege`] a broker process.
+//! - `broker/`: [`arrays`], [`placing`] and [`steps`] measure the core, and [`restart`] and [`siege`] a broker process.
 //! - `forward/`: [`forward`] measures throughput and latency through chains of brokers.
 //! - `workload/`: [`workload`] generates seeded subscriptions and events.
 //! - `support/`: [`allocation`], [`clock`], [`driver`], [`machine`] and [`random`] serve all benchmarks.

@@ -8,7 +8,7 @@ use enroute_bench::driver::{Driver, cannot_write, count};
 use enroute_bench::machine::Circumstances;
 use enroute_bench::paper::{self, Part};
 use enroute_bench::{
-    churn, covering, formulas, forward, leaves, measure, merging, placing, restart, siege, steps, threads,
+    arrays, churn, covering, formulas, forward, leaves, measure, merging, placing, restart, siege, steps, threads,
 };
 use enroute_covering::{Budget, MergingConfig};
 use std::path::PathBuf;
@@ -27,6 +27,8 @@ enum Command {
     Churn(Benchmark<churn::Plan>),
     /// Measure the cost of expressions after an indexed test
     Formulas(formulas::Options),
+    /// Measure filters that look for an element of an array, compared with equality filters
+    Arrays(arrays::Options),
     /// Measure the covering forest on one workload
     Covering(Benchmark<covering::Plan>),
     /// Measure how far merging reduces the announced filters
@@ -128,7 +130,10 @@ fn main() -> ExitCode {
 }
 
 fn run(command: Command) -> Result<(), String> {
-    if matches!(command, Command::Formulas(_) | Command::Restart(_) | Command::Place(_) | Command::Steps) {
+    if matches!(
+        command,
+        Command::Formulas(_) | Command::Arrays(_) | Command::Restart(_) | Command::Place(_) | Command::Steps
+    ) {
         println!("{}", Circumstances::now());
     }
     match command {
@@ -167,6 +172,7 @@ fn run(command: Command) -> Result<(), String> {
         Command::Forward(options) => forward::run(options),
         Command::Siege(options) => siege::run(&options),
         Command::Formulas(options) => formulas::run(&options),
+        Command::Arrays(options) => arrays::run(&options),
         Command::Restart(options) => restart::run(&options),
         Command::Place(options) => placing::run(&options),
         Command::Steps => steps::run(),

@@ -130,6 +130,14 @@ impl Core {
         drop(self.answers(input));
     }
 
+    /// Publishes an event, and returns whether a client receives it.
+    pub(crate) fn delivers(&mut self, event: &Event) -> bool {
+        let mut outputs = Vec::new();
+        let input = Input::Publish { client: ClientId(2), request: RequestId(1), event: event.clone() };
+        self.broker.handle(input, self.now, &mut outputs);
+        outputs.iter().any(|output| matches!(output, Output::Deliver { .. }))
+    }
+
     /// Handles an input and returns the messages for neighbours.
     fn answers(&mut self, input: Input) -> Vec<Message> {
         let mut outputs = Vec::new();
