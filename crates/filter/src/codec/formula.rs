@@ -122,8 +122,7 @@ impl Reader<'_> {
         let formula = Formula::from_canonical(steps).ok_or(NOT_CANONICAL)?;
         let Test::In(values) = self.test()? else { return Err(NOT_CANONICAL) };
         let test = FormulaTest::new(formula, &values).ok_or(NOT_CANONICAL)?;
-        let negates_quantifier = test.formula().as_quantifier().is_some() && values.bools().contains(false);
-        if *test.values() == values && !negates_quantifier { Ok(test) } else { Err(NOT_CANONICAL) }
+        if *test.values() == values && test.is_lowered() { Ok(test) } else { Err(NOT_CANONICAL) }
     }
 
     fn count_steps(&mut self, count: usize) -> Result<(), DecodeError> {

@@ -85,7 +85,8 @@ fn refuses() {
     assert!(Filter::from_bytes(&number(&[1, INT | SAME << 4, 2])).is_ok());
     for (bytes, reason) in [
         (vec![], "cut short"),
-        (vec![3, 0], "unknown version"),
+        (vec![4, 0], "unknown version"),
+        (vec![VERSION_WITH_ARRAYS, 0], "not in canonical form"),
         (vec![VERSION_WITH_FORMULAS, 0], "not in canonical form"),
         (vec![VERSION, 0, 0], "bytes are left over"),
         (vec![VERSION, 0x80, 0], "not in canonical form"),
@@ -133,10 +134,18 @@ fn limits_hold() {
 #[test]
 fn changed_bytes_of_formulas_are_refused_or_canonical() {
     let text = "kind = 'x' AND price * quantity / 2.5 > 1000 AND LOWER(name) LIKE '%a_' AND a < b AND DISTANCE(a, b, 1, -2) < 5";
+    check_changed_bytes(text, VERSION_WITH_FORMULAS);
+    check_changed_bytes("a - b > 5 AND a > 1 OR c - a < 0", VERSION_WITH_FORMULAS);
+    let text = "ANY(i IN a WHERE i.k = 1 AND 2 NOT IN i.t) AND b[0].k[-1] > SIZE(c) AND d MATCHES 'a+' AND EXISTS e.* \
+        AND IN_CIDR(f, '::/8') AND COALESCE(g, 'x') IS DISTINCT FROM h";
+    check_changed_bytes(text, VERSION_WITH_ARRAYS);
+}
+
+fn check_changed_bytes(text: &str, version: u8) {
     let bytes = Filter::parse(text).unwrap().to_bytes();
-    assert_eq!(bytes[0], VERSION_WITH_FORMULAS);
+    assert_eq!(bytes[0], version);
     for index in 1..bytes.len() {
-        for value in (0..32).chain([0x7f, 0x80, 0xff]) {
+        for value in (0..32).chain(64..72).chain([b'.', 0x7f, 0x80, 0xff]) {
             let mut changed = bytes.clone();
             changed[index] = value;
             if let Ok(filter) = Filter::from_bytes(&changed) {
@@ -146,4 +155,51 @@ fn changed_bytes_of_formulas_are_refused_or_canonical() {
         }
         assert!(Filter::from_bytes(&bytes[..index]).is_err());
     }
+}
+
+/// These are the bytes that version 0.1.1 writes. They name neither times nor longitudes.
+#[test]
+fn differences_and_distances_keep_their_bytes() {
+    let any_number = [HAS_NUMBERS, 1, INFINITE | INFINITE << 4];
+    let difference = [
+        &[VERSION_WITH_FORMULAS, 1, 2, 1, b'a'][..],
+        &any_number,
+        &[1, b'b'],
+        &any_number,
+        &[1, 3, 0, 1, b'a', 0, 1, b'b', 9, HAS_NUMBERS, 1, INT | SAME << 4, 2],
+    ];
+    let filter = Filter::parse("a - b = 1").unwrap();
+    assert_eq!(filter.to_bytes(), difference.concat());
+    let times = crate::Event::builder().attribute("a", Timestamp(1_000_000_000)).attribute("b", Timestamp(0));
+    assert!(Filter::from_bytes(&difference.concat()).unwrap().matches(&times.build().unwrap()));
+
+    let distance = Filter::parse("DISTANCE(a, b, 40, -70) < 50").unwrap().to_bytes();
+    assert_eq!(distance[0], VERSION_WITH_FORMULAS);
+    assert!(distance.windows(5).any(|bytes| bytes == [&[1, b'b'][..], &any_number].concat()));
+}
+
+#[test]
+fn version_3_has_fixed_bytes() {
+    let any_string = [HAS_STRINGS, 1, 0, ALL_FOLLOWING];
+    let membership = [
+        &[VERSION_WITH_ARRAYS, 1, 1, 3, b'a', b'[', b']'][..],
+        &any_string,
+        &[1, 1, 66, 3, b'a', b'[', b']', 1, 1, 1, b'x', HAS_TRUE, 0, HAS_TRUE],
+    ];
+    assert_eq!(Filter::parse("TRUE IN a").unwrap().to_bytes(), membership.concat());
+    let same = [VERSION_WITH_ARRAYS, 1, 0, 1, 5, 0, 1, b'a', 6, 22, 3, 1, b'z', 23, HAS_FALSE];
+    assert_eq!(Filter::parse("COALESCE(a, TRUE) IS DISTINCT FROM 'z'").unwrap().to_bytes(), same);
+}
+
+#[test]
+fn nesting_and_regular_expressions_are_limited() {
+    // Each repetition opens a conjunction without constraints whose only step is another quantifier.
+    let nested = [vec![VERSION_WITH_ARRAYS, 1], [0, 1, 1, 66, 3, b'x', b'[', b']', 1].repeat(7_000)].concat();
+    assert_eq!(Filter::from_bytes(&nested), Err(DecodeError("quantifiers are nested too deeply")));
+    let regex = |pattern: &[u8]| [&[2, 0, 1, b'a', 69, pattern.len() as u8], pattern, &[HAS_TRUE]].concat();
+    let many =
+        [vec![VERSION_WITH_ARRAYS, 1, 0, 17], (b'a'..).take(17).flat_map(|one| regex(&[one])).collect()].concat();
+    assert_eq!(Filter::from_bytes(&many), Err(DecodeError("too many regular expressions")));
+    let large = [vec![VERSION_WITH_ARRAYS, 1, 0, 1], regex(b"((a{999}){999}){999}")].concat();
+    assert_eq!(Filter::from_bytes(&large), Err(DecodeError("a regular expression is invalid or too large")));
 }

@@ -21,7 +21,7 @@ pub(crate) fn contradict_each_other(tests: &[FormulaTest]) -> bool {
 
 impl FormulaTest {
     /// Returns the two sides if this test is a comparison of formulas.
-    fn compared(&self) -> Option<[&[Step]; 2]> {
+    pub(super) fn compared(&self) -> Option<[&[Step]; 2]> {
         let [steps @ .., Step::Apply(Operation::Equal | Operation::Less)] = self.formula().steps() else { return None };
         // Scan backwards until the steps yield exactly one value. The second operand starts there.
         let mut needed = 1;

@@ -94,6 +94,26 @@ impl FormulaTest {
         Some(Constraint::new(latitude.clone(), Test::between(place - reach, place + reach)))
     }
 
+    /// Returns whether a decoded test has the form that the parser gives it, so that it can be printed and read back.
+    pub(crate) fn is_lowered(&self) -> bool {
+        // Earlier versions accepted encoding 2 without these conditions.
+        if !self.formula.needs_encoding_3() {
+            return true;
+        }
+        let is_constant = |side: &[Step]| matches!(side, [Step::Constant(_)]);
+        match (self.formula.steps(), self.compared()) {
+            ([.., last], Some([first, second])) => {
+                !is_constant(first)
+                    && !is_constant(second)
+                    && (first <= second || *last == Step::Apply(Operation::Less))
+            }
+            ([Step::Quantifier(_)], _) => !self.values.bools().contains(false),
+            ([Step::Attribute(_), Step::Apply(Operation::Missing)], _) => false,
+            ([.., Step::Constant(_), Step::Apply(Operation::Same)], _) => !self.values.bools().contains(true),
+            _ => true,
+        }
+    }
+
     /// Returns the conjunctions in the body if the formula is a quantifier.
     fn body(&self) -> &[Conjunction] {
         self.formula.as_quantifier().map_or(&[], |quantifier| quantifier.body.conjunctions())

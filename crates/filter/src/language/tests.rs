@@ -1,7 +1,9 @@
 //! Tests random filters with formulas against the reference evaluator.
 
 use super::*;
-use crate::{Conjunction, Constants, Event, Number, OutlineScratch, Value, ValueRef};
+use crate::{
+    ArrayCache, Conjunction, Constants, Event, FormulaTest, Number, OutlineScratch, Timestamp, Value, ValueRef,
+};
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -52,9 +54,54 @@ fn predicate() -> BoxedStrategy<String> {
     .boxed()
 }
 
+/// Generates the tests that need encoding 3, over the given scalars and arrays. Quantifiers nest up to `depth` deep.
+fn new_predicate(scalars: &'static [&str], arrays: &'static [&str], depth: usize) -> BoxedStrategy<String> {
+    let pick = |texts: &'static [&str]| select(texts).prop_map(str::to_owned);
+    let not = || select(&["", "NOT "][..]);
+    let literal = || pick(&["0", "1", "2", "-1", "2.5", "1e15", "'a'", "'A'", "'a\"é'", "''", "TRUE", "FALSE"]);
+    let path = pick(&["[0]", "[1]", "[-1]", "[5]", "[0].k", "[-1].n.k", "[0][1]", "[1].t[0]", "[0].`a b`"]);
+    let index = (select(arrays), path).prop_map(|(array, path)| format!("{array}{path}"));
+    let size = select(arrays).prop_map(|array| format!("SIZE({array})"));
+    let dynamic = prop_oneof![3 => pick(scalars), 1 => index].boxed();
+    let argument = prop_oneof![4 => dynamic.clone(), 2 => literal(), 1 => pick(&["1 / 0", "1e300 * 1e300"])];
+    let coalesce = proptest::collection::vec(argument, 1..3).prop_map(|rest| rest.join(", "));
+    let coalesce = (dynamic.clone(), coalesce).prop_map(|(first, rest)| format!("COALESCE({first}, NULL, {rest})"));
+    let dynamic = prop_oneof![4 => dynamic, 1 => coalesce].boxed();
+    let later = prop_oneof![dynamic.clone(), pick(&["1", "TIMESTAMP '1970-01-01T00:00:01Z'"])];
+    let difference = (later, dynamic.clone()).prop_map(|(later, earlier)| format!("{later} - {earlier}"));
+    let value = prop_oneof![6 => dynamic.clone(), 1 => size, 2 => difference].boxed();
+    let other = prop_oneof![3 => value.clone(), 3 => literal(), 1 => pick(&["NULL", "1 / 0"])];
+    let test =
+        pick(&["> 1", "<= 'a'", "<> 1", "IN (1, 2, 'a')", "NOT IN (0, 1)", "> TIMESTAMP '1970-01-01T00:00:00Z'"]);
+    let text = pick(&["ILIKE 'A%'", "ILIKE '_B'", "ILIKE 'a'", "ILIKE '%É'", "MATCHES 'a|ab'", "MATCHES '[^a]*'"]);
+    let block = pick(&["10.0.0.0/8", "10.1.2.128/25", "10.1.2.3", "0.0.0.0/0", "::/127"]);
+    let ring = pick(&["0 0, 3 0, 0 3, 0 0", "-1 -1, 4 -1, -1 4, 4 4, -1 -1"]);
+    let leaf = prop_oneof![
+        4 => (value.clone(), literal()).prop_map(|(value, literal)| format!("{value} = {literal}")),
+        4 => (value.clone(), test).prop_map(|(value, test)| format!("{value} {test}")),
+        1 => (value.clone(), value.clone()).prop_map(|(left, right)| format!("{left} < {right}")),
+        2 => (value, not(), other).prop_map(|(left, not, right)| format!("{left} IS {not}DISTINCT FROM {right}")),
+        2 => (dynamic.clone(), not(), text).prop_map(|(value, not, text)| format!("{value} {not}{text}")),
+        1 => (dynamic.clone(), block).prop_map(|(value, block)| format!("IN_CIDR({value}, '{block}')")),
+        1 => (dynamic.clone(), dynamic, ring).prop_map(|(y, x, ring)| format!("IN_POLYGON({y}, {x}, 'POLYGON(({ring}))')")),
+        1 => (select(scalars), select(&["", ".*"][..])).prop_map(|(name, below)| format!("EXISTS {name}{below}")),
+        3 => (literal(), not(), select(arrays)).prop_map(|(value, not, array)| format!("{value} {not}IN {array}")),
+    ];
+    let Some(depth) = depth.checked_sub(1) else { return leaf.boxed() };
+    let body = joined(new_predicate(&["i", "i.k", "i.n", "i.n.k", "`i.a b`"], &["i", "i.t"], depth));
+    let quantifier = (select(&["ANY", "ALL"][..]), select(arrays), body);
+    let quantifier = quantifier.prop_map(|(word, array, body)| format!("{word}(i IN {array} WHERE {body})"));
+    prop_oneof![3 => leaf, 1 => quantifier].boxed()
+}
+
 /// Generates filters.
 fn filter() -> BoxedStrategy<String> {
-    let joined = predicate().prop_recursive(3, 6, 3, |inner| {
+    let new = new_predicate(&NAMES, &["a", "[c d]"], 2);
+    prop_oneof![joined(predicate()), joined(prop_oneof![1 => predicate(), 3 => new].boxed())].boxed()
+}
+
+fn joined(predicate: BoxedStrategy<String>) -> BoxedStrategy<String> {
+    let joined = predicate.prop_recursive(3, 6, 3, |inner| {
         let several = proptest::collection::vec(inner.clone(), 2..4);
         prop_oneof![
             (several, select(&[" AND ", " OR "][..])).prop_map(|(parts, word)| format!("({})", parts.join(word))),
@@ -68,8 +115,35 @@ fn event() -> impl Strategy<Value = Event> {
     let numbers = [0.0, 0.5, 2.5, -3.0, 1e300, f64::NAN, f64::INFINITY].map(Value::Float).into_iter();
     let whole = [0, 1, 2, -1, 3, i64::MAX, i64::MIN, 9_007_199_254_740_993].map(Value::Int);
     let others = [Value::from("a"), Value::from("A"), Value::from("ab"), Value::from(""), Value::Bool(true)];
-    crate::samples::event(["a", "b", "c d"], numbers.chain(whole).chain(others).collect(), 0.95)
+    let addresses = ["10.1.2.3", "10.1.2.200", "::1"].map(Value::from);
+    let times = [0, 1_500_000_000, 2_000_000_000, i64::MIN, i64::MAX].map(|ns| Value::Time(Timestamp(ns)));
+    let values = numbers.chain(whole).chain(others).chain(addresses).chain(times).collect();
+    let arrays = || proptest::option::weighted(0.9, select(&ARRAYS[..]));
+    let parts = (crate::samples::event(["a", "b", "c d"], values, 0.9), arrays(), arrays(), any::<bool>());
+    parts.prop_map(|(scalars, first, second, has_member)| {
+        let more = [("a[]", first), ("c d[]", second), ("b.member", has_member.then_some("a"))];
+        let more = more.into_iter().filter_map(|(name, text)| Some((name, text?)));
+        more.fold(scalars.to_builder(), |event, (name, text)| event.attribute(name, text)).build().unwrap()
+    })
 }
+
+/// The texts of array attributes. The last two are not arrays.
+const ARRAYS: [&str; 14] = [
+    "[]",
+    "[1]",
+    "[2.0,-1,-0.0,2.5]",
+    "[1000000000000000.0,12,21]",
+    r#"["a","A","a\"é",""]"#,
+    r#"["ab","10.1.2.3"]"#,
+    r#"[true,null,"1"]"#,
+    r#"[[1,2],["a",false],[]]"#,
+    r#"[{"k":1,"n":{"k":"a"}},{"k":"a","t":[1,"a"]}]"#,
+    r#"[{"n.k":2,"a b":1,"t":[{"k":2}]},{"k":true,"t":[]}]"#,
+    r#"[{"k":1,"n.k":1,"n":{"k":1}},{"k":2,"t[]":"[1]"}]"#,
+    r#"[{},{"k":null,"n":1}]"#,
+    r#"{"k":1}"#,
+    "[1",
+];
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(10_000))]
@@ -79,11 +153,19 @@ proptest! {
         let condition = parse_condition(&text, &[], &Limits::default()).map_err(|error| TestCaseError::fail(format!("{text}: {error}")))?;
         let Ok(filter) = Filter::parse(&text) else { return Err(TestCaseError::reject("too large")) };
         let wider = filter.conjunctions().iter().map(Conjunction::without_formulas);
-        let wider = Filter::any_of(wider, &Limits::default()).expect("no larger than the filter");
+        let wider: Vec<_> = wider.collect();
+        let bounded: Vec<_> = filter.conjunctions().iter().map(Conjunction::with_bounds).collect();
+        let (readable, portable) = (filter.without_new_tests(), filter.without_new_tests_or_differences());
+        prop_assert!(readable.encoding() <= 2 && portable.encoding() <= 2, "{}", text);
+        prop_assert!(filter.encoding() == 3 || readable == filter, "{}", text);
+        let cache = &mut ArrayCache::default();
         for event in events {
             let truth = condition.evaluate(&event) == Some(true);
             prop_assert_eq!(filter.matches(&event), truth, "{} as {} on {:?}", text, filter, event);
-            prop_assert!(!truth || wider.matches(&event), "{} without formulas: {} on {:?}", text, wider, event);
+            prop_assert_eq!(filter.matches_with(&event, cache), truth, "{} with a used cache on {:?}", text, event);
+            prop_assert_eq!(bounded.iter().any(|one| one.matches(&event)), truth, "{} with bounds on {:?}", text, event);
+            let is_implied = wider.iter().any(|one| one.matches(&event)) && readable.matches(&event) && portable.matches(&event);
+            prop_assert!(!truth || is_implied, "{} widened on {:?}", text, event);
         }
     }
 
@@ -94,7 +176,13 @@ proptest! {
             let Some((outline, constants)) = test.outline() else { continue };
             let attributes: Vec<_> = outline.attributes().collect();
             for (event, count) in events.iter().flat_map(|event| [1, 2, 5, 20, 70].map(|count| (event, count))) {
+                let time = |place: usize| event.get(attributes[place])?.as_time();
+                let seconds = |place: usize| {
+                    outline.differences().find(|first| *first == place)?;
+                    Some(time(place)?.seconds_since(time(place + 1)?))
+                };
                 let number_of = |place: usize| match event.get(attributes[place])? {
+                    ValueRef::Time(_) => seconds(place).or_else(|| seconds(place.checked_sub(1)?).map(|_| Number::from(0))),
                     ValueRef::Int(int) => Some(Number::from(int)),
                     ValueRef::Float(float) => Number::from_f64(float),
                     _ => None,
@@ -118,6 +206,14 @@ proptest! {
         let Ok(filter) = Filter::parse(&text) else { return Err(TestCaseError::reject("too large")) };
         let written = filter.to_string();
         prop_assert_eq!(Filter::parse(&written), Ok(filter.clone()), "{} as {}", text, written);
+        for conjunction in filter.conjunctions() {
+            for sent in [conjunction.clone(), conjunction.with_bounds(), conjunction.without_formulas()] {
+                prop_assert_eq!(Conjunction::from_bytes(&sent.to_bytes()), Ok(sent), "{}", text);
+            }
+            for test in conjunction.formulas() {
+                prop_assert_eq!(FormulaTest::from_bytes(&test.to_bytes()), Ok(test.clone()), "{}", text);
+            }
+        }
         prop_assert_eq!(Filter::from_bytes(&filter.to_bytes()), Ok(filter), "{} as {}", text, written);
         // Nested ORs are printed without parentheses and parse back as one, so compare after one round trip.
         let written = |text: &str| parse_condition(text, &[], &Limits::default()).map(|condition| condition.to_string());
@@ -147,6 +243,40 @@ fn distances_agree_with_the_reference() {
     let near = of("DISTANCE(lat, lon, 40.6, -73.8) < 50");
     let elsewhere = Event::builder().attribute("lat", 41.1).attribute("lon", -73.8).build().unwrap();
     assert!(!near.conjunctions()[0].without_formulas().matches(&elsewhere), "the index narrows it down");
+}
+
+/// Walks around circles all over the globe, just inside their edges, in three conventions for longitudes.
+#[test]
+fn the_bounds_of_a_distance_contain_the_circle() {
+    let centres = [-90.0, -89.5, -60.0, 0.0, 40.6, 85.0, 89.99_f64].into_iter();
+    for (north, east) in centres.flat_map(|north| [-180.0, -179.9, -73.8, 0.0, 179.9, 286.2].map(|east| (north, east)))
+    {
+        for kilometres in [0.01, 1.0, 50.0, 550.0, 3_300.0, 9_999.0, 15_000.0] {
+            let filters = [
+                format!("DISTANCE(lat, lon, {north}, {east}) <= {kilometres}"),
+                format!("DISTANCE({north}, {east}, lat, lon) <= {kilometres}"),
+            ];
+            let filters = filters.map(|text| Filter::parse(&text).unwrap().conjunctions()[0].clone());
+            let bounds = filters.each_ref().map(Conjunction::without_formulas);
+            let (from, arc) = (north.to_radians(), kilometres * 0.999_9 / 6_371.0_f64);
+            let mut matches = 0;
+            for (bearing, turn) in
+                (0..120).flat_map(|step| [-360.0, 0.0, 360.0].map(|turn| (f64::from(step * 3).to_radians(), turn)))
+            {
+                let to = (from.sin() * arc.cos() + from.cos() * arc.sin() * bearing.cos()).asin();
+                let shift = (bearing.sin() * arc.sin() * from.cos()).atan2(arc.cos() - from.sin() * to.sin());
+                let event = Event::builder()
+                    .attribute("lat", to.to_degrees())
+                    .attribute("lon", east + shift.to_degrees() + turn);
+                let event = event.build().unwrap();
+                for (filter, bounds) in filters.iter().zip(&bounds).filter(|(filter, _)| filter.matches(&event)) {
+                    assert!(bounds.matches(&event), "{filter}: {bounds} on {event:?}");
+                    matches += 1;
+                }
+            }
+            assert!(matches > 0 || kilometres < 1.0, "{}", filters[0]);
+        }
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests of the public API.
 
 mod documents;
+mod evaluation;
 mod january;
 mod json;
 mod language;

@@ -238,7 +238,7 @@ proptest! {
     }
 
     #[test]
-    fn any_text_is_a_filter_or_an_error_within_it(text in "([ab]|[=<>!]|[-+.0-9]|['\"`(),%_]|and|or|not|in|is|null|like|between| |ü|[“”‘’„≥−（，;&]|\\[|\\]|\\\\|true|timestamp|exists|where|1,5|2013-01-01){0,24}") {
+    fn any_text_is_a_filter_or_an_error_within_it(text in "([ab]|[=<>!]|[-+.0-9]|['\"`(),%_]|and|or|not|in|is|null|like|between| |ü|[“”‘’„≥−（，;&]|\\[|\\]|\\\\|true|timestamp|exists|where|any\\(a in |size\\(|coalesce\\(|matches|ilike|distinct from|\\[0\\]|\\.\\*|1,5|2013-01-01){0,24}") {
         match Filter::parse(&text) {
             Ok(filter) => prop_assert_eq!(Filter::parse(&filter.to_string()), Ok(filter)),
             Err(error) => {

@@ -2,13 +2,14 @@
 
 use super::formula::{array, text, truth};
 use super::{Binding, Piece, attribute, literal, string_literal};
-use crate::formula::ELEMENT;
+use crate::formula::{ELEMENT, Quantity};
 use crate::language::condition::Condition;
 use crate::language::expression::Operator;
 use crate::{Comparison, Value};
 
 pub(super) fn condition(condition: &Condition) -> Piece {
     match condition {
+        _ if let Some(text) = membership(condition, "") => Piece::tight(text),
         Condition::Constant(value) => Piece::tight(if *value { "TRUE" } else { "FALSE" }.to_owned()),
         Condition::And(operands) => Piece::all(operands.iter().map(self::condition).collect()),
         Condition::Or(operands) => Piece::any(operands.iter().map(self::condition).collect()),
@@ -29,6 +30,7 @@ pub(super) fn condition(condition: &Condition) -> Piece {
             }
             Condition::Computed { formula, operator } => self::operator(&text(formula), "NOT ", operator),
             Condition::Holds(formula) => truth(formula, false),
+            operand if let Some(text) = membership(operand, "NOT ") => text,
             operand => {
                 let piece = self::condition(operand);
                 // The parser would cancel NOT NOT.
@@ -37,6 +39,15 @@ pub(super) fn condition(condition: &Condition) -> Piece {
             }
         }),
     }
+}
+
+/// Prints a quantifier as `value IN array`, if it has that meaning. `not` is empty or "NOT ".
+fn membership(condition: &Condition, not: &str) -> Option<String> {
+    let Condition::Quantified { quantity: Quantity::Any, array: name, body } = condition else { return None };
+    let Condition::Constraint { attribute, operator: Operator::Compare(Comparison::Eq, value) } = &**body else {
+        return None;
+    };
+    (attribute == ELEMENT).then(|| format!("{} {not}IN {}", value_text(value), array(name)))
 }
 
 /// Prints a test of one attribute. `not` is empty or "NOT ".

@@ -9,7 +9,7 @@ use crate::language::print::string_literal;
 pub(super) enum Piece {
     /// An attribute.
     Name(String),
-    /// A literal in filter syntax.
+    /// A literal in filter syntax, or a path into an array.
     Value(String),
     /// Text in double quotes, which is a string in filters but a name in SQL.
     DoubleQuoted(String),
@@ -141,6 +141,14 @@ fn word(rest: &str, is_list: bool, dates: Dates) -> Option<(Piece, usize)> {
     let number = text.replace('_', "");
     if number.starts_with(|first: char| !first.is_alphabetic()) && number.parse::<f64>().is_ok() {
         return Some((Piece::Value(number), length));
+    }
+    // A path such as `items[0].sku` or `tags[]` is kept as it was typed.
+    if rest[length..]
+        .strip_prefix('[')
+        .is_some_and(|index| index.starts_with(|first: char| "-]0123456789".contains(first)))
+    {
+        let length = rest.find(|character| !belongs(character) && !"[]".contains(character)).unwrap_or(rest.len());
+        return Some((Piece::Value(rest[..length].to_owned()), length));
     }
     let mut name = text.to_owned();
     // The last segment may be quoted: headers.`route-to`.

@@ -7,7 +7,7 @@ use crate::language::print::string_literal;
 /// Pairs of a typed spelling and its replacement. `name`, `value` and `cmp` match any attribute, literal and comparison
 /// operator. `$1` is the first matched piece, and `'$1'` is that piece as a string. A spelling must precede its
 /// prefixes.
-const SPELLINGS: [(&str, &str); 63] = [
+const SPELLINGS: [(&str, &str); 72] = [
     // Other keyboards and word processors.
     ("≥", ">="),
     ("≤", "<="),
@@ -75,6 +75,16 @@ const SPELLINGS: [(&str, &str); 63] = [
     ("name ENDSWITH value", "$1 SUFFIX $3"),
     ("name ENDS WITH value", "$1 SUFFIX $4"),
     ("name INCLUDES value", "$1 CONTAINS $3"),
+    // Arrays and missing values in other dialects of SQL.
+    ("value = ANY ( name )", "$1 IN $5"),
+    ("value <> ALL ( name )", "$1 NOT IN $5"),
+    ("name HAS value", "$3 IN $1"),
+    ("ARRAY_CONTAINS ( name , value )", "$5 IN $3"),
+    ("ARRAY_LENGTH (", "SIZE ("),
+    ("CARDINALITY (", "SIZE ("),
+    ("IFNULL (", "COALESCE ("),
+    ("NVL (", "COALESCE ("),
+    ("<=>", "IS NOT DISTINCT FROM"),
     // Two comparisons in one.
     ("value cmp name cmp value", "$1 $2 $3 AND $3 $4 $5"),
 ];
@@ -88,8 +98,9 @@ pub(in crate::language) fn character(typed: char) -> Option<&'static str> {
 
 /// Rewrites the pieces in filter syntax.
 pub(super) fn replace(mut pieces: Vec<Piece>) -> Vec<Piece> {
+    recognise_unreserved_words(&mut pieces);
     // Keep only the condition of an SQL query.
-    if let Some(at) = pieces.iter().position(|piece| is(piece, "WHERE")) {
+    if let Some(at) = pieces.iter().position(|piece| is(piece, "name") && is(piece, "WHERE")) {
         pieces.drain(..=at);
     }
     recognise_names(&mut pieces);
@@ -145,6 +156,27 @@ fn expand(word: &str, typed: &[Piece]) -> Piece {
         Some(Piece::Name(name)) if word.starts_with('\'') => Piece::Value(string_literal(name)),
         Some(piece) => piece.clone(),
         None => Piece::Symbol(word.to_owned()),
+    }
+}
+
+/// Recognises the words that are not reserved by their position, so that they are not joined with a name beside them.
+fn recognise_unreserved_words(pieces: &mut [Piece]) {
+    /// Each phrase with the index of its word.
+    const PHRASES: [(&str, usize); 6] = [
+        ("ANY ( name IN name WHERE", 5),
+        ("ALL ( name IN name WHERE", 5),
+        ("name ILIKE value", 1),
+        ("name MATCHES value", 1),
+        ("IS DISTINCT FROM", 2),
+        ("IS NOT DISTINCT FROM", 3),
+    ];
+    for (phrase, offset) in PHRASES {
+        let words: Vec<&str> = phrase.split(' ').collect();
+        for at in 0..(pieces.len() + 1).saturating_sub(words.len()) {
+            if pieces[at..].iter().zip(&words).all(|(piece, word)| is(piece, word)) {
+                pieces[at + offset] = Piece::Symbol(words[offset].to_owned());
+            }
+        }
     }
 }
 
