@@ -42,7 +42,7 @@
 //! hundred candidates if one constraint is selective: a single value, an interval, a prefix or `<>`. The index cannot
 //! narrow down wide overlapping intervals, large sets of scattered values, or patterns (beyond skipping those with
 //! different characters). Such candidates are examined one by one unless another constraint separates them, as are all
-//! conjunctions with more than 256 constraints.
+//! conjunctions with more than 256 constraints, or with nothing but expressions that need no attribute.
 //!
 //! [`Joined`] maintains the combined roots of two forests.
 //!

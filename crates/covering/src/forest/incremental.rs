@@ -84,7 +84,7 @@ impl Forest {
         &mut self,
         id: NodeId,
         query: &Query,
-        narrowest: &Narrowest,
+        narrowest: Option<&Narrowest>,
         budget: &WorkBudget,
     ) -> Vec<NodeId> {
         let nodes = &self.nodes;
@@ -103,8 +103,8 @@ impl Forest {
     /// Continues to attach covered roots to `id`.
     fn demote_more(&mut self, id: NodeId, budget: &WorkBudget) -> RootChange {
         let query = self.index.analyze(self.nodes.conjunction(id));
-        let narrowest = self.index.narrowest(&query).expect("TRUE is no node");
-        let covered = self.covered_within_budget(id, &query, &narrowest, budget);
+        let narrowest = self.index.narrowest(&query);
+        let covered = self.covered_within_budget(id, &query, narrowest.as_ref(), budget);
         let mut moves = Moves::with(budget);
         self.demote(covered, id, &mut moves);
         self.announce(moves, None)

@@ -25,7 +25,8 @@
 //!
 //! **Very many patterns.** One change, whether of a single conjunction or a batch, stops comparing patterns after a few
 //! milliseconds. A conjunction that was not compared counts as not covered, and becomes a redundant root. The same
-//! holds for candidates that a lookup has not reached when it has rejected thousands of `IN` lists.
+//! holds for candidates that a lookup has not reached when it has rejected thousands of `IN` lists or patterns, or
+//! hundreds if it is for a pattern on an array.
 //!
 //! **TRUE** covers everything and is stored apart from the nodes, so adding or removing it moves none of them.
 //!
@@ -180,7 +181,7 @@ impl Forest {
     }
 
     fn insert_with(&mut self, owner: u64, conjunction: &Conjunction, budget: &WorkBudget) -> RootChange {
-        if conjunction.constraints().is_empty() {
+        if is_everything(conjunction) {
             return self.insert_everything(owner, conjunction);
         }
         let hash = self.nodes.hash(conjunction);
@@ -198,7 +199,7 @@ impl Forest {
     }
 
     fn remove_with(&mut self, owner: u64, conjunction: &Conjunction, budget: &WorkBudget) -> RootChange {
-        if conjunction.constraints().is_empty() {
+        if is_everything(conjunction) {
             return self.remove_everything(owner);
         }
         let hash = self.nodes.hash(conjunction);
@@ -258,7 +259,7 @@ impl Forest {
         is_wanted: impl Fn(&Conjunction) -> bool,
     ) -> Option<&Conjunction> {
         let everything = self.everything.iter().map(|everything| &everything.conjunction).find(|it| is_wanted(it));
-        if everything.is_some() || conjunction.constraints().is_empty() {
+        if everything.is_some() || is_everything(conjunction) {
             return everything;
         }
         let is_wanted = |root| self.is_announced(root) && is_wanted(self.nodes.conjunction(root));
@@ -270,7 +271,7 @@ impl Forest {
 
     /// Returns whether `conjunction` is an announced root.
     pub(crate) fn announces(&self, conjunction: &Conjunction) -> bool {
-        match conjunction.constraints().is_empty() {
+        match is_everything(conjunction) {
             true => self.everything.is_some(),
             false => self.find_root(conjunction).is_some_and(|root| self.is_announced(root)),
         }
@@ -294,17 +295,18 @@ impl Forest {
             return Vec::new();
         }
         let may_move = |root: &&Conjunction| budget.may_move(root);
-        let query = self.index.analyze(conjunction);
-        let Some(narrowest) = self.index.narrowest(&query) else {
-            let wanted = self.unsorted_roots().filter(|root| !root.constraints().is_empty() && is_wanted(root));
+        if is_everything(conjunction) {
+            let wanted = self.unsorted_roots().filter(|root| !is_everything(root) && is_wanted(root));
             return wanted.take_while(may_move).collect();
-        };
+        }
+        let query = self.index.analyze(conjunction);
+        let narrowest = self.index.narrowest(&query);
         let equal = self.find_root(conjunction);
         let is_below = |id| {
             let root = self.nodes.conjunction(id);
             self.is_announced(id) && is_wanted(root) && (equal == Some(id) || dominates(conjunction, root, budget))
         };
-        let found = self.index.find_covered(&query, &narrowest, budget, is_below);
+        let found = self.index.find_covered(&query, narrowest.as_ref(), budget, is_below);
         found.map(|root| self.nodes.conjunction(root)).take_while(may_move).collect()
     }
 
@@ -350,12 +352,14 @@ impl Forest {
             self.nodes.attach(id, root);
             return Some(root);
         }
-        let narrowest = self.index.narrowest(&query).expect("TRUE is no node");
+        let narrowest = self.index.narrowest(&query);
         let covered = match may_cover_roots {
-            true if !self.deferred.unowned.contains(&id) => self.covered_within_budget(id, &query, &narrowest, budget),
+            true if !self.deferred.unowned.contains(&id) => {
+                self.covered_within_budget(id, &query, narrowest.as_ref(), budget)
+            }
             true | false => Vec::new(),
         };
-        let number = self.index.insert(id, &mut query, &narrowest, &self.nodes);
+        let number = self.index.insert(id, &mut query, narrowest.as_ref(), &self.nodes);
         self.nodes.set_root_id(id, number);
         moves.promoted.push(id);
         self.demote(covered, id, moves);
@@ -423,6 +427,11 @@ impl Forest {
     fn count_announced(&mut self, change: &RootChange) {
         self.root_count = self.root_count + change.added.len() - change.removed.len();
     }
+}
+
+/// Returns whether this is TRUE. An expression such as `EXISTS a.*` has no constraints either.
+fn is_everything(conjunction: &Conjunction) -> bool {
+    conjunction.constraints().is_empty() && conjunction.formulas().is_empty()
 }
 
 fn sorted(mut change: RootChange) -> RootChange {

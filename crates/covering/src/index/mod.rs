@@ -25,7 +25,7 @@ pub(crate) mod span;
 use crate::budget::WorkBudget;
 use crate::forest::nodes::{NodeId, Nodes, RootId};
 use crate::forest::summary::{PredicateShape, PredicateSummary};
-use enroute_filter::{Conjunction, Constraint, Test};
+use enroute_filter::{Conjunction, Constraint, Event, Test};
 use enroute_tables::{Order, prefetch, prefetch_all};
 use pattern_bits::PatternBits;
 use predicate_forest::{BlockPosition, Found, Key, NO_HINT, Posting, Postings, PredicateForest, SplitCredit};
@@ -45,7 +45,7 @@ pub(crate) struct RootIndex {
     unused: Vec<u32>,
     credit: SplitCredit,
     records: Records,
-    /// Roots that do not fit in the index. Every lookup scans them.
+    /// Roots that have no constraints or do not fit in the index. Every lookup scans them.
     unnumbered: BTreeSet<NodeId>,
     /// The queries that [`RootIndex::prefetch`] prepared. They are dropped when an attribute gains or loses its number.
     prefetched: VecDeque<(Conjunction, Query)>,
@@ -88,6 +88,10 @@ const INLINE_CONSTRAINTS: usize = 4;
 /// The most roots that one lookup rejects by their pattern bits before it gives up.
 const MAX_REJECTED: usize = 8_192;
 
+/// The same limit for a query with patterns on an array. Those stand for memberships, which come in tens of thousands
+/// and rarely cover each other.
+const MAX_REJECTED_FOR_ARRAYS: usize = 256;
+
 /// The same limit for roots with lists. It is small in tests, so that they reach it.
 const MAX_REJECTED_LISTS: usize = if cfg!(test) { 200 } else { MAX_REJECTED };
 
@@ -108,6 +112,8 @@ pub(crate) struct Query {
     hint: [Hints; INLINE_CONSTRAINTS],
     signature: u32,
     pattern_bits: Option<PatternBits>,
+    /// The most roots that a lookup rejects by their pattern bits.
+    max_rejected: usize,
 }
 
 /// The recent positions of a predicate in `posted` and in `others`. Hints affect only speed.
@@ -169,7 +175,11 @@ impl RootIndex {
         let digests: SmallVec<[Digest; INLINE_CONSTRAINTS]> = constraints.iter().zip(&spans).map(digest).collect();
         let signature = signature(&digests);
         let hint = [[NO_HINT; 2]; INLINE_CONSTRAINTS];
-        Query { spans, digests, hint, signature, pattern_bits: PatternBits::of(conjunction) }
+        let pattern_bits = PatternBits::of(conjunction);
+        let is_on_array = |it: &Constraint| it.attribute().ends_with(Event::ARRAY_SUFFIX) && it.test().has_patterns();
+        let has_array = pattern_bits.is_some() && constraints.iter().any(is_on_array);
+        let max_rejected = if has_array { MAX_REJECTED_FOR_ARRAYS } else { MAX_REJECTED };
+        Query { spans, digests, hint, signature, pattern_bits, max_rejected }
     }
 
     /// Like [`RootIndex::analyze`], but reuses a prefetched query if there is one.
@@ -196,7 +206,7 @@ impl RootIndex {
             let records = posted.postings(&found).flat_map(candidates).map(|id| self.records.get(id));
             let records = filter_by_spans(records, |record| may_cover(record.digests(), query.digests.iter().copied()));
             let fits = |theirs: PatternBits| query.pattern_bits.is_none_or(|mine| theirs.may_cover(mine));
-            filter_by_patterns(records, budget, fits).find(|root| covers(*root))
+            filter_by_patterns(records, query.max_rejected, budget, fits).find(|root| covers(*root))
         });
         posted.or_else(|| self.unnumbered.iter().copied().find(|&root| covers(root)))
     }
@@ -229,23 +239,29 @@ impl RootIndex {
         narrowest
     }
 
-    /// Returns all roots that the query may cover and that `is_covered` confirms.
+    /// Returns all roots that the query may cover and that `is_covered` confirms. A query without constraints has no
+    /// `narrowest` one, and may cover any root.
     pub(crate) fn find_covered<'a>(
         &'a self,
         query: &'a Query,
-        narrowest: &'a Narrowest,
+        narrowest: Option<&'a Narrowest>,
         budget: &'a WorkBudget,
         is_covered: impl Fn(NodeId) -> bool + Copy + 'a,
     ) -> impl Iterator<Item = NodeId> + 'a {
-        let attribute = self.attributes.get(query.digests[narrowest.constraint].attribute as usize);
+        let narrowed = narrowest.and_then(|Narrowest { constraint, found }| {
+            Some(self.attributes.get(query.digests[*constraint].attribute as usize)?.postings(found))
+        });
         let candidates =
             |block: &Postings| self.records.filter_by_signature(block, |theirs| query.signature & !theirs == 0);
-        let postings = attribute.into_iter().flat_map(|attribute| attribute.postings(&narrowest.found));
+        let postings = narrowed.into_iter().flatten();
         let records = postings.flat_map(candidates).map(|id| self.records.get(id));
         let records = filter_by_spans(records, |record| may_cover(query.digests.iter().copied(), record.digests()));
         let fits = |theirs| query.pattern_bits.is_none_or(|mine| mine.may_cover(theirs));
-        let indexed = filter_by_patterns(records, budget, fits);
-        indexed.chain(self.unnumbered.iter().copied()).filter(move |&root| is_covered(root))
+        let indexed = filter_by_patterns(records, query.max_rejected, budget, fits);
+        let scanned: &[Attribute] = if narrowest.is_none() { &self.attributes } else { &[] };
+        let scanned = scanned.iter().flat_map(|attribute| attribute.posted.all_postings());
+        let scanned = scanned.map(|posting| self.records.get(posting.id).node());
+        indexed.chain(scanned).chain(self.unnumbered.iter().copied()).filter(move |&root| is_covered(root))
     }
 
     /// Prefetches the memory that inserting these conjunctions as roots will touch, and keeps their queries. Each stage
@@ -287,11 +303,17 @@ impl RootIndex {
     }
 
     /// Adds a root, and posts it under its narrowest constraint.
-    pub(crate) fn insert(&mut self, node: NodeId, query: &mut Query, posted: &Narrowest, nodes: &Nodes) -> RootId {
-        if !self.has_room(query) {
+    pub(crate) fn insert(
+        &mut self,
+        node: NodeId,
+        query: &mut Query,
+        posted: Option<&Narrowest>,
+        nodes: &Nodes,
+    ) -> RootId {
+        let Some(posted) = posted.filter(|_| self.has_room(query)) else {
             self.unnumbered.insert(node);
             return UNNUMBERED;
-        }
+        };
         let (constraints, mut is_renumbered) = (nodes.conjunction(node).constraints(), false);
         for (digest, constraint) in query.digests.iter_mut().zip(constraints) {
             if digest.attribute == UNKNOWN {
@@ -407,6 +429,7 @@ fn filter_by_spans<'a>(
 /// Keeps the roots that have no pattern bits, or bits that satisfy `fits`. Stops after rejecting too many.
 fn filter_by_patterns<'a>(
     records: impl Iterator<Item = Record<'a>>,
+    max_rejected: usize,
     budget: &WorkBudget,
     fits: impl Fn(PatternBits) -> bool,
 ) -> impl Iterator<Item = NodeId> {
@@ -416,7 +439,7 @@ fn filter_by_patterns<'a>(
             return Some(Some(record.node()));
         }
         ruled_out += 1;
-        (ruled_out < MAX_REJECTED && budget.take_steps(1)).then_some(None)
+        (ruled_out < max_rejected && budget.take_steps(1)).then_some(None)
     };
     records.map_while(judge).flatten()
 }

@@ -72,7 +72,7 @@ fn check_merging(config: MergingConfig, is_marked: bool) {
     let mut random = Random(seed(49));
     let events = events(&mut random);
     let (mut marks, mut merged) = (Marks::default(), 0);
-    for _ in 0..12 {
+    for _ in 0..40 {
         // Each conjunction has siblings that differ in one constraint. That is rarely true, so that a lost event shows.
         let mut pool = Vec::new();
         while pool.len() < 18 {
@@ -106,7 +106,7 @@ fn check_merging(config: MergingConfig, is_marked: bool) {
             merged += forest.root_count() - announced.len();
         }
     }
-    assert!(merged > 30, "{merged}");
+    assert!(merged > 100, "{merged}");
 }
 
 #[test]
@@ -121,5 +121,25 @@ fn imperfect_merging_only_widens_expressions_and_marks() {
     let imperfect = Some(Budget { filters: 3, false_interest: 0.5 });
     for is_marked in [false, true] {
         check_merging(MergingConfig { perfect: is_marked, imperfect }, is_marked);
+    }
+}
+
+#[test]
+fn an_expression_without_constraints_is_not_mistaken_for_true() {
+    let texts = ["EXISTS a.* AND b = 1", "c = 1", "EXISTS a.*", "COALESCE(d, 0) > 1", "COALESCE(d, 0) > 0", "TRUE"];
+    let all = texts.map(|text| Filter::parse(text).expect("a filter").conjunctions()[0].clone());
+    let mut forest = Forest::new();
+    let assert_roots = |forest: &Forest, expected: &[usize]| {
+        let mut expected: Vec<&Conjunction> = expected.iter().map(|&index| &all[index]).collect();
+        expected.sort_unstable();
+        assert_eq!(forest.roots().collect::<Vec<_>>(), expected);
+    };
+    for conjunction in &all {
+        forest.insert(1, conjunction);
+    }
+    assert_roots(&forest, &[5]);
+    for (removed, roots) in [(5, [1, 2, 4]), (4, [1, 2, 3]), (2, [0, 1, 3])] {
+        forest.remove(1, &all[removed]);
+        assert_roots(&forest, &roots);
     }
 }
