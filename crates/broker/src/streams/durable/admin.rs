@@ -10,10 +10,10 @@ use crate::recipients::Recipients;
 use crate::streams::Streams;
 use crate::{
     Attachment, ClientId, CommandExt, DurableCommand, DurableOptions, FilterChange, Refusal, RejectionKind, Reply,
-    ReplyExt, RequestId, StartPosition, guard_dead_letters,
+    ReplyExt, RequestId, StartPosition, guard_arrays, guard_dead_letters,
 };
 use enroute_covering::filter_covers;
-use enroute_filter::Filter;
+use enroute_filter::{Filter, Limits};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,17 +46,21 @@ fn unsupported() -> Refusal {
 }
 
 impl Storage {
-    /// Whether an attachment drops nothing from a subscription but the dead letters that its client may not read.
-    /// Filters that release 0.1.1 stored lack that guard, and their consumers must still be able to resume.
+    /// Whether an attachment drops nothing from a subscription but the dead letters and arrays that its client may not read.
+    /// Filters that release 0.1.1 stored lack those guards, and their consumers must still be able to resume.
     fn only_guards_dead_letters(&self, name: &str, attachment: &Attachment, readable: &Filter, cx: &Context) -> bool {
         let Some((new, old)) = attachment.filter.as_ref().zip(self.ledger.subscriptions.get(name)) else {
             return false;
         };
         let is_plain = attachment.key.is_none() && attachment.change == FilterChange::Safe;
         let is_idle = self.consumers.get(name).is_none_or(|consumer| !consumer.has_members());
-        let kept = || old.filter.and(&guard_dead_letters(readable), &cx.config.limits);
-        is_plain && is_idle && *new != *old.filter && kept().is_ok_and(|kept| filter_covers(new, &kept))
+        is_plain && is_idle && *new != *old.filter && keeps_readable(new, &old.filter, readable, &cx.config.limits)
     }
+}
+
+/// Whether `new` matches every event of `old` that a client with the permission `readable` may receive.
+fn keeps_readable(new: &Filter, old: &Filter, readable: &Filter, limits: &Limits) -> bool {
+    old.and(&guard_dead_letters(&guard_arrays(readable)), limits).is_ok_and(|kept| filter_covers(new, &kept))
 }
 
 impl Streams {
@@ -181,5 +185,20 @@ impl Streams {
         };
         let message = format!("the durable subscription '{}' already exists {difference}", caller.name);
         Err(RejectionKind::AlreadyExists.refusal(message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn adding_the_guards_of_a_rule_keeps_every_readable_event() {
+        let rule = Filter::parse("secret IS NULL").unwrap();
+        let limits = Limits::default();
+        let guarded = guard_dead_letters(&guard_arrays(&rule));
+        assert!(keeps_readable(&guarded, &rule, &rule, &limits));
+        let narrower = guarded.and(&Filter::parse("n > 0").unwrap(), &limits).unwrap();
+        assert!(!keeps_readable(&narrower, &rule, &rule, &limits));
     }
 }
