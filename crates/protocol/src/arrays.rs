@@ -6,7 +6,8 @@
 use enroute_filter::{Conjunction, Constraint, Event, Filter, Limit, Limits, Test};
 
 /// Narrows a permission, so that an array does not count as the absence of an attribute: `ssn IS NULL` and
-/// `COALESCE(ssn, '') = ''` also require `ssn[] IS NULL`. A conjunction that tests the array itself is unchanged.
+/// `COALESCE(ssn, '') = ''` also require `ssn[] IS NULL`. An array in place of an object counts too: `user.ssn IS NULL`
+/// and `NOT EXISTS user.*` also require `user[] IS NULL`. A conjunction that tests the array itself is unchanged.
 pub fn guard_arrays(permission: &Filter) -> Filter {
     let guarded: Vec<Conjunction> = permission.conjunctions().iter().filter_map(guard).collect();
     if guarded == permission.conjunctions() {
@@ -16,13 +17,32 @@ pub fn guard_arrays(permission: &Filter) -> Filter {
 }
 
 fn guard(conjunction: &Conjunction) -> Option<Conjunction> {
-    let is_scalar = |name: &&str| !name.ends_with(Event::ARRAY_SUFFIX) && !name.starts_with("enroute.");
-    let may_be_absent = |name: &&str| matches!(conjunction.test(name), None | Some(Test::Absent));
-    let scalars = attributes(conjunction).filter(is_scalar).filter(may_be_absent);
-    let arrays = scalars.map(|name| format!("{name}{}", Event::ARRAY_SUFFIX)).filter(|array| {
+    let may_be_absent = |name: &str| matches!(conjunction.test(name), None | Some(Test::Absent));
+    // A required member shows that its parent is an object, as `topic.l1 = 'a'` does for `topic.l2 IS NULL`.
+    let has_required_member = |parent: &str| {
+        attributes(conjunction).any(|name| parents(name).any(|other| other == parent) && !may_be_absent(name))
+    };
+    let objects = conjunction.formulas().iter().flat_map(|test| test.formula().objects()).map(|name| &**name);
+    let mut names: Vec<&str> = Vec::new();
+    for name in attributes(conjunction).filter(|name| may_be_absent(name)).chain(objects) {
+        if name.starts_with("enroute.") {
+            continue;
+        }
+        if !name.ends_with(Event::ARRAY_SUFFIX) {
+            names.push(name);
+        }
+        // `failed.` is the prefix of a dead letter's attributes, not an object.
+        names.extend(parents(name).filter(|parent| *parent != "failed" && !has_required_member(parent)));
+    }
+    let arrays = names.into_iter().map(|name| format!("{name}{}", Event::ARRAY_SUFFIX)).filter(|array| {
         array.len() <= Limit::AttributeName.default_maximum() && attributes(conjunction).all(|name| name != array)
     });
     conjunction.and(&Conjunction::new(arrays.map(|array| Constraint::new(array, Test::Absent)))?)
+}
+
+/// The objects around an attribute: `a` and `a.b` for `a.b.c`.
+fn parents(name: &str) -> impl Iterator<Item = &str> {
+    name.match_indices('.').map(move |(end, _)| &name[..end])
 }
 
 /// The attributes that a conjunction tests, with repeats.
@@ -47,5 +67,16 @@ mod tests {
             let guarded = guard_arrays(&Filter::parse(text).unwrap());
             assert_eq!([guarded.matches(&array), guarded.matches(&other)], [reads_array, true], "{text}");
         }
+    }
+
+    #[test]
+    fn an_array_of_objects_does_not_hide_their_members() {
+        let [array, object] = [r#"{"user":[{"ssn":"1"}]}"#, r#"{"n":1}"#].map(|it| Event::from_document(it).unwrap());
+        for text in ["user.ssn IS NULL", "user.ids[] IS NULL", "COALESCE(user.ssn, '') = ''", "NOT EXISTS user.*"] {
+            let guarded = guard_arrays(&Filter::parse(text).unwrap());
+            assert_eq!([guarded.matches(&array), guarded.matches(&object)], [false, true], "{text}");
+        }
+        let topic = guard_arrays(&Filter::parse("topic.l1 = 'a' AND topic.l2 IS NULL").unwrap());
+        assert!(topic.conjunctions()[0].test("topic[]").is_none());
     }
 }

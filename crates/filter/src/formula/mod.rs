@@ -216,6 +216,11 @@ impl Formula {
         self.steps.iter().filter_map(Step::attribute)
     }
 
+    /// Iterates over the objects that the expression asks about: `after` for `EXISTS after.*`.
+    pub fn objects(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.steps.iter().filter_map(|step| if let Step::Below(name) = step { Some(name) } else { None })
+    }
+
     /// Returns an attribute without which the expression has no value. There may be none: `COALESCE(a, 0)` has a value
     /// even for an empty event.
     pub fn required_attribute(&self) -> Option<&Arc<str>> {
