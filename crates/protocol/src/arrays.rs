@@ -1,7 +1,7 @@
 //! Read permissions for events with arrays.
 //!
-//! A filter treats an array under a scalar's name as absent, so `ssn IS NULL` matches `{"ssn": ["1"]}`. That is harmless
-//! in a subscription, but a permission with this filter must not deliver the array.
+//! A filter treats an array under a scalar's name as absent, so `ssn IS NULL` matches `{"ssn": ["1"]}`. That is
+//! harmless in a subscription, but a permission with this filter must not deliver the array.
 
 use enroute_filter::{Conjunction, Constraint, Event, Filter, Limit, Limits, Test};
 

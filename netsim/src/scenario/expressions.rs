@@ -22,8 +22,8 @@ pub(super) fn with_arrays(event: &Event) -> Event {
     builder.build().expect("short arrays are within all limits")
 }
 
-/// Draws a test that matches the same events as `name operator value`. Numbers in events are never negative, and strings
-/// are in lower case.
+/// Draws a test that matches the same events as `name operator value`. Numbers in events are never negative, and
+/// strings are in lower case.
 pub(super) fn equivalent(name: &str, operator: &str, value: &str, random: &mut Random) -> String {
     let is_string = value.starts_with('\'');
     let mut forms = vec![

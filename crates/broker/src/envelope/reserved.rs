@@ -110,7 +110,8 @@ pub(crate) mod attribute {
     pub(crate) const INTERNAL_PREFIX: char = '\u{1}';
     /// Starts the attribute that marks the announced filter of a group.
     pub(crate) const GROUP_PREFIX: &str = "\u{1}group\u{1}";
-    /// Starts the attribute that carries an [expression test](super::super::test_marks). It sorts after a group's marker.
+    /// Starts the attribute that carries an [expression test](super::super::test_marks). It sorts after a group's
+    /// marker.
     pub(crate) const TEST_PREFIX: &str = "\u{1}test\u{1}";
     /// An event whose attributes all start with this is a revocation, which every broker may send and receive.
     pub(crate) const REVOCATION_PREFIX: &str = "enroute.revocation";

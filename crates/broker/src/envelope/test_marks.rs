@@ -1,15 +1,15 @@
 //! Marks, which carry expression tests to the publisher's broker through brokers that cannot read them.
 //!
-//! A mark is the constraint `NAME IS NULL`, where the name contains the encoded test. No event has such an attribute, so
-//! an older broker finds the constraint true and applies the rest of the conjunction, which is wider.
+//! A mark is the constraint `NAME IS NULL`, where the name contains the encoded test. No event has such an attribute,
+//! so an older broker finds the constraint true and applies the rest of the conjunction, which is wider.
 //!
 //! | test | names after [`TEST_PREFIX`] |
 //! | --- | --- |
 //! | up to 186 bytes | one mark: the test in base64 |
 //! | longer | several marks: the hash of the test, a dot, the part's number, a dot, and the part in base64 |
 //!
-//! Covering and merging treat marks like other constraints. A conjunction covers only those that have all its marks, and
-//! dropping a mark only widens, because a test with a missing part is ignored. Filters are stored, forwarded and
+//! Covering and merging treat marks like other constraints. A conjunction covers only those that have all its marks,
+//! and dropping a mark only widens, because a test with a missing part is ignored. Filters are stored, forwarded and
 //! digested with their marks. They are decoded only to match events, or to be shown.
 
 use super::reserved::attribute::TEST_PREFIX;

@@ -43,7 +43,7 @@ fn no_event_contradicts_a_relation() {
     assert!(covering > 10 && disjoint > 10, "{covering} and {disjoint}");
 }
 
-/// Stands in for the marks of brokers: a test travels as the absence of an attribute that is named after it.
+/// Imitates the marks of brokers: a test travels as the absence of an attribute that is named after it.
 #[derive(Default)]
 struct Marks(BTreeMap<String, FormulaTest>);
 

@@ -142,9 +142,9 @@ impl Outline {
         self.parts.iter().filter_map(|part| if let Part::Attribute(name) = part { Some(name) } else { None })
     }
 
-    /// Iterates over the indexes `i` in [`Outline::attributes`] for which attribute `i + 1` is subtracted from attribute
-    /// `i`. An outline computes only with numbers. If both attributes are times, supply
-    /// [their difference](crate::Timestamp::seconds_since) as the first number and zero as the second.
+    /// Iterates over the indexes `i` in [`Outline::attributes`] for which attribute `i + 1` is subtracted from
+    /// attribute `i`. An outline computes only with numbers. If both attributes are times, supply [their
+    /// difference](crate::Timestamp::seconds_since) as the first number and zero as the second.
     pub fn differences(&self) -> impl Iterator<Item = usize> {
         let attributes = (0..self.parts.len()).filter(|at| matches!(self.parts[*at], Part::Attribute(_)));
         attributes.enumerate().filter_map(|(index, at)| {

@@ -143,7 +143,7 @@ impl FormulaTest {
     }
 }
 
-/// What an attribute must be for a formula to have a value.
+/// The type that an attribute needs for a formula to have a value.
 #[derive(Clone, Copy)]
 pub(super) enum Requirement {
     Present,

@@ -11,8 +11,8 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 
 impl Event {
-    /// Creates an event from a JSON object, so that [`Event::to_document`] returns an equal JSON value with the same key
-    /// order. Filters see the scalars under dotted names, and the arrays.
+    /// Creates an event from a JSON object, so that [`Event::to_document`] returns an equal JSON value with the same
+    /// key order. Filters see the scalars under dotted names, and the arrays.
     ///
     /// If attributes cannot hold every value, as in a document of more than 64 KiB, the text becomes the payload and
     /// filters see only the values that fit. [`JsonEvents::read_document`](crate::JsonEvents::read_document) names the
@@ -29,8 +29,8 @@ impl Event {
     /// ```
     ///
     /// # Errors
-    /// Fails if the text is not a JSON object, has a key twice in an object outside arrays, is nested more than 64 deep,
-    /// or has more than 1 MiB without its white space.
+    /// Fails if the text is not a JSON object, has a key twice in an object outside arrays, is nested more than 64
+    /// deep, or has more than 1 MiB without its white space.
     pub fn from_document(text: &str) -> Result<Event, JsonError> {
         let text = text.trim_start_matches('\u{feff}');
         match JsonReader::default().attempt(text, None, Strictness::Lenient, Target::Document) {

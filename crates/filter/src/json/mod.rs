@@ -1,8 +1,8 @@
 //! Conversion between events and JSON.
 //!
 //! On input, the scalar leaves of an object become attributes. Nested objects are flattened to dotted names, null means
-//! absent, and an [array] is one string attribute. JSON has no timestamp type, so the reader is configured with the names
-//! of timestamp attributes. The output is one flat object.
+//! absent, and an [array] is one string attribute. JSON has no timestamp type, so the reader is configured with the
+//! names of timestamp attributes. The output is one flat object.
 //!
 //! A [document] also has a [shape], from which the output restores the original object.
 

@@ -8,8 +8,8 @@ use serde_json::value::RawValue;
 
 impl Event {
     /// Serialises the attributes as one flat JSON object. Arrays are JSON arrays under their dotted names, and the
-    /// [shape](Event::SHAPE) is omitted. Timestamps use RFC 3339, floats use the shortest form that round-trips, and NaN
-    /// and infinities become null.
+    /// [shape](Event::SHAPE) is omitted. Timestamps use RFC 3339, floats use the shortest form that round-trips, and
+    /// NaN and infinities become null.
     pub fn to_json(&self) -> String {
         // A map of JSON values under string keys always serialises.
         serde_json::to_string(self).unwrap_or_default()

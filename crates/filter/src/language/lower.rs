@@ -2,8 +2,8 @@
 //! combines those.
 //!
 //! A constraint is true only if its attribute is present with the right type, and a test of a formula only if the
-//! formula has a value. `NOT ANY(p)` becomes `ALL(NOT p)`, and the reverse. Once NOT appears only at the leaves, UNKNOWN can therefore be treated as FALSE, and two-valued logic
-//! suffices.
+//! formula has a value. `NOT ANY(p)` becomes `ALL(NOT p)`, and the reverse. Once NOT appears only at the leaves,
+//! UNKNOWN can therefore be treated as FALSE, and two-valued logic suffices.
 
 use super::condition::Condition;
 use super::expression::Operator;

@@ -35,8 +35,8 @@ impl<'v, 'de> Group<'v, 'de> {
         self.attributes.binary_search_by(|(full, _)| full[self.prefix..].cmp(name)).is_ok()
     }
 
-    /// Returns an attribute as a field with its full name. An array stays a string if the struct asks for it by the name
-    /// of its attribute, or if another attribute has the array's name.
+    /// Returns an attribute as a field with its full name. An array stays a string if the struct asks for it by the
+    /// name of its attribute, or if another attribute has the array's name.
     fn field(&self, full: &'de str, value: ValueRef<'de>, fields: &[&str]) -> (&'de str, Field<'v, 'de>) {
         if let Some((name, text)) = full.strip_suffix(Event::ARRAY_SUFFIX).zip(value.as_str())
             && !fields.contains(&&full[self.prefix..])

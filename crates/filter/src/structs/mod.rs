@@ -1,7 +1,7 @@
 //! Conversion between events and Rust structs, through serde.
 //!
-//! Fields become attributes, nested structs are flattened to dotted names, and `None` means absent. A list, tuple or set
-//! becomes an array attribute, with its elements as serde_json writes them. Only a [`Timestamp`](crate::Timestamp)
+//! Fields become attributes, nested structs are flattened to dotted names, and `None` means absent. A list, tuple or
+//! set becomes an array attribute, with its elements as serde_json writes them. Only a [`Timestamp`](crate::Timestamp)
 //! outside lists becomes a timestamp attribute.
 
 mod de;

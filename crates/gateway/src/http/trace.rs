@@ -40,7 +40,7 @@ pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Pa
 fn hints(trace: &Trace, event: &Event) -> Vec<Hint> {
     let brokers = trace.brokers.iter().chain(&trace.leaves).chain(&trace.parent).map(|broker| &broker.verdict);
     let verdicts = trace.subscriptions.iter().map(|subscription| &subscription.verdict).chain(brokers);
-    // The broker truncates a long filter, so the conditions that failed stand in for it.
+    // The broker truncates a long filter, so the conditions that failed are used instead.
     let texts = verdicts.flat_map(|verdict| match &verdict.filter {
         Some(filter) if !filter.ends_with('…') => std::slice::from_ref(filter),
         Some(_) | None => &verdict.fails[..],

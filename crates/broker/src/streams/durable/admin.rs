@@ -46,9 +46,9 @@ fn unsupported() -> Refusal {
 }
 
 impl Storage {
-    /// Whether an attachment drops nothing from a subscription but the dead letters and arrays that its client may not read.
-    /// Filters that release 0.1.1 stored lack those guards, and their consumers must still be able to resume.
-    fn only_guards_dead_letters(&self, name: &str, attachment: &Attachment, readable: &Filter, cx: &Context) -> bool {
+    /// Whether an attachment drops nothing from a subscription but the dead letters and arrays that its client may not
+    /// read. Filters that release 0.1.1 stored lack those guards, and their consumers must still be able to resume.
+    fn only_adds_guards(&self, name: &str, attachment: &Attachment, readable: &Filter, cx: &Context) -> bool {
         let Some((new, old)) = attachment.filter.as_ref().zip(self.ledger.subscriptions.get(name)) else {
             return false;
         };
@@ -111,9 +111,8 @@ impl Streams {
         }
         match command {
             DurableCommand::Attach(mut attachment) => {
-                if readable.is_some_and(|readable| {
-                    self.storage.only_guards_dead_letters(&name, &attachment, readable, &net.cx)
-                }) {
+                if readable.is_some_and(|readable| self.storage.only_adds_guards(&name, &attachment, readable, &net.cx))
+                {
                     attachment.change = FilterChange::Force;
                 }
                 self.attach(client, request, &name, attachment, local, net)?;

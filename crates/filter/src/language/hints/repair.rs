@@ -1,7 +1,7 @@
 //! Rewrites an atom for the shape that a sample really has.
 //!
-//! One rewrite fixes one name. Its result is parsed and repaired again, so `orders.items = 'A'` can gain two quantifiers
-//! and the name of a member, and every replacement is known to be valid.
+//! One rewrite fixes one name. Its result is parsed and repaired again, so `orders.items = 'A'` can gain two
+//! quantifiers and the name of a member, and every replacement is known to be valid.
 
 use super::atom::Atom;
 use super::sample::{Sample, Shape};

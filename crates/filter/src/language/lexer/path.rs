@@ -1,4 +1,4 @@
-//! What may follow a name without a space: `tags[]`, `items[0].sku` and `after.*`.
+//! The suffixes that may follow a name without a space: `tags[]`, `items[0].sku` and `after.*`.
 
 use super::{Lexer, TokenKind, starts_name};
 use crate::formula::{ARRAY_SUFFIX, ELEMENT, MAX_ARRAY_DEPTH};
