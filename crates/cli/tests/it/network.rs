@@ -59,7 +59,7 @@ fn a_month_from_a_compressed_file() {
 fn bad_lines_are_reported_by_number_and_skipped() {
     let broker = Broker::start(&[]);
     let subscriber = broker.subscriber(&["a = 1", "--count", "2"]);
-    let input = "{\"a\":1}\nnonsense\n\n{\"a\":1,\"a\":2}\n{\"a\":1,\"list\":[1]}\n";
+    let input = "{\"a\":1}\nnonsense\n\n{\"a\":1,\"a\":2}\n{\"a\":1,\"big\":123456789012345678901234567890}\n";
     let published = broker.run(&["pub", "-"], input);
     assert_eq!(published.code, Some(1));
     for part in ["error: line 2: ", "error: line 4: ", "warning: ", "line 5", "published 2 events", "2 errors"] {
@@ -71,7 +71,7 @@ fn bad_lines_are_reported_by_number_and_skipped() {
 #[test]
 fn strict_stops_at_the_first_bad_line() {
     let broker = Broker::start(&[]);
-    let input = "{\"a\":1}\n{\"a\":[1]}\n{\"a\":1}\nnonsense\n";
+    let input = "{\"a\":1}\n{\"a\":123456789012345678901234567890}\n{\"a\":1}\nnonsense\n";
     let published = broker.run(&["pub", "--strict"], input).fails("error: line 2: ");
     assert!(!published.stderr.contains("line 4"), "{}", published.stderr);
     assert!(published.stderr.contains("published 1 event in"), "{}", published.stderr);
