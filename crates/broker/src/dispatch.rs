@@ -526,7 +526,10 @@ impl Broker {
                 }
             }
             LeafMessage::Interest(part) => interest.on_interest_from_parent(link, part, router, cx)?,
-            LeafMessage::Held { step, brokers, missing } => interest.on_parent_ack(step, brokers, missing, router, cx),
+            LeafMessage::Held { step, brokers, missing } => {
+                interest.on_parent_ack(step, brokers, missing, router, cx);
+                self.streams.release_feed_requests(&mut self.net);
+            }
             LeafMessage::Lease { number, lasts_us } => {
                 if interest.on_lease(number, lasts_us, router, cx) {
                     self.streams.send_streams_upstream(&mut self.net);

@@ -4,16 +4,21 @@
 //! reached. Events that were published while it was offline therefore arrive later, once and in order. The leaf's proxy
 //! serves the feed as a [replay](super::replay).
 //!
+//! A feed may go live only when the sources know its filter, or it would skip events. The leaf's interest covers that
+//! filter, but travels on the control stream. Each leaf on the path therefore holds a request back until its parent has
+//! acknowledged the interest.
+//!
 //! Durable events for the leaf's other subscriptions arrive separately, and count only for those.
 
 use super::replay::Target;
 use super::{FOREVER, Streams, event_id, gap_between};
 use crate::context::{Context, Timer};
-use crate::envelope::{FeedRequest, Origin, Stream, StreamMessage};
+use crate::envelope::{FeedRequest, MAX_UPSTREAM_HOPS, Origin, Stream, StreamMessage};
 use crate::interest::Network;
-use crate::{BrokerId, ClientId, EventId, Gap, Position, Time};
+use crate::{BrokerId, ClientId, EventFrame, EventId, Gap, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
+use smallvec::SmallVec;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +46,17 @@ pub(super) struct Feed {
     is_unfiltered: bool,
     /// The earliest time of the next request for changed subscriptions.
     next_request: Time,
+}
+
+/// A feed request that waits until the parent has acknowledged this leaf's interest.
+#[derive(Debug)]
+pub(super) struct HeldRequest {
+    request: FeedRequest,
+    id: EventId,
+    hop_limit: u16,
+    /// The version of the interest that covers the request's filter.
+    interest_version: u64,
+    held_at: Time,
 }
 
 /// The key of a leaf's feed among the replays. No client has such an id.
@@ -96,8 +112,27 @@ impl Streams {
         } else {
             self.storage.interested_since(&net.cx).min(FOREVER)
         };
-        let message = StreamMessage::Feed(FeedRequest { feed: self.feed(&net.cx), since, after, filter });
-        net.interest.send_stream_message_up(message.to_bytes(Stream::Durable, None), &mut net.cx);
+        let request = FeedRequest { feed: self.feed(&net.cx), since, after, filter };
+        let id = net.cx.next_control_id();
+        self.send_feed_request(id, MAX_UPSTREAM_HOPS, request, net);
+    }
+
+    /// Sends a feed request of this leaf or of a lower one upstream, as soon as the parent has the current interest.
+    pub(super) fn send_feed_request(&mut self, id: EventId, hop_limit: u16, request: FeedRequest, net: &mut Network) {
+        let (interest_version, held_at) = (net.interest.version(), net.cx.now);
+        self.held_feed_requests.insert(id.origin, HeldRequest { request, id, hop_limit, interest_version, held_at });
+        self.release_feed_requests(net);
+    }
+
+    /// Sends the feed requests whose interest the parent has acknowledged.
+    pub(crate) fn release_feed_requests(&mut self, net: &mut Network) {
+        let is_covered = |_: &BrokerId, held: &mut HeldRequest| net.interest.parent_has_acked(held.interest_version);
+        let released: Vec<_> = self.held_feed_requests.extract_if(.., is_covered).collect();
+        for (_, HeldRequest { mut request, id, hop_limit, held_at, .. }) in released {
+            request.since = request.since.saturating_add(net.cx.now.since(held_at)).min(FOREVER);
+            let event = StreamMessage::Feed(request).to_bytes(Stream::Durable, None);
+            net.interest.forward_up(EventFrame { hop_limit, destinations: SmallVec::new(), id, event }, &mut net.cx);
+        }
     }
 
     /// Handles a feed message with an event or a position.

@@ -80,6 +80,8 @@ impl Streams {
     /// Offers the streams and requests the feed and the relays on a new path to the core.
     pub(crate) fn on_new_path(&mut self, net: &mut Network) {
         self.leaf_proxy.are_offered = [false; 2];
+        // Lower leaves learn of the new path too, and repeat their requests.
+        self.held_feed_requests.clear();
         self.send_streams_upstream(net);
         self.restart_feed(net);
         self.request_relays(net);
@@ -254,6 +256,9 @@ impl Streams {
         net: &mut Network,
     ) {
         let Some(hop_limit) = frame.hop_limit.checked_sub(1) else { return net.cx.counters.strays += 1 };
+        if let StreamMessage::Feed(request) = message {
+            return self.send_feed_request(frame.id, hop_limit, request.clone(), net);
+        }
         if let StreamMessage::Live { event, .. } = message
             && let Ok(event) = Event::from_bytes(event.clone(), &net.cx.config.limits)
         {
@@ -374,6 +379,7 @@ impl Streams {
 
     fn stop_proxy(&mut self, leaf: BrokerId, net: &mut Network) {
         net.interest.leaves.sources.remove(&leaf);
+        self.held_feed_requests.remove(&leaf);
         self.end_replays(ClientId(leaf.0), net);
         self.leaf_proxy.fetches.retain(|_, fetch_id| fetch_id.response.origin.0 != leaf);
         for origin in Stream::ALL.map(|stream| (leaf, stream)) {

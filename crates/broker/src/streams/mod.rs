@@ -49,7 +49,7 @@ use crate::recipients::Recipients;
 use crate::routing::ScopeView;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, ReliableStatus, RequestId, Time};
 use durable::Storage;
-use feed::Feed;
+use feed::{Feed, HeldRequest};
 use leaf_proxy::LeafProxy;
 use reader::Cursor;
 use relay::Relays;
@@ -116,6 +116,8 @@ pub(crate) struct Streams {
     sources: Sources,
     leaf_proxy: LeafProxy,
     feed: Feed,
+    /// The feed requests that have not been sent upstream yet, by the leaf that made them.
+    held_feed_requests: BTreeMap<BrokerId, HeldRequest>,
     cursors: BTreeMap<Origin, Cursor>,
     /// The streams of leaf brokers, indexed by their proxies.
     by_proxy: BTreeSet<(BrokerId, Origin)>,

@@ -53,6 +53,11 @@ impl Interests {
         }
     }
 
+    /// Whether the current parent has acknowledged this version of the interest.
+    pub(crate) fn parent_has_acked(&self, version: u64) -> bool {
+        self.uplink.as_ref().is_some_and(|uplink| uplink.attached().is_some() && uplink.sender.has_acked(version))
+    }
+
     /// Starts a full sync if the last acknowledgement was partial, so that the missing brokers get another chance.
     pub(crate) fn resync_if_partial(&mut self, cx: &mut Context) {
         if let Some(uplink) = &mut self.uplink

@@ -338,7 +338,7 @@ impl Streams {
             Target::Client => self.replays.index.insert(id, key.clone(), &filter),
             Target::Feed(..) | Target::Relay(..) => self.replays.index.insert_for_peer(id, key.clone(), &filter),
         };
-        // A leaf's own interest covers its feed. A relay must not go live before the sources know its filter.
+        // A leaf's own interest covers its feed, and has arrived before it. A relay must not go live before the sources know its filter.
         if !target.is_feed() {
             net.interest.replace_subscriptions(
                 &[(id, filter.clone())],

@@ -132,6 +132,43 @@ fn a_durable_subscription_at_an_offline_leaf_misses_nothing() {
 }
 
 #[test]
+fn a_feed_misses_nothing_when_its_request_could_overtake_the_interest() {
+    for is_nested in [false, true] {
+        let mut world = World::new();
+        let [source, hub] = ["source", "hub"].map(|name| world.start_with_log(name));
+        world.link(source, hub);
+        let site = world.start_leaf_with_log("site");
+        world.attach(site, source);
+        world.advance(SETTLE_TIME);
+        let home = if is_nested { world.start_leaf_with_log("device") } else { site };
+        if is_nested {
+            world.attach(home, site);
+        }
+        world.advance(SETTLE_TIME);
+        world.subscribe_durably(home, 2);
+        world.publish_in(Mode::Durable, source, 1);
+        world.advance(SETTLE_TIME);
+
+        // In the nested case, the site's first announcement to the hub lacks the device's filter.
+        world.cut(site, source);
+        world.cut(home, site);
+        world.advance(SETTLE_TIME);
+        world.control_delay = Duration::from_millis(200);
+        world.attach(site, hub);
+        if is_nested {
+            world.advance(SETTLE_TIME);
+            world.attach(home, site);
+        }
+        for value in 2..=40 {
+            world.advance(Duration::from_millis(50));
+            world.publish_in(Mode::Durable, source, value);
+        }
+        world.advance(SETTLE_TIME);
+        assert_eq!(world.consumed(home, 2), Vec::from_iter(1..=40), "nested: {is_nested}");
+    }
+}
+
+#[test]
 fn events_lost_from_a_feed_are_fetched_again() {
     let (mut world, core, leaf) = site();
     world.subscribe_durably(leaf, 2);

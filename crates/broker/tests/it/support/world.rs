@@ -59,6 +59,8 @@ pub(crate) struct World {
     pub(crate) now: Time,
     /// The one-way delay of all links. It must not shrink while messages are in flight.
     pub(crate) delay: Duration,
+    /// The additional delay of control messages, which real links carry on a separate stream. It must not shrink either.
+    pub(crate) control_delay: Duration,
     pub(crate) brokers: BTreeMap<BrokerId, Broker>,
     pub(crate) names: BTreeMap<BrokerId, String>,
     pub(crate) incarnations: BTreeMap<BrokerId, u64>,
@@ -414,8 +416,9 @@ impl World {
         if let InFlight::Event(frame) = &what {
             self.crossings.push((from, to, frame.id));
         }
+        let extra = if matches!(what, InFlight::Control(_)) { self.control_delay } else { Duration::ZERO };
         self.sent += 1;
-        self.in_flight.insert((self.now + self.delay, self.sent), (to, over, what));
+        self.in_flight.insert((self.now + self.delay + extra, self.sent), (to, over, what));
     }
 
     pub(crate) fn status(&mut self, broker: BrokerId) -> Status {
