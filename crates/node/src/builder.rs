@@ -216,7 +216,7 @@ impl NodeBuilder {
             access,
             admission,
             invitation,
-            start_nonce: enroute_broker::start_nonce(rand::random()),
+            start_nonce: enroute_broker::extended_start_nonce(rand::random()),
             incarnation,
             limits: core.limits.clone(),
             max_clients: core.clients,

@@ -26,10 +26,15 @@ pub use extension::{
     Attachment, CommandExt, CountersExt, DurableCommand, DurableInfo, DurableOptions, DurablePage, FilterChange,
     PeekedEvent, Problem, ProducerInfo, Rejection, RejectionKind, ReplyExt, StartPosition, StatusExt, chain_digest,
 };
+pub use extension::{
+    OpenMode, OpenSession, SessionChange, SessionCommand, SessionEntry, SessionInfo, SessionNotice, SessionPage,
+    SessionState, session_delivery,
+};
 pub use leaf_message::{Attach, Detach, LeafMessage, MAX_PATH};
 pub use message::{
     AnnouncedFilter, BrokerIncarnation, Digest, EventFrame, Interest, InterestPart, LinkEnd, LinkState, MAX_ADDRESSES,
-    MAX_INVITATION, Message, Payload, RecordVersions, Routed, RoutedBody, Scope, ScopeRecord, is_reliable, start_nonce,
+    MAX_INVITATION, Message, Payload, RecordVersions, Routed, RoutedBody, Scope, ScopeRecord, extended_start_nonce,
+    is_extended, is_reliable, start_nonce,
 };
 pub use status::{
     BrokerStatus, Counters, DurableStatus, DurableSubscriptionStatus, GroupStatus, ImperfectStatus, LeafStatus,

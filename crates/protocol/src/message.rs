@@ -62,6 +62,20 @@ pub fn is_reliable(start_nonce: u64) -> bool {
     start_nonce >> 32 == RELIABLE_MARKER
 }
 
+/// The next 16 bits of the start nonce of a broker that knows the control messages of release 0.1.2.
+const EXTENDED_MARKER: u32 = 0xa712;
+
+/// As [`start_nonce`], for a broker that also knows the control messages of release 0.1.2.
+pub fn extended_start_nonce(random: u16) -> u64 {
+    start_nonce(EXTENDED_MARKER << 16 | u32::from(random))
+}
+
+/// Whether the broker with this start nonce knows the control messages of release 0.1.2. One start in 65,536 of release
+/// 0.1.1 has the marker by chance, so a protocol must tolerate a peer that never answers.
+pub fn is_extended(start_nonce: u64) -> bool {
+    start_nonce >> 16 == extended_start_nonce(0) >> 16
+}
+
 /// A broker's description of itself and its links.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkState {

@@ -41,7 +41,7 @@ pub type ConnectFuture = Pin<Box<dyn Future<Output = Result<Client, ClientError>
 
 pub(crate) struct Shared {
     pub(crate) requests: Arc<RequestQueue>,
-    inbox: Arc<Inbox>,
+    pub(crate) inbox: Arc<Inbox>,
     notices: Arc<Notices>,
     pub(crate) gaps: Arc<Gaps>,
     pub(crate) consumers: ConsumerSessions,

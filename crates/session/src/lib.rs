@@ -56,11 +56,15 @@ pub use consume::resume::{InvalidResumeToken, ResumeToken};
 /// Old name of [`Message`].
 pub use consume::shared::Message as Task;
 pub use consume::shared::{ConsumerOptions, Message, SharedSubscription};
+pub use consume::stored::{SessionEvent, SessionMessage, StoredSession};
 pub use consume::subscription::{Subscribe, Subscription, WhenFull};
 pub use enroute_protocol::{
     BrokerTrace, ConsumerLimits, Gap, MemberOptions, Mode, Portion, Sharing, SubscriptionTrace, Trace, Verdict,
 };
 pub use enroute_protocol::{DurableInfo, DurableOptions, StartPosition};
+pub use enroute_protocol::{
+    OpenMode, OpenSession, SessionChange, SessionEntry, SessionInfo, SessionPage, SessionState,
+};
 pub use enroute_protocol::{ProducerInfo, chain_digest};
 pub use enroute_wire::SlowSubscriber;
 pub use error::ClientError;

@@ -9,7 +9,10 @@
 //! | [`ServerFrameExt::Reply`] | status | the request number, eight bytes; JSON |
 //! | a notification | status | request number 0, which no request has; JSON |
 //!
-//! No notification is defined yet. Clients skip those that they do not know, so a later broker may send them.
+//! A notification is a [`ReplyExt`]. Clients skip those that they do not know, so a later broker may send more.
+//!
+//! The event that a change of a stored session publishes would not fit into a request. It precedes its command as a
+//! publication with request number 0 and the purpose [`ATTACHED_EVENT`], which gets no reply.
 
 use crate::codec::malformed;
 use crate::control::check_text;
@@ -17,12 +20,15 @@ use crate::frame::put_frame;
 use crate::layout::Reader;
 use crate::{Frame, Kind, ServerFrame, ShortText, WireError};
 use bytes::{BufMut, BytesMut};
-use enroute_protocol::{CommandExt, ReplyExt, RequestId};
+use enroute_protocol::{CommandExt, Purpose, ReplyExt, RequestId, SessionCommand};
 
 const EXTENSION_MARKER: u8 = 0xff;
 
 /// The request number of a frame that the broker sends unasked.
 pub const NOTIFICATION: RequestId = RequestId(0);
+
+/// The purpose of a publication that belongs to the next command.
+pub const ATTACHED_EVENT: Purpose = Purpose::Numbered(0);
 
 /// A client's frame that [`ClientFrame`](crate::ClientFrame) cannot express.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +77,14 @@ impl ClientFrameExt {
 /// # Errors
 /// A name or filter exceeds the limits. `out` is unchanged then.
 pub fn encode_command_ext(request: RequestId, command: &CommandExt, out: &mut BytesMut) -> Result<(), WireError> {
+    let start = out.len();
+    if let CommandExt::Session { command, .. } = command
+        && let SessionCommand::Update(change) | SessionCommand::Release(change) | SessionCommand::Delete(change) =
+            &**command
+        && let Some(event) = &change.publish
+    {
+        crate::encode_publish_as(NOTIFICATION, ATTACHED_EVENT, event.as_bytes(), out)?;
+    }
     put_frame(out, Kind::Request, |out| {
         check_text(Kind::Request, "name", command.name())?;
         out.put_u8(EXTENSION_MARKER);
@@ -78,6 +92,7 @@ pub fn encode_command_ext(request: RequestId, command: &CommandExt, out: &mut By
         out.put_slice(&serde_json::to_vec(command).map_err(|error| malformed(Kind::Request, &error))?);
         Ok(())
     })
+    .inspect_err(|_| out.truncate(start))
 }
 
 /// A broker's frame that [`ServerFrame`] has no variant for.
@@ -132,6 +147,18 @@ mod tests {
         assert_eq!(read(&out), with_json(r#"{"durable":{"name":"orders","command":{"peek":{"limit":3}}}}"#));
         let request = RequestId(7);
         assert_eq!(ClientFrameExt::decode(&read(&out)), Ok(Some(ClientFrameExt::Command { request, command })));
+    }
+
+    #[test]
+    fn a_session_change_tells_a_cleared_alarm_from_an_unchanged_one() {
+        for alarm in [None, Some(None), Some(Some(std::time::Duration::ZERO))] {
+            let mut change = enroute_protocol::SessionChange::default();
+            change.alarm = alarm;
+            let command = CommandExt::Session { handle: 1, command: Box::new(SessionCommand::Update(change)) };
+            let (request, mut out) = (RequestId(7), BytesMut::new());
+            encode_command_ext(request, &command, &mut out).unwrap();
+            assert_eq!(ClientFrameExt::decode(&read(&out)), Ok(Some(ClientFrameExt::Command { request, command })));
+        }
     }
 
     #[test]

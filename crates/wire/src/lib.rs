@@ -59,7 +59,9 @@ pub use error::WireError;
 pub use event::{
     DataFrame, MAX_DESTINATIONS, MAX_EVENT, MAX_EXTENSION, encode_event_frame, encode_event_header, event_frame_size,
 };
-pub use extension::{ClientFrameExt, NOTIFICATION, ServerFrameExt, decode_reply_ext, encode_command_ext};
+pub use extension::{
+    ATTACHED_EVENT, ClientFrameExt, NOTIFICATION, ServerFrameExt, decode_reply_ext, encode_command_ext,
+};
 pub use frame::{Frame, FrameReader, Kind, Traffic, first_frame_size};
 pub use hello::{DataHello, Hello, HelloAck, HelloRefused, MAX_HELLO, RefusalCode, VersionRange};
 pub use mac::{hash_of_part, mac_input, verify_mac};

@@ -20,6 +20,7 @@ mod durable;
 mod producer;
 mod rejection;
 mod revocation;
+mod session;
 mod status;
 
 pub use durable::{
@@ -29,6 +30,10 @@ pub use producer::{ProducerInfo, chain_digest};
 pub(crate) use rejection::describe_limit;
 pub use rejection::{Rejection, RejectionKind};
 pub use revocation::RevocationInfo;
+pub use session::{
+    OpenMode, OpenSession, SessionChange, SessionCommand, SessionEntry, SessionInfo, SessionNotice, SessionPage,
+    SessionState, session_delivery,
+};
 pub use status::{CountersExt, Problem, StatusExt};
 
 use serde::{Deserialize, Serialize};
@@ -65,6 +70,20 @@ pub enum CommandExt {
     },
     /// Lets this connection's producer skip sequence numbers. The reply is `Stored`.
     AllowSequenceGaps,
+    /// Operates on a stored session.
+    Session {
+        /// The number that the client has chosen for the session on this connection.
+        handle: u64,
+        /// The operation.
+        command: Box<SessionCommand>,
+    },
+    /// Lists the stored sessions whose home is this broker. The reply is [`ReplyExt::SessionPage`].
+    ListSessions {
+        /// The last name of the previous page, or `None` for the first page.
+        after: Option<Arc<str>>,
+    },
+    /// Asks for one [`SessionNotice::Due`], as soon as a session is due. The reply is `Stored`.
+    WatchSessions,
     /// Lists the broker's revocations, a page at a time. The reply is [`ReplyExt::Revocations`].
     ListRevocations {
         /// The last peer id of the previous page, or `None` for the first page.
@@ -82,6 +101,12 @@ impl CommandExt {
             CommandExt::ListDurable { after } | CommandExt::ListRevocations { after } => {
                 after.as_deref().unwrap_or_default()
             }
+            CommandExt::Session { command, .. } => match &**command {
+                SessionCommand::Open { name, .. } => name,
+                _ => "",
+            },
+            CommandExt::ListSessions { after } => after.as_deref().unwrap_or_default(),
+            CommandExt::WatchSessions => "",
             CommandExt::AllowSequenceGaps => "",
         }
     }
@@ -98,6 +123,12 @@ pub enum ReplyExt {
     DurablePage(DurablePage),
     /// The oldest unacknowledged events of a durable subscription.
     Events(Vec<PeekedEvent>),
+    /// A stored session that has been opened.
+    Session(Box<SessionState>),
+    /// One page of stored sessions.
+    SessionPage(SessionPage),
+    /// A notification about stored sessions, which answers no request.
+    SessionNotice(SessionNotice),
     /// The number of events that an operation affected.
     Count(u64),
     /// The state of a producer id, or `None` if this broker has never stored an event of it.

@@ -16,6 +16,10 @@ pub struct StatusExt {
     pub durable_waiting: u64,
     /// The durable subscriptions in name order. Of more than 1,000, those with the largest backlogs.
     pub durable: Vec<DurableInfo>,
+    /// The number of stored sessions whose home is this broker.
+    pub sessions: u64,
+    /// The sum of their backlogs.
+    pub sessions_waiting: u64,
     /// The conditions that make the broker degraded.
     pub problems: Vec<Problem>,
 }
@@ -35,6 +39,8 @@ pub struct CountersExt {
     pub log_gaps: u64,
     /// Durable events that were refused because the log was full of unacknowledged events.
     pub refused_log_full: u64,
+    /// Events that stored sessions lost to a limit, to retention or to a conflict. An event counts once per session.
+    pub session_dropped: u64,
 }
 
 /// A condition that makes a broker degraded.

@@ -134,7 +134,12 @@ impl Reader<'_> {
                 ServerFrame::Receipts { first, count, receipt } => {
                     self.on_receipts(first, count, receipt, &mut batch.tickets, on_reply)?;
                 }
-                ServerFrame::Status { request: NOTIFICATION, .. } => {}
+                ServerFrame::Status { request: NOTIFICATION, json } => {
+                    if let Ok(enroute_protocol::ReplyExt::SessionNotice(notice)) = enroute_wire::decode_reply_ext(&json)
+                    {
+                        self.session.inbox.sessions.on_notice(notice);
+                    }
+                }
                 frame @ (ServerFrame::Reply { request, .. } | ServerFrame::Status { request, .. }) => {
                     let mut answered = None;
                     self.pending.answered(request, 1, |_, waiter| answered = Some(waiter))?;
@@ -144,6 +149,11 @@ impl Reader<'_> {
                 }
                 ServerFrame::Lost { events } => self.session.on_lost(events),
                 ServerFrame::Gap(gap) => self.session.on_gap(gap),
+                ServerFrame::DurableDelivery { at, delivery, durable, age, tries }
+                    if delivery.subscriptions.is_empty() =>
+                {
+                    self.session.inbox.sessions.deliver(at, validate(delivery, self.limits)?, durable, age, tries);
+                }
                 ServerFrame::DurableDelivery { at, delivery, durable, age, tries } => {
                     let delivery = validate(delivery, self.limits)?;
                     self.session.inbox.durable.push(Received::new(self.broker, at, delivery, durable, age, tries));

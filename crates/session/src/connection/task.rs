@@ -217,6 +217,7 @@ where
         let error = error.unwrap_or_else(|| ClientError::disconnected("the session was closed"));
         tracing::debug!(%error, "connection of a session ended");
         session.inbox.replies.end_all(&error);
+        session.inbox.sessions.end_all(&error);
         let Abandoned { sent, unsent } = pending.abandoned();
         let is_closing = unsent.iter().any(|request| matches!(request, Request::Close { .. }));
         let reconnects = result.is_err() && self.options.reconnect && !is_closing;

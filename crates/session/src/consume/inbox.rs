@@ -23,6 +23,8 @@ pub(crate) struct Inbox {
     pub(crate) durable: ConsumerQueues,
     /// The replies to requests, which need no credit either.
     pub(crate) replies: ReplyRouter,
+    /// The events of stored sessions, which have their own credit.
+    pub(crate) sessions: super::stored::SessionRouter,
 }
 
 #[derive(Default)]
@@ -125,6 +127,7 @@ impl Inbox {
         }
         self.durable.end_all(reason);
         self.replies.end_all(reason);
+        self.sessions.end_all(reason);
     }
 
     /// Routes a subscription's deliveries to this queue, and ends any older queue of the same name.

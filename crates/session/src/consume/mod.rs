@@ -15,4 +15,5 @@ pub(crate) mod queue;
 pub(crate) mod replay;
 pub(crate) mod resume;
 pub(crate) mod shared;
+pub(crate) mod stored;
 pub(crate) mod subscription;

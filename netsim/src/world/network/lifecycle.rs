@@ -48,7 +48,7 @@ impl World {
         self.trace(host, &"starts");
         let milliseconds = EPOCH_MS.saturating_add_signed(self.hosts[host].disk.wall_us(self.now) / 1_000);
         self.invalidate_links();
-        let start_nonce = enroute_broker::start_nonce(self.random.next_u64() as u32);
+        let start_nonce = enroute_broker::extended_start_nonce(self.random.next_u64() as u16);
         if let Some(&original) = self.settings.clones.get(&host) {
             self.hosts[host].incarnation = self.hosts[host].incarnation.max(self.hosts[original].incarnation);
             if self.hosts[host].generation == 0 {
