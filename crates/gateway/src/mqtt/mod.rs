@@ -5,6 +5,7 @@
 //! | `lifecycle.rs` | CONNECT, authentication, the will and session expiry |
 //! | `connection.rs`, `subscribe.rs` | the packet loop; SUBSCRIBE and UNSUBSCRIBE |
 //! | `wire.rs`, `packet.rs`, `websocket.rs` | buffered I/O, the codec, and the WebSocket transport |
+//! | `layout.rs` | corrections to valid packets that the codec would reject |
 //! | `incoming.rs`, `outgoing.rs` | unacknowledged messages in each direction |
 //! | `refusals.rs`, `losses.rs` | logs of rejected and missed messages |
 //! | `message.rs` | conversion between messages and events |
@@ -17,6 +18,7 @@
 mod connection;
 mod consumer;
 mod incoming;
+mod layout;
 mod lifecycle;
 mod losses;
 mod message;

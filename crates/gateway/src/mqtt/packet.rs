@@ -1,6 +1,7 @@
 //! Packet encoding and decoding, the only user of `rmqtt-codec`. The other modules work with MQTT 5 packets, and this
 //! one translates 3.1.1 packets to and from them.
 
+use super::layout::{level_offset, raise_zero_expiry};
 use bytes::BytesMut;
 use rmqtt_codec::error::DecodeError;
 use rmqtt_codec::v3;
@@ -22,13 +23,16 @@ const CONNECT: u8 = 0x10;
 const MAX_CONNECT_BYTES: usize = 64 << 10;
 /// Maximum size of later packets: a 1 MiB payload plus headers.
 pub(super) const MAX_PACKET_BYTES: usize = (1 << 20) + (64 << 10);
+/// Mosquitto sets this bit in the protocol level of a bridge.
+const BRIDGE: u8 = 0x80;
 
 /// A codec for the protocol version that CONNECT names.
 #[derive(Debug)]
 pub(super) enum Codec {
     /// Before the first packet.
     New,
-    V3(v3::Codec),
+    /// The flag is set for a bridge, whose subscriptions have No Local and Retain As Published.
+    V3(v3::Codec, bool),
     V5(rmqtt_codec::v5::Codec),
 }
 
@@ -72,8 +76,13 @@ impl Codec {
             *self = codec?;
             is_clean = self.clean_start(&mut packet)?;
         }
+        if self.is_5() {
+            raise_zero_expiry(&mut packet);
+        }
         let decoded = match self {
-            Codec::V3(codec) => codec.decode(&mut packet).map(|decoded| decoded.and_then(|(packet, _)| to_5(packet))),
+            Codec::V3(codec, is_bridge) => {
+                codec.decode(&mut packet).map(|decoded| decoded.and_then(|(packet, _)| to_5(packet, *is_bridge)))
+            }
             Codec::V5(codec) => codec.decode(&mut packet).map(|decoded| decoded.map(|(packet, _)| packet)),
             Codec::New => Ok(None),
         };
@@ -89,8 +98,10 @@ impl Codec {
     }
 
     fn of(first: &mut BytesMut) -> Result<Codec, Malformed> {
+        let level = level_offset(first).and_then(|offset| first.get_mut(offset));
+        let is_bridge = level.filter(|level| matches!(**level, 0x83 | 0x84)).map(|level| *level &= !BRIDGE).is_some();
         match VersionCodec.decode(first) {
-            Ok(Some(ProtocolVersion::MQTT3)) => Ok(Codec::V3(v3::Codec::new(0))),
+            Ok(Some(ProtocolVersion::MQTT3)) => Ok(Codec::V3(v3::Codec::new(0), is_bridge)),
             Ok(Some(ProtocolVersion::MQTT5)) => Ok(Codec::V5(rmqtt_codec::v5::Codec::new(0, 0))),
             Ok(None) => Err(Malformed::new(Reason::MalformedPacket, "the first packet is truncated")),
             Err(error) => Err(malformed(&error)),
@@ -103,10 +114,7 @@ impl Codec {
         const CLEAN_START: u8 = 2;
         const WILL: u8 = 4;
         const ABOUT_WILL: u8 = 0b11_1000;
-        // The flags follow the remaining length, the protocol name and the version.
-        let name = 1 + first.iter().skip(1).take_while(|byte| **byte & 0x80 != 0).count() + 1;
-        let length = first.get(name + 1).copied().unwrap_or_default();
-        let Some(flags) = first.get_mut(name + 2 + usize::from(length) + 1) else { return Ok(None) };
+        let Some(flags) = level_offset(first).and_then(|level| first.get_mut(level + 1)) else { return Ok(None) };
         if *flags & WILL == 0 && *flags & ABOUT_WILL != 0 {
             return Err(Malformed::new(Reason::MalformedPacket, "will flags are set without a will"));
         }
@@ -131,7 +139,7 @@ impl Codec {
     pub(super) fn encode(&mut self, packet: Packet, output: &mut BytesMut) -> Result<(), EncodeError> {
         let begin = output.len();
         let encoded = match self {
-            Codec::V3(codec) => to_3(packet).map_or(Ok(()), |packet| codec.encode(packet, output)),
+            Codec::V3(codec, _) => to_3(packet).map_or(Ok(()), |packet| codec.encode(packet, output)),
             Codec::V5(codec) => codec.encode(packet, output),
             Codec::New => Ok(()),
         };
@@ -176,7 +184,7 @@ fn malformed(error: &DecodeError) -> Malformed {
 }
 
 /// Translates a 3.1.1 packet to MQTT 5. Returns `None` for packets that only servers send.
-fn to_5(packet: v3::Packet) -> Option<Packet> {
+fn to_5(packet: v3::Packet, is_bridge: bool) -> Option<Packet> {
     Some(match packet {
         v3::Packet::Connect(connect) => connect_to_5(*connect).into(),
         v3::Packet::Publish(publish) => Packet::Publish(publish),
@@ -185,7 +193,12 @@ fn to_5(packet: v3::Packet) -> Option<Packet> {
         v3::Packet::PublishRelease { packet_id } => Packet::PublishRelease(ack_2(packet_id)),
         v3::Packet::PublishComplete { packet_id } => Packet::PublishComplete(ack_2(packet_id)),
         v3::Packet::Subscribe { packet_id, topic_filters } => {
-            let options = |qos| SubscriptionOptions { qos, ..SubscriptionOptions::default() };
+            let options = |qos| SubscriptionOptions {
+                qos,
+                no_local: is_bridge,
+                retain_as_published: is_bridge,
+                ..Default::default()
+            };
             let topic_filters = topic_filters.into_iter().map(|(filter, qos)| (filter, options(qos))).collect();
             Packet::Subscribe(Subscribe { packet_id, id: None, user_properties: Vec::new(), topic_filters })
         }

@@ -15,7 +15,8 @@ use tokio::sync::OwnedSemaphorePermit;
 const READ_BUFFER_BYTES: usize = 32 << 10;
 /// No more messages are queued once this many bytes are waiting to be written.
 const SEND_PAUSE_BYTES: usize = 64 << 10;
-/// Reading also stops at this backlog, which means that the client sends requests without reading the responses.
+/// Reading stops at this backlog of responses, which means that the client sends requests without reading. Messages
+/// do not count, because a client on a slow link must still be heard while a large one is written.
 const READ_PAUSE_BYTES: usize = 256 << 10;
 
 /// A packet stream that holds no buffers while it is idle.
@@ -24,6 +25,8 @@ pub(super) struct Wire {
     pub(super) codec: Codec,
     input: BytesMut,
     output: BytesMut,
+    /// An upper bound on the bytes in `output` that are not messages.
+    response_bytes: usize,
     /// Whether written bytes still need a flush.
     is_unflushed: bool,
     _permit: OwnedSemaphorePermit,
@@ -32,7 +35,7 @@ pub(super) struct Wire {
 impl Wire {
     pub(super) fn new(stream: Box<dyn Bytestream>, permit: OwnedSemaphorePermit) -> Wire {
         let (input, output) = (BytesMut::new(), BytesMut::new());
-        Wire { stream, codec: Codec::New, input, output, is_unflushed: false, _permit: permit }
+        Wire { stream, codec: Codec::New, input, output, response_bytes: 0, is_unflushed: false, _permit: permit }
     }
 
     /// Returns the next packet, if it has been received completely.
@@ -49,7 +52,12 @@ impl Wire {
     /// # Errors
     /// Fails if the packet exceeds the client's maximum packet size.
     pub(super) fn put(&mut self, packet: Packet) -> Result<(), EncodeError> {
-        self.codec.encode(packet, &mut self.output)
+        let (is_response, before) = (!matches!(packet, Packet::Publish(_)), self.output.len());
+        self.codec.encode(packet, &mut self.output)?;
+        if is_response {
+            self.response_bytes += self.output.len() - before;
+        }
+        Ok(())
     }
 
     /// Returns whether sending messages should pause.
@@ -59,14 +67,24 @@ impl Wire {
 
     /// Returns whether reading should pause.
     pub(super) fn is_backlogged(&self) -> bool {
-        self.output.len() >= READ_PAUSE_BYTES
+        self.response_bytes >= READ_PAUSE_BYTES
     }
 
     /// Writes the queued output, and reads if `reads` is set. Returns `true` when bytes were read, or `false` when the
     /// output is flushed. Cancel safe.
     pub(super) async fn transfer(&mut self, reads: bool) -> io::Result<bool> {
         poll_fn(|context| {
-            let is_written = self.poll_write(context)?.is_ready();
+            let is_written = match self.poll_write(context) {
+                // A client may close its socket right after its last packets, such as DISCONNECT. Those still count.
+                Poll::Ready(Err(error)) if !reads || self.poll_read(context)?.is_pending() => {
+                    return Poll::Ready(Err(error));
+                }
+                Poll::Ready(Err(_)) => {
+                    (self.output, self.response_bytes, self.is_unflushed) = (BytesMut::new(), 0, false);
+                    return Poll::Ready(Ok(true));
+                }
+                written => written.is_ready(),
+            };
             let is_read = reads && self.poll_read(context)?.is_ready();
             if is_written || is_read { Poll::Ready(Ok(is_read)) } else { Poll::Pending }
         })
@@ -94,6 +112,7 @@ impl Wire {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.output.advance(count);
+            self.response_bytes = self.response_bytes.min(self.output.len());
             self.is_unflushed = true;
         }
         if !self.is_unflushed {
