@@ -10,7 +10,7 @@ use crate::interest::{DeferredAck, LeafUpdate, Network, Requester, Uplink};
 use crate::routing::{ChannelEvent, RecordUpdate, RouteChange};
 use crate::{
     BrokerId, CloseReason, Detach, EventFrame, Input, InputExt, LeafMessage, LinkId, LinkState, MAX_PATH, Message,
-    Neighbour, Output, Payload, Purpose, Role, ScopeRecord,
+    Neighbour, Payload, Purpose, Role, ScopeRecord,
 };
 use enroute_filter::Filter;
 use std::sync::Arc;
@@ -26,7 +26,10 @@ impl Broker {
         match input {
             Input::LinkUp { link, neighbour } => self.on_link_up(link, neighbour),
             Input::LinkDown { link, unsent } => self.on_link_down(link, unsent),
-            Input::RoundTrip { link, took } => self.net.router.on_round_trip(link, took, &self.net.cx),
+            Input::RoundTrip { link, took } => {
+                self.net.cx.round_trips.measure(link, took);
+                self.net.router.on_round_trip(link, took, &mut self.net.cx);
+            }
             Input::Addresses(addresses) => {
                 self.net.cx.identity.addresses = addresses;
                 self.net.router.links_changed();
@@ -130,6 +133,7 @@ impl Broker {
 
     #[cold]
     fn on_link_down(&mut self, id: LinkId, unsent: Vec<EventFrame>) {
+        self.net.cx.round_trips.remove_link(id);
         if self.net.interest.is_uplink(id) {
             self.on_parent_gone();
             return self.net.interest.queue_unsent(unsent, &mut self.net.cx);
@@ -260,6 +264,7 @@ impl Broker {
     fn on_link_up(&mut self, link: LinkId, neighbour: Neighbour) {
         let Network { cx, interest, router } = &mut self.net;
         let broker = neighbour.broker;
+        cx.round_trips.add_link(link, neighbour.role);
         match neighbour.role {
             Role::Core => {
                 if router.on_core_up(link, neighbour, cx) {
@@ -273,7 +278,7 @@ impl Broker {
 
     /// Closes a link, and forgets the broker at its other end.
     pub(super) fn close(&mut self, link: LinkId, reason: CloseReason) {
-        self.net.cx.out.push(Output::CloseLink { link, reason });
+        self.net.cx.close_link(link, reason);
         if self.net.interest.is_uplink(link) {
             self.on_parent_gone();
         } else if !self.net.router.remove_link(link) {

@@ -27,11 +27,12 @@ pub enum Input {
         /// The events for this link that the transport had not started to send, in order. They are rerouted.
         unsent: Vec<EventFrame>,
     },
-    /// The driver has measured a round trip on a link.
+    /// The driver has measured a round trip on a link to a core broker, a leaf or a parent.
     RoundTrip {
         /// The link. A closed link is ignored.
         link: LinkId,
-        /// The measured time. Only the minimum of each minute counts, so load may delay individual samples.
+        /// The measured time, including any wait behind other traffic. Timeouts follow the recent samples. The cost of
+        /// a link follows only the minimum of each minute.
         took: Duration,
     },
     /// The broker's addresses have changed.

@@ -1,19 +1,21 @@
 //! The state that every subsystem uses: identity, configuration, time, timers, counters, ids and outputs.
 
 mod duplicates;
+mod round_trips;
 mod timers;
 
 use crate::envelope::reserved::LAST_CONTROL_SEQUENCE;
 use crate::envelope::{Origin, Stream};
 use crate::io::put;
 use crate::{
-    BrokerId, ClientId, Config, ConfigExt, Counters, CountersExt, EventId, Identity, Notice, Output, OutputExt,
-    Position, Receipt, Refusal, Reply, ReplyExt, RequestId, Time,
+    BrokerId, ClientId, CloseReason, Config, ConfigExt, Counters, CountersExt, EventId, Identity, LinkId, Notice,
+    Output, OutputExt, Position, Receipt, Refusal, Reply, ReplyExt, RequestId, Time,
 };
 use duplicates::DuplicateWindow;
 use enroute_matcher::SubscriptionId;
 use std::time::Duration;
 
+pub(crate) use round_trips::{MAX_ROUND_TRIP, RoundTrips};
 pub(crate) use timers::{Timer, Timers};
 
 /// See the [module documentation](self).
@@ -28,6 +30,7 @@ pub(crate) struct Context {
     /// The running time of all earlier incarnations that the log knows.
     pub(crate) earlier_uptime: Duration,
     pub(crate) timers: Timers,
+    pub(crate) round_trips: RoundTrips,
     pub(crate) counters: Counters,
     pub(crate) counters_ext: CountersExt,
     /// The outputs of the current input. It is empty between inputs.
@@ -59,6 +62,7 @@ impl Context {
             started_at: now,
             earlier_uptime: Duration::ZERO,
             timers: Timers::default(),
+            round_trips: RoundTrips::default(),
             counters: Counters::default(),
             counters_ext: CountersExt::default(),
             out: Vec::new(),
@@ -88,6 +92,12 @@ impl Context {
         if let Some(out) = &mut self.out_ext {
             out.push(output);
         }
+    }
+
+    /// Asks the driver to close a link.
+    pub(crate) fn close_link(&mut self, link: LinkId, reason: CloseReason) {
+        self.round_trips.remove_link(link);
+        self.out.push(Output::CloseLink { link, reason });
     }
 
     /// Replies to a client's request.

@@ -176,7 +176,7 @@ impl Router {
             if let (CloseReason::OldIncarnation, Some(held)) = (&reason, self.topology.link_state(neighbour.broker)) {
                 cx.out.push(Output::Send { link: id, message: Message::LinkState(held.clone()) });
             }
-            cx.out.push(Output::CloseLink { link: id, reason });
+            cx.close_link(id, reason);
             return false;
         }
         let broker = neighbour.broker;
@@ -184,7 +184,7 @@ impl Router {
         if let Some(older_id) = self.links.to(broker) {
             let older = &self.links.links[&older_id];
             if !newer_wins(&older.neighbour, &neighbour) {
-                cx.out.push(Output::CloseLink { link: id, reason: CloseReason::Duplicate });
+                cx.close_link(id, CloseReason::Duplicate);
                 return false;
             }
             is_same_incarnations = older.neighbour.incarnation == neighbour.incarnation
@@ -192,7 +192,7 @@ impl Router {
                 && older.neighbour.told_incarnation == neighbour.told_incarnation
                 && older.in_sync();
             cost = self.detach_link(older_id).filter(|_| is_same_incarnations).map(|older| older.cost);
-            cx.out.push(Output::CloseLink { link: older_id, reason: CloseReason::Duplicate });
+            cx.close_link(older_id, CloseReason::Duplicate);
         }
         // A replacement between the same incarnations stays in sync, so that the topology does not change.
         self.insert_link(id, neighbour, is_same_incarnations, cost, cx);
@@ -251,7 +251,8 @@ impl Router {
         }
     }
 
-    pub(crate) fn on_round_trip(&mut self, id: LinkId, took: Duration, cx: &Context) {
+    pub(crate) fn on_round_trip(&mut self, id: LinkId, took: Duration, cx: &mut Context) {
+        self.extend_start(took, cx);
         let may_change = self.cost_changed_at.is_none_or(|at| cx.now.since(at) >= COST_CHANGE_INTERVAL);
         let Some(link) = self.links.get_mut(id).filter(|_| cx.config.measured) else { return };
         match link.cost.measure(took, cx.now, may_change) {

@@ -5,11 +5,14 @@
 //! path from b to a, and each of its subpaths is a best path, so every broker forwards as the others expect.
 
 use super::link_states::{LinkStateDb, length};
+use super::links::LONG_WAY;
+use crate::context::MAX_ROUND_TRIP;
 use crate::{BrokerId, LinkState};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::num::NonZeroU16;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The length of a path, in the order of preference.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +45,13 @@ pub(crate) struct Route {
     parent: u32,
     /// The number of links on the path.
     pub(super) hops: NonZeroU16,
+}
+
+impl Route {
+    /// The round trip along the path, if the link costs are measured. It is accurate to a factor of about two.
+    pub(super) fn delay(&self) -> Duration {
+        Duration::from_millis(self.distance.cost % u64::from(LONG_WAY)).min(MAX_ROUND_TRIP)
+    }
 }
 
 /// A 48-bit hash of the unordered pair.

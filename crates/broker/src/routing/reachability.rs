@@ -5,6 +5,7 @@ use crate::BrokerId;
 use crate::context::{Context, Timer};
 use enroute_covering::covers;
 use enroute_filter::{Event, Filter};
+use std::time::Duration;
 
 impl Router {
     /// Whether links or link states have changed since the routes were computed.
@@ -34,6 +35,9 @@ impl Router {
             return None;
         }
         let change = self.topology.update_routes(cx.now);
+        if cx.config.measured {
+            cx.round_trips.farthest_route = self.topology.longest_delay();
+        }
         for &broker in &change.vanished {
             cx.timers.set(Timer::Unreachable(broker), Some(cx.now + cx.config.unreachable));
             cx.timers.set(Timer::Purge(broker), Some(cx.now + cx.config.grace));
@@ -43,6 +47,13 @@ impl Router {
             cx.timers.set(Timer::Purge(broker), None);
         }
         Some(change)
+    }
+
+    /// The estimated round trip to a core broker, or zero without a route.
+    pub(crate) fn round_trip(&self, broker: BrokerId, cx: &Context) -> Duration {
+        let Some(route) = self.topology.route(broker) else { return Duration::ZERO };
+        let first_link = self.links.to(route.next_hop).map_or(Duration::ZERO, |link| cx.round_trips.of_link(link));
+        if cx.config.measured { first_link.max(route.delay()) } else { first_link }
     }
 
     /// Floods the records of a broker that has become reachable, if they were left out of an offer.

@@ -3,7 +3,8 @@
 
 use super::Router;
 use super::links::Link;
-use crate::context::{Context, Timer};
+use crate::context::{Context, MAX_ROUND_TRIP, Timer};
+use std::time::Duration;
 
 impl Router {
     /// Enters the start phase, with only this broker in the topology.
@@ -11,6 +12,14 @@ impl Router {
         cx.timers.set(Timer::StartPhaseEnd, Some(cx.now + cx.config.starting));
         self.renew_link_state(cx);
         self.topology.update_routes(cx.now);
+    }
+
+    /// Extends the start phase for a slow link, whose handshake and sync take three round trips each.
+    pub(super) fn extend_start(&self, round_trip: Duration, cx: &mut Context) {
+        let needed = 3 * round_trip.min(MAX_ROUND_TRIP / 3);
+        if self.starting && needed > cx.config.starting {
+            cx.timers.set(Timer::StartPhaseEnd, Some(cx.started_at + cx.config.starting + 2 * needed));
+        }
     }
 
     pub(crate) fn on_peers_tried(&mut self) {

@@ -9,6 +9,7 @@ use enroute_tables::Order;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The maximum number of filters in a scope. A larger scope becomes "anything".
 pub(crate) const MAX_SCOPE_FILTERS: usize = 256;
@@ -136,6 +137,8 @@ pub(crate) struct Topology {
     outsiders: BTreeSet<BrokerId>,
     /// The brokers whose records have changed since the last route update, with their link states at that time.
     changed: Before<Arc<LinkState>>,
+    /// The highest [delay](Route::delay) of a route, and the number of its destination.
+    farthest: (Duration, u32),
 }
 
 impl Topology {
@@ -153,6 +156,7 @@ impl Topology {
             withheld: BTreeSet::new(),
             outsiders: BTreeSet::new(),
             changed: Before::new(),
+            farthest: Default::default(),
         }
     }
 
@@ -164,6 +168,16 @@ impl Topology {
         self.unreachable = link_states.numbers.iter().filter(out_of_reach).map(|(broker, _)| (broker, now)).collect();
         self.withheld = self.unreachable.keys().copied().collect();
         self.link_states = link_states;
+        self.farthest = self.farthest_of(self.link_states.numbers.iter().map(|(_, number)| number));
+    }
+
+    fn farthest_of(&self, numbers: impl Iterator<Item = u32>) -> (Duration, u32) {
+        numbers.filter_map(|number| Some((self.routes.get(number)?.delay(), number))).max().unwrap_or_default()
+    }
+
+    /// The highest [delay](Route::delay) of any route.
+    pub(super) fn longest_delay(&self) -> Duration {
+        self.farthest.0
     }
 
     pub(crate) fn link_state(&self, broker: BrokerId) -> Option<&Arc<LinkState>> {
@@ -361,6 +375,10 @@ impl Topology {
     pub(super) fn update_routes(&mut self, now: Time) -> RouteChange {
         let changed = std::mem::take(&mut self.changed);
         let before = self.routes.update(&changed, &self.link_states);
+        self.farthest = match before.contains_key(&self.farthest.1) {
+            true => self.farthest_of(self.link_states.numbers.iter().map(|(_, number)| number)),
+            false => self.farthest_of(before.keys().copied()).max(self.farthest),
+        };
         let mut change = RouteChange::default();
         let judged: BTreeSet<u32> = before.keys().chain(changed.keys()).copied().collect();
         let named = judged.iter().filter_map(|&number| Some((self.link_states.numbers.id(number)?, number)));

@@ -8,9 +8,7 @@ use crate::context::Context;
 use crate::interest::Interests;
 use crate::interest::sync::receiver::{FilterSet, InterestReceiver};
 use crate::routing::{LinkCounts, Router, ScopeView, accepts_authenticated, implausible_incarnation};
-use crate::{
-    Attach, BrokerId, CloseReason, Detach, LeafMessage, LinkId, MAX_PATH, Neighbour, Output, Payload, is_reliable,
-};
+use crate::{Attach, BrokerId, CloseReason, Detach, LeafMessage, LinkId, MAX_PATH, Neighbour, Payload, is_reliable};
 
 /// No `Detach` is sent to a core broker that has this many unacknowledged messages.
 const MAX_DETACHES: usize = 64;
@@ -47,7 +45,7 @@ impl Leaves {
             self.by_link.insert(link, leaf);
             return;
         };
-        cx.out.push(Output::CloseLink { link, reason });
+        cx.close_link(link, reason);
     }
 
     /// Counts a message from a leaf, and checks that the leaf attaches first and only once.

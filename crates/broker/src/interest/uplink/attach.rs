@@ -8,7 +8,7 @@ use crate::context::{Context, Timer};
 use crate::interest::Interests;
 use crate::interest::sync::sender::InterestSender;
 use crate::routing::LinkCounts;
-use crate::{Attach, BrokerId, CloseReason, LeafMessage, LinkId, MAX_PATH, Neighbour, Output, is_reliable};
+use crate::{Attach, BrokerId, CloseReason, LeafMessage, LinkId, MAX_PATH, Neighbour, is_reliable};
 
 /// The result of a path message from the parent.
 #[derive(Debug, Default)]
@@ -22,10 +22,11 @@ pub(crate) struct PathChange {
 impl Interests {
     /// Sends `Attach` on a new uplink, unless another one is in use.
     pub(crate) fn on_parent_up(&mut self, link: LinkId, neighbour: Neighbour, cx: &mut Context) {
-        let mut refuse = |reason| cx.out.push(Output::CloseLink { link, reason });
+        let own = cx.identity.id;
+        let mut refuse = |reason| cx.close_link(link, reason);
         let uplink = match &mut self.uplink {
             None => return refuse(CloseReason::Violation("a core broker has no uplink".into())),
-            Some(_) if neighbour.broker == cx.identity.id => return refuse(CloseReason::Oneself),
+            Some(_) if neighbour.broker == own => return refuse(CloseReason::Oneself),
             Some(_) if BrokerId::of_peer(&neighbour.peer_id) != neighbour.broker => {
                 return refuse(CloseReason::Violation("the broker id is not the hash of the peer id".into()));
             }
