@@ -18,6 +18,8 @@ use tokio::time::timeout;
 
 /// Maximum number of addresses tried per name.
 const MAX_ADDRESSES: usize = 16;
+/// The timeout of a name lookup. A resolver usually waits five seconds for each server before it tries the next.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay before the next address is tried in parallel, since the previous one may be on an unreachable network.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
@@ -112,7 +114,8 @@ async fn resolve(address: &Multiaddr) -> io::Result<Vec<Multiaddr>> {
         Protocol::Dns(name) => (name, |_| true),
         _ => return Ok(vec![address.clone()]),
     };
-    let found = tokio::net::lookup_host((&**name, 0)).await;
+    let found = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((&**name, 0))).await;
+    let found = found.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "the lookup timed out")));
     let found = found.map_err(|error| io::Error::new(error.kind(), format!("cannot resolve '{name}': {error}")))?;
     let mut addresses = Vec::new();
     for ip in found.map(|found| found.ip()).filter(is_wanted) {

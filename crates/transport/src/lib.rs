@@ -13,6 +13,7 @@ mod bundle;
 mod clock;
 mod coalescing;
 mod dns;
+mod meter;
 mod multiplexer;
 mod noise;
 #[cfg(feature = "tls")]
@@ -32,6 +33,7 @@ pub use coalescing::CoalescingStream as Gathering;
 /// A failure to set up encryption.
 #[cfg(not(feature = "tls"))]
 pub use libp2p::noise::Error as SecurityError;
+pub use meter::ConnectionMeter;
 pub use multiplexer::{Multiplexer, Stream, Streams};
 pub use noise::Noise;
 /// The supported encryption, which is only Noise without the feature `tls`.

@@ -1,6 +1,7 @@
 //! Assembles the libp2p transport that brokers and clients use.
 
 use crate::dns::{Connection, DnsTransport};
+use crate::meter::MeteredSocket;
 use crate::{Multiplexer, Security, SecurityError};
 use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::timeout::TransportTimeout;
@@ -12,13 +13,17 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+/// A whole handshake may take this many times the timeout of one step.
+const MAX_HANDSHAKE_STEPS: u32 = 6;
+
 /// Creates an encrypted, multiplexed TCP transport for IP addresses and host names. It also supports QUIC with the
-/// feature `quic`, and `/memory/N` within one process. `limit` is the timeout for establishing a connection.
+/// feature `quic`, and `/memory/N` within one process. `limit` is the timeout of each step of establishing a
+/// connection, so it must exceed the round trip. A name lookup has its own timeout.
 ///
 /// # Errors
 /// If the key cannot sign.
 pub fn transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
-    Ok(with_dns(ip_transport(keypair)?.boxed(), keypair, limit))
+    Ok(with_dns(ip_transport(keypair, limit)?.boxed(), keypair, limit))
 }
 
 /// Like [`transport`], but cannot listen. A program that uses only this function omits the code that watches network
@@ -27,27 +32,44 @@ pub fn transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>
 /// # Errors
 /// If the key cannot sign.
 pub fn dialling_transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
-    Ok(with_dns(DialOnly(ip_transport(keypair)?).boxed(), keypair, limit))
+    Ok(with_dns(DialOnly(ip_transport(keypair, limit)?).boxed(), keypair, limit))
 }
 
 fn with_dns(inner: Boxed<Connection>, keypair: &Keypair, limit: Duration) -> Boxed<Connection> {
-    TransportTimeout::new(DnsTransport::new(inner, keypair.public().to_peer_id()), limit).boxed()
+    let inner = TransportTimeout::new(inner, limit.saturating_mul(MAX_HANDSHAKE_STEPS)).boxed();
+    DnsTransport::new(inner, keypair.public().to_peer_id()).boxed()
+}
+
+/// Plain TCP, whose sockets count their bytes and limit each step of the handshake.
+fn metered_tcp(
+    limit: Duration,
+) -> impl Transport<
+    Output = MeteredSocket<tcp::tokio::TcpStream>,
+    Error: Send + Sync + 'static,
+    Dial: Send + 'static,
+    ListenerUpgrade: Send + 'static,
+> + Send
++ Unpin
++ 'static {
+    let tcp = TransportTimeout::new(tcp::tokio::Transport::new(tcp::Config::new().nodelay(true)), limit);
+    tcp.map(move |socket, _| MeteredSocket::tcp(socket, limit))
 }
 
 fn ip_transport(
     keypair: &Keypair,
+    limit: Duration,
 ) -> Result<
     impl Transport<Output = Connection, Error: Send + Sync, Dial: Send, ListenerUpgrade: Send> + use<>,
     SecurityError,
 > {
-    let tcp = tcp::tokio::Transport::new(tcp::Config::new().nodelay(true))
-        .or_transport(MemoryTransport::new())
+    let tcp = metered_tcp(limit)
+        .or_transport(MemoryTransport::new().map(move |socket, _| MeteredSocket::new(socket, limit)))
         .upgrade(Version::V1Lazy)
         .authenticate(Security::new(keypair)?)
         .multiplex(Multiplexer::new())
         .map(|(peer, streams), _| (peer, StreamMuxerBox::new(streams.with_task())));
     #[cfg(feature = "quic")]
-    let tcp = tcp.or_transport(quic(keypair)).map(|either, _| either.into_inner());
+    let tcp = tcp.or_transport(quic(keypair, limit)).map(|either, _| either.into_inner());
     Ok(tcp)
 }
 
@@ -78,11 +100,15 @@ impl<T: Transport> Transport for DialOnly<T> {
 }
 
 #[cfg(feature = "quic")]
-fn quic(keypair: &Keypair) -> Boxed<Connection> {
+fn quic(keypair: &Keypair, limit: Duration) -> Boxed<Connection> {
     let mut config = libp2p::quic::Config::new(keypair);
     // By default, an unread stream would buffer 9.5 MiB before applying backpressure.
     config.max_stream_data = 1 << 20;
     config.max_connection_data = 4 << 20;
+    config.handshake_timeout = limit.saturating_mul(2);
+    // Links and clients have their own heartbeats, at most two minutes apart. QUIC's must not add to them.
+    config.keep_alive_interval = Duration::from_secs(150);
+    config.max_idle_timeout = 300_000;
     let quic = libp2p::quic::tokio::Transport::new(config);
     quic.map(|(peer, streams), _| (peer, StreamMuxerBox::new(streams))).boxed()
 }

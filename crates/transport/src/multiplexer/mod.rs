@@ -3,7 +3,9 @@
 //! libp2p's own wrapper can configure the number of streams, but not the frame size or the receive window.
 
 mod driver;
+mod socket;
 
+use crate::ConnectionMeter;
 use driver::ConnectionDriver;
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::ready;
@@ -11,6 +13,7 @@ use futures::task::AtomicWaker;
 use libp2p::core::UpgradeInfo;
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerEvent};
 use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade};
+use socket::YamuxSocket;
 use std::collections::VecDeque;
 use std::future::{Ready, poll_fn, ready};
 use std::io;
@@ -69,7 +72,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> InboundConnectionUpgrade<S> for Multiple
     type Future = Ready<io::Result<Streams<S>>>;
 
     fn upgrade_inbound(self, stream: S, _: Self::Info) -> Self::Future {
-        ready(Ok(Streams::new(Connection::new(stream, self.0, Mode::Server))))
+        ready(Ok(Streams::new(stream, self.0, Mode::Server)))
     }
 }
 
@@ -79,7 +82,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> OutboundConnectionUpgrade<S> for Multipl
     type Future = Ready<io::Result<Streams<S>>>;
 
     fn upgrade_outbound(self, stream: S, _: Self::Info) -> Self::Future {
-        ready(Ok(Streams::new(Connection::new(stream, self.0, Mode::Client))))
+        ready(Ok(Streams::new(stream, self.0, Mode::Client)))
     }
 }
 
@@ -89,7 +92,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> OutboundConnectionUpgrade<S> for Multipl
 /// and inbound streams are queued until libp2p asks for them.
 #[derive(Debug)]
 pub struct Streams<S> {
-    driver: Arc<ConnectionDriver<S>>,
+    driver: Arc<ConnectionDriver<YamuxSocket<S>>>,
+    meter: ConnectionMeter,
     /// Inbound streams that libp2p has not taken yet. The stream limit bounds this queue.
     opened: VecDeque<yamux::Stream>,
     /// The task that is waiting for an inbound stream.
@@ -106,7 +110,8 @@ pub struct Streams<S> {
 pub struct Stream<S> {
     stream: yamux::Stream,
     /// Dangling if the connection already had many streams when this one was opened.
-    driver: Weak<ConnectionDriver<S>>,
+    driver: Weak<ConnectionDriver<YamuxSocket<S>>>,
+    meter: ConnectionMeter,
     wakers: Arc<StreamWakers>,
 }
 
@@ -140,6 +145,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.wakers.writer.register(context.waker());
+        this.meter.reveal();
         Pin::new(&mut this.stream).poll_flush(context)
     }
 
@@ -151,9 +157,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Streams<S> {
-    fn new(connection: Connection<S>) -> Streams<S> {
+    fn new(socket: S, config: yamux::Config, mode: Mode) -> Streams<S> {
+        let meter = ConnectionMeter::default();
+        let connection = Connection::new(YamuxSocket::new(socket, meter.clone()), config, mode);
         Streams {
             driver: Arc::new(ConnectionDriver::new(connection)),
+            meter,
             opened: VecDeque::new(),
             inbound_waker: None,
             wakers: Vec::new(),
@@ -184,7 +193,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Streams<S> {
         self.wakers.retain(|other| other.strong_count() > 0);
         self.wakers.push(Arc::downgrade(&wakers));
         let driver = if self.wakers.len() <= MAX_DIRECT_WRITERS { Arc::downgrade(&self.driver) } else { Weak::new() };
-        Stream { stream, driver, wakers }
+        Stream { stream, driver, meter: self.meter.clone(), wakers }
     }
 
     fn poll_opened(&mut self, context: &mut Context<'_>) -> Poll<io::Result<yamux::Stream>> {
@@ -270,7 +279,7 @@ mod tests {
     type Stream = super::Stream<Compat<tokio::io::DuplexStream>>;
 
     fn end(socket: tokio::io::DuplexStream, mode: Mode) -> End {
-        Streams::new(Connection::new(socket.compat(), Multiplexer::new().0, mode))
+        Streams::new(socket.compat(), Multiplexer::new().0, mode)
     }
 
     fn pair() -> (End, End) {
@@ -347,6 +356,26 @@ mod tests {
             assert_eq!(arrived(), number <= MAX_DIRECT_WRITERS);
             poll_once(&mut end);
             assert_eq!(arrived(), number > MAX_DIRECT_WRITERS);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_quiet_connection_sends_no_ping() {
+        // The payload looks like a ping, and must pass.
+        const PING: [u8; 12] = [0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
+        for (is_quiet, frames) in [(false, 3), (true, 2)] {
+            let (socket, mut peer) = tokio::io::duplex(1 << 16);
+            let mut end = end(socket, Mode::Client);
+            let mut stream = open(&mut end).await.unwrap();
+            let meter = ConnectionMeter::of(&mut stream).expect("the meter of the stream's connection");
+            if is_quiet {
+                meter.set_quiet();
+            }
+            stream.write_all(&PING).await.unwrap();
+            poll_once(&mut end);
+            let mut bytes = Vec::new();
+            let _ = tokio::io::AsyncReadExt::read_to_end(&mut peer, &mut bytes).now_or_never();
+            assert_eq!((bytes.len(), bytes.ends_with(&PING)), (frames * PING.len(), true));
         }
     }
 
