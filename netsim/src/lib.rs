@@ -50,7 +50,7 @@ mod scenario;
 mod world;
 
 pub use experiment::compare::{Comparison, Loss, Point, Scheme, WideArea, WideAreaReport, compare};
-pub use experiment::explore::{Explore, Explored, Failed, schedule};
+pub use experiment::explore::{Explore, Explored, Failed, schedule, slow_link_schedule};
 pub use experiment::fail_each::{Failure, Failures, fail_each};
 pub use experiment::sweep::{Mean, Sweep, Swept, SweptLine};
 pub use oracle::history;

@@ -23,6 +23,7 @@ pub(crate) mod groups;
 pub mod history;
 mod leaves;
 mod leftovers;
+mod link_usage;
 pub(crate) mod loss;
 pub(crate) mod paths;
 pub(crate) mod reliable;
@@ -36,6 +37,7 @@ use crate::oracle::copies::{CopyTracker, Location};
 use crate::oracle::durable::{Attempt, DurableId, DurableOracle};
 use crate::oracle::groups::{GroupOracle, Member};
 use crate::oracle::history::{Audience, Copies, History, number_of, numbered};
+use crate::oracle::link_usage::LinkUsage;
 use crate::oracle::loss::Log;
 use crate::oracle::paths::Paths;
 use crate::oracle::reliable::{Home, Recipient, ReliableEvent, ReliableOracle};
@@ -139,6 +141,8 @@ pub(crate) struct Oracle {
     pub(crate) replays: Replays,
     pub(crate) groups: GroupOracle,
     pub(crate) requests: Requests,
+    /// Set while the use of links is measured.
+    pub(crate) link_usage: Option<LinkUsage>,
     pub(crate) refused: u64,
     pub(crate) unanswered: u64,
     pub(crate) flooding: u64,

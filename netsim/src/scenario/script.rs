@@ -231,6 +231,8 @@ impl Script {
                     Retention { max_segments: segments, max_age: age_ms.map(Duration::from_millis), policy };
                 simulator_only(move |world| world.set_retention(broker, retention))
             }
+            StepExt::MeasureLinks {} => simulator_only(World::measure_links),
+            StepExt::CheckLinks {} => simulator_only(World::check_links),
             StepExt::Backup { name, plain, .. } => simulator_only(move |world| world.backup(broker, name, plain)),
             StepExt::Restore { name, .. } => simulator_only(move |world| world.restore(broker, &name)),
             StepExt::DamageLog { damage, .. } => simulator_only(move |world| world.damage_log(broker, damage)),

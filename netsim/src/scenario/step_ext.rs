@@ -14,7 +14,7 @@ use std::num::NonZeroUsize;
 const CARRIER: &str = "\0extension";
 
 /// The names of the extension steps in a scenario file.
-pub(crate) const NAMES: [&str; 12] = [
+pub(crate) const NAMES: [&str; 14] = [
     "produce",
     "subscribe-since",
     "change-filter",
@@ -27,6 +27,8 @@ pub(crate) const NAMES: [&str; 12] = [
     "damage-log",
     "set-clock",
     "seek",
+    "measure-links",
+    "check-links",
 ];
 
 /// The extension of [`Step`]. Convert it with [`Step::from`] and [`Step::extension`].
@@ -163,6 +165,12 @@ pub enum StepExt {
         /// The new position.
         to: SeekTarget,
     },
+    /// Starts measuring the use of links by durable subscriptions and replays. The network must be a tree.
+    #[non_exhaustive]
+    MeasureLinks {},
+    /// Stops measuring, and checks the bytes and the time that the deliveries took on links with a limited bandwidth.
+    #[non_exhaustive]
+    CheckLinks {},
 }
 
 /// The position that a seek moves a durable subscription to.

@@ -135,11 +135,12 @@ impl World {
         if let Some(timeout) = self.restore_detection_time() {
             self.run_for(timeout);
         }
-        let begin = self.now;
-        let settled = self.settle(QUIET_PERIOD, within).or_else(|unsettled| {
+        // Retries on distant links wait for several round trips.
+        let (begin, quiet) = (self.now, QUIET_PERIOD.max(self.net.propagation_time()));
+        let settled = self.settle(quiet, within).or_else(|unsettled| {
             self.complain(format!("step {step}: {unsettled}"));
             let late = self.now.since(begin);
-            self.settle(QUIET_PERIOD, EXTENDED_SETTLE_TIMEOUT).map(|took| late + took)
+            self.settle(quiet, EXTENDED_SETTLE_TIMEOUT).map(|took| late + took)
         });
         let Ok(took) = settled else { return };
         self.note_settled(step);

@@ -55,6 +55,10 @@ impl World {
         if !is_lease_renewal(&output) {
             self.scheduler.last_activity = self.now;
         }
+        if let (Some(usage), Output::DeliverDurably { client, delivery, .. }) = (&mut self.oracle.link_usage, &output) {
+            let replaying = self.clients.of(*client).filter(|_| delivery.subscriptions[..] == [REPLAY.into()]);
+            usage.count_delivery((host, replaying), delivery, self.now);
+        }
         match output {
             Output::Send { link, message } => {
                 let message = self.signed(host, message);
@@ -241,6 +245,7 @@ impl World {
         if let CloseReason::Violation(what) = &reason {
             self.complain(format!("broker {} reports a protocol violation: {what}", self.hosts[host].name));
         }
+        self.check_link_stays_up(self.net.connections[&number].edge, &reason);
         let again = !matches!(reason, CloseReason::Duplicate | CloseReason::Oneself);
         if let Some(connection) = self.net.connections.get_mut(&number) {
             connection.ends[side].is_duplicate = reason == CloseReason::Duplicate;

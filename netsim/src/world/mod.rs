@@ -355,6 +355,9 @@ impl World {
             Channel::Control => other.control.arrive().map(|message| Input::Message { link, message }),
             Channel::Events => other.events.arrive().map(|frame| Input::Event { link, frame }),
         };
+        if let Some((usage, input)) = self.oracle.link_usage.as_mut().zip(input.as_ref()) {
+            usage.count_arrival(connection.edge, input);
+        }
         if connection.is_over() {
             self.net.connections.remove(&number);
         }

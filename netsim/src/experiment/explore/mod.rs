@@ -1,4 +1,4 @@
-//! Runs one random fault schedule per seed, and shrinks those that fail.
+//! Runs two random schedules per seed, one with faults and one on slow links, and shrinks those that fail.
 
 mod durable;
 mod groups;
@@ -7,8 +7,10 @@ mod races;
 mod requests;
 mod schedule;
 mod shrink;
+mod slow_links;
 
 pub use schedule::schedule;
+pub use slow_links::slow_link_schedule;
 
 use super::in_parallel_while;
 use crate::{Report, Run, Scenario, ScenarioError, Verdict};
@@ -91,14 +93,14 @@ pub struct Failed {
     pub shrunk_complaint: String,
 }
 
-/// The result of one run.
+/// The result of one seed.
 #[derive(Default)]
 struct Outcome {
-    seed: u64,
     publications: u64,
     total: Verdict,
     virtual_time_us: u64,
-    complaint: Option<String>,
+    /// The schedule that failed, and its first violation.
+    failure: Option<(Scenario, String)>,
 }
 
 impl Explore {
@@ -114,8 +116,7 @@ impl Explore {
         let mut explored = Explored { brokers: self.brokers, first_seed: self.first_seed, ..Explored::default() };
         for outcome in outcomes {
             explored.take(&outcome);
-            if let Some(complaint) = outcome.complaint {
-                let scenario = schedule(outcome.seed, self.brokers)?;
+            if let Some((scenario, complaint)) = outcome.failure {
                 explored.failures.push(self.shrink_failure(scenario, complaint));
             }
             if explored.failures.len() >= self.failures {
@@ -132,7 +133,7 @@ impl Explore {
         let is_needed = |number| (number as u64) < self.seeds && failed.load(Ordering::Relaxed) < self.failures;
         let work = |number| {
             let outcome = explore(self.first_seed.wrapping_add(number as u64), self.brokers);
-            failed.fetch_add(usize::from(outcome.complaint.is_some()), Ordering::Relaxed);
+            failed.fetch_add(usize::from(outcome.failure.is_some()), Ordering::Relaxed);
             outcome
         };
         in_parallel_while(is_needed, work, |done| progress(done as u64, failed.load(Ordering::Relaxed)))
@@ -190,20 +191,27 @@ fn complaints(scenario: &Scenario) -> Vec<String> {
 }
 
 fn explore(seed: u64, brokers: usize) -> Outcome {
-    let report = schedule(seed, brokers).map_err(|error| error.to_string()).and_then(|scenario| run(&scenario));
-    match report {
-        Err(complaint) => Outcome { seed, complaint: Some(complaint), ..Outcome::default() },
-        Ok(report) => {
-            let Report { publications, total, virtual_time_us, .. } = report;
-            Outcome {
-                seed,
-                publications: publications as u64,
-                total,
-                virtual_time_us,
-                complaint: report.first_violation(),
+    let mut outcome = Outcome::default();
+    for drawn in [schedule(seed, brokers), slow_link_schedule(seed, brokers)] {
+        let (scenario, report) = match drawn {
+            Ok(scenario) => {
+                let report = run(&scenario);
+                (scenario, report)
             }
+            Err(error) => (Scenario { seed, ..Scenario::default() }, Err(error.to_string())),
+        };
+        let complaint = report.map_or_else(Some, |report| {
+            outcome.publications += report.publications as u64;
+            outcome.total.add(&report.total);
+            outcome.virtual_time_us += report.virtual_time_us;
+            report.first_violation()
+        });
+        if let Some(complaint) = complaint {
+            outcome.failure = Some((scenario, complaint));
+            break;
         }
     }
+    outcome
 }
 
 /// The kind of a violation: its first words, without numbers, names and times.

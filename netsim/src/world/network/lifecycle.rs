@@ -171,6 +171,9 @@ impl World {
     /// Opens a connection, whose ends come up at different times.
     pub(crate) fn open(&mut self, edge: usize, side: usize) {
         let host = self.net.edges[edge].hosts[side];
+        if let Some(usage) = &mut self.oracle.link_usage {
+            usage.count_connection(edge);
+        }
         self.hosts[host].dials += 1;
         let dial = self.hosts[host].dials;
         let delay = self.net.edges[edge].delay;
@@ -296,6 +299,7 @@ impl World {
             self.trace_link(link, &"cut");
             self.note_incident(link, "cut");
             self.net.edges[link].cut = true;
+            self.note_cuts();
             self.break_connections(|_, connection| connection.edge == link);
         }
     }
@@ -314,6 +318,7 @@ impl World {
         self.trace_link(link, &"healed");
         self.note_incident(link, "heal");
         self.net.edges[link].cut = false;
+        self.note_cuts();
         self.net.healed_at = self.now;
         self.wake_leaves();
         for side in 0..2 {
