@@ -33,6 +33,7 @@ pub fn slow_link_schedule(seed: u64, brokers: usize) -> Result<Scenario, Scenari
     }
     let mut scenario = schedule(seed, brokers.min(MAX_FAULTY_BROKERS))?;
     scenario.name = format!("faults on slow links with seed {seed}");
+    scenario.links.measured = true;
     (scenario.links.bandwidth, scenario.links.delay_us) = (Some(bandwidth), [1_000, delay_us]);
     for step in scenario.steps.iter_mut().filter(|step| matches!(step, Step::Settle { .. })) {
         *step = SETTLE;
@@ -72,8 +73,12 @@ impl CatchUp {
         };
         let steps = self.steps(&flows, leaf_plans.len() as u64);
         // Uplinks have no plans of their own, so the default link is the slow one.
-        let links =
-            LinkSettings { bandwidth: Some(self.bandwidth), delay_us: [self.delay_us; 2], ..LinkSettings::default() };
+        let links = LinkSettings {
+            bandwidth: Some(self.bandwidth),
+            delay_us: [self.delay_us; 2],
+            measured: true,
+            ..LinkSettings::default()
+        };
         let name = format!("catch-up on slow links with seed {seed}");
         Scenario { name, seed, topology, leaf_plans, links, clients: clients.into(), steps, ..Scenario::default() }
     }

@@ -23,14 +23,13 @@ fn round_trip(edge: &Edge) -> Duration {
 }
 
 impl World {
-    /// Measures the round trip at one side of a live connection and schedules the next measurement, if measuring is
-    /// enabled.
+    /// Measures the round trip at one side of a live connection and schedules the next measurement. A link between core
+    /// brokers is measured only if the scenario asks for that, because the result would replace its cost.
     pub(crate) fn on_probe(&mut self, number: u64, side: usize) {
-        let Some(connection) = self.net.connections.get(&number).filter(|_| self.settings.link.measured) else {
-            return;
-        };
+        let Some(connection) = self.net.connections.get(&number) else { return };
         let edge = &self.net.edges[connection.edge];
-        if connection.broken.is_some() || connection.ends[side].state != EndState::Up || edge.uplink {
+        let is_measured = edge.uplink || self.settings.link.measured;
+        if connection.broken.is_some() || connection.ends[side].state != EndState::Up || !is_measured {
             return;
         }
         let (host, took) = (edge.hosts[side], round_trip(edge));
