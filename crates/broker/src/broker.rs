@@ -23,6 +23,8 @@ pub struct Broker {
     pub(crate) streams: Streams,
     /// Best-effort publications that wait for a complete view of the subscriptions of other brokers.
     pub(crate) waiting: PublicationQueue<Publisher>,
+    /// The requests that wait at a leaf for a path to the core. They do not hold up other publications.
+    pub(crate) held_requests: PublicationQueue<Publisher>,
 }
 
 impl Broker {
@@ -38,6 +40,7 @@ impl Broker {
             local: Recipients::default(),
             streams: Streams::default(),
             waiting: PublicationQueue::default(),
+            held_requests: PublicationQueue::default(),
         }
     }
 

@@ -31,6 +31,8 @@ pub struct Identity {
 
 /// The timeouts and limits of the core. The defaults suit most networks. Tests and simulations reduce them.
 ///
+/// Most timeouts are minimums, which grow with the [measured round trips](crate::Input::RoundTrip).
+///
 /// Some timeouts depend on each other:
 ///
 /// - `narrowing` must exceed `publish_wait`, or a scope could shrink while a publication waits.
@@ -76,7 +78,7 @@ pub struct Config {
     /// How long a leaf stays with a parent that has lost its path to the core. Also how long a subscription at a leaf
     /// waits for an uplink.
     pub path_wait: Duration,
-    /// How long a leaf may rely on the interest that its parent has announced.
+    /// How long a leaf may rely on the interest that its parent has announced, unless it asks for longer.
     pub lease: Duration,
     /// How long the parent honours a lease after it has handled the request. It must exceed `lease` by more than the
     /// clocks drift apart in that time.

@@ -89,7 +89,7 @@ impl Broker {
                 }
             }
             Timer::ResendOffer(link) => net.router.on_offer_again_due(link, &mut net.cx),
-            Timer::Resend(broker) => net.router.resend(broker, &mut net.cx),
+            Timer::Resend(broker) => net.router.on_resend_due(broker, &mut net.cx),
             Timer::SendBatch(link) => net.router.on_batch_due(link),
             Timer::Resync(broker) => net.interest.on_resync_due(broker, &mut net.router, &mut net.cx),
             Timer::Unreachable(_) => net.interest.check_waits(&net.router, &mut net.cx),
@@ -106,6 +106,7 @@ impl Broker {
             }
             Timer::AnnounceScope => net.interest.announce_scope(&mut net.router, &mut net.cx),
             Timer::LeafLeaseEnd(link) => net.interest.on_lease_over(link, &mut net.router, &mut net.cx),
+            Timer::CheckStalledLeaves => net.interest.cancel_stalled_leases(&mut net.router, &mut net.cx),
             Timer::Cleanup => self.collect_garbage(),
             Timer::RenewLease => net.interest.request_lease(&mut net.cx),
             Timer::LeaseEnd => net.interest.end_lease(&mut net.cx),
@@ -400,6 +401,8 @@ impl Broker {
                     self.on_peer_changed(from);
                 }
             }
+            // The requester has only timed out, and the full sync that it waits for is still on its way.
+            Payload::Resync { version: 0 } if self.net.interest.announcements().is_syncing(from) => {}
             Payload::Resync { .. } => {
                 self.net.cx.counters.resyncs += 1;
                 self.net.interest.start_full_sync(from, &mut self.net.router, &mut self.net.cx);
@@ -528,6 +531,8 @@ impl Broker {
                 }
                 if change.has_path {
                     self.streams.on_new_path(&mut self.net);
+                    // Requests may have waited for the path.
+                    self.net.interest.view_changed();
                 }
             }
             LeafMessage::Interest(part) => interest.on_interest_from_parent(link, part, router, cx)?,
@@ -540,7 +545,7 @@ impl Broker {
                     self.streams.send_streams_upstream(&mut self.net);
                 }
             }
-            LeafMessage::Revoke => interest.end_lease(cx),
+            LeafMessage::Revoke => interest.on_revoke(cx),
             LeafMessage::Detach(detach) if detach.path.len() <= MAX_PATH => self.on_detach(detach, false),
             LeafMessage::Detach(_) | LeafMessage::Attach(_) | LeafMessage::Scope { .. } | LeafMessage::Renew { .. } => {
                 let what = "the parent sent a message that only a leaf may send, or a path that is too long";

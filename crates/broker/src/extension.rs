@@ -8,6 +8,7 @@
 use crate::{ClientId, CommandExt, LinkId, Position, ReplyExt, RequestId};
 use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// The extension of [`Config`](crate::Config).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,6 +16,9 @@ use serde::{Deserialize, Serialize};
 pub struct ConfigExt {
     /// The treatment of unacknowledged events when the log reaches a retention limit.
     pub retention: RetentionPolicy,
+    /// The heartbeat interval of a leaf's uplink. If it exceeds half of [`Config::lease`](crate::Config::lease), the
+    /// leaf asks for leases of three intervals, and renews them just before every second heartbeat.
+    pub keep_alive: Duration,
 }
 
 /// The treatment of unacknowledged events when the log reaches a retention limit.

@@ -8,22 +8,25 @@
 //! brokers that it waited for are not awaited again until they respond. A pending scope announcement is always awaited,
 //! because its delay is short.
 //!
-//! A leaf sends every event up, unless it has a lease and no remote filter matches.
+//! A leaf sends every event up, unless it has a lease and no remote filter matches. It cannot buffer a request like an
+//! event, because the request's id names the core broker that the replies go to. A request therefore waits before it is
+//! published, while the leaf looks for a path to the core.
 
 use crate::broker::Broker;
-use crate::context::Timer;
+use crate::context::{Timer, stretch};
 use crate::envelope::{Envelope, MAX_UPSTREAM_HOPS};
-use crate::interest::{Network, Uplink};
+use crate::interest::{Network, Uplink, answer_deadline};
 use crate::requests::Requester;
 use crate::routing::SentCopies;
 use crate::subscribers::DeliveryCounts;
 use crate::{
     BrokerId, ClientId, CloseReason, EventFrame, EventId, LinkId, Mode, Notice, Output, Purpose, Receipt, Refusal,
-    Reply, RequestId,
+    Reply, RequestId, Time,
 };
 use bytes::Bytes;
 use enroute_filter::Event;
 use smallvec::SmallVec;
+use std::time::Duration;
 
 /// The publisher of an event, from this broker's point of view.
 #[derive(Clone, Copy, Debug)]
@@ -82,22 +85,61 @@ impl Broker {
 
     fn publish_when_complete(&mut self, publisher: Publisher, event: Event) -> Result<(), Refusal> {
         if self.waiting.is_empty() && self.net.interest.may_publish_now(&event, &self.net.router, &self.net.cx) {
-            self.publish(publisher, &event);
+            self.publish_or_hold(publisher, &event);
             return Ok(());
         }
-        self.waiting.push(publisher, &event, self.net.cx.now, &self.net.cx.config)?;
+        self.waiting.push_until(publisher, &event, answer_deadline(&self.net.cx), &self.net.cx.config)?;
         self.schedule_publish_deadline();
         Ok(())
     }
 
+    #[inline]
+    fn publish_or_hold(&mut self, publisher: Publisher, event: &Event) {
+        if !matches!(publisher, Publisher::Request(..)) || !self.hold_request(publisher, event) {
+            self.publish(publisher, event);
+        }
+    }
+
+    /// Queues a request at a leaf without a path to the core, and returns whether it did. A leaf that is offline does
+    /// not delay a request that has a local responder.
+    #[cold]
+    fn hold_request(&mut self, publisher: Publisher, event: &Event) -> bool {
+        let Broker { net, local, held_requests, .. } = self;
+        let Some(uplink) = net.interest.uplink.as_ref().filter(|uplink| uplink.path().is_empty()) else { return false };
+        let until = net.cx.now + net.cx.config.subscribe_wait;
+        let is_held = (uplink.waits_for_path()
+            || !(local.clients.index.has_match(event) || local.groups.matches_any(event)))
+            && held_requests.push_until(publisher, event, until, &net.cx.config).is_ok();
+        self.schedule_publish_deadline();
+        is_held
+    }
+
+    /// The time at which the oldest held request stops waiting. An attachment in progress adds its round trips.
+    fn held_request_deadline(&self) -> Option<Time> {
+        Some(self.held_requests.deadline()? + stretch(Duration::ZERO, self.net.uplink_round_trip()))
+    }
+
+    /// Publishes the held requests if there is a path to the core, and otherwise those that have timed out.
+    fn release_requests(&mut self) {
+        let has_path = self.net.interest.uplink.as_ref().is_some_and(|uplink| !uplink.path().is_empty());
+        while let Some((event, _)) = self.held_requests.front()
+            && (has_path || self.held_request_deadline().is_some_and(|deadline| deadline <= self.net.cx.now))
+            && let Some(publisher) = self.held_requests.pop()
+        {
+            if !has_path || self.publish_when_complete(publisher, event.clone()).is_err() {
+                self.publish(publisher, &event);
+            }
+        }
+    }
+
     pub(crate) fn schedule_publish_deadline(&mut self) {
-        let waiting = self.waiting.deadline();
+        let (waiting, held) = (self.waiting.deadline(), self.held_request_deadline());
         let Network { cx, interest, router } = &mut self.net;
         let has_buffered_events =
             interest.uplink.as_ref().is_some_and(|uplink| uplink.parent().is_some() && uplink.has_queued_events());
         let awaited =
             if waiting.is_some() || has_buffered_events { interest.answers_awaited_until(router, cx) } else { None };
-        cx.timers.set(Timer::PublishDeadline, waiting.into_iter().chain(awaited).min());
+        cx.timers.set(Timer::PublishDeadline, waiting.into_iter().chain(awaited).chain(held).min());
     }
 
     /// The ids of the events that wait here on their way up, and that a crash would lose. Events from leaves that wait
@@ -126,8 +168,9 @@ impl Broker {
                 break;
             }
             let Some(publisher) = self.waiting.pop() else { break };
-            self.publish(publisher, &event);
+            self.publish_or_hold(publisher, &event);
         }
+        self.release_requests();
         self.schedule_publish_deadline();
     }
 

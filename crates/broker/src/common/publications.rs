@@ -41,6 +41,17 @@ impl<P> PublicationQueue<P> {
 
     /// Queues a publication for at most [`Config::publish_wait`], or refuses it if the queue is full.
     pub(crate) fn push(&mut self, publisher: P, event: &Event, now: Time, config: &Config) -> Result<(), Refusal> {
+        self.push_until(publisher, event, now + config.publish_wait, config)
+    }
+
+    /// As [`PublicationQueue::push`], with another deadline.
+    pub(crate) fn push_until(
+        &mut self,
+        publisher: P,
+        event: &Event,
+        until: Time,
+        config: &Config,
+    ) -> Result<(), Refusal> {
         let bytes = self.bytes + event.as_bytes().len();
         let (what, limit) = if self.len() >= config.waiting_publications {
             ("publications waiting for other brokers", config.waiting_publications)
@@ -49,7 +60,7 @@ impl<P> PublicationQueue<P> {
         } else {
             self.bytes = bytes;
             // The event must not keep a whole read buffer alive while it waits.
-            self.queue.push_back((publisher, event.unshared(), now + config.publish_wait));
+            self.queue.push_back((publisher, event.unshared(), until));
             return Ok(());
         };
         Err(Refusal::Limit { what: what.into(), limit: limit as u64 })

@@ -15,7 +15,7 @@ use duplicates::DuplicateWindow;
 use enroute_matcher::SubscriptionId;
 use std::time::Duration;
 
-pub(crate) use round_trips::{MAX_ROUND_TRIP, RoundTrips};
+pub(crate) use round_trips::{MAX_ROUND_TRIP, RoundTrips, stretch};
 pub(crate) use timers::{Timer, Timers};
 
 /// See the [module documentation](self).

@@ -10,6 +10,11 @@ use std::time::Duration;
 /// The limit of every estimate, so that a neighbour cannot stretch timeouts at will.
 pub(crate) const MAX_ROUND_TRIP: Duration = Duration::from_secs(30);
 
+/// Lengthens a timeout so that it allows for two exchanges, each of which may take twice the estimated round trip.
+pub(crate) fn stretch(timeout: Duration, round_trip: Duration) -> Duration {
+    timeout.max((4 * round_trip).min(MAX_ROUND_TRIP))
+}
+
 /// The estimates for the open links of all roles.
 #[derive(Debug, Default)]
 pub(crate) struct RoundTrips {

@@ -37,6 +37,8 @@ pub(crate) enum Timer {
     AnnounceScope,
     /// The lease of the leaf on this link has certainly expired.
     LeafLeaseEnd(LinkId),
+    /// Acknowledgements have waited for a leaf, which may have failed during a long lease.
+    CheckStalledLeaves,
     /// The next step of removing departed filters, or of a long change of the forests, is due.
     Cleanup,
     /// This leaf requests its next lease.

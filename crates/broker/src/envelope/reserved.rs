@@ -26,6 +26,7 @@
 //! | lookup numbers with [`HOME_BIT`] or [`DELETED_BIT`] | an announcement, not a query |
 //! | client ids counting down from [`LAST_BACKFILL_CLIENT`] | the replay of a backfill |
 //! | a leaf's broker id as a client id | the feed and the relays of that leaf |
+//! | lease request numbers with bits from [`LEASE_SECONDS_SHIFT`] | a request for a longer lease |
 //! | broker id [`PARENT`] | at a leaf broker, the rest of the network |
 //!
 //! # Defined by `enroute-protocol`
@@ -95,6 +96,8 @@ pub(crate) const LAST_CONTROL_SEQUENCE: u64 = u64::MAX;
 pub(crate) const BARRIER_INCARNATION: u64 = u64::MAX;
 /// Relays are numbered from here, and feeds from 1.
 pub(crate) const FIRST_RELAY_NUMBER: u64 = 1 << 63;
+/// The bits of a lease request's number from here up are the wanted duration in seconds, or 0 for the default.
+pub(crate) const LEASE_SECONDS_SHIFT: u32 = 32;
 /// Marks a lookup by a broker that has the durable subscription.
 pub(crate) const HOME_BIT: u64 = 1 << 63;
 /// Marks a lookup by a broker that has deleted the durable subscription.

@@ -338,7 +338,7 @@ impl Groups {
                 count_lost(&assignment, requests, net);
             }
         }
-        for (holder, probe) in self.keyed.outbound.due_probes(now) {
+        for (holder, probe) in self.keyed.outbound.due_probes(now, net.longest_round_trip()) {
             if holder != own {
                 net.router.send_control(smallvec![holder], probe.to_bytes(), &mut net.cx);
             }

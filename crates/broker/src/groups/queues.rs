@@ -1,5 +1,6 @@
 //! One queue for each value of a group's ordering key. See [`super::keyed`] for the rules that use them.
 
+use crate::context::stretch;
 use crate::envelope::{Assignment, Probe, Run, Ticket};
 use crate::{EventId, Time};
 use std::collections::{BTreeMap, VecDeque};
@@ -198,12 +199,12 @@ impl<T: Copy + Eq> KeyQueues<T> {
     }
 
     /// The probes that are due, each with its recipient. Only assignments that hold up later ones are probed.
-    pub(super) fn due_probes(&mut self, now: Time) -> Vec<(T, Probe)> {
+    pub(super) fn due_probes(&mut self, now: Time, round_trip: Duration) -> Vec<(T, Probe)> {
         let mut probes = Vec::new();
         for (key, queue) in &mut self.queues {
             let Some(holder) = queue.holder.filter(|_| !queue.waiting.is_empty()) else { continue };
             for in_flight in queue.in_flight.iter_mut().take(MAX_PROBES) {
-                if in_flight.probed.unwrap_or(in_flight.sent) + PROBE_INTERVAL <= now {
+                if in_flight.probed.unwrap_or(in_flight.sent) + stretch(PROBE_INTERVAL, round_trip) <= now {
                     in_flight.probed = Some(now);
                     probes.push((holder, Probe { ticket: in_flight.ticket.clone(), key: key.1, is_answer: false }));
                 }

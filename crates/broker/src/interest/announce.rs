@@ -54,6 +54,11 @@ impl Announcements {
             .is_some_and(|senders| senders.scope_version == scope_version && senders.has_acked(version))
     }
 
+    /// Whether a full sync with a broker is due or unacknowledged.
+    pub(crate) fn is_syncing(&self, broker: BrokerId) -> bool {
+        self.senders.get(&broker).is_some_and(|sender| !sender.has_acked(0))
+    }
+
     pub(super) fn update_group_filters(&mut self, marked: &RootChange) {
         self.marked.extend(marked.added.iter().map(|it| (AnnouncedFilter::of(it), it.clone())));
         for it in &marked.removed {

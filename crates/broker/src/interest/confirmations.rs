@@ -7,7 +7,8 @@
 use super::Interests;
 use super::deadlines::ResponseDeadlines;
 use super::uplink::Uplink;
-use crate::context::{Context, Timer};
+use super::view::answer_deadline;
+use crate::context::{Context, Timer, stretch};
 use crate::routing::{Router, ScopeView};
 use crate::{BrokerId, ClientId, LeafMessage, LinkId, Reply, RequestId, Time};
 use enroute_filter::Filter;
@@ -142,10 +143,13 @@ impl Interests {
         router: &Router,
         cx: &mut Context,
     ) {
+        // The links above a leaf's parent are unknown, and are assumed to be as slow as its own.
+        let links = self.uplink.as_ref().map_or(1, |uplink| uplink.path().len() as u32 + 1);
+        let timeout = stretch(cx.config.subscribe_wait, cx.round_trips.longest() * links);
         let wait = match requester {
-            Requester::Client(..) => cx.config.subscribe_wait,
+            Requester::Client(..) => timeout,
             // The shorter timeout lets a leaf learn the missing brokers before its own timeout expires.
-            Requester::Leaf { .. } => cx.config.subscribe_wait * 3 / 4,
+            Requester::Leaf { .. } => timeout * 3 / 4,
         };
         let deadline = cx.now + wait;
         let version = self.announcements.version;
@@ -166,7 +170,7 @@ impl Interests {
 
     /// Confirms an advertisement once the other brokers have announced their interest in it.
     pub(crate) fn await_view(&mut self, requester: Requester, router: &Router, cx: &mut Context) {
-        let deadline = cx.now + cx.config.publish_wait;
+        let deadline = answer_deadline(cx);
         let condition = Condition::ViewComplete { scope_version: self.scope.version() };
         let number = self.waits.insert(Wait { requester, deadline, condition });
         self.check_wait(number, router, cx);

@@ -43,6 +43,7 @@ pub(crate) use network::Network;
 pub use sync::receiver::Changes;
 pub(crate) use sync::receiver::FilterSet;
 pub(crate) use uplink::Uplink;
+pub(crate) use view::answer_deadline;
 pub use watch::WatchId;
 
 pub(crate) use filters::PrivateFilters;

@@ -5,7 +5,7 @@ use super::bounds::Bounds;
 use super::filters::RemoteFilters;
 use super::sync::receiver::{InterestReceiver, Progress, Step};
 use crate::common::CleanupBudget;
-use crate::context::{Context, Timer};
+use crate::context::{Context, Timer, stretch};
 use crate::envelope::reserved::PARENT;
 use crate::routing::Router;
 use crate::{AnnouncedFilter, BrokerId, Interest, Notice, Output, Payload};
@@ -224,7 +224,7 @@ impl Interests {
     /// knowledge.
     pub(crate) fn schedule_resync(&self, from: BrokerId, cx: &mut Context) {
         if !self.scope.is_nobody() && !self.remote.answered(from, self.scope.version()) {
-            cx.timers.start(Timer::Resync(from), cx.now + 2 * cx.config.resend);
+            cx.timers.start(Timer::Resync(from), cx.now + stretch(2 * cx.config.resend, cx.round_trips.across_core()));
         }
     }
 

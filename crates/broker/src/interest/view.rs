@@ -10,7 +10,7 @@
 
 use super::Interests;
 use super::deadlines::ResponseDeadlines;
-use crate::context::Context;
+use crate::context::{Context, stretch};
 use crate::routing::Router;
 use crate::{BrokerId, Time};
 use enroute_filter::Event;
@@ -32,6 +32,11 @@ impl View {
     pub(super) fn silent(&self) -> impl Iterator<Item = BrokerId> {
         self.silent.iter().copied()
     }
+}
+
+/// The time until which an answer that is requested now is awaited.
+pub(crate) fn answer_deadline(cx: &Context) -> Time {
+    cx.now + stretch(cx.config.publish_wait, cx.round_trips.across_core())
 }
 
 /// A summary of the missing answers.
@@ -142,7 +147,7 @@ impl Interests {
 
     /// The deadline of one silent or joining broker that is not overdue. A leaf without a path waits for no broker.
     fn first_awaited(&mut self, router: &Router, cx: &Context) -> Option<Time> {
-        let (now, end) = (cx.now, cx.now + cx.config.publish_wait);
+        let (now, end) = (cx.now, answer_deadline(cx));
         let mut joining: Vec<BrokerId> = self.joining_brokers(router).collect();
         joining.extend(self.uplink.as_ref().and_then(|uplink| uplink.path().first()));
         let View { silent, response_deadlines, .. } = &mut self.view;
@@ -187,7 +192,7 @@ impl Interests {
         }
         if self.tracks_silent_brokers() && router.topology().route(broker).is_some() && !answered {
             self.view.silent.insert(broker);
-            self.view.response_deadlines.wait_for(broker, cx.now, cx.now + cx.config.publish_wait);
+            self.view.response_deadlines.wait_for(broker, cx.now, answer_deadline(cx));
         } else {
             self.view.silent.remove(&broker);
         }
@@ -201,7 +206,7 @@ impl Interests {
         if self.tracks_silent_brokers() {
             self.view.silent =
                 router.topology().reachable().filter(|&broker| !self.has_answered(broker, router)).collect();
-            let (now, end) = (cx.now, cx.now + cx.config.publish_wait);
+            let (now, end) = (cx.now, answer_deadline(cx));
             for &broker in &self.view.silent {
                 self.view.response_deadlines.wait_for(broker, now, end);
             }

@@ -4,6 +4,11 @@
 //! other. That drops the messages in flight, so the channel's user must send its full state again. The receiver
 //! acknowledges cumulatively, once its leased leaves have the content too. The sender retransmits after a timeout, and
 //! immediately when the route changes.
+//!
+//! A timeout does not prove a loss, because a thin link can take minutes for one window. The sender therefore repeats a
+//! large window only after a probe has confirmed the loss. A probe is a message with sequence 0, which receivers of
+//! every release discard and acknowledge. It follows the window on the same path, so its acknowledgement covers every
+//! message that was not lost.
 
 use super::Router;
 use crate::context::{Context, Timer};
@@ -14,6 +19,9 @@ use std::time::Duration;
 /// The maximum number of messages in flight on a channel. With frames of 64 KiB, this limits its share of a link's
 /// queue.
 pub(crate) const CHANNEL_WINDOW: usize = 16;
+
+/// A window up to this size is retransmitted without a probe, which would save little and cost a round trip.
+const MAX_UNPROBED_BYTES: usize = 512;
 
 /// Both directions of the channel with one broker. There is one per broker and most are idle, so an idle one holds only
 /// a few numbers.
@@ -37,8 +45,18 @@ struct Pending {
     in_flight: usize,
     /// The current retransmission delay. It is zero until the timer is set.
     resend_delay: Duration,
+    /// Whether a probe has been sent since the last acknowledgement.
+    is_probing: bool,
     /// The received messages that wait for an earlier one.
     out_of_order: BTreeMap<u64, Payload>,
+}
+
+impl Pending {
+    /// Doubles the delay after a retransmission or a probe.
+    fn back_off(&mut self, is_probing: bool, cx: &Context) {
+        self.resend_delay = (self.resend_delay * 2).clamp(cx.config.resend, cx.config.resend_max);
+        self.is_probing = is_probing;
+    }
 }
 
 impl Channel {
@@ -54,6 +72,13 @@ impl Channel {
 
     fn in_flight(&self) -> usize {
         self.pending.as_ref().map_or(0, |pending| pending.in_flight)
+    }
+
+    /// Whether the messages in flight are too large to be retransmitted on suspicion.
+    fn needs_probe(&self) -> bool {
+        let size = |payload: &Payload| if let Payload::Interest(interest) = payload { interest.part.size() } else { 0 };
+        let bytes = |pending: &Pending| pending.unacknowledged.iter().take(pending.in_flight).map(size).sum();
+        self.pending.as_deref().map_or(0, bytes) > MAX_UNPROBED_BYTES
     }
 
     /// Queues a message and returns its sequence.
@@ -118,7 +143,7 @@ impl Channel {
 
     fn reset_backoff(&mut self) {
         if let Some(pending) = &mut self.pending {
-            pending.resend_delay = Duration::ZERO;
+            (pending.resend_delay, pending.is_probing) = (Duration::ZERO, false);
         }
     }
 
@@ -194,7 +219,7 @@ impl Router {
     }
 
     fn schedule_resend(&mut self, to: BrokerId, cx: &mut Context) {
-        let (first, now) = (cx.config.resend, cx.now);
+        let (first, now) = (cx.config.resend.max(3 * self.round_trip(to, cx)), cx.now);
         let pending = self.channel(to).pending.as_mut().filter(|pending| pending.in_flight > 0);
         let resend_delay = pending.map(|pending| {
             pending.resend_delay = pending.resend_delay.max(first);
@@ -206,6 +231,16 @@ impl Router {
         }
     }
 
+    /// Retransmits a small window, or probes for the loss of a large one.
+    pub(crate) fn on_resend_due(&mut self, to: BrokerId, cx: &mut Context) {
+        let channel = self.channels.get_mut(&to).filter(|it| it.needs_probe() && self.topology.route(to).is_some());
+        let Some(Channel { epoch, pending: Some(pending), .. }) = channel else { return self.resend(to, cx) };
+        pending.back_off(true, cx);
+        let probe = RoutedBody::Data { epoch: *epoch, sequence: 0, payload: Payload::Resync { version: 0 } };
+        self.send_routed(to, probe, cx);
+        self.schedule_resend(to, cx);
+    }
+
     /// Retransmits the messages in flight to a broker. Without a route, [`Router::on_path_changed`] does that later.
     pub(crate) fn resend(&mut self, to: BrokerId, cx: &mut Context) {
         cx.timers.set(Timer::Resend(to), None);
@@ -214,7 +249,7 @@ impl Router {
             return;
         }
         if let Some(pending) = &mut channel.pending {
-            pending.resend_delay = (pending.resend_delay * 2).clamp(cx.config.resend, cx.config.resend_max);
+            pending.back_off(false, cx);
         }
         for body in channel.bodies(0) {
             cx.counters.resent += 1;
@@ -278,7 +313,18 @@ impl Router {
         if epoch > channel.epoch {
             return Some(ChannelEvent::Impersonated);
         }
-        if channel.epoch != epoch || !channel.acknowledge(received) {
+        if channel.epoch != epoch {
+            return None;
+        }
+        if !channel.acknowledge(received) {
+            if channel.pending.as_ref().is_some_and(|pending| pending.is_probing) {
+                self.resend(from, cx);
+            } else if channel.needs_probe() {
+                // This answers a probe for earlier messages. More such answers may follow, and must not be taken for
+                // the answer to a new probe.
+                cx.timers.set(Timer::Resend(from), None);
+                self.schedule_resend(from, cx);
+            }
             return None;
         }
         channel.reset_backoff();

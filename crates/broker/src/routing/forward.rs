@@ -4,7 +4,7 @@
 //! therefore cause a detour, but never a duplicate.
 
 use super::Router;
-use crate::context::{Context, Timer};
+use crate::context::{Context, Timer, stretch};
 use crate::io::put;
 use crate::{BrokerId, EventFrame, EventId, LinkId, Output, Time};
 use bytes::Bytes;
@@ -129,7 +129,9 @@ impl Router {
         self.parked.bytes += size;
         // The bytes may be a slice of a much larger read buffer, which they would keep alive.
         frame.event = Bytes::copy_from_slice(&frame.event);
-        self.parked.events.push_back(ParkedEvent { frame, deadline: cx.now + cx.config.park });
+        self.parked
+            .events
+            .push_back(ParkedEvent { frame, deadline: cx.now + stretch(cx.config.park, cx.round_trips.across_core()) });
         self.schedule_park_deadline(cx);
     }
 

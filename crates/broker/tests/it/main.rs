@@ -9,5 +9,6 @@ mod routing;
 mod status;
 mod streams;
 mod support;
+mod timeouts;
 mod trace;
 mod transcript;

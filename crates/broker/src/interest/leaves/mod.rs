@@ -6,6 +6,7 @@ mod quench;
 
 pub(crate) use inbound::LeafUpdate;
 pub(crate) use quench::DeferredAck;
+pub(super) use quench::{MAX_LEASE, honoured, requested_lease};
 
 use crate::context::Context;
 use crate::interest::sync::receiver::{FilterSet, InterestReceiver};

@@ -4,20 +4,43 @@
 //! the rest of the network. It may rely on them while it has a lease. During that lease, the parent acknowledges no
 //! interest and confirms no subscription until the leaf has it too. The parent honours a lease for longer than the leaf
 //! uses it. It grants leases while its own view is complete, and revokes them when the view becomes incomplete.
+//!
+//! A lease can last minutes. A failed leaf must not hold up the control channels of other brokers for that long, so the
+//! parent cancels the lease of a leaf that keeps an acknowledgement waiting for too long, as if its link had failed.
 
 use super::Leaves;
 use crate::context::{Context, Timer};
+use crate::envelope::reserved::LEASE_SECONDS_SHIFT;
 use crate::envelope::{has_group_marker, without_marker};
 use crate::interest::deadlines::ResponseDeadlines;
 use crate::interest::sync::sender::InterestSender;
 use crate::interest::uplink::Uplink;
 use crate::interest::{Interests, Source};
 use crate::routing::{CHANNEL_WINDOW, Router, ScopeView};
-use crate::{AnnouncedFilter, BrokerId, Interest, LeafMessage, LinkId, RoutedBody, Time};
+use crate::{AnnouncedFilter, BrokerId, Config, Interest, LeafMessage, LinkId, RoutedBody, Time};
 use enroute_covering::RootChange;
 use enroute_filter::Conjunction;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest lease that a leaf can ask for.
+pub(crate) const MAX_LEASE: Duration = Duration::from_secs(3_600);
+
+/// The duration that a lease request asks for.
+pub(crate) fn requested_lease(number: u64, config: &Config) -> Duration {
+    Duration::from_secs(number >> LEASE_SECONDS_SHIFT).min(MAX_LEASE).max(config.lease)
+}
+
+/// The time for which a parent honours a lease of this duration. Clock rates differ by far less than 1 %.
+pub(crate) fn honoured(lease: Duration, config: &Config) -> Duration {
+    config.lease_margin + lease.saturating_sub(config.lease) * 101 / 100
+}
+
+/// The time for which a leaf may leave a step unacknowledged and still get leases.
+fn ack_timeout(link: LinkId, cx: &Context) -> Duration {
+    2 * cx.config.lease_margin + 3 * cx.round_trips.of_link(link)
+}
 
 /// The quenching state of one leaf.
 #[derive(Debug, Default)]
@@ -31,6 +54,10 @@ pub(super) struct Quenched {
     granted: bool,
     /// The time until which this broker honours the lease.
     until: Time,
+    /// The duration that the last request asked for.
+    requested: Duration,
+    /// The time since which the leaf has owed an acknowledgement without sending any.
+    owes_since: Time,
 }
 
 impl Quenched {
@@ -92,6 +119,11 @@ impl Leaves {
         self.quench.deferred_acks.retain(|(_, ack)| !matches!(ack, DeferredAck::Channel { to, .. } if *to == broker));
     }
 
+    /// The longest lease that any leaf currently asks for.
+    pub(crate) fn longest_lease_request(&self) -> Duration {
+        self.by_link.values().filter_map(|leaf| Some(leaf.quenched.as_ref()?.requested)).max().unwrap_or_default()
+    }
+
     fn send_steps_to_all(&mut self, cx: &mut Context) {
         for link in self.attached() {
             self.send_steps(link, cx);
@@ -103,7 +135,7 @@ impl Leaves {
         let Quench { wanted: Some(wanted), response_deadlines, .. } = &mut self.quench else { return };
         let Some(leaf) = self.by_link.get_mut(&link) else { return };
         let (scope, own, table) = (&leaf.scope, &leaf.filters, leaf.table);
-        let Some(Quenched { sender, is_match_all, .. }) = &mut leaf.quenched else { return };
+        let Some(Quenched { sender, is_match_all, owes_since, .. }) = &mut leaf.quenched else { return };
         if sender.peak_filters() > table as u64 && !*is_match_all {
             sender.request_full_sync(sender.scope_version);
         }
@@ -118,8 +150,11 @@ impl Leaves {
             if *is_match_all { vec![AnnouncedFilter::of(&Conjunction::always())] } else { wanted }
         });
         let Some(step) = step else { return };
+        if sender.in_flight() == 0 {
+            *owes_since = cx.now;
+        }
         sender.sent(number, step.since);
-        response_deadlines.wait_for(leaf.id, cx.now, cx.now + 2 * cx.config.lease_margin);
+        response_deadlines.wait_for(leaf.id, cx.now, cx.now + ack_timeout(link, cx));
         let scope_version = sender.scope_version;
         for part in step.parts {
             self.send_to_leaf(link, LeafMessage::Interest(Interest::new(scope_version, part)), cx);
@@ -219,9 +254,10 @@ impl Interests {
         let id = leaf.id;
         let Some(quenched) = &mut leaf.quenched else { return };
         quenched.sender.acknowledge(step);
+        quenched.owes_since = cx.now;
         self.leaves.quench.response_deadlines.answered(id);
         if quenched.sender.in_flight() > 0 {
-            self.leaves.quench.response_deadlines.wait_for(id, cx.now, cx.now + 2 * cx.config.lease_margin);
+            self.leaves.quench.response_deadlines.wait_for(id, cx.now, cx.now + ack_timeout(link, cx));
         }
         self.leaves.send_steps(link, cx);
         self.update_lease(link, false, router, cx);
@@ -259,12 +295,35 @@ impl Interests {
                 DeferredAck::Uplink { link, step } => self.send_ack_up(link, step, cx),
             }
         }
+        if self.leaves.quench.deferred_acks.is_empty() {
+            cx.timers.set(Timer::CheckStalledLeaves, None);
+        } else {
+            cx.timers.start(Timer::CheckStalledLeaves, cx.now + cx.config.lease_margin);
+        }
+    }
+
+    /// Cancels the leases of the leaves that have held up acknowledgements for longer than a default lease could.
+    pub(crate) fn cancel_stalled_leases(&mut self, router: &mut Router, cx: &mut Context) {
+        for link in self.leaves.attached() {
+            let Some(leaf) = self.leaves.by_link.get_mut(&link) else { continue };
+            let Some(quenched) = leaf.quenched.as_mut().filter(|it| it.sender.in_flight() > 0) else { continue };
+            let deadline = quenched.owes_since + ack_timeout(link, cx) + cx.config.lease_margin;
+            if deadline <= cx.now && cx.now < quenched.until {
+                (quenched.until, quenched.granted) = (cx.now, false);
+                // The leaf relies on its lease until the revocation arrives, so its streams may skip events.
+                self.changes.unconfirmed.push(leaf.id);
+                self.leaves.send_to_leaf(link, LeafMessage::Revoke, cx);
+                self.on_lease_over(link, router, cx);
+            }
+        }
+        self.send_deferred_acks(router, cx);
     }
 
     pub(crate) fn on_renew(&mut self, link: LinkId, number: u64, router: &Router, cx: &mut Context) {
         let now = cx.now;
         if let Some(quenched) = self.leaves.by_link.get_mut(&link).and_then(|leaf| leaf.quenched.as_mut()) {
             quenched.lease_request = Some((number, now));
+            quenched.requested = requested_lease(number, &cx.config);
             self.update_lease(link, false, router, cx);
         }
     }
@@ -276,8 +335,8 @@ impl Interests {
         }
     }
 
-    /// Grants or revokes one lease. At a leaf broker, a running lease is extended only when the broker's own has been
-    /// `renewed`, so that leases are equally long at any depth.
+    /// Grants or revokes one lease. At a leaf broker, a request to extend a lease waits until the broker's own has been
+    /// `renewed`, unless that is long enough already. Leases are therefore equally long at any depth.
     fn update_lease(&mut self, link: LinkId, renewed: bool, router: &Router, cx: &mut Context) {
         let complete = self.view_is_complete(router, cx);
         let own = self.uplink.as_ref().map(Uplink::lease_until);
@@ -286,12 +345,13 @@ impl Interests {
         let stalled = self.leaves.quench.response_deadlines.is_overdue(leaf.id, cx.now);
         let Some(quenched) = &mut leaf.quenched else { return };
         if complete && quenched.sender.all_sent() && !stalled {
-            let is_deferred = own.is_some() && quenched.granted && !renewed;
+            let honoured = honoured(quenched.requested, &cx.config);
+            let is_deferred = own.is_some_and(|until| until <= cx.now + honoured) && quenched.granted && !renewed;
             let Some((number, asked_at)) = quenched.lease_request.take_if(|_| !is_deferred) else { return };
             // The lease must not outlast this leaf's own, because the parent knows nothing of lower leaves.
-            let lasts = own.map_or(cx.config.lease, |until| until.since(asked_at));
+            let lasts = own.map_or(quenched.requested, |until| until.since(asked_at).min(honoured));
             quenched.granted = true;
-            quenched.until = cx.now + cx.config.lease_margin;
+            quenched.until = quenched.until.max(cx.now + honoured);
             cx.timers.set(Timer::LeafLeaseEnd(link), Some(quenched.until));
             let lasts_us = u64::try_from(lasts.as_micros()).unwrap_or(u64::MAX);
             self.leaves.send_to_leaf(link, LeafMessage::Lease { number, lasts_us }, cx);

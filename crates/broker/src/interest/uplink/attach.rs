@@ -108,7 +108,7 @@ impl Interests {
         uplink.sender = InterestSender::default();
         uplink.sender.request_full_sync(0);
         uplink.missing.clear();
-        uplink.lease.requests.clear();
+        uplink.lease.forget_parent();
         self.remote.lose_parent();
         self.pause_deadlines(parent, cx);
         cx.timers.set(Timer::RenewLease, None);

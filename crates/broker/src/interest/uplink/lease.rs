@@ -1,10 +1,14 @@
 //! The leaf's side of quenching. The parent announces the remote interest in the leaf's scope, and a lease says how
 //! long the leaf may rely on it. See [`leaves`](crate::interest::leaves) for the parent's side.
+//!
+//! A lease must outlast the interval between two requests and the delay of a response. A leaf therefore asks for a
+//! longer one if its keep-alive interval or its round trip is long. The duration is part of the request's number, which
+//! an old parent repeats without reading it.
 
-use crate::context::{Context, Timer};
-use crate::envelope::reserved::PARENT;
+use crate::context::{Context, MAX_ROUND_TRIP, Timer};
+use crate::envelope::reserved::{LEASE_SECONDS_SHIFT, PARENT};
 use crate::interest::Interests;
-use crate::interest::leaves::DeferredAck;
+use crate::interest::leaves::{DeferredAck, MAX_LEASE, honoured, requested_lease};
 use crate::interest::sync::receiver::Progress;
 use crate::routing::Router;
 use crate::{CloseReason, Interest, LeafMessage, LinkId, Time};
@@ -18,10 +22,57 @@ const MAX_LEASE_REQUESTS: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct Lease {
     /// The numbers and send times of the outstanding requests.
-    pub(super) requests: VecDeque<(u64, Time)>,
-    last_request: u64,
+    requests: VecDeque<(u64, Time)>,
+    last_request: u32,
+    requested_at: Time,
+    /// The duration of the parent's last grant. It is zero if that was revoked or came too late.
+    granted: Option<Duration>,
+    /// The recent delay of grants, as far as the default lease is too short for it.
+    delay: Duration,
     /// The time at which the lease expires.
     pub(super) until: Time,
+}
+
+impl Lease {
+    /// Drops the state that refers to a lost parent.
+    pub(super) fn forget_parent(&mut self) {
+        *self = Lease { last_request: self.last_request, until: self.until, ..Lease::default() };
+    }
+
+    fn measure(&mut self, delay: Duration, cx: &Context) {
+        let sample = if delay > cx.config.lease / 2 { delay.min(MAX_ROUND_TRIP) } else { Duration::ZERO };
+        self.delay = sample.max(self.delay / 2);
+    }
+
+    /// The interval between requests if the parent grants what is wanted, and the time that a lease must last beyond it.
+    fn interval_and_reserve(&self, cx: &Context) -> (Duration, Duration) {
+        let (keep_alive, round_trip) = (cx.config_ext.keep_alive, self.delay.max(cx.round_trips.across_core()));
+        // A request shortly before every second heartbeat replaces that heartbeat in both directions.
+        let (interval, reserve) = match keep_alive > cx.config.lease / 2 {
+            true => (keep_alive * 97 / 50, keep_alive * 53 / 50),
+            false => (cx.config.lease / 4, Duration::ZERO),
+        };
+        (interval.max(round_trip), reserve.max(3 * round_trip))
+    }
+
+    /// The duration to ask for. `below` is the longest that a lower leaf has asked for, which this lease must contain
+    /// at all times.
+    fn wanted(&self, below: Duration, cx: &Context) -> Duration {
+        let (interval, reserve) = self.interval_and_reserve(cx);
+        let for_leaves = if below > cx.config.lease { honoured(below, &cx.config) } else { Duration::ZERO };
+        (interval + reserve + for_leaves).min(MAX_LEASE)
+    }
+
+    fn schedule_request(&self, cx: &mut Context) {
+        let (mut interval, reserve) = self.interval_and_reserve(cx);
+        if let Some(granted) = self.granted.filter(|granted| *granted < interval + reserve) {
+            interval = interval.min(granted.max(cx.config.lease) / 4);
+        }
+        // The uplink loses no request. Another one only keeps a late grant from being out of date.
+        let unanswered = self.requests.front().map_or(Duration::ZERO, |&(_, sent)| self.requested_at.since(sent));
+        let interval = interval.max((unanswered / 2).min(MAX_ROUND_TRIP));
+        cx.timers.set(Timer::RenewLease, Some(cx.now.max(self.requested_at + interval)));
+    }
 }
 
 impl Interests {
@@ -55,20 +106,31 @@ impl Interests {
 
     /// Requests a lease and schedules the next request.
     pub(crate) fn request_lease(&mut self, cx: &mut Context) {
-        let now = cx.now;
         let publishes = !self.scope().is_nobody();
         let Some(uplink) = self.uplink.as_mut().filter(|uplink| publishes && uplink.attached().is_some()) else {
             return;
         };
         let lease = &mut uplink.lease;
-        lease.last_request += 1;
-        let number = lease.last_request;
-        lease.requests.push_back((number, now));
+        let wanted = lease.wanted(self.leaves.longest_lease_request(), cx);
+        let seconds = if wanted > cx.config.lease { wanted.as_millis().div_ceil(1_000) as u64 } else { 0 };
+        lease.last_request = lease.last_request.wrapping_add(1);
+        let number = seconds << LEASE_SECONDS_SHIFT | u64::from(lease.last_request);
+        lease.requested_at = cx.now;
+        lease.requests.push_back((number, cx.now));
         if lease.requests.len() > MAX_LEASE_REQUESTS {
             lease.requests.pop_front();
         }
+        lease.schedule_request(cx);
         self.send_up(LeafMessage::Renew { number }, cx);
-        cx.timers.set(Timer::RenewLease, Some(now + cx.config.lease / 4));
+    }
+
+    /// Ends a revoked lease, and makes sure that the parent has a request to grant when its view is complete again.
+    pub(crate) fn on_revoke(&mut self, cx: &mut Context) {
+        self.end_lease(cx);
+        if let Some(lease) = self.uplink.as_mut().map(|uplink| &mut uplink.lease) {
+            lease.granted = Some(Duration::ZERO);
+            lease.schedule_request(cx);
+        }
     }
 
     /// Handles a granted lease, and returns whether it is valid. The lease runs from the time of the request, which is
@@ -77,8 +139,13 @@ impl Interests {
         let Some(lease) = self.uplink.as_mut().map(|uplink| &mut uplink.lease) else { return false };
         let Some(place) = lease.requests.iter().position(|&(asked, _)| asked == number) else { return false };
         let Some((_, sent)) = lease.requests.drain(..=place).next_back() else { return false };
-        let until = sent + Duration::from_micros(lasts_us).min(cx.config.lease_margin);
-        if until <= cx.now || !self.remote.answered(PARENT, self.scope.version()) {
+        let lasts = Duration::from_micros(lasts_us).min(honoured(requested_lease(number, &cx.config), &cx.config));
+        let until = sent + lasts;
+        let is_valid = until > cx.now && self.remote.answered(PARENT, self.scope.version());
+        lease.measure(cx.now.since(sent), cx);
+        lease.granted = Some(if is_valid { lasts } else { Duration::ZERO });
+        lease.schedule_request(cx);
+        if !is_valid {
             return false;
         }
         let renewed = std::mem::replace(&mut lease.until, until) > cx.now;

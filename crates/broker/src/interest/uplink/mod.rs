@@ -95,7 +95,7 @@ impl Uplink {
 
     /// Whether the path to the core is missing and is still being waited for.
     pub(crate) fn waits_for_path(&self) -> bool {
-        self.path().is_empty() && !self.is_offline
+        self.path().is_empty() && (!self.is_offline || self.is_attaching())
     }
 
     /// Queues a change of the local interest for the parent.
