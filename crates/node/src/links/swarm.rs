@@ -134,7 +134,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
             tracing::debug!(%address, "dialling");
             let peer = peer_id_in(&address);
             if peer == Some(self.context.peer) {
-                self.on_self_dial(entry, &address);
+                self.on_self_dial(entry);
                 continue;
             }
             let options = match peer {
@@ -356,20 +356,17 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
             }
             return;
         };
-        match error {
-            DialError::LocalPeerId { address } => return self.on_self_dial(entry, &address.clone()),
-            // libp2p removes its own listen addresses from a dial, which can leave none.
-            DialError::NoAddresses => return self.on_self_dial(entry, &Multiaddr::empty()),
-            _ => {}
+        // libp2p removes its own listen addresses from a dial, which can leave none.
+        if matches!(error, DialError::LocalPeerId { .. } | DialError::NoAddresses) {
+            return self.on_self_dial(entry);
         }
         let reason = describe(error);
         tracing::debug!(reason, "dialling failed");
         self.peers.failed(entry, reason, now, rand::random());
     }
 
-    fn on_self_dial(&mut self, entry: usize, address: &Multiaddr) {
-        tracing::info!(%address, "peer address leads to this broker itself and will not be dialled again");
-        self.peers.mark_oneself(entry);
+    fn on_self_dial(&mut self, entry: usize) {
+        self.peers.reached_self(entry, self.context.peer, Instant::now(), rand::random());
     }
 
     fn on_command(&mut self, command: SwarmCommand) {

@@ -42,6 +42,8 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The most failed dials to one host within [`MAX_RETRY_DELAY`]. Without it, invented members could make brokers flood
 /// a host with dials.
 const MAX_FAILED_DIALS_PER_HOST: usize = 32;
+/// A member leaves the address book after it has been unreachable for this long.
+const FORGET_AFTER: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// A broker in the core's topology, which includes this one.
 pub(crate) struct KnownBroker {
@@ -59,6 +61,8 @@ pub(crate) struct NeighbourSelector {
     /// The costs of this broker's synchronized links.
     costs: BTreeMap<BrokerId, u32>,
     remembered: AddressBook,
+    /// The time since which each member of the address book has been unreachable while this broker had links.
+    absent_since: BTreeMap<PeerId, Instant>,
     /// Brokers from an earlier run's address book that have not been dialled yet.
     untried: BTreeSet<BrokerId>,
     retries: BTreeMap<BrokerId, Retry>,
@@ -116,6 +120,7 @@ impl NeighbourSelector {
             others: BTreeMap::new(),
             costs: BTreeMap::new(),
             remembered,
+            absent_since: BTreeMap::new(),
             untried,
             retries: BTreeMap::new(),
             dials: BTreeMap::new(),
@@ -149,7 +154,8 @@ impl NeighbourSelector {
             other.member.reachable = reachable;
             self.others.insert(id, other);
         }
-        let text = self.remember();
+        let has_forgotten = self.forget_absent(now);
+        let text = (self.remember() || has_forgotten).then(|| self.remembered.to_text());
         for (peer, addresses) in self.remembered.iter() {
             let other = self.others.entry(id_of(peer)).or_insert_with(|| RemoteBroker::remembered(*peer));
             if other.addresses.is_empty() {
@@ -163,8 +169,8 @@ impl NeighbourSelector {
     }
 
     /// Updates the address book with the current neighbours and the addresses of earlier ones. Other members are not
-    /// stored, because they may be invented. Returns the new text if it has changed.
-    fn remember(&mut self) -> Option<String> {
+    /// stored, because they may be invented. Returns whether it has changed.
+    fn remember(&mut self) -> bool {
         let is_known =
             |id: &BrokerId, other: &RemoteBroker| self.costs.contains_key(id) || self.remembered.contains(&other.peer);
         let within = self
@@ -174,7 +180,23 @@ impl NeighbourSelector {
         let mut within: Vec<(&BrokerId, &RemoteBroker)> = within.collect();
         within.sort_by_key(|(id, _)| !self.costs.contains_key(id));
         let within = within.into_iter().map(|(_, other)| (other.peer, other.addresses.clone())).collect();
-        self.remembered.update(within).then(|| self.remembered.to_text())
+        self.remembered.update(within)
+    }
+
+    /// Removes members that have been unreachable for [`FORGET_AFTER`] from the address book, and returns whether there
+    /// were any. A broker without links forgets nobody, because the outage may be its own.
+    fn forget_absent(&mut self, now: Instant) -> bool {
+        let absent = self.remembered.iter().filter(|(peer, _)| !self.costs.is_empty() && !self.reaches(peer));
+        let since = |peer: &PeerId| self.absent_since.get(peer).copied().unwrap_or(now);
+        self.absent_since = absent.map(|(peer, _)| (*peer, since(peer))).collect();
+        let expired = self.absent_since.extract_if(.., |_, since| now >= *since + FORGET_AFTER);
+        let expired: Vec<PeerId> = expired.map(|(peer, _)| peer).collect();
+        for peer in &expired {
+            tracing::info!(%peer, "forgetting a broker that has been unreachable for a week");
+            self.untried.remove(&id_of(peer));
+        }
+        self.remembered.retain(|peer| !expired.contains(peer));
+        !expired.is_empty()
     }
 
     /// Applies the rules. `linked` maps each neighbour to whether it is a configured peer.

@@ -14,6 +14,10 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 const FULL_PEER_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The retry delay for a peer that knows a later incarnation of this broker.
 const IDENTITY_CONFLICT_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// The retry delays for an address that has led to this broker itself. A load balancer or a shared host name may lead
+/// to another broker the next time.
+const INITIAL_SELF_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_SELF_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// The way in which a link ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +57,8 @@ struct Entry {
     failures: u32,
     /// Whether the last attempt was declined because the peer has enough links and is reachable by another path.
     is_full: bool,
+    /// The number of dials in a row that have led to this broker itself.
+    self_dials: u32,
     last_error: Option<String>,
 }
 
@@ -62,8 +68,8 @@ enum State {
     Waiting(Instant),
     /// A dial or a handshake is in progress.
     Busy,
-    /// The address leads to this node, and is never dialled again.
-    Oneself,
+    /// The address ends in this broker's peer id, so it is never dialled.
+    OwnPeerId,
 }
 
 impl Peers {
@@ -90,6 +96,7 @@ impl Peers {
             reached: false,
             failures: 0,
             is_full: false,
+            self_dials: 0,
             last_error: None,
         });
     }
@@ -146,6 +153,7 @@ impl Peers {
         }
         entry.tried = true;
         entry.is_full = false;
+        entry.self_dials = 0;
         entry.last_error = Some(error);
         entry.state = State::Waiting(now + backoff(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY, entry.failures, jitter));
         entry.failures = entry.failures.saturating_add(1);
@@ -157,6 +165,7 @@ impl Peers {
         tracing::info!(address = %entry.address, error, "peer is at its link limit and is reachable through other brokers");
         entry.tried = true;
         entry.is_full = true;
+        entry.self_dials = 0;
         entry.last_error = Some(error);
         entry.state = State::Waiting(now + backoff(FULL_PEER_RETRY_DELAY, FULL_PEER_RETRY_DELAY, 0, jitter));
     }
@@ -167,12 +176,21 @@ impl Peers {
         self.links.keys().map(|&peer| (peer, named(peer))).collect()
     }
 
-    /// Records that an entry leads to this node.
-    pub(crate) fn mark_oneself(&mut self, entry: usize) {
+    /// Records that a dial has led to this broker, whose peer id is `own`.
+    pub(crate) fn reached_self(&mut self, entry: usize, own: PeerId, now: Instant, jitter: f64) {
         let Some(entry) = self.entries.get_mut(entry) else { return };
+        if entry.self_dials == 0 {
+            tracing::info!(address = %entry.address, "peer address leads to this broker itself");
+        }
         entry.tried = true;
-        entry.state = State::Oneself;
+        entry.is_full = false;
         entry.last_error = None;
+        entry.state = if peer_id_in(&entry.address) == Some(own) {
+            State::OwnPeerId
+        } else {
+            State::Waiting(now + backoff(INITIAL_SELF_RETRY_DELAY, MAX_SELF_RETRY_DELAY, entry.self_dials, jitter))
+        };
+        entry.self_dials = entry.self_dials.saturating_add(1);
     }
 
     /// Records that a dial has become a link. Call [`Peers::link_up`] as well.
@@ -181,6 +199,7 @@ impl Peers {
         entry.peer = Some(peer);
         entry.tried = true;
         entry.reached = true;
+        entry.self_dials = 0;
         entry.last_error = None;
         entry.state = State::Waiting(now);
     }
@@ -247,7 +266,7 @@ impl Peers {
             address: entry.address.to_string(),
             peer_id: entry.peer.map(|peer| peer.to_string()),
             linked: entry.peer.is_some_and(|peer| self.is_linked(peer)),
-            oneself: entry.state == State::Oneself,
+            oneself: entry.self_dials > 0,
             last_error: entry.last_error.clone(),
         };
         self.entries.iter().map(status).collect()
@@ -394,13 +413,31 @@ mod tests {
     }
 
     #[test]
-    fn the_nodes_own_address_is_not_redialled() {
-        let now = Instant::now();
+    fn an_address_with_the_own_peer_id_is_not_redialled() {
+        let (now, own) = (Instant::now(), PeerId::random());
         let mut peers = Peers::default();
-        peers.add(address(1), now);
+        peers.add(address(1).with(Protocol::P2p(own)), now);
         peers.take_due(now);
-        peers.mark_oneself(0);
+        peers.reached_self(0, own, now, 1.0);
         assert!(peers.all_tried() && peers.next_due().is_none());
-        assert!(peers.status().iter().all(|peer| peer.oneself));
+        assert!(peers.status()[0].oneself);
+    }
+
+    #[test]
+    fn a_shared_address_is_redialled_until_it_leads_to_another_broker() {
+        for mut peers in [Peers::default(), Peers::uplinks()] {
+            let mut now = Instant::now();
+            peers.add(address(1), now);
+            assert_eq!(peers.take_due(now).len(), 1);
+            for seconds in [1, 2, 4, 8, 16, 30, 30] {
+                peers.reached_self(0, PeerId::random(), now, 1.0);
+                now += Duration::from_secs(seconds);
+                assert_eq!(peers.next_due(), Some(now));
+                assert_eq!(peers.take_due(now).len(), 1);
+                assert!(peers.all_tried() && peers.status()[0].oneself, "the status is steady during a dial");
+            }
+            peers.reached(0, PeerId::random(), now);
+            assert!(!peers.status()[0].oneself);
+        }
     }
 }

@@ -264,3 +264,23 @@ fn a_member_that_is_no_nearer_gets_no_link() {
     fixture.decide();
     assert!(fixture.mesh.dials.is_empty());
 }
+
+#[test]
+fn a_dead_member_is_forgotten_unless_this_broker_is_alone() {
+    let (alive, dead) = (PeerId::random(), PeerId::random());
+    let mut remembered = AddressBook::default();
+    remembered.update(vec![(dead, vec!["/ip4/192.0.2.2/tcp/7440".parse().unwrap()])]);
+    let mut fixture = Fixture::new(remembered);
+    let is_remembered_after = |fixture: &mut Fixture, time: Duration| {
+        fixture.decide();
+        fixture.now += time;
+        let (text, _) = fixture.decide();
+        text.is_none_or(|text| text.contains(&dead.to_string()))
+    };
+    assert!(is_remembered_after(&mut fixture, 2 * FORGET_AFTER));
+    fixture.add_broker(alive, &[BrokerId(1)]);
+    fixture.link(&[(alive, 4)]);
+    assert!(is_remembered_after(&mut fixture, FORGET_AFTER / 2));
+    assert!(!is_remembered_after(&mut fixture, FORGET_AFTER / 2));
+    assert!(fixture.decide().1.is_empty(), "it is no longer dialled");
+}
