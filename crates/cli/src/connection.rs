@@ -30,7 +30,7 @@ static COMMAND: OnceLock<String> = OnceLock::new();
 /// The options that select a broker and identify the client.
 #[derive(Args, Clone)]
 pub(crate) struct BrokerOption {
-    /// Broker address: HOST:PORT or a multiaddress, optionally with /p2p/ID. Repeat it for failover
+    /// Broker address: HOST:PORT, a wss:// URL or a multiaddress, optionally with /p2p/ID. Repeat it for failover
     #[arg(
         long,
         value_name = "ADDRESS",
@@ -46,6 +46,9 @@ pub(crate) struct BrokerOption {
     /// Present this invitation from `enroute invite`. It must have been issued for the key of --identity
     #[arg(long, value_name = "LINE", env = "ENROUTE_INVITATION")]
     invitation: Option<String>,
+    /// Trust the certificates in this PEM file for wss:// addresses, instead of the system's
+    #[arg(long, value_name = "FILE", env = "ENROUTE_CA_FILE")]
+    ca_file: Option<PathBuf>,
     /// The name of this client in `status`, `top` and the dashboard [default: the command and its process id]
     #[arg(long, value_name = "NAME", env = "ENROUTE_CLIENT_NAME", value_parser = arguments::name)]
     client_name: Option<String>,
@@ -97,6 +100,9 @@ impl BrokerOption {
             brokers.fold(Builder::new(first), Builder::add_broker).software(software).reconnect(reconnect);
         if let Some(dir) = &self.identity {
             builder = builder.keypair(read_identity(dir)?);
+        }
+        if let Some(file) = &self.ca_file {
+            builder = builder.ca_file(file);
         }
         if let Some(line) = &self.invitation {
             if let Ok((invitation, _)) = enroute_node::read_invitation(line)

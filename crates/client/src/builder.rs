@@ -4,9 +4,10 @@ use crate::connector::{Connector, CurrentAddress};
 use crate::home::{HomeDialer, addresses_of, no_address};
 use enroute_protocol::Home;
 use enroute_session::{Client, ClientError, ConnectFuture, HomeTarget, Options, Settings, SlowSubscriber};
-use enroute_transport::check_address;
+use enroute_transport::{TransportOptions, check_address, is_websocket};
 use libp2p::Multiaddr;
 use libp2p::identity::Keypair;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::thread::available_parallelism;
@@ -68,15 +69,18 @@ pub struct Builder {
     keypair: Option<Keypair>,
     options: Options,
     settings: Settings,
+    transport: TransportOptions,
     runtime: Option<Handle>,
 }
 
 impl Builder {
-    /// Starts with the address of one broker. [`parse_address`](crate::parse_address) also accepts `HOST:PORT`.
+    /// Starts with the address of one broker. [`parse_address`](crate::parse_address) also accepts `HOST:PORT`, and
+    /// with the feature `websocket` a URL such as `wss://hub.example.org/enroute`.
     pub fn new(address: Multiaddr) -> Builder {
         let software = concat!("enroute-client ", env!("CARGO_PKG_VERSION")).to_owned();
         let options = Options { software, ..Options::default() };
-        Builder { addresses: vec![address], keypair: None, options, settings: Settings::default(), runtime: None }
+        let (settings, transport) = (Settings::default(), TransportOptions::default());
+        Builder { addresses: vec![address], keypair: None, options, settings, transport, runtime: None }
     }
 
     /// Adds a broker for failover. The client tries the brokers in order, and after a lost connection it starts with
@@ -105,6 +109,13 @@ impl Builder {
     #[must_use]
     pub fn invitation(mut self, line: impl Into<String>) -> Builder {
         self.settings.invitation = Some(line.into());
+        self
+    }
+
+    /// Trusts the certificates in this PEM file for `wss://` addresses, instead of the system's.
+    #[must_use]
+    pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Builder {
+        self.transport.ca_file = Some(path.into());
         self
     }
 
@@ -199,9 +210,12 @@ impl Builder {
     /// Boxed, so that sessions and libp2p are compiled with this crate instead of with each program that connects.
     fn connect_boxed(self) -> ConnectFuture {
         Box::pin(async move {
-            for address in self.addresses.iter().filter(|_| self.settings.offline) {
-                let invalid = |reason| ClientError::Address { address: address.to_string(), reason };
-                check_address(address).map_err(|error| invalid(error.to_string()))?;
+            let invalid = |address: &Multiaddr, reason| ClientError::Address { address: address.to_string(), reason };
+            self.transport.check().map_err(|error| invalid(&self.addresses[0], error.to_string()))?;
+            // With several addresses, failover skips an unusable one, unless nobody would see the error.
+            let is_only_websocket = matches!(&self.addresses[..], [only] if is_websocket(only));
+            for address in self.addresses.iter().filter(|_| self.settings.offline || is_only_websocket) {
+                check_address(address).map_err(|error| invalid(address, error.to_string()))?;
             }
             let connector = self.connector(self.addresses.clone());
             let (brokers, current) = (self.addresses.len(), connector.current_address());
@@ -234,7 +248,7 @@ impl Builder {
         let builder = self.without_initial_retry();
         let for_homes = builder.clone();
         Ok(client
-            .with_redirector(Arc::new(move |broker| builder.clone().connect_to(&broker)))
+            .with_redirector(Arc::new(move |broker| builder.clone().connect_to(broker)))
             .with_home_connector(Arc::new(move |target| for_homes.clone().connect_home(target, current.get()))))
     }
 
@@ -246,7 +260,8 @@ impl Builder {
     }
 
     pub(crate) fn connector(&self, addresses: Vec<Multiaddr>) -> Connector {
-        Connector::new(self.keypair.clone().unwrap_or_else(Keypair::generate_ed25519), addresses)
+        let keypair = self.keypair.clone().unwrap_or_else(Keypair::generate_ed25519);
+        Connector::new(keypair, self.transport.clone(), addresses)
     }
 
     pub(crate) fn addresses(&self) -> &[Multiaddr] {
@@ -259,7 +274,8 @@ impl Builder {
     }
 
     /// A session that stays with the home of a durable subscription. `current` is the address of the calling session.
-    fn connect_home(self, target: HomeTarget, current: Option<Multiaddr>) -> ConnectFuture {
+    fn connect_home(self, mut target: HomeTarget, current: Option<Multiaddr>) -> ConnectFuture {
+        target.home = target.home.map(|home| self.prefer_own_transport(home));
         Box::pin(async move {
             let dialer = HomeDialer::new(self.clone(), target, current);
             self.start(Dialer::Home(Box::new(dialer)), 1, CurrentAddress::default()).await
@@ -267,12 +283,23 @@ impl Builder {
     }
 
     /// A session with another broker, at the first of its addresses that works.
-    fn connect_to(mut self, broker: &Home) -> ConnectFuture {
-        self.addresses = addresses_of(broker);
+    fn connect_to(mut self, broker: Home) -> ConnectFuture {
+        let broker = self.prefer_own_transport(broker);
+        self.addresses = addresses_of(&broker);
         if self.addresses.is_empty() {
             return Box::pin(std::future::ready(Err(no_address(&broker.peer_id))));
         }
         self.connect_boxed()
+    }
+
+    /// Sorts a broker's addresses. A client that uses WebSocket is likely to be behind a firewall, where any other
+    /// address costs a timeout. Any other client may not trust the proxy's certificate.
+    fn prefer_own_transport(&self, mut broker: Home) -> Home {
+        let uses_websocket = self.addresses.iter().any(is_websocket);
+        let is_like_own = |text: &str| text.parse().is_ok_and(|address| is_websocket(&address) == uses_websocket);
+        let (like_own, others): (Vec<_>, Vec<_>) = broker.addresses.into_iter().partition(|text| is_like_own(text));
+        broker.addresses = [like_own, others].concat();
+        broker
     }
 }
 

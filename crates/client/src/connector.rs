@@ -1,7 +1,7 @@
 //! A libp2p stream to the broker.
 
 use enroute_session::{ClientError, DialTarget};
-use enroute_transport::dialling_transport;
+use enroute_transport::TransportOptions;
 use enroute_wire::CLIENT_PROTOCOL;
 use futures::StreamExt;
 use libp2p::identity::Keypair;
@@ -33,6 +33,7 @@ struct Behaviour {
 /// Dials brokers on demand.
 pub(crate) struct Connector {
     keypair: Keypair,
+    options: TransportOptions,
     addresses: Vec<Multiaddr>,
     connection: Option<Connection>,
     current: CurrentAddress,
@@ -60,8 +61,8 @@ struct Connection {
 }
 
 impl Connector {
-    pub(crate) fn new(keypair: Keypair, addresses: Vec<Multiaddr>) -> Connector {
-        Connector { keypair, addresses, connection: None, current: CurrentAddress::default() }
+    pub(crate) fn new(keypair: Keypair, options: TransportOptions, addresses: Vec<Multiaddr>) -> Connector {
+        Connector { keypair, options, addresses, connection: None, current: CurrentAddress::default() }
     }
 
     pub(crate) fn addresses(&self) -> &[Multiaddr] {
@@ -88,7 +89,7 @@ impl Connector {
             return Ok(stream);
         }
         self.connection = None;
-        let mut connection = Connection::to(address, &self.keypair).await?;
+        let mut connection = Connection::to(address, &self.keypair, &self.options).await?;
         let stream = connection.open(address).await?;
         self.current.set(address.clone().with_p2p(connection.peer).ok());
         self.connection = Some(connection);
@@ -97,9 +98,9 @@ impl Connector {
 }
 
 impl Connection {
-    async fn to(address: &Multiaddr, keypair: &Keypair) -> Result<Connection, ClientError> {
+    async fn to(address: &Multiaddr, keypair: &Keypair, options: &TransportOptions) -> Result<Connection, ClientError> {
         let undialable = |reason| ClientError::Address { address: address.to_string(), reason };
-        let mut swarm = build(keypair).map_err(undialable)?;
+        let mut swarm = build(keypair, options).map_err(undialable)?;
         let connected = tokio::time::timeout(DIAL_TIMEOUT, dial(&mut swarm, address)).await;
         let connected = connected.map_err(|_| unreachable(address, "the connection attempt timed out"))?;
         let peer = connected.map_err(|error| match error {
@@ -132,8 +133,8 @@ fn unreachable(address: &Multiaddr, reason: impl Into<String>) -> ClientError {
     ClientError::Unreachable { address: address.to_string(), reason: reason.into() }
 }
 
-fn build(keypair: &Keypair) -> Result<Swarm<Behaviour>, String> {
-    let transport = dialling_transport(keypair, DIAL_TIMEOUT).map_err(|error| error.to_string())?;
+fn build(keypair: &Keypair, options: &TransportOptions) -> Result<Swarm<Behaviour>, String> {
+    let transport = options.dialling_transport(keypair, DIAL_TIMEOUT).map_err(|error| error.to_string())?;
     let behaviour = Behaviour {
         streams: libp2p_stream::Behaviour::new(),
         // Without the cache, a lost broker is dialled only at the configured address, not at those that it announced.

@@ -19,15 +19,14 @@ use crate::storage::file_writer::FileWriter;
 use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, neighbours, storage};
 use bytes::Bytes;
 use enroute_broker::{Broker, Config, Identity, Time};
+use enroute_transport::{check_port_is_free, lacks_interface};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use libp2p::core::transport::ListenerId;
 use libp2p::identity::Keypair;
-use libp2p::multiaddr::Protocol;
 use libp2p::swarm::SwarmEvent;
 use libp2p::{Multiaddr, PeerId, Swarm};
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +58,7 @@ impl NodeBuilder {
         self
     }
 
-    /// Replaces the [`Settings`], including the effect of an earlier [`NodeBuilder::name`].
+    /// Replaces the [`Settings`], including the effect of earlier calls such as [`NodeBuilder::name`].
     #[must_use]
     pub fn settings(mut self, settings: Settings) -> NodeBuilder {
         self.settings = settings;
@@ -106,6 +105,13 @@ impl NodeBuilder {
     #[must_use]
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> NodeBuilder {
         self.config.data_dir = Some(path.into());
+        self
+    }
+
+    /// Trusts the certificates in this PEM file for `wss://` addresses, instead of the system's.
+    #[must_use]
+    pub fn ca_file(mut self, path: impl Into<PathBuf>) -> NodeBuilder {
+        self.settings.ca_file = Some(path.into());
         self
     }
 
@@ -189,6 +195,7 @@ impl NodeBuilder {
     async fn start_node<const FULL_FEATURED: bool>(self) -> Result<Node, NodeError> {
         let NodeBuilder { mut config, mut settings, mut core, keypair, access } = self;
         config.check()?;
+        let transport_options = settings.transport_options()?;
         core.leaf = !config.leaf.is_empty();
         core.merging = config.merging();
         (core.kept_events, core.kept_bytes) = (config.kept_events, config.kept_bytes);
@@ -202,7 +209,7 @@ impl NodeBuilder {
         let (admission, invitation) = admission_of(&config, &settings, keypair.public().to_peer_id())?;
         let membership = Membership::of(&config, &settings)?;
         let connection_limit = ConnectionLimit::from_system();
-        let mut swarm = transport::build::<FULL_FEATURED>(&keypair, connection_limit)?;
+        let mut swarm = transport::build::<FULL_FEATURED>(&keypair, connection_limit, &transport_options)?;
         let mut streams = swarm.behaviour().streams.new_control();
         let acceptors = Acceptors::register(&mut streams).map_err(|error| NodeError::Transport(error.to_string()))?;
 
@@ -348,21 +355,6 @@ fn identity_of(context: &Context, incarnation: u64) -> Identity {
     }
 }
 
-/// Checks that a TCP port is free by binding it exclusively. libp2p binds with `SO_REUSEPORT`, so two brokers at one
-/// address would otherwise take each other's connections.
-fn check_port_is_free(address: &Multiaddr) -> std::io::Result<()> {
-    let mut parts = address.iter();
-    let ip = match parts.next() {
-        Some(Protocol::Ip4(ip)) => ip.into(),
-        Some(Protocol::Ip6(ip)) => ip.into(),
-        _ => return Ok(()),
-    };
-    match parts.next() {
-        Some(Protocol::Tcp(port)) if port != 0 => std::net::TcpListener::bind(SocketAddr::new(ip, port)).map(drop),
-        _ => Ok(()),
-    }
-}
-
 /// Listens on every configured address, and returns when all are bound.
 async fn listen(swarm: &mut Swarm<Behaviour>, context: &Shared) -> Result<(), NodeError> {
     let failed = |address: &Multiaddr, reason: String| NodeError::Listen { address: address.clone(), reason };
@@ -370,7 +362,11 @@ async fn listen(swarm: &mut Swarm<Behaviour>, context: &Shared) -> Result<(), No
     for address in &context.config.listen {
         check_port_is_free(address).map_err(|error| failed(address, error.to_string()))?;
         let listener = swarm.listen_on(address.clone()).map_err(|error| failed(address, error.to_string()))?;
-        pending.push((listener, address.clone()));
+        if lacks_interface(address) {
+            tracing::warn!(%address, "no network interface has an address of this family yet");
+        } else {
+            pending.push((listener, address.clone()));
+        }
     }
     while !pending.is_empty() {
         let (listener_id, reason) = match swarm.select_next_some().await {

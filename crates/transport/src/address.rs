@@ -2,6 +2,7 @@
 
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
+use std::borrow::Cow;
 use std::net::{IpAddr, Ipv6Addr};
 
 /// The default port of brokers, which error messages suggest.
@@ -18,18 +19,22 @@ fn refuse<T>(reason: String) -> Result<T, AddressError> {
     Err(AddressError(reason))
 }
 
-/// Parses a multiaddress (`/ip4/192.0.2.1/tcp/7440`) or a host and port (`broker.example.org:7440`, `[::1]:7440`).
-/// Either may end with `/p2p/ID`.
+/// Parses a multiaddress (`/ip4/192.0.2.1/tcp/7440`), a host and port (`broker.example.org:7440`, `[::1]:7440`) or a
+/// WebSocket URL (`wss://hub.example.org/enroute`). Each may end with `/p2p/ID`.
 ///
 /// # Errors
 /// If the text is malformed, or is a multiaddress that [`check_address`] rejects.
 pub fn parse_address(text: &str) -> Result<Multiaddr, AddressError> {
-    let text = text.trim().trim_end_matches('/');
+    let whole = text.trim();
+    let text = whole.trim_end_matches('/');
     let (place, id) = match text.rsplit_once("/p2p/").or_else(|| text.rsplit_once("/ipfs/")) {
         Some((place, id)) if !id.contains('/') => (place, Some(parse_peer_id(id)?)),
         _ => (text, None),
     };
-    let address = if place.starts_with('/') {
+    // The final slash of a path matters to a proxy.
+    let address = if let Some(address) = websocket_url(if id.is_some() { place } else { whole }) {
+        address?
+    } else if place.starts_with('/') {
         place.parse::<Multiaddr>().or_else(|error| {
             refuse(format!(
                 "'{text}' is not a valid address ({error}); use the form /ip4/127.0.0.1/tcp/{DEFAULT_PORT} or 127.0.0.1:{DEFAULT_PORT}"
@@ -73,7 +78,8 @@ fn from_cid(text: &str) -> Option<PeerId> {
 }
 
 /// Checks that nodes and clients support an address: a host and a TCP port, optionally followed by a peer id. With the
-/// feature `quic`, a UDP port with `/quic-v1` is accepted too. So is `/memory/N`, which works within one process.
+/// feature `websocket`, `/ws`, `/wss` or `/tls/ws` may follow the port. With the feature `quic`, a UDP port with
+/// `/quic-v1` is accepted too. So is `/memory/N`, which works within one process.
 ///
 /// # Errors
 /// If the address is not supported. The message suggests one that is.
@@ -101,7 +107,12 @@ fn check_network_address(address: &Multiaddr) -> Result<(), AddressError> {
     let (mut next, port) = (parts.next(), if let Some(Protocol::Udp(port)) = transport { port } else { DEFAULT_PORT });
     let hint = format!("try {host}/tcp/{port}");
     match transport {
-        Some(Protocol::Tcp(_)) => {}
+        Some(Protocol::Tcp(_)) => {
+            if let Some(websocket) = WebSocketPart::of(address) {
+                websocket.check(address)?;
+                next = parts.nth(usize::from(next == Some(Protocol::Tls)));
+            }
+        }
         Some(Protocol::Udp(_)) if next == Some(Protocol::QuicV1) && cfg!(feature = "quic") => next = parts.next(),
         Some(Protocol::Udp(_)) if next == Some(Protocol::QuicV1) => {
             return refuse(format!("'{address}': this program was built without QUIC; {hint}"));
@@ -118,11 +129,82 @@ fn check_network_address(address: &Multiaddr) -> Result<(), AddressError> {
     }
 }
 
+/// Whether an address uses WebSocket, with or without TLS.
+pub fn is_websocket(address: &Multiaddr) -> bool {
+    WebSocketPart::of(address).is_some()
+}
+
+/// The part of a WebSocket address that follows its port.
+pub(crate) struct WebSocketPart<'a> {
+    #[cfg_attr(not(feature = "websocket"), expect(dead_code, reason = "only the dialler needs it"))]
+    pub(crate) is_secure: bool,
+    pub(crate) path: Cow<'a, str>,
+}
+
+impl WebSocketPart<'_> {
+    pub(crate) fn of(address: &Multiaddr) -> Option<WebSocketPart<'_>> {
+        let mut parts = address.iter().skip(2);
+        match (parts.next()?, parts.next()) {
+            (Protocol::Ws(path), _) => Some(WebSocketPart { is_secure: false, path }),
+            (Protocol::Wss(path), _) | (Protocol::Tls, Some(Protocol::Ws(path))) => {
+                Some(WebSocketPart { is_secure: true, path })
+            }
+            _ => None,
+        }
+    }
+
+    fn check(&self, address: &Multiaddr) -> Result<(), AddressError> {
+        if !cfg!(feature = "websocket") {
+            return refuse(format!(
+                "'{address}': this program was built without WebSocket; enable the feature `websocket`, or use the \
+                 broker's HOST:PORT"
+            ));
+        }
+        if let Some(Protocol::Dns(host) | Protocol::Dns4(host) | Protocol::Dns6(host)) = address.iter().next()
+            && !(host.is_ascii() && is_host_name(&host))
+        {
+            return refuse(format!("{host:?} is not a valid host name in ASCII"));
+        }
+        let path = &self.path;
+        if !path.starts_with('/') || !path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
+            return refuse(format!(
+                "{path:?} is not a valid path; begin it with /, and percent-encode spaces, # and non-ASCII characters"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Parses a URL with the scheme `ws` or `wss`. Returns `None` for any other text.
+fn websocket_url(text: &str) -> Option<Result<Multiaddr, AddressError>> {
+    let (scheme, rest) = text.split_once("://")?;
+    let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    let path = Cow::from(if path.starts_with('/') { path.to_owned() } else { format!("/{path}") });
+    let (websocket, default_port) = match scheme.to_ascii_lowercase().as_str() {
+        "ws" => (Protocol::Ws(path), 80),
+        "wss" => (Protocol::Wss(path), 443),
+        _ => return None,
+    };
+    let has_port = authority.contains(':') && !authority.ends_with(']');
+    let address = match authority {
+        "" => refuse(format!("'{text}' has no host; use the form wss://hub.example.org/enroute")),
+        // The message must not repeat the password.
+        _ if authority.contains('@') => {
+            refuse("a broker's URL cannot have a user name or password; authenticate with an invitation".into())
+        }
+        _ if has_port => host_and_port(authority),
+        _ => host_and_port(&format!("{authority}:{default_port}")),
+    };
+    Some(address.map(|address| address.with(websocket)))
+}
+
 fn host_and_port(text: &str) -> Result<Multiaddr, AddressError> {
-    if let Some((_, rest)) = text.split_once("://") {
-        let rest = rest.split('/').next().unwrap_or_default();
+    if let Some((scheme, location)) = text.split_once("://") {
+        let rest = location.split('/').next().unwrap_or_default();
         let rest = if host_and_port(rest).is_ok() { rest.to_owned() } else { format!("127.0.0.1:{DEFAULT_PORT}") };
-        return refuse(format!("'{text}' is a URL, not a broker address; try {rest}"));
+        let proxy =
+            if scheme == "https" { format!(", or wss://{location} for a reverse proxy") } else { String::new() };
+        return refuse(format!("'{text}' is a URL, not a broker address; try {rest}{proxy}"));
     }
     if let Ok(ip) = text.parse::<IpAddr>() {
         let with_port = std::net::SocketAddr::new(ip, DEFAULT_PORT);
@@ -224,7 +306,12 @@ mod tests {
             ("/ip4/127.0.0.1", "/ip4/127.0.0.1/tcp/7440"),
             ("/ip4/127.0.0.1/7440", "/ip4/127.0.0.1/tcp/7440"),
             ("/ip4/127.0.0.1/udp/7441", "/ip4/127.0.0.1/tcp/7441"),
-            ("/ip4/127.0.0.1/tcp/7441/ws", "/ws is not supported"),
+            ("/ip4/127.0.0.1/tcp/7441/http", "/http is not supported"),
+            ("/ip4/127.0.0.1/tcp/7441/tls", "/tls is not supported"),
+            ("https://hub/enroute", "wss://hub/enroute"),
+            ("wss://", "no host"),
+            ("wss://user:secret@hub", "invitation"),
+            ("wss://hub:https/", "a number"),
             ("/dnsaddr/example.org", "/dns/example.org/tcp/7440"),
             ("/memory/7", "/dns/"),
             ("/ip4/127.0.0.1/tcp/7441/p2p/invalid", "12D3KooW"),
@@ -234,6 +321,35 @@ mod tests {
         }
         let quic = parse_address("/ip4/127.0.0.1/udp/7441/quic-v1");
         assert_eq!(quic.is_ok(), cfg!(feature = "quic"));
+    }
+
+    #[test]
+    fn websocket_addresses_need_the_feature() {
+        for (text, expected) in [
+            ("wss://hub.example.org", Ok("/dns/hub.example.org/tcp/443/wss")),
+            ("WSS://hub/p2p/ID", Ok("/dns/hub/tcp/443/wss/p2p/ID")),
+            ("wss://hub/a/b", Ok("/dns/hub/tcp/443/x-parity-wss/%2Fa%2Fb")),
+            (" wss://hub:8443/a/\r\n", Ok("/dns/hub/tcp/8443/x-parity-wss/%2Fa%2F")),
+            ("wss://hub/a//p2p/ID", Ok("/dns/hub/tcp/443/x-parity-wss/%2Fa%2F/p2p/ID")),
+            ("wss://hub?a%20b", Ok("/dns/hub/tcp/443/x-parity-wss/%2F%3Fa%2520b")),
+            ("ws://[::1]", Ok("/ip6/::1/tcp/80/ws")),
+            ("ws://127.0.0.1:7441/", Ok("/ip4/127.0.0.1/tcp/7441/ws")),
+            ("/dns4/hub/tcp/443/tls/ws/p2p/ID", Ok("/dns4/hub/tcp/443/tls/ws/p2p/ID")),
+            ("/dns4/hub/tcp/443/wss/ws", Err("/ws is not supported")),
+            ("wss://hub/a b", Err("not a valid path")),
+            ("/dns/hub/tcp/443/x-parity-wss/%2F%0D%0AHost:x", Err("not a valid path")),
+            ("/dns/hub\r\nHost:x/tcp/443/wss", Err("not a valid host name")),
+        ] {
+            let expected = if cfg!(feature = "websocket") { expected } else { Err("the feature `websocket`") };
+            match (parse_address(&text.replace("ID", ID)), expected) {
+                (Ok(address), Ok(expected)) => {
+                    assert_eq!(address.to_string(), expected.replace("ID", ID), "{text}");
+                    assert_eq!(parse_address(&address.to_string()), Ok(address), "{text}");
+                }
+                (Err(error), Err(hint)) => assert!(error.to_string().contains(hint), "{text}: {error}"),
+                (parsed, _) => panic!("{text}: {parsed:?}"),
+            }
+        }
     }
 
     #[test]

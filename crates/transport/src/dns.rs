@@ -1,6 +1,7 @@
 //! Resolves host names on each dial with the system resolver, so that the hosts file, caches and other system settings
 //! apply.
 
+use crate::is_websocket;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use libp2p::core::muxing::StreamMuxerBox;
@@ -21,7 +22,7 @@ const MAX_ADDRESSES: usize = 16;
 /// The timeout of a name lookup. A resolver usually waits five seconds for each server before it tries the next.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay before the next address is tried in parallel, since the previous one may be on an unreachable network.
-const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
+pub(crate) const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 pub(crate) type Connection = (PeerId, StreamMuxerBox);
 
@@ -52,7 +53,9 @@ impl Transport for DnsTransport {
     }
 
     fn dial(&mut self, address: Multiaddr, options: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
-        if !matches!(address.iter().next(), Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_))) {
+        let has_name = matches!(address.iter().next(), Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)));
+        // WebSocket resolves the name itself, because it also needs it for TLS and HTTP.
+        if !has_name || is_websocket(&address) {
             return self.inner.lock().dial(address, options);
         }
         let resolver = DnsTransport { inner: Arc::clone(&self.inner), local_peer: self.local_peer };
@@ -106,7 +109,7 @@ impl DnsTransport {
 }
 
 /// Resolves the host name in an address.
-async fn resolve(address: &Multiaddr) -> io::Result<Vec<Multiaddr>> {
+pub(crate) async fn resolve(address: &Multiaddr) -> io::Result<Vec<Multiaddr>> {
     let Some(host) = address.iter().next() else { return Ok(Vec::new()) };
     let (name, is_wanted): (_, fn(&IpAddr) -> bool) = match &host {
         Protocol::Dns4(name) => (name, IpAddr::is_ipv4),

@@ -13,6 +13,7 @@ mod bundle;
 mod clock;
 mod coalescing;
 mod dns;
+mod listen;
 mod meter;
 mod multiplexer;
 mod noise;
@@ -23,8 +24,10 @@ mod test_socket;
 #[cfg(feature = "tls")]
 mod tls;
 mod transport;
+#[cfg(feature = "websocket")]
+mod websocket;
 
-pub use address::{AddressError, check_address, parse_address, parse_peer_id};
+pub use address::{AddressError, check_address, is_websocket, parse_address, parse_peer_id};
 pub use bundle::Bundle;
 pub use clock::is_clock_set;
 pub use coalescing::CoalescingStream;
@@ -33,6 +36,7 @@ pub use coalescing::CoalescingStream as Gathering;
 /// A failure to set up encryption.
 #[cfg(not(feature = "tls"))]
 pub use libp2p::noise::Error as SecurityError;
+pub use listen::{check_port_is_free, lacks_interface};
 pub use meter::ConnectionMeter;
 pub use multiplexer::{Multiplexer, Stream, Streams};
 pub use noise::Noise;
@@ -43,4 +47,4 @@ pub use noise::Noise as Security;
 pub use security::{Security, SecurityError};
 #[cfg(feature = "tls")]
 pub use tls::{BadCertificate, NoCertificate, TlsError};
-pub use transport::{dialling_transport, transport};
+pub use transport::{TransportOptions, dialling_transport, transport};

@@ -1,7 +1,10 @@
 //! Assembles the libp2p transport that brokers and clients use.
 
 use crate::dns::{Connection, DnsTransport};
+use crate::listen::LocalAddresses;
 use crate::meter::MeteredSocket;
+#[cfg(feature = "websocket")]
+use crate::websocket::{WebSocket, trust::read_ca_file};
 use crate::{Multiplexer, Security, SecurityError};
 use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::timeout::TransportTimeout;
@@ -9,6 +12,8 @@ use libp2p::core::transport::{Boxed, DialOpts, ListenerId, MemoryTransport, Tran
 use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
 use libp2p::{Multiaddr, Transport, tcp};
+use std::io;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -16,14 +21,14 @@ use std::time::Duration;
 /// A whole handshake may take this many times the timeout of one step.
 const MAX_HANDSHAKE_STEPS: u32 = 6;
 
-/// Creates an encrypted, multiplexed TCP transport for IP addresses and host names. It also supports QUIC with the
-/// feature `quic`, and `/memory/N` within one process. `limit` is the timeout of each step of establishing a
-/// connection, so it must exceed the round trip. A name lookup has its own timeout.
+/// Creates an encrypted, multiplexed TCP transport for IP addresses and host names. It also supports WebSocket and QUIC
+/// with the features `websocket` and `quic`, and `/memory/N` within one process. `limit` is the timeout of each step of
+/// establishing a connection, so it must exceed the round trip. A name lookup has its own timeout.
 ///
 /// # Errors
 /// If the key cannot sign.
 pub fn transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
-    Ok(with_dns(ip_transport(keypair, limit)?.boxed(), keypair, limit))
+    TransportOptions::default().transport(keypair, limit)
 }
 
 /// Like [`transport`], but cannot listen. A program that uses only this function omits the code that watches network
@@ -32,7 +37,49 @@ pub fn transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>
 /// # Errors
 /// If the key cannot sign.
 pub fn dialling_transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
-    Ok(with_dns(DialOnly(ip_transport(keypair, limit)?).boxed(), keypair, limit))
+    TransportOptions::default().dialling_transport(keypair, limit)
+}
+
+/// The optional settings of a transport.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TransportOptions {
+    /// A PEM file with the certificates to trust for `wss://` addresses, instead of the system's.
+    pub ca_file: Option<PathBuf>,
+}
+
+impl TransportOptions {
+    /// Checks the CA file, which the transport itself reads only when it dials.
+    ///
+    /// # Errors
+    /// If the file is unreadable or has no certificate, or if the feature `websocket` is off.
+    pub fn check(&self) -> io::Result<()> {
+        match &self.ca_file {
+            None => Ok(()),
+            #[cfg(feature = "websocket")]
+            Some(path) => read_ca_file(path).map(drop),
+            #[cfg(not(feature = "websocket"))]
+            Some(_) => {
+                Err(io::Error::other("a CA file is only for wss:// addresses, which need the feature `websocket`"))
+            }
+        }
+    }
+
+    /// Like [`transport`], with these options.
+    ///
+    /// # Errors
+    /// If the key cannot sign.
+    pub fn transport(&self, keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
+        Ok(with_dns(LocalAddresses::new(ip_transport(keypair, limit, self)?.boxed()).boxed(), keypair, limit))
+    }
+
+    /// Like [`dialling_transport`], with these options.
+    ///
+    /// # Errors
+    /// If the key cannot sign.
+    pub fn dialling_transport(&self, keypair: &Keypair, limit: Duration) -> Result<Boxed<Connection>, SecurityError> {
+        Ok(with_dns(DialOnly(ip_transport(keypair, limit, self)?).boxed(), keypair, limit))
+    }
 }
 
 fn with_dns(inner: Boxed<Connection>, keypair: &Keypair, limit: Duration) -> Boxed<Connection> {
@@ -58,12 +105,16 @@ fn metered_tcp(
 fn ip_transport(
     keypair: &Keypair,
     limit: Duration,
+    #[cfg_attr(not(feature = "websocket"), expect(unused_variables))] options: &TransportOptions,
 ) -> Result<
     impl Transport<Output = Connection, Error: Send + Sync, Dial: Send, ListenerUpgrade: Send> + use<>,
     SecurityError,
 > {
+    let others = MemoryTransport::new().map(move |socket, _| MeteredSocket::new(socket, limit));
+    #[cfg(feature = "websocket")]
+    let others = others.or_transport(WebSocket::new(options.ca_file.clone(), limit));
     let tcp = metered_tcp(limit)
-        .or_transport(MemoryTransport::new().map(move |socket, _| MeteredSocket::new(socket, limit)))
+        .or_transport(others)
         .upgrade(Version::V1Lazy)
         .authenticate(Security::new(keypair)?)
         .multiplex(Multiplexer::new())

@@ -216,6 +216,11 @@ impl NodeConfig {
                 .next()
                 .and_then(|part| if let Protocol::Tcp(port) | Protocol::Udp(port) = part { Some(port) } else { None });
             match host {
+                _ if name == "listen" && address.iter().any(|it| matches!(it, Protocol::Wss(_) | Protocol::Tls)) => {
+                    let reason = "a broker does not terminate TLS for wss://: listen on ws://127.0.0.1:7441 behind a \
+                                  reverse proxy, and put the proxy's address in `announce`";
+                    return refuse(name, reason.into());
+                }
                 Some(Protocol::Dns(host) | Protocol::Dns4(host) | Protocol::Dns6(host)) if name == "listen" => {
                     let own = if host == "localhost" { "127.0.0.1" } else { "0.0.0.0" };
                     let port = port.unwrap_or_default();

@@ -4,10 +4,11 @@ use crate::config::{parse, units};
 use crate::security::invitation::{Invitation, read_invitation};
 use crate::{NodeConfig, NodeError, RetentionPolicy, Signatures};
 use bytes::Bytes;
-use enroute_transport::parse_peer_id;
+use enroute_transport::{TransportOptions, parse_peer_id};
 use libp2p::PeerId;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
+use std::path::PathBuf;
 use std::time::Duration;
 use toml::de::DeTable;
 
@@ -39,6 +40,8 @@ pub struct Settings {
     /// The treatment of unacknowledged events at a retention limit: `evict` deletes them and reports a gap, `refuse`
     /// keeps them and refuses publishers while the log is too large. Default: `evict`.
     pub retention_policy: RetentionPolicy,
+    /// A PEM file with the certificates to trust for `wss://` addresses. Default: the system's certificates.
+    pub ca_file: Option<PathBuf>,
     /// The policy for signatures on routing records. Default: `check`.
     pub signatures: Signatures,
     /// The public key of the closed network. Brokers without an invitation to it are admitted only if
@@ -67,6 +70,7 @@ impl Default for Settings {
             retention_age: None,
             log_days: 7,
             retention_policy: RetentionPolicy::Evict,
+            ca_file: None,
             signatures: Signatures::Check,
             network: None,
             invitation: None,
@@ -81,12 +85,13 @@ impl Default for Settings {
 type Membership = (Option<PeerId>, Option<(Invitation, Bytes)>);
 
 /// The names of the settings in a file, without the old ones.
-const NAMES: [&str; 11] = [
+const NAMES: [&str; 12] = [
     "name",
     "allow_block",
     "retention_size",
     "retention_age",
     "retention_policy",
+    "ca_file",
     "signatures",
     "network",
     "invitation",
@@ -136,6 +141,21 @@ impl Settings {
     /// The running time after which retention deletes an event.
     pub fn max_age(&self) -> Duration {
         self.retention_age.unwrap_or(Duration::from_secs(u64::from(self.log_days) * 24 * 60 * 60))
+    }
+
+    /// Checks that [`Settings::ca_file`] is usable, as a node does when it starts.
+    ///
+    /// # Errors
+    /// [`NodeError::Config`] if the file is unreadable or has no certificate.
+    pub fn check_ca_file(&self) -> Result<(), NodeError> {
+        self.transport_options().map(drop)
+    }
+
+    pub(crate) fn transport_options(&self) -> Result<TransportOptions, NodeError> {
+        let mut options = TransportOptions::default();
+        options.ca_file.clone_from(&self.ca_file);
+        options.check().map_err(|error| NodeError::Config(error.to_string()))?;
+        Ok(options)
     }
 
     fn check(&self) -> Result<(), NodeError> {

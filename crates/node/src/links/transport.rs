@@ -2,7 +2,7 @@
 
 use crate::NodeError;
 use crate::links::connection_limit::ConnectionLimit;
-use enroute_transport::{dialling_transport, transport};
+use enroute_transport::TransportOptions;
 use libp2p::identity::Keypair;
 use libp2p::swarm::{Config, NetworkBehaviour};
 use libp2p::{Swarm, connection_limits, identify, ping};
@@ -33,10 +33,11 @@ pub(crate) struct Behaviour {
 pub(crate) fn build<const MAY_LISTEN: bool>(
     keypair: &Keypair,
     connection_limit: ConnectionLimit,
+    options: &TransportOptions,
 ) -> Result<Swarm<Behaviour>, NodeError> {
     let failed = |e: &dyn std::fmt::Display| NodeError::Transport(e.to_string());
-    let transport = if MAY_LISTEN { transport } else { dialling_transport };
-    let transport = transport(keypair, CONNECT_TIMEOUT).map_err(|e| failed(&e))?;
+    let transport = if MAY_LISTEN { TransportOptions::transport } else { TransportOptions::dialling_transport };
+    let transport = transport(options, keypair, CONNECT_TIMEOUT).map_err(|e| failed(&e))?;
     let limits = connection_limits::ConnectionLimits::default()
         .with_max_pending_incoming(Some(connection_limit.max_pending))
         .with_max_established_incoming(Some(connection_limit.max_established))

@@ -112,6 +112,8 @@ impl Settings {
     /// events regardless of this broker's access rules.
     pub fn bypass_warning(&self, config: &NodeConfig) -> Option<&'static str> {
         let is_remote = |address: &Multiaddr| match address.iter().next() {
+            // A reverse proxy connects from loopback on behalf of other machines.
+            _ if enroute_transport::is_websocket(address) => true,
             Some(Protocol::Ip4(ip)) => !ip.is_loopback(),
             Some(Protocol::Ip6(ip)) => !ip.is_loopback(),
             _ => false,

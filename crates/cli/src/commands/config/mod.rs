@@ -38,6 +38,7 @@ pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
             configuration.print_warnings();
             configuration.check_ports().map_err(|error| parse_failure(&file, error))?;
             configuration.gateway.check()?;
+            configuration.settings.check_ca_file().context("the broker would not start")?;
             configuration.warn_of_relative_data_dir();
             configuration.check_membership()?;
             print(format_args!("{}: ok", file.display()))
@@ -176,6 +177,7 @@ pub(crate) fn load(file: &Path) -> Result<Configuration, Failure> {
     // Relative paths are resolved against the configuration file's directory.
     let directory = file.parent().unwrap_or(Path::new(""));
     configuration.gateway.resolve_paths(directory);
+    configuration.settings.ca_file = configuration.settings.ca_file.map(|file| directory.join(file));
     if let Some(other) = rules_file.access_file {
         let other = directory.join(other);
         let text = read(&other)?;

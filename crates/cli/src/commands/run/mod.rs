@@ -35,9 +35,12 @@ pub(crate) struct Options {
     /// Stay connected to this broker (/p2p/ID is optional); repeatable. One peer is enough to join a network
     #[arg(long, value_name = "ADDRESS", value_parser = arguments::address)]
     peer: Vec<Multiaddr>,
-    /// Also announce this address to other brokers, for example behind NAT; repeatable
+    /// Also announce this address to other brokers, for example behind NAT or a reverse proxy; repeatable
     #[arg(long, value_name = "ADDRESS", value_parser = arguments::address)]
     announce: Vec<Multiaddr>,
+    /// Trust the certificates in this PEM file for wss:// addresses, instead of the system's
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
     /// Connect only to the configured peers, and not to other brokers of the network
     #[arg(long)]
     no_mesh: bool,
@@ -123,6 +126,7 @@ fn configuration(options: Options, mut from_file: Configuration) -> Result<Confi
         config.allow = options.allow;
     }
     config.data_dir = options.data_dir.or(config.data_dir.take());
+    settings.ca_file = options.ca_file.or(settings.ca_file.take());
     settings.name = options.name.or(settings.name.take());
     settings.invitation = options.invitation.or(settings.invitation.take());
     options.membership.apply(settings);
