@@ -1,22 +1,27 @@
 //! Authentication and authorisation of the gateway's users.
 
-use crate::config::{GatewayConfig, User};
+use crate::auth::acl::{self, AclFile, ClientRules, Permission, TopicRights};
+use crate::config::User;
 use crate::http::Parameters;
 use crate::problem::Problem;
 use crate::rights::may_publish;
+use crate::tls::ClientCertificate;
 use crate::token::{self, TokenHash};
 use axum::extract::{FromRequestParts, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use enroute_filter::{Event, Filter, Limits};
+use enroute_filter::{Event, Filter, Limits, ValueRef};
 use enroute_protocol::{guard_arrays, guard_dead_letters};
 use enroute_session::{Client, ClientError, Notice};
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
+
+/// The only `$SYS` topics to which clients may publish. Mosquitto's bridges report their state there.
+const BRIDGE_STATE: &str = "$SYS/broker/connection/+/state";
 
 /// The party on whose behalf the gateway connects to the broker. It selects the access rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,51 +51,75 @@ pub(crate) struct Access {
     users: HashMap<TokenHash, Caller>,
     /// Set if requests without a token are served.
     anonymous: Option<Caller>,
-    /// Whether the configuration has `anonymous = true`.
-    is_explicitly_open: bool,
 }
 
 /// The authenticated sender of a request, with its permissions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Caller {
+    /// `None` for an anonymous caller.
+    name: Option<Arc<str>>,
+    /// The entry of a user with a token.
     user: Option<Arc<User>>,
+    /// The rules of the ACL file. An MQTT connection always has them, because a reload can add such a file.
+    topics: Option<Arc<TopicRights>>,
     address: Option<IpAddr>,
     /// Cancelled when a reload changes or removes the entry that admitted this caller.
     revoked: CancellationToken,
 }
 
-/// The client's address, attached to each request as an extension.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Peer(pub(crate) IpAddr);
+/// The other end of a connection. It is attached to each HTTP request as an extension.
+#[derive(Clone, Debug)]
+pub(crate) struct Peer {
+    pub(crate) address: SocketAddr,
+    /// The index of the listener in the policy.
+    pub(crate) listener: usize,
+    /// The URL scheme with which an MQTT client has connected.
+    pub(crate) scheme: &'static str,
+    pub(crate) certificate: Option<Arc<ClientCertificate>>,
+}
+
+impl fmt::Display for Peer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.address.fmt(f)
+    }
+}
 
 impl Access {
-    pub(crate) fn of(config: &GatewayConfig) -> Access {
-        let caller = |user: &User| {
-            let mut user = user.clone();
+    pub(crate) fn new(users: &[User], acl: Option<&AclFile>, is_open: bool) -> Access {
+        let topics = |name| acl.map(|acl| Arc::new(TopicRights::new(Some(acl.rules(name, None)))));
+        let mut callers = HashMap::new();
+        for entry in users {
+            let mut user = entry.clone();
             user.publish = user.publish.as_ref().map(guard_arrays);
             user.subscribe = user.subscribe.map(|right| guard_dead_letters(&guard_arrays(&right)));
-            Caller { user: Some(Arc::new(user)), ..Caller::default() }
-        };
-        let users = config.users.iter().map(|user| (user.token, caller(user))).collect();
-        let anonymous = (config.anonymous || config.users.is_empty()).then(Caller::default);
-        Access { users, anonymous, is_explicitly_open: config.anonymous }
+            let (user, topics) = (Some(Arc::new(user)), topics(Some(entry.name.as_str())));
+            callers.insert(entry.token, Caller { user, topics, ..Caller::named(entry.name.as_str().into()) });
+        }
+        Access { users: callers, anonymous: is_open.then(|| Caller { topics: topics(None), ..Caller::default() }) }
     }
 
-    /// Returns the access after a reload. Callers whose entries are unchanged stay connected, and all others are
-    /// revoked.
-    pub(crate) fn reloaded(&self, config: &GatewayConfig) -> Access {
-        let mut next = Access::of(config);
-        // Removing the last user, or `anonymous = true`, must close the gateway and not let everybody in.
-        if !config.anonymous && (self.is_explicitly_open || self.anonymous.is_none() || !self.users.is_empty()) {
-            next.anonymous = None;
+    /// Takes over the callers of the previous configuration whose entries are unchanged, and revokes all others.
+    pub(crate) fn carry_over(&mut self, previous: &Access) {
+        for (token, old) in &previous.users {
+            old.carry_over(self.users.get_mut(token));
         }
-        for (token, old) in &self.users {
-            old.carry_over(next.users.get_mut(token));
+        if let Some(old) = &previous.anonymous {
+            old.carry_over(self.anonymous.as_mut());
         }
-        if let Some(old) = &self.anonymous {
-            old.carry_over(next.anonymous.as_mut());
-        }
-        next
+    }
+
+    pub(crate) fn has_users(&self) -> bool {
+        !self.users.is_empty()
+    }
+
+    /// Returns whether a caller's entry still exists, unchanged.
+    pub(crate) fn has_user(&self, caller: &Caller) -> bool {
+        caller.user.as_ref().and_then(|user| self.users.get(&user.token)).is_some_and(|now| now.user == caller.user)
+    }
+
+    /// Returns the user who has this token.
+    pub(crate) fn user(&self, token: &str) -> Option<&Caller> {
+        self.users.get(&TokenHash::of(token))
     }
 
     /// Returns whether clients without a token are served.
@@ -106,15 +135,10 @@ impl Access {
         Ok(Caller { address: Caller::from(request).address, ..self.of_token(token.as_deref())? })
     }
 
-    /// Authenticates a token that was presented from this address.
-    pub(crate) fn bearer(&self, token: Option<&str>, address: IpAddr) -> Result<Caller, Problem> {
-        Ok(Caller { address: Some(address), ..self.of_token(token)? })
-    }
-
     fn of_token(&self, token: Option<&str>) -> Result<Caller, Problem> {
         let ignores_tokens = self.users.is_empty() && self.is_open();
         match token.filter(|_| !ignores_tokens) {
-            Some(token) => self.users.get(&TokenHash::of(token)).cloned().ok_or_else(|| unauthorised("invalid token")),
+            Some(token) => self.user(token).cloned().ok_or_else(|| unauthorised("invalid token")),
             None => self.anonymous.clone().ok_or_else(|| unauthorised("this gateway requires a token")),
         }
     }
@@ -124,18 +148,44 @@ fn unauthorised(detail: &str) -> Problem {
     Problem::new(StatusCode::UNAUTHORIZED, "token", detail).hint("send the header Authorization: Bearer TOKEN")
 }
 
+fn forbidden(detail: &str) -> Problem {
+    Problem::new(StatusCode::FORBIDDEN, "not_allowed", detail)
+}
+
+fn topic(event: &Event) -> Option<&str> {
+    event.get("topic").and_then(ValueRef::as_str)
+}
+
 /// The reason that a revoked caller is given.
-pub(crate) const REVOKED: &str = "the gateway's configuration was reloaded, and this user was changed or removed";
+pub(crate) const REVOKED: &str =
+    "the gateway's configuration was reloaded, and this user or its rights were changed or removed";
 
 impl Caller {
     /// Returns an unauthenticated caller with the request's address.
     pub(crate) fn from(request: &Request) -> Caller {
-        Caller { address: request.extensions().get().map(|Peer(address)| *address), ..Caller::default() }
+        Caller { address: request.extensions().get().map(|peer: &Peer| peer.address.ip()), ..Caller::default() }
+    }
+
+    /// Returns a user whom no filters restrict.
+    pub(crate) fn named(name: Arc<str>) -> Caller {
+        Caller { name: Some(name), ..Caller::default() }
+    }
+
+    /// Returns this caller for one MQTT connection, which has its own rules and can be revoked separately.
+    pub(crate) fn for_connection(self, address: IpAddr, rules: Option<ClientRules>) -> Caller {
+        let topics = Some(Arc::new(TopicRights::new(rules)));
+        Caller { address: Some(address), topics, revoked: CancellationToken::new(), ..self }
+    }
+
+    /// Applies the rules of a reloaded ACL file. Returns `false` if the client must connect again.
+    pub(crate) fn replace_rules(&self, rules: Option<ClientRules>) -> bool {
+        self.topics.as_ref().is_some_and(|topics| topics.replace(rules))
     }
 
     fn carry_over(&self, next: Option<&mut Caller>) {
+        let rules = |caller: &Caller| caller.topics.as_ref().and_then(|topics| topics.rules());
         match next {
-            Some(next) if next.user == self.user => *next = self.clone(),
+            Some(next) if next.user == self.user && rules(next) == rules(self) => *next = self.clone(),
             _ => self.revoked.cancel(),
         }
     }
@@ -146,16 +196,12 @@ impl Caller {
     }
 
     pub(crate) fn is_known(&self) -> bool {
-        self.user.is_some()
-    }
-
-    pub(crate) fn address(&self) -> Option<IpAddr> {
-        self.address
+        self.name.is_some()
     }
 
     /// Returns the user's name, or `None` for an anonymous caller.
     pub(crate) fn name(&self) -> Option<&str> {
-        self.user.as_ref().map(|user| user.name.as_str())
+        self.name.as_deref()
     }
 
     pub(crate) fn behalf(&self) -> Behalf {
@@ -167,26 +213,59 @@ impl Caller {
         if self.revoked.is_cancelled() {
             return Err(unauthorised(REVOKED));
         }
+        let topic = topic(event);
+        if topic.is_some_and(|topic| acl::matches("$SYS/#", topic) && !acl::matches(BRIDGE_STATE, topic)) {
+            return Err(forbidden("only the broker publishes to $SYS topics"));
+        }
+        if self.topics.as_ref().is_some_and(|topics| !topics.allows(Permission::Write, || topic)) {
+            return Err(forbidden("the ACL file does not let this client publish to this topic"));
+        }
         let right = self.user.as_ref().and_then(|user| user.publish.as_ref());
         let Some(right) = right.filter(|right| !may_publish(right, event)) else { return Ok(()) };
         let mut detail = format!("this user may publish only events that match: {right}");
         if right.matches(event) {
             detail.push_str("; an array that this filter tests is too large for an attribute, or its name is taken");
         }
-        Err(Problem::new(StatusCode::FORBIDDEN, "not_allowed", detail))
+        Err(forbidden(&detail))
     }
 
-    /// Returns whether the caller may read this event. Stored events were selected under an earlier connection's
-    /// permissions.
+    /// Returns whether the caller may read this event. Every delivery needs this check: stored events were selected
+    /// under earlier permissions, and filters do not reflect the `deny` lines of an ACL file.
     pub(crate) fn may_read(&self, event: &Event) -> bool {
-        self.user.as_ref().and_then(|user| user.subscribe.as_ref()).is_none_or(|right| right.matches(event))
+        self.read_filter().is_none_or(|right| right.matches(event))
+            && self.topics.as_ref().is_none_or(|topics| topics.allows(Permission::Read, || topic(event)))
     }
 
     /// Narrows a filter to the events that the caller may receive.
     pub(crate) fn authorize_filter(&self, filter: Filter) -> Result<Filter, Problem> {
-        match self.user.as_ref().and_then(|user| user.subscribe.as_ref()) {
+        self.narrow_to_user(filter).map(|filter| self.narrow_to_topics(filter))
+    }
+
+    /// As [`Caller::authorize_filter`], but refuses a filter of which the user's own filter leaves nothing. An ACL file
+    /// never refuses a subscription, as in Mosquitto, so the result may match nothing.
+    pub(crate) fn authorize_subscription(&self, requested: Filter) -> Result<Filter, Problem> {
+        let allowed = self.narrow_to_user(requested.clone())?;
+        if allowed == Filter::never() && requested != allowed {
+            return Err(forbidden("this user may not read any event that matches"));
+        }
+        Ok(self.narrow_to_topics(allowed))
+    }
+
+    fn read_filter(&self) -> Option<&Filter> {
+        self.user.as_ref()?.subscribe.as_ref()
+    }
+
+    fn narrow_to_user(&self, filter: Filter) -> Result<Filter, Problem> {
+        match self.read_filter() {
             Some(right) => right.and(&filter, &Limits::default()).map_err(Problem::from),
             None => Ok(filter),
+        }
+    }
+
+    fn narrow_to_topics(&self, filter: Filter) -> Filter {
+        match &self.topics {
+            Some(topics) => topics.narrow(filter),
+            None => filter,
         }
     }
 }
@@ -194,10 +273,9 @@ impl Caller {
 /// Prints the name and address, for the broker's status.
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Caller { user, address, .. } = self;
-        let space = if user.is_some() && address.is_some() { " " } else { "" };
-        let (name, address) = (user.as_ref().map_or("", |user| &user.name), address.map(|address| address.to_string()));
-        write!(f, "{name}{space}{}", address.unwrap_or_default())
+        let space = if self.name.is_some() && self.address.is_some() { " " } else { "" };
+        let address = self.address.map(|address| address.to_string());
+        write!(f, "{}{space}{}", self.name().unwrap_or_default(), address.unwrap_or_default())
     }
 }
 

@@ -1,6 +1,7 @@
 //! State shared by all requests and connections.
 
 use crate::access::{Behalf, Caller};
+use crate::devices::Devices;
 use crate::problem::Problem;
 use crate::status::StatusClient;
 use axum::http::StatusCode;
@@ -9,8 +10,10 @@ use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Maximum number of concurrent streams.
@@ -18,6 +21,8 @@ pub(crate) const MAX_STREAMS: usize = 1_000;
 /// Events buffered in a stream's session. It is small because each may be 1 MiB. The broker queues the rest, within its
 /// limits.
 const DELIVERY_WINDOW: usize = 16;
+/// The time after which the sessions of a user who has not used them are closed.
+const USER_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A function that connects a client to the broker.
 pub(crate) type Connect = dyn Fn(Behalf, Options) -> Connecting + Send + Sync;
@@ -27,12 +32,15 @@ type Connecting = Pin<Box<dyn Future<Output = Result<Client, ClientError>> + Sen
 #[derive(Clone)]
 pub(crate) struct App(Arc<AppState>);
 
+/// A handle that does not keep the state alive.
+pub(crate) struct WeakApp(Weak<AppState>);
+
 struct AppState {
     connect: Box<Connect>,
     own: Client,
     observer: StatusClient,
-    /// Sessions by user name. All anonymous callers share one entry.
-    user_sessions: tokio::sync::Mutex<HashMap<Option<String>, Arc<UserSessions>>>,
+    users: parking_lot::Mutex<Users>,
+    devices: Devices,
     /// One permit per open stream.
     streams: Arc<Semaphore>,
     stopping: CancellationToken,
@@ -41,7 +49,36 @@ struct AppState {
 /// The sessions that all requests of a user share.
 pub(crate) struct UserSessions {
     pub(crate) publisher: Client,
-    pub(crate) observer: StatusClient,
+    /// Connected on first use, because most users are devices that never ask for the status.
+    observer: OnceCell<Arc<StatusClient>>,
+}
+
+/// The sessions by user name, each with the time of its last use. All anonymous callers share one entry.
+struct Users {
+    sessions: HashMap<Option<String>, (UserSlot, Instant)>,
+    next_cleanup: Instant,
+}
+
+type UserSlot = Arc<OnceCell<Arc<UserSessions>>>;
+
+impl Users {
+    fn slot(&mut self, name: Option<&str>, now: Instant) -> UserSlot {
+        // Certificates can name any number of users.
+        if now >= self.next_cleanup {
+            self.next_cleanup = now + USER_IDLE_TIMEOUT;
+            let is_held = |slot: &UserSlot| slot.get().is_some_and(|sessions| Arc::strong_count(sessions) > 1);
+            self.sessions.retain(|_, (slot, used)| now < *used + USER_IDLE_TIMEOUT || is_held(slot));
+        }
+        let (slot, used) = self.sessions.entry(name.map(str::to_owned)).or_insert_with(|| (UserSlot::default(), now));
+        *used = now;
+        Arc::clone(slot)
+    }
+}
+
+impl WeakApp {
+    pub(crate) fn upgrade(&self) -> Option<App> {
+        self.0.upgrade().map(App)
+    }
 }
 
 /// Returns the options of a shared session, which reconnects if the broker closes it.
@@ -53,11 +90,21 @@ impl App {
     pub(crate) async fn start(connect: Box<Connect>, stopping: CancellationToken) -> Result<App, ClientError> {
         let own = connect(Behalf::Gateway, shared_options("gateway")).await?;
         let observer = StatusClient::new(connect(Behalf::Gateway, shared_options("observer")).await?);
-        let (user_sessions, streams) = (tokio::sync::Mutex::default(), Arc::new(Semaphore::new(MAX_STREAMS)));
-        let app = App(Arc::new(AppState { connect, own, observer, user_sessions, streams, stopping }));
+        let users = Users { sessions: HashMap::new(), next_cleanup: Instant::now() + USER_IDLE_TIMEOUT }.into();
+        let (devices, streams) = (Devices::new(), Arc::new(Semaphore::new(MAX_STREAMS)));
+        let app = App(Arc::new(AppState { connect, own, observer, users, devices, streams, stopping }));
         // Most callers have no token, so connect their sessions up front.
-        app.sessions(&Caller::default()).await?;
+        app.observer_of(&Caller::default()).await?;
         Ok(app)
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakApp {
+        WeakApp(Arc::downgrade(&self.0))
+    }
+
+    /// Returns the connected MQTT clients.
+    pub(crate) fn devices(&self) -> &Devices {
+        &self.0.devices
     }
 
     /// Returns the gateway's own client, to which no access rule applies.
@@ -72,16 +119,22 @@ impl App {
 
     /// Returns the caller's shared sessions, connecting them on the user's first request.
     pub(crate) async fn sessions(&self, caller: &Caller) -> Result<Arc<UserSessions>, ClientError> {
-        let (key, name) = (caller.name().map(str::to_owned), caller.name().unwrap_or_default());
-        let mut user_sessions = self.0.user_sessions.lock().await;
-        if let Some(sessions) = user_sessions.get(&key) {
-            return Ok(Arc::clone(sessions));
-        }
-        let connect = |who: &str| (self.0.connect)(caller.behalf(), shared_options(&format!("{who} {name}")));
-        let (publisher, observer) = (connect("publisher").await?, StatusClient::new(connect("observer").await?));
-        let sessions = Arc::new(UserSessions { publisher, observer });
-        user_sessions.insert(key, Arc::clone(&sessions));
-        Ok(sessions)
+        let slot = self.0.users.lock().slot(caller.name(), Instant::now());
+        let connect = || async {
+            let publisher = self.shared_client(caller, "publisher").await?;
+            Ok(Arc::new(UserSessions { publisher, observer: OnceCell::new() }))
+        };
+        slot.get_or_try_init(connect).await.cloned()
+    }
+
+    /// Returns the status client to which the caller's access rule applies.
+    pub(crate) async fn observer_of(&self, caller: &Caller) -> Result<Arc<StatusClient>, ClientError> {
+        let connect = || async { Ok(Arc::new(StatusClient::new(self.shared_client(caller, "observer").await?))) };
+        self.sessions(caller).await?.observer.get_or_try_init(connect).await.cloned()
+    }
+
+    fn shared_client(&self, caller: &Caller, role: &str) -> Connecting {
+        (self.0.connect)(caller.behalf(), shared_options(&format!("{role} {}", caller.name().unwrap_or_default())))
     }
 
     /// Returns the token that is cancelled on shutdown.

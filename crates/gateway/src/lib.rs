@@ -29,9 +29,11 @@
 //!
 //! | path | purpose |
 //! | --- | --- |
-//! | `server.rs`, `tls.rs` | accepts connections and shuts them down |
-//! | `config.rs`, `policy.rs` | the configuration, and the part of it that a reload replaces |
-//! | `access.rs`, `rights.rs`, `token.rs` | authentication and permissions |
+//! | `server.rs`, `tls/` | accepts connections and shuts them down |
+//! | `config/`, `policy.rs` | the configuration, and the part of it that a reload replaces |
+//! | `access.rs`, `rights.rs`, `token.rs` | tokens and permissions |
+//! | `auth/` | the authentication of MQTT clients, password files and ACL files |
+//! | `devices/` | the connected MQTT clients, their listing, and the `$SYS` topics |
 //! | `app.rs` | the sessions with the broker |
 //! | `topics.rs`, `payload.rs` | topics and payloads as attributes, and topic filters as filters |
 //! | `problem.rs` | the error type of all requests |
@@ -42,7 +44,9 @@
 
 mod access;
 mod app;
+mod auth;
 mod config;
+mod devices;
 mod http;
 mod mqtt;
 mod payload;
@@ -56,6 +60,8 @@ mod token;
 mod topics;
 
 pub use access::Behalf;
+pub use auth::passwords::hash_password;
+pub use config::{CertificateName, Listener, MqttLimits};
 pub use config::{DEFAULT_ADDRESS, DEFAULT_MQTT_ADDRESS, GatewayConfig, User, View, parse_address, parse_mqtt_address};
 pub use server::{Gateway, GatewayError};
 pub use token::{TokenHash, new_token};

@@ -1,42 +1,191 @@
 //! The settings that a reload replaces while the gateway runs.
 
-use crate::access::Access;
-use crate::config::{GatewayConfig, View};
+use crate::access::{Access, Peer};
+use crate::auth::acl::AclFile;
+use crate::auth::passwords::PasswordFile;
+use crate::config::{DEFAULT_MQTT_ADDRESS, GatewayConfig, Listener, MqttLimits, View, check_users};
+use crate::server::GatewayError;
 use crate::tls::Tls;
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
 
+/// The index of the listener that stands for the gateway's own `http` and `mqtt` addresses.
+pub(crate) const MAIN_LISTENER: usize = 0;
+
 /// One consistent version of these settings.
 pub(crate) struct Policy {
+    /// Grows with each reload.
+    pub(crate) version: u64,
     pub(crate) access: Access,
     pub(crate) hosts: Vec<String>,
-    pub(crate) origins: Vec<String>,
     pub(crate) views: Vec<View>,
+    pub(crate) limits: MqttLimits,
+    /// The main listener, and then the others in the order that they had at startup.
+    pub(crate) listeners: Vec<ListenerPolicy>,
+}
+
+/// The settings of one listener, with its files loaded.
+pub(crate) struct ListenerPolicy {
+    pub(crate) settings: Listener,
+    pub(crate) origins: Vec<String>,
     pub(crate) tls: Tls,
+    pub(crate) passwords: Option<Arc<PasswordFile>>,
+    pub(crate) acl: Option<Arc<AclFile>>,
+    anonymous: Anonymous,
+}
+
+/// Whether a listener serves clients without credentials.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Anonymous {
+    Allowed,
+    /// Allowed only because no users are configured.
+    AllowedByDefault,
+    Refused,
 }
 
 /// The current policy. Clones share it.
 #[derive(Clone)]
 pub(crate) struct SharedPolicy(watch::Sender<Arc<Policy>>);
 
+/// Files that have been parsed, so that listeners share them.
+struct Files<T> {
+    parse: fn(&[u8]) -> Result<T, String>,
+    parsed: HashMap<PathBuf, Arc<T>>,
+}
+
 impl Policy {
-    fn new(config: &GatewayConfig, access: Access, tls: Tls) -> Policy {
-        let GatewayConfig { hosts, origins, views, .. } = config.clone();
-        Policy { access, hosts, origins, views, tls }
+    /// Reads all files. On success, it revokes the users of the previous policy whose entries have changed.
+    pub(crate) fn load(config: &GatewayConfig, previous: Option<&Policy>) -> Result<Policy, GatewayError> {
+        check_users(&config.users).map_err(GatewayError::Users)?;
+        let mut settings = config.all_listeners();
+        for listener in &settings {
+            let address = listener.address;
+            listener.check().map_err(|reason| GatewayError::Listener { address, reason })?;
+        }
+        if let Some(previous) = previous {
+            settings = previous.running_listeners(settings);
+        }
+        let (mut passwords, mut acls) = (Files::new(PasswordFile::parse), Files::new(AclFile::parse));
+        let mut listeners = Vec::new();
+        for (index, settings) in settings.into_iter().enumerate() {
+            let was = previous.map(|previous| previous.listeners[index].anonymous);
+            listeners.push(ListenerPolicy {
+                origins: settings.origins.as_ref().unwrap_or(&config.origins).clone(),
+                tls: Tls::load(&settings)?,
+                passwords: passwords.get(settings.password_file.as_deref().or(config.password_file.as_deref()))?,
+                acl: acls.get(settings.acl_file.as_deref().or(config.acl_file.as_deref()))?,
+                anonymous: Anonymous::of(config, &settings, was),
+                settings,
+            });
+        }
+        let main = &listeners[MAIN_LISTENER];
+        let mut access = Access::new(&config.users, main.acl.as_deref(), main.is_open());
+        if let Some(previous) = previous {
+            access.carry_over(&previous.access);
+        }
+        let version = previous.map_or(0, |previous| previous.version + 1);
+        let (hosts, views) = (config.hosts.clone(), config.views.clone());
+        Ok(Policy { version, access, hosts, views, limits: config.limits, listeners })
+    }
+
+    /// Returns the new settings of each running listener. One that was removed, or whose address or transport has
+    /// changed, keeps its old settings until a restart.
+    fn running_listeners(&self, mut configured: Vec<Listener>) -> Vec<Listener> {
+        let mut main = Some(configured.remove(MAIN_LISTENER));
+        let running = self.listeners.iter().map(|ListenerPolicy { settings: old, .. }| {
+            let is_same = |new: &Listener| (new.address, new.scheme()) == (old.address, old.scheme());
+            let new = match main.take() {
+                Some(main) => Some(main).filter(is_same),
+                None => configured.iter().position(is_same).map(|index| configured.remove(index)),
+            };
+            new.unwrap_or_else(|| old.clone())
+        });
+        running.collect()
+    }
+
+    /// Returns the listener at which a client has connected.
+    pub(crate) fn listener(&self, peer: &Peer) -> &ListenerPolicy {
+        &self.listeners[peer.listener]
+    }
+
+    /// Returns a warning if a certificate has expired or soon will.
+    pub(crate) fn certificate_warning(&self) -> Option<String> {
+        self.listeners.iter().find_map(|listener| listener.tls.warning())
+    }
+}
+
+impl GatewayConfig {
+    /// Returns the main listener, followed by the others. The address of the first one is only a placeholder.
+    pub(crate) fn all_listeners(&self) -> Vec<Listener> {
+        let (certificate, key) = (self.certificate.clone(), self.key.clone());
+        let main = Listener { certificate, key, ..Listener::new(DEFAULT_MQTT_ADDRESS) };
+        std::iter::once(main).chain(self.listeners.iter().cloned()).collect()
+    }
+
+    /// Reads the certificates, password files and ACL files as a starting gateway would. Returns a warning if a
+    /// certificate has expired or expires within 14 days.
+    ///
+    /// # Errors
+    /// The error with which [`Gateway::start`](crate::Gateway::start) would refuse these files or listeners.
+    pub fn check_files(&self) -> Result<Option<String>, GatewayError> {
+        Ok(Policy::load(self, None)?.certificate_warning())
+    }
+}
+
+impl ListenerPolicy {
+    /// Returns whether clients without credentials are served.
+    pub(crate) fn is_open(&self) -> bool {
+        self.anonymous != Anonymous::Refused
+    }
+}
+
+impl Anonymous {
+    fn of(config: &GatewayConfig, listener: &Listener, previous: Option<Anonymous>) -> Anonymous {
+        let is_guarded = listener.address.ip().to_canonical().is_loopback() || listener.requires_certificate();
+        // A reload that removes the last user, or `anonymous = true`, must close the listener and not open it.
+        let was_default = previous.is_none_or(|previous| previous == Anonymous::AllowedByDefault);
+        match listener.anonymous {
+            Some(true) => Anonymous::Allowed,
+            None if config.anonymous => Anonymous::Allowed,
+            None if !config.has_users_at(listener) && is_guarded && was_default => Anonymous::AllowedByDefault,
+            _ => Anonymous::Refused,
+        }
+    }
+}
+
+impl<T> Files<T> {
+    fn new(parse: fn(&[u8]) -> Result<T, String>) -> Files<T> {
+        Files { parse, parsed: HashMap::new() }
+    }
+
+    fn get(&mut self, file: Option<&Path>) -> Result<Option<Arc<T>>, GatewayError> {
+        let Some(file) = file else { return Ok(None) };
+        if !self.parsed.contains_key(file) {
+            let parsed = std::fs::read(file).map_err(|error| error.to_string()).and_then(|bytes| (self.parse)(&bytes));
+            let parsed = parsed.map_err(|reason| GatewayError::File { file: file.to_owned(), reason })?;
+            self.parsed.insert(file.to_owned(), Arc::new(parsed));
+        }
+        Ok(self.parsed.get(file).cloned())
     }
 }
 
 impl SharedPolicy {
-    pub(crate) fn new(config: &GatewayConfig, tls: Tls) -> SharedPolicy {
-        SharedPolicy(watch::Sender::new(Arc::new(Policy::new(config, Access::of(config), tls))))
+    pub(crate) fn new(policy: Policy) -> SharedPolicy {
+        SharedPolicy(watch::Sender::new(Arc::new(policy)))
     }
 
     pub(crate) fn get(&self) -> Arc<Policy> {
         Arc::clone(&self.0.borrow())
     }
 
-    /// Applies a configuration, and revokes the callers whose entries it changes or removes.
-    pub(crate) fn replace(&self, config: &GatewayConfig, tls: Tls) {
-        self.0.send_modify(|policy| *policy = Arc::new(Policy::new(config, policy.access.reloaded(config), tls)));
+    /// Returns a receiver that is notified of each reload.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Policy>> {
+        self.0.subscribe()
+    }
+
+    pub(crate) fn replace(&self, policy: Policy) {
+        self.0.send_replace(Arc::new(policy));
     }
 }

@@ -36,6 +36,11 @@ impl Problem {
         self.members.get("detail").and_then(Value::as_str).unwrap_or_default()
     }
 
+    /// Returns whether the caller lacks a right.
+    pub(crate) fn is_forbidden(&self) -> bool {
+        self.status == StatusCode::FORBIDDEN
+    }
+
     /// Adds a suggested remedy.
     #[must_use]
     pub(crate) fn hint(self, hint: impl Into<String>) -> Problem {

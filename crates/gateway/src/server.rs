@@ -1,13 +1,16 @@
 //! Accepts connections, limits their number, and shuts them down gracefully.
 
 use crate::access::{Behalf, Peer};
-use crate::app::{App, Connect};
-use crate::config::{DEFAULT_ADDRESS, GatewayConfig, check_users};
+use crate::app::{App, Connect, WeakApp};
+use crate::config::{DEFAULT_ADDRESS, GatewayConfig, Listener};
+use crate::devices::listing::Directory;
+use crate::devices::system;
+use crate::http::{router, websocket_router};
 use crate::mqtt::Mqtt;
-use crate::policy::SharedPolicy;
-use crate::tls::{Bytestream, Tls};
+use crate::policy::{MAIN_LISTENER, Policy, SharedPolicy};
+use crate::tls::Bytestream;
 use axum::{Extension, Router};
-use enroute_session::{Client, ClientError, Options};
+use enroute_session::{Client, ClientError, DeviceDirectory, Options};
 use futures::future::BoxFuture;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -15,7 +18,7 @@ use hyper_util::service::TowerToHyperService;
 use std::fmt;
 use std::future::Future;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +29,6 @@ use tokio_util::task::TaskTracker;
 
 /// Maximum concurrent HTTP connections. Further ones wait in the listen backlog.
 pub(crate) const MAX_HTTP_CONNECTIONS: usize = 2_048;
-/// Maximum concurrent MQTT connections, which are long-lived.
-const MAX_MQTT_CONNECTIONS: usize = 50_000;
 /// Time limit for an idle connection, and for receiving a request's headers.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(65);
 /// Maximum size of a request's headers and of a connection's write buffer.
@@ -41,7 +42,12 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 pub struct Gateway {
     http: Option<SocketAddr>,
     mqtt: Option<SocketAddr>,
+    /// The scheme and address of each further listener.
+    listeners: Vec<(&'static str, SocketAddr)>,
+    app: WeakApp,
     policy: SharedPolicy,
+    /// Held during a reload.
+    reloading: parking_lot::Mutex<()>,
     stopping: CancellationToken,
     connections: TaskTracker,
 }
@@ -83,6 +89,24 @@ pub enum GatewayError {
     /// The list of users is invalid, for example because two of them have the same token.
     #[error("{0}")]
     Users(String),
+    /// A password file or an ACL file cannot be used.
+    #[error("{}: {reason}", .file.display())]
+    #[non_exhaustive]
+    File {
+        /// The file.
+        file: PathBuf,
+        /// The cause.
+        reason: String,
+    },
+    /// The settings of a listener contradict each other.
+    #[error("the listener on {address}: {reason}")]
+    #[non_exhaustive]
+    Listener {
+        /// The listener's address.
+        address: SocketAddr,
+        /// The cause.
+        reason: String,
+    },
     /// The gateway cannot connect to its broker.
     #[error(transparent)]
     Client(#[from] ClientError),
@@ -114,84 +138,135 @@ impl Gateway {
     }
 
     async fn start_here(config: GatewayConfig, connect: Box<Connect>) -> Result<Gateway, GatewayError> {
-        let http = config.http.or(if config.mqtt.is_none() { Some(DEFAULT_ADDRESS) } else { None });
-        check_users(&config.users).map_err(GatewayError::Users)?;
-        let policy = SharedPolicy::new(&config, Tls::of(&config)?);
-        let (http, mqtt) = (listen(http, &config).await?, listen(config.mqtt, &config).await?);
-        let address =
-            |listener: &Option<TcpListener>| listener.as_ref().and_then(|listener| listener.local_addr().ok());
-        let (stopping, connections) = (CancellationToken::new(), TaskTracker::new());
-        let gateway =
-            Gateway { http: address(&http), mqtt: address(&mqtt), policy: policy.clone(), stopping, connections };
-        let app = App::start(connect, gateway.stopping.clone()).await?;
-        let service = match &mqtt {
-            Some(_) => Some(Mqtt::start(app.clone(), policy.clone()).await?),
-            None => None,
-        };
-        if let Some((listener, mqtt)) = mqtt.zip(service.clone()) {
-            gateway.accept(listener, MAX_MQTT_CONNECTIONS, move |stream, address, permit| {
-                let mqtt = mqtt.clone();
-                async move { mqtt.serve(stream, address, permit).await }
-            });
+        let policy = SharedPolicy::new(Policy::load(&config, None)?);
+        let main = |address| Listener { certificate: config.certificate.clone(), ..Listener::new(address) };
+        let mut http = None;
+        if let Some(address) = config.http.or((!config.serves_mqtt()).then_some(DEFAULT_ADDRESS)) {
+            http = Some(Socket::bind(&main(address), MAIN_LISTENER, &config).await?);
         }
-        if let Some(listener) = http {
-            let router = crate::http::router(app, policy).layer(Extension(service));
-            let stopping = gateway.stopping.clone();
-            gateway.accept(listener, MAX_HTTP_CONNECTIONS, move |stream, address, permit| {
-                // Attach the client's address to each request.
-                serve_http(stream, router.clone().layer(Extension(Peer(address))), stopping.clone(), permit)
-            });
+        let (main_mqtt, mut mqtt) = (config.mqtt.map(main), Vec::new());
+        let further = (MAIN_LISTENER + 1..).zip(&config.listeners);
+        for (index, listener) in main_mqtt.iter().map(|listener| (MAIN_LISTENER, listener)).chain(further) {
+            mqtt.push(Socket::bind(listener, index, &config).await?);
+        }
+        let stopping = CancellationToken::new();
+        let app = App::start(connect, stopping.clone()).await?;
+        let further = mqtt.iter().filter(|socket| socket.index != MAIN_LISTENER);
+        let gateway = Gateway {
+            http: http.as_ref().map(|socket| socket.address),
+            mqtt: mqtt.iter().find(|socket| socket.index == MAIN_LISTENER).map(|socket| socket.address),
+            listeners: further.map(|socket| (socket.scheme, socket.address)).collect(),
+            app: app.downgrade(),
+            policy: policy.clone(),
+            reloading: parking_lot::Mutex::default(),
+            stopping,
+            connections: TaskTracker::new(),
+        };
+        gateway.apply_policy();
+        let mut service = None;
+        if config.serves_mqtt() {
+            let started = Mqtt::start(app.clone(), policy.clone()).await?;
+            for socket in mqtt {
+                gateway.accept_mqtt(socket, &started, &app);
+            }
+            tokio::spawn(app.stopping().run_until_cancelled_owned(system::update(app.clone(), policy.clone())));
+            service = Some(started);
+        }
+        if let Some(socket) = http {
+            gateway.accept_http(socket, router(app.clone(), policy), service, app);
         }
         Ok(gateway)
     }
 
-    /// Spawns a task that accepts connections until shutdown, at most `limit` at a time.
+    fn accept_mqtt(&self, socket: Socket, mqtt: &Mqtt, app: &App) {
+        let (mqtt, app) = (mqtt.clone(), app.clone());
+        if self.policy.get().listeners[socket.index].settings.websocket {
+            return self.accept_http(socket, websocket_router(self.policy.clone()), Some(mqtt), app);
+        }
+        self.accept(socket, app.devices().sockets(), move |stream, peer, permit| {
+            let (mqtt, stream) = (mqtt.clone(), app.devices().meter(stream));
+            async move { mqtt.serve(stream, peer, permit).await }
+        });
+    }
+
+    fn accept_http(&self, socket: Socket, router: Router, mqtt: Option<Mqtt>, app: App) {
+        let router = router.layer(Extension(mqtt)).layer(Extension(app)).layer(Extension(self.connections.clone()));
+        let stopping = self.stopping.clone();
+        self.accept(socket, Arc::new(Semaphore::new(MAX_HTTP_CONNECTIONS)), move |stream, peer, permit| {
+            serve_http(stream, router.clone().layer(Extension(peer)), stopping.clone(), permit)
+        });
+    }
+
+    /// Spawns a task that accepts connections until shutdown, as many at a time as there are permits.
     fn accept<F: Future<Output = ()> + Send + 'static>(
         &self,
-        listener: TcpListener,
-        limit: usize,
-        serve: impl Fn(Box<dyn Bytestream>, IpAddr, OwnedSemaphorePermit) -> F + Send + Sync + 'static,
+        socket: Socket,
+        permits: Arc<Semaphore>,
+        serve: impl Fn(Box<dyn Bytestream>, Peer, OwnedSemaphorePermit) -> F + Send + Sync + 'static,
     ) {
         let (connections, policy, serve) = (self.connections.clone(), self.policy.clone(), Arc::new(serve));
-        let accept = accept(listener, limit, move |stream, address, permit| {
-            let (tls, serve) = (policy.get().tls.clone(), Arc::clone(&serve));
+        let Socket { listener, index, scheme, .. } = socket;
+        let accept = accept(listener, permits, move |stream, address, permit| {
+            let (tls, serve) = (policy.get().listeners[index].tls.clone(), Arc::clone(&serve));
             connections.spawn(async move {
-                if let Some(stream) = tls.accept(stream).await {
-                    serve(stream, address, permit).await;
+                if let Some((stream, certificate)) = tls.accept(stream).await {
+                    let peer = Peer { address, listener: index, scheme, certificate: certificate.map(Arc::new) };
+                    serve(stream, peer, permit).await;
                 }
             });
         });
-        let stopping = self.stopping.clone();
-        self.connections.spawn(async move { stopping.run_until_cancelled(accept).await });
+        self.connections.spawn(self.stopping.clone().run_until_cancelled_owned(accept));
     }
 
-    /// Applies the users, `anonymous`, hosts, origins and views of a configuration, and reads its certificate again.
+    /// Applies a configuration, and reads its certificates, password files and ACL files again.
     ///
-    /// The streams and MQTT connections of changed or removed users end. All others continue. If the last user is
-    /// removed, the gateway refuses every client, unless `anonymous` is set.
+    /// The streams and MQTT connections of changed or removed users end, as do those with a revoked certificate. All
+    /// others continue. If the last user is removed, the gateway refuses every client, unless `anonymous` is set.
     ///
-    /// A reload does not change the listening addresses, and does not turn TLS on or off.
+    /// A reload does not add or remove listeners, change their addresses, or turn TLS on or off.
     ///
     /// # Errors
-    /// [`GatewayError::Certificate`] or [`GatewayError::Users`]. The gateway then keeps all its previous settings.
+    /// If a file or a setting is invalid. The gateway then keeps all its previous settings.
     pub fn reload(&self, config: &GatewayConfig) -> Result<(), GatewayError> {
-        check_users(&config.users).map_err(GatewayError::Users)?;
-        let (old, new) = (self.policy.get().tls.clone(), Tls::of(config)?);
-        self.policy.replace(config, if old.is_enabled() == new.is_enabled() { new } else { old });
-        if config.users.is_empty() && !self.policy.get().access.is_open() {
+        let _turn = self.reloading.lock();
+        self.policy.replace(Policy::load(config, Some(&self.policy.get()))?);
+        self.apply_policy();
+        let has_others = config.password_file.is_some() || !config.listeners.is_empty();
+        if config.users.is_empty() && !has_others && !self.policy.get().access.is_open() {
             tracing::warn!("no gateway users are left, so all clients are refused; add a user or set anonymous = true");
         }
         Ok(())
     }
 
-    /// A warning if the certificate in use has expired or expires within 14 days from now.
+    fn apply_policy(&self) {
+        if let Some(app) = self.app.upgrade() {
+            app.devices().apply(&self.policy.get());
+        }
+        if let Some(warning) = self.certificate_warning() {
+            tracing::warn!("{warning}");
+        }
+    }
+
+    /// A warning if a certificate in use has expired or expires within 14 days from now.
     pub fn certificate_warning(&self) -> Option<String> {
-        self.policy.get().tls.warning()
+        self.policy.get().certificate_warning()
+    }
+
+    /// The source of the MQTT clients for the broker's status, or `None` if MQTT is not served. Pass it to
+    /// `Node::report_devices`.
+    pub fn devices(&self) -> Option<Arc<dyn DeviceDirectory>> {
+        let app = self.app.upgrade().filter(|_| self.mqtt.is_some() || !self.listeners.is_empty())?;
+        Some(Arc::new(Directory(app.downgrade())))
+    }
+
+    /// The URL scheme and the address of each of [`GatewayConfig::listeners`].
+    pub fn listeners(&self) -> &[(&'static str, SocketAddr)] {
+        &self.listeners
     }
 
     /// The HTTP address, or the MQTT address if HTTP is not served.
     pub fn address(&self) -> SocketAddr {
-        self.http.or(self.mqtt).unwrap_or(DEFAULT_ADDRESS)
+        self.http.or(self.mqtt).or(self.listeners.first().map(|(_, address)| *address)).unwrap_or(DEFAULT_ADDRESS)
     }
 
     /// The HTTP address.
@@ -225,28 +300,45 @@ impl fmt::Debug for Gateway {
     }
 }
 
-/// Binds an address if one is given. Refuses to expose the gateway to remote clients without authentication.
-async fn listen(address: Option<SocketAddr>, config: &GatewayConfig) -> Result<Option<TcpListener>, GatewayError> {
-    let Some(address) = address else { return Ok(None) };
-    if config.is_open(address) {
-        return Err(GatewayError::Open { address });
+/// A bound address.
+struct Socket {
+    listener: TcpListener,
+    address: SocketAddr,
+    /// The index of its listener in the policy.
+    index: usize,
+    scheme: &'static str,
+}
+
+impl Socket {
+    /// Refuses to expose the gateway to remote clients without authentication.
+    async fn bind(settings: &Listener, index: usize, config: &GatewayConfig) -> Result<Socket, GatewayError> {
+        let address = settings.address;
+        if config.is_listener_open(settings) {
+            return Err(GatewayError::Open { address });
+        }
+        let is_local = address.ip().to_canonical().is_loopback();
+        if !is_local && config.has_users_at(settings) && settings.certificate.is_none() {
+            let secrets = if config.users.is_empty() { "passwords" } else { "tokens" };
+            tracing::warn!(%address, "{secrets} are sent in plaintext: configure a certificate or a TLS proxy");
+        }
+        let bound = TcpListener::bind(address).await.and_then(|listener| Ok((listener.local_addr()?, listener)));
+        let (address, listener) = bound.map_err(|reason| GatewayError::Listen { address, reason })?;
+        Ok(Socket { listener, address, index, scheme: settings.scheme() })
     }
-    if !address.ip().to_canonical().is_loopback() && !config.users.is_empty() && config.certificate.is_none() {
-        tracing::warn!(%address, "tokens are sent in plaintext: configure a certificate or a TLS proxy");
-    }
-    let listener = TcpListener::bind(address).await;
-    listener.map(Some).map_err(|reason| GatewayError::Listen { address, reason })
 }
 
 /// Passes each accepted connection to `serve`, with its permit.
-async fn accept(listener: TcpListener, limit: usize, serve: impl Fn(TcpStream, IpAddr, OwnedSemaphorePermit)) {
-    let permits = Arc::new(Semaphore::new(limit));
+async fn accept(
+    listener: TcpListener,
+    permits: Arc<Semaphore>,
+    serve: impl Fn(TcpStream, SocketAddr, OwnedSemaphorePermit),
+) {
     while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
         match listener.accept().await {
             Ok((stream, peer)) => {
                 // Events are small and should not wait for Nagle's algorithm.
                 let _ = stream.set_nodelay(true);
-                serve(stream, peer.ip().to_canonical(), permit);
+                serve(stream, SocketAddr::new(peer.ip().to_canonical(), peer.port()), permit);
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");

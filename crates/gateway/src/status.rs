@@ -30,6 +30,10 @@ impl StatusClient {
         StatusClient { client, latest: Mutex::default() }
     }
 
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
     /// Returns whether the broker is connected.
     pub(crate) fn is_connected(&self) -> bool {
         self.client.connection().borrow().is_connected()

@@ -59,6 +59,8 @@ pub(crate) struct Context {
     /// Whether durable events are waiting for disk space.
     pub(crate) is_disk_full: AtomicBool,
     pub(crate) problems: Problems,
+    /// The source of the MQTT clients in the status.
+    pub(crate) devices: Mutex<Option<Arc<dyn enroute_session::DeviceDirectory>>>,
     pub(crate) health: HealthTracker,
     pub(crate) remote_addresses: RemoteAddresses,
     pub(crate) admission: Admission,
@@ -176,6 +178,7 @@ impl Context {
             incarnation: AtomicU64::new(parts.incarnation),
             is_disk_full: AtomicBool::new(false),
             problems: Problems::default(),
+            devices: Mutex::default(),
             health: HealthTracker::new(),
             remote_addresses: RemoteAddresses::default(),
             admission: parts.admission,
@@ -400,6 +403,10 @@ impl Context {
             if let Some(address) = self.remote_addresses.describe(&client.peer_id) {
                 report.client_addresses.insert(client.client, address);
             }
+        }
+        let devices = self.devices.lock().clone();
+        if let Some(devices) = devices {
+            report.mqtt = devices.status().await;
         }
         Some(report)
     }

@@ -94,6 +94,11 @@ impl Node {
         self.context.problems.report(Problem::new(kind, cause, remedy));
     }
 
+    /// Adds a gateway's MQTT clients to the status, and lets admin clients list them.
+    pub fn report_devices(&self, directory: std::sync::Arc<dyn enroute_session::DeviceDirectory>) {
+        *self.context.devices.lock() = Some(directory);
+    }
+
     /// Removes the problem of this kind, if there is one.
     pub fn clear_problem(&self, kind: &str) {
         self.context.problems.clear(kind);

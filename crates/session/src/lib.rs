@@ -24,6 +24,8 @@ mod mailbox;
 mod options;
 mod publish;
 mod status;
+#[doc(hidden)]
+pub mod units;
 
 /// Old name of [`ConnectFuture`].
 pub use client::ConnectFuture as Beginning;
@@ -73,6 +75,7 @@ pub use publish::Publication;
 pub use publish::advertising::Advertising;
 pub use publish::producer::Publisher;
 pub use publish::request_reply::{Answers, RequestError};
+pub use status::devices::DeviceDirectory;
 pub use status::health::{Health, HealthMonitor, HealthState, QueueKind};
 pub use status::node::{
     AccessStatus, ClientStatus, LinkQueueStatus, LinkReason, MemberStatus, NodeStatus, PeerStatus, RefusedStatus,

@@ -41,7 +41,13 @@ impl Config {
     /// The settings that differ from `other` and that a reload cannot apply.
     pub(crate) fn changes_needing_restart(&self, other: &Config) -> Vec<&'static str> {
         let (old, new) = (&self.gateway, &other.gateway);
+        let sockets = |config: &GatewayConfig| {
+            let mut sockets: Vec<_> = config.listeners.iter().map(|it| (it.address, it.scheme())).collect();
+            sockets.sort_unstable();
+            sockets
+        };
         let changes = [
+            ("gateway.listeners", sockets(old) != sockets(new)),
             ("gateway.http", old.http != new.http),
             ("gateway.mqtt", old.mqtt != new.mqtt),
             ("gateway.certificate", old.certificate.is_some() != new.certificate.is_some()),
@@ -51,20 +57,23 @@ impl Config {
 
     /// Resolves relative paths against `directory`.
     pub(crate) fn resolve_paths(&mut self, directory: &Path) {
-        for file in [&mut self.gateway.certificate, &mut self.gateway.key].into_iter().flatten() {
+        for file in self.gateway.paths_mut() {
             *file = directory.join(&*file);
         }
     }
 
     /// Fails if the gateway would not start, and warns if its certificate has expired or soon will.
     pub(crate) fn check(&self) -> Result<(), Failure> {
-        if self.gateway.http.is_none() && self.gateway.mqtt.is_none() {
+        if self.gateway.http.is_none() && !self.gateway.serves_mqtt() {
             return Ok(());
         }
-        if let Some(warning) = self.gateway.check_certificate().context("cannot use the gateway's certificate")? {
+        self.gateway.check_certificate().context("cannot use the gateway's certificate")?;
+        if let Some(warning) = self.gateway.check_files().context("cannot use the gateway's settings")? {
             tell(format_args!("warning: {warning}"));
         }
-        match self.listen_addresses().find(|(_, address)| self.gateway.is_open(*address)) {
+        let listeners = self.gateway.listeners.iter().filter(|listener| self.gateway.is_listener_open(listener));
+        let main = self.main_addresses().filter(|(_, address)| self.gateway.is_open(*address));
+        match main.chain(listeners.map(|listener| ("listeners", listener.address))).next() {
             Some((name, address)) => Err(Failure::new(format!(
                 "`{name}` accepts remote connections on {address}, but the gateway has no users"
             ))
@@ -75,6 +84,10 @@ impl Config {
 
     /// Returns each listen address with the name of its setting.
     pub(crate) fn listen_addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+        self.main_addresses().chain(self.gateway.listeners.iter().map(|listener| ("listeners", listener.address)))
+    }
+
+    fn main_addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
         let of = |name, address: Option<SocketAddr>| address.map(|address| (name, address));
         [of("http", self.gateway.http), of("mqtt", self.gateway.mqtt)].into_iter().flatten()
     }
@@ -88,13 +101,13 @@ impl Config {
 
     /// Starts the gateway if it has a listen address.
     pub(crate) async fn start(self, node: &Arc<Node>) -> Result<Running, Failure> {
-        if self.gateway.http.is_none() && self.gateway.mqtt.is_none() {
+        if self.gateway.http.is_none() && !self.gateway.serves_mqtt() {
             return Ok(Running(None));
         }
         let secure = if self.gateway.certificate.is_some() { "s" } else { "" };
-        let node = Arc::clone(node);
+        let broker = Arc::clone(node);
         let connect = move |behalf, options| {
-            let node = Arc::clone(&node);
+            let node = Arc::clone(&broker);
             async move {
                 match behalf {
                     Behalf::User(name) => node.client_for(Some(&name), options).await,
@@ -104,6 +117,9 @@ impl Config {
             }
         };
         let gateway = Gateway::start(self.gateway, connect).await.context("cannot start the gateway")?;
+        if let Some(devices) = gateway.devices() {
+            node.report_devices(devices);
+        }
         Ok(Running(Some((gateway, secure))))
     }
 }
@@ -129,7 +145,8 @@ impl Running {
         let Some((gateway, secure)) = &self.0 else { return Vec::new() };
         let http = gateway.http_address().map(|address| format!("gateway http{secure}://{address}"));
         let mqtt = gateway.mqtt_address().map(|address| format!("gateway mqtt{secure}://{address}"));
-        http.into_iter().chain(mqtt).collect()
+        let listeners = gateway.listeners().iter().map(|(scheme, address)| format!("gateway {scheme}://{address}"));
+        http.into_iter().chain(mqtt).chain(listeners).collect()
     }
 
     /// Applies the settings that can change without a restart. On an error, nothing changes.
@@ -143,7 +160,9 @@ impl Running {
     }
 
     pub(crate) fn has_certificate(&self) -> bool {
-        self.0.as_ref().is_some_and(|(_, secure)| !secure.is_empty())
+        self.0.as_ref().is_some_and(|(gateway, secure)| {
+            !secure.is_empty() || gateway.listeners().iter().any(|(scheme, _)| matches!(*scheme, "mqtts" | "wss"))
+        })
     }
 
     pub(crate) async fn shutdown(&self) {

@@ -5,11 +5,14 @@
 //! machine after its page has loaded (DNS rebinding), which the browser treats as the same origin. Requests without a
 //! token must therefore use a host name that the gateway knows.
 
+use super::header_text;
 use super::publish::discard;
-use crate::access::Caller;
-use crate::policy::{Policy, SharedPolicy};
+use crate::access::{Caller, Peer};
+use crate::mqtt;
+use crate::policy::{ListenerPolicy, MAIN_LISTENER, Policy, SharedPolicy};
 use crate::problem::Problem;
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::header::{self, HeaderName};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
@@ -20,23 +23,48 @@ impl Policy {
     /// Admits or rejects a request. Returns the origin that may read the response, for an allowed cross-origin request.
     fn check(&self, request: &mut Request) -> Result<Option<HeaderValue>, Problem> {
         let host = host(request).to_ascii_lowercase();
-        let foreign = self.foreign_origin(request.headers(), &host)?;
+        let foreign = self.listeners[MAIN_LISTENER].foreign_origin(request.headers(), &host)?;
         if is_preflight(request) {
             return Ok(foreign);
         }
         // An MQTT client sends its token later, in CONNECT.
         let comes_later = request.uri().path() == "/mqtt";
         let caller = if comes_later { Caller::from(request) } else { self.access.caller(request)? };
-        if !caller.is_known() && !self.is_trusted_host(&host) && (self.access.is_open() || !comes_later) {
-            let name = name(&host);
-            let detail = format!("the host name {name:?} is not allowed for requests without a token");
-            let hint = format!("use the gateway's IP address, or add this to its configuration: hosts = [{name:?}]");
-            return Err(Problem::new(StatusCode::MISDIRECTED_REQUEST, "host", detail).hint(hint));
+        if !caller.is_known() && !comes_later {
+            self.check_host(&host)?;
         }
         request.extensions_mut().insert(caller);
         Ok(foreign)
     }
 
+    /// Admits or rejects a WebSocket. Its client sends credentials later, in CONNECT.
+    fn check_websocket(&self, request: &Request) -> Result<(), Problem> {
+        let host = host(request).to_ascii_lowercase();
+        let listener = &self.listeners[request.extensions().get().map_or(MAIN_LISTENER, |peer: &Peer| peer.listener)];
+        listener.foreign_origin(request.headers(), &host)?;
+        // DNS rebinding gains nothing at a listener that every site may use.
+        let is_public = listener.settings.origins.iter().flatten().any(|origin| origin == "*");
+        if listener.is_open() && !is_public { self.check_host(&host) } else { Ok(()) }
+    }
+
+    /// Refuses a host name that is not safe from DNS rebinding.
+    fn check_host(&self, host: &str) -> Result<(), Problem> {
+        let name = name(host);
+        // Browsers always send a host.
+        if name.is_empty()
+            || name == "localhost"
+            || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+            || self.hosts.iter().any(|known| known.eq_ignore_ascii_case(name))
+        {
+            return Ok(());
+        }
+        let detail = format!("the host name {name:?} is not allowed for requests without a token");
+        let hint = format!("use the gateway's IP address, or add this to its configuration: hosts = [{name:?}]");
+        Err(Problem::new(StatusCode::MISDIRECTED_REQUEST, "host", detail).hint(hint))
+    }
+}
+
+impl ListenerPolicy {
     /// Checks the request's origin, and returns it if it is an allowed foreign site.
     fn foreign_origin(&self, headers: &HeaderMap, host: &str) -> Result<Option<HeaderValue>, Problem> {
         let Some(value) = headers.get(header::ORIGIN) else {
@@ -50,16 +78,6 @@ impl Policy {
             return Ok(Some(value.clone()));
         }
         Err(refused(&origin))
-    }
-
-    /// Returns whether the host name is safe from DNS rebinding.
-    fn is_trusted_host(&self, host: &str) -> bool {
-        let name = name(host);
-        // Browsers always send a host.
-        name.is_empty()
-            || name == "localhost"
-            || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-            || self.hosts.iter().any(|known| known.eq_ignore_ascii_case(name))
     }
 }
 
@@ -116,6 +134,24 @@ pub(crate) async fn guard(State(policy): State<SharedPolicy>, mut request: Reque
         return with_security_headers(StatusCode::NO_CONTENT.into_response(), foreign);
     }
     with_security_headers(next.run(request).await, foreign)
+}
+
+/// Serves MQTT over WebSocket at any path, because clients differ in the one that they use by default.
+pub(crate) async fn divert_websockets(policy: State<SharedPolicy>, request: Request, next: Next) -> Response {
+    if header_text(request.headers(), header::UPGRADE).eq_ignore_ascii_case("websocket") {
+        return websocket(policy, request).await;
+    }
+    next.run(request).await
+}
+
+/// Upgrades a request to MQTT over WebSocket.
+pub(crate) async fn websocket(State(policy): State<SharedPolicy>, request: Request) -> Response {
+    let checked = policy.get().check_websocket(&request);
+    let response = match checked {
+        Ok(()) => mqtt::upgrade.call(request, ()).await,
+        Err(problem) => problem.into_response(),
+    };
+    with_security_headers(response, None)
 }
 
 /// Adds the CORS headers and disables content sniffing.

@@ -2,6 +2,7 @@
 
 use crate::access::Caller;
 use crate::app::App;
+use crate::http::Parameters;
 use crate::problem::Problem;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -31,9 +32,19 @@ pub(crate) async fn is_ready(State(app): State<App>) -> Result<&'static str, Pro
 
 /// `GET /status`: the same report as `enroute status --json`.
 pub(crate) async fn status(State(app): State<App>, caller: Caller) -> Result<impl IntoResponse, Problem> {
-    let sessions = app.sessions(&caller).await?;
-    let json: Arc<str> = sessions.observer.status_json().await?;
+    let json: Arc<str> = app.observer_of(&caller).await?.status_json().await?;
     Ok(([(CONTENT_TYPE, "application/json")], json.to_string()))
+}
+
+/// `GET /v1/devices`: one page of the MQTT clients.
+pub(crate) async fn devices(
+    State(app): State<App>,
+    caller: Caller,
+    parameters: Parameters,
+) -> Result<impl IntoResponse, Problem> {
+    parameters.only(&["search", "after"])?;
+    let (search, after) = (parameters.all("search").last().unwrap_or_default(), parameters.all("after").last());
+    Ok(super::json(&app.observer_of(&caller).await?.client().devices(search, after).await?))
 }
 
 fn not_ready(kind: &str, detail: &str) -> Problem {

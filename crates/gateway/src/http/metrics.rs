@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::IntoResponse;
-use enroute_protocol::{DurableInfo, GroupStatus};
+use enroute_protocol::{DurableInfo, GroupStatus, MqttStatus};
 use enroute_session::{Health, NodeStatus, StatusReport};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -18,6 +18,8 @@ use std::fmt::Write;
 
 /// Maximum number of groups with labelled series. The broker applies the same limit to durable subscriptions.
 const MAX_LABELLED: usize = 1_000;
+/// Maximum number of MQTT clients with a labelled series.
+const MAX_LABELLED_DEVICES: usize = 100;
 
 /// The help text of each of [`StatusReport::metrics`].
 const HELP: &[(&str, &str)] = &[
@@ -91,8 +93,7 @@ pub(crate) async fn metrics(
     caller: Caller,
     headers: HeaderMap,
 ) -> Result<impl IntoResponse, Problem> {
-    let sessions = app.sessions(&caller).await?;
-    let mut families = families(&sessions.observer.report().await?);
+    let mut families = families(&app.observer_of(&caller).await?.report().await?);
     families.extend(mqtt.map(|mqtt| refused_messages(&mqtt)));
     let accepted = header_text(&headers, ACCEPT);
     let is_open = accepted.contains("application/openmetrics-text");
@@ -120,6 +121,7 @@ fn families(report: &StatusReport) -> Vec<Family> {
     let mut families: Vec<Family> = plain.collect();
     families.push(of_problems(&report.health));
     families.extend(report.extension.iter().flat_map(|extension| of_durable(&extension.durable)));
+    families.extend(report.mqtt.iter().flat_map(of_mqtt));
     families.extend(of_links(status));
     families.extend(of_groups(status));
     let software = [(label("software", &status.software), 1.0)];
@@ -195,6 +197,36 @@ fn of_groups(status: &NodeStatus) -> [Family; 4] {
         family("group_waiting", "Events waiting for a member with capacity.", false, |it| it.waiting),
         family("group_done", "Events acknowledged by members at this broker.", true, |it| it.done),
     ]
+}
+
+/// The totals of the MQTT server. Only the clients with the largest backlogs have a series of their own.
+fn of_mqtt(mqtt: &MqttStatus) -> Vec<Family> {
+    let gauges = [
+        ("connected", "MQTT clients that are connected to this broker.", mqtt.connected),
+        ("disconnected", "Sessions stored at this broker whose clients are not connected.", mqtt.disconnected),
+        ("subscriptions", "Subscriptions of connected and disconnected MQTT clients.", mqtt.subscriptions),
+        ("backlog", "Messages that wait in the sessions stored at this broker.", mqtt.backlog),
+    ];
+    let counters = [
+        ("connections_accepted", "Accepted MQTT connections.", mqtt.connections_accepted),
+        ("connections_refused", "MQTT connections refused for credentials or a limit.", mqtt.connections_refused),
+        ("messages_received", "Messages from MQTT clients.", mqtt.messages_received),
+        ("messages_sent", "Messages to MQTT clients.", mqtt.messages_sent),
+        ("messages_dropped", "Messages dropped instead of being sent to an MQTT client.", mqtt.messages_dropped),
+        ("received_bytes", "Bytes of all packets from MQTT clients.", mqtt.bytes_received),
+        ("sent_bytes", "Bytes of all packets to MQTT clients.", mqtt.bytes_sent),
+    ];
+    let family = |(name, help, value): (&str, &'static str, u64), is_counter| {
+        Family::new(&format!("mqtt_{name}"), help, is_counter, [(String::new(), value as f64)])
+    };
+    let mut backlogs =
+        Family::new("mqtt_device_backlog", "The backlogs of the 100 MQTT clients that lag most.", false, []);
+    for device in mqtt.devices.iter().filter(|device| device.backlog > 0).take(MAX_LABELLED_DEVICES) {
+        let user = label("user", device.user.as_deref().unwrap_or_default());
+        backlogs.samples.insert(format!("{},{user}", label("client_id", &device.client_id)), device.backlog as f64);
+    }
+    let totals = gauges.map(|gauge| family(gauge, false)).into_iter().chain(counters.map(|it| family(it, true)));
+    totals.chain([backlogs]).collect()
 }
 
 fn refused_messages(mqtt: &Mqtt) -> Family {

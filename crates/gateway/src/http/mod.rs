@@ -34,6 +34,7 @@ fn routes() -> Routes {
         ("/v1/topics/{*topic}", post(publish::publish_to_topic)),
         ("/v1/explain", get(explain::explain)),
         ("/v1/trace", get(trace::trace)),
+        ("/v1/devices", get(health::devices)),
         ("/mqtt", get(mqtt::upgrade)),
         ("/status", get(health::status)),
         ("/metrics", get(metrics::metrics)),
@@ -49,8 +50,14 @@ fn open_routes() -> Routes {
 
 pub(crate) fn router(app: App, policy: SharedPolicy) -> Router {
     let guarded = router_of(routes()).fallback(not_found);
-    let guarded = guarded.layer(middleware::from_fn_with_state(policy, guard::guard));
-    guarded.merge(router_of(open_routes())).with_state(app)
+    let guarded = guarded.layer(middleware::from_fn_with_state(policy.clone(), guard::guard));
+    let router = guarded.merge(router_of(open_routes())).with_state(app);
+    router.layer(middleware::from_fn_with_state(policy, guard::divert_websockets))
+}
+
+/// Returns the router of a listener that serves only MQTT over WebSocket.
+pub(crate) fn websocket_router(policy: SharedPolicy) -> Router {
+    Router::new().fallback(guard::websocket).with_state(policy)
 }
 
 fn router_of(routes: Routes) -> Router<App> {

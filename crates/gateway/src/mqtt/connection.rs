@@ -37,6 +37,8 @@ pub(super) struct Connection {
     pub(super) wire: Wire,
     pub(super) service: Arc<Service>,
     pub(super) caller: Caller,
+    pub(super) device: crate::devices::Device,
+    pub(super) system: super::system::SystemFeed,
     pub(super) session: Session,
     pub(super) incoming: Incoming,
     pub(super) aliases: Aliases,
@@ -102,6 +104,7 @@ impl Connection {
                     Some(queued) => self.send(queued),
                     None => return CloseReason::Stopping,
                 },
+                publish = self.system.next(), if sends => self.put(publish.into()),
                 () = &mut silence => {
                     let until = last_read + self.idle_timeout.unwrap_or(NO_TIMEOUT);
                     if until <= Instant::now() {
@@ -151,6 +154,7 @@ impl Connection {
     async fn on_packet(&mut self, packet: Packet) -> Result<(), CloseReason> {
         match packet {
             Packet::Publish(publish) => {
+                self.device.count_received(publish.payload.len());
                 self.incoming.publish(*publish, &self.software, &self.caller, &self.service).await?
             }
             Packet::PublishAck(ack) => self.acknowledged(ack.packet_id),
@@ -225,11 +229,13 @@ impl Connection {
         }
         self.session.outgoing.send(&mut publish, origin);
         self.aliases.shorten(&mut publish);
+        self.device.count_sent(publish.payload.len());
         let (qos, topic) = (publish.qos, publish.topic.clone());
         if self.wire.put(publish.into()).is_ok() {
             return qos > QoS::AtMostOnce;
         }
         // The message exceeds the client's maximum packet size, so MQTT requires treating it as delivered.
+        self.service.app.devices().count_dropped(1);
         self.aliases.numbers.remove(&*topic);
         if qos > QoS::AtMostOnce {
             self.session.outgoing.unsend();

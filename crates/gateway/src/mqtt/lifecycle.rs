@@ -11,11 +11,12 @@ use super::service::Service;
 use super::session::Session;
 use super::subscribe::place;
 use super::wire::Wire;
-use crate::access::Caller;
+use crate::access::{Caller, Peer};
+use crate::auth::{Denied, Login};
+use crate::devices::Device;
 use enroute_filter::Filter;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use std::net::IpAddr;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +37,7 @@ struct Teardown {
 }
 
 /// Serves one client.
-pub(super) async fn serve(service: Arc<Service>, mut wire: Wire, address: IpAddr) {
+pub(super) async fn serve(service: Arc<Service>, mut wire: Wire, address: Peer) {
     let connect = match timeout(CONNECT_TIMEOUT, read_connect(&mut wire)).await {
         Ok(Ok(connect)) => connect,
         Ok(Err(malformed)) => {
@@ -46,15 +47,6 @@ pub(super) async fn serve(service: Arc<Service>, mut wire: Wire, address: IpAddr
         Err(_) => return,
     };
     wire.codec.limit_output(connect.max_packet_size.map_or(0, |limit| limit.get()));
-    let token = connect.password.as_ref().and_then(|password| std::str::from_utf8(password).ok());
-    let caller = service.policy.get().access.bearer(token.or(connect.username.as_deref()), address);
-    let caller = match caller {
-        Ok(caller) => caller,
-        Err(problem) => {
-            tracing::info!(%address, client = ?connect.client_id, "refused an MQTT connection: invalid token");
-            return refuse(wire, ConnectAckReason::BadUserNameOrPassword, problem.detail()).await;
-        }
-    };
     if connect.auth_method.is_some() {
         return refuse(wire, ConnectAckReason::BadAuthenticationMethod, "enhanced authentication is not supported")
             .await;
@@ -64,11 +56,31 @@ pub(super) async fn serve(service: Arc<Service>, mut wire: Wire, address: IpAddr
     } else {
         connect.client_id.to_string()
     };
-    let key: Key = (caller.name().map(str::to_owned), id);
+    let login = Login {
+        client_id: &id,
+        user: connect.username.as_deref(),
+        password: connect.password.as_deref(),
+        version: if wire.codec.is_5() { 5 } else { 4 },
+        keep_alive: connect.keep_alive,
+        is_persistent: connect.session_expiry_interval_secs > 0,
+    };
+    let device = match service.app.devices().admit(&service.policy, &address, login).await {
+        Ok(device) => device,
+        Err(denied) => {
+            let reason = match denied {
+                Denied::BadCredentials(_) => ConnectAckReason::BadUserNameOrPassword,
+                Denied::NotAuthorized(_) => ConnectAckReason::NotAuthorized,
+                Denied::BadClientId(_) => ConnectAckReason::ClientIdentifierNotValid,
+                Denied::Busy(_) => ConnectAckReason::ServerBusy,
+            };
+            return refuse(wire, reason, denied.detail()).await;
+        }
+    };
+    let key: Key = (device.caller().name().map(str::to_owned), device.client_id().to_owned());
     let Some(claim) = service.sessions.claim(key).await else {
         return refuse(wire, ConnectAckReason::QuotaExceeded, "too many sessions").await;
     };
-    run_session(service, wire, *connect, caller, claim).await;
+    run_session(service, wire, *connect, device, claim).await;
 }
 
 /// Reads the first packet, which must be CONNECT.
@@ -92,7 +104,8 @@ async fn refuse(mut wire: Wire, reason: ConnectAckReason, detail: &str) {
 }
 
 /// Serves an authenticated client, and then keeps its session until it expires.
-async fn run_session(service: Arc<Service>, wire: Wire, connect: Connect, caller: Caller, mut claim: Claim) {
+async fn run_session(service: Arc<Service>, wire: Wire, connect: Connect, device: Device, mut claim: Claim) {
+    let caller = device.caller().clone();
     let (mut session, is_present) = match claim.take() {
         Some(session) if !connect.clean_start => (session, true),
         left => {
@@ -116,6 +129,8 @@ async fn run_session(service: Arc<Service>, wire: Wire, connect: Connect, caller
         wire,
         service: Arc::clone(&service),
         caller: caller.clone(),
+        device,
+        system: super::system::SystemFeed::new(service.app.clone(), caller.clone()),
         incoming: Incoming::new(std::mem::take(&mut session.received)),
         session,
         aliases: Aliases::new(connect.topic_alias_max),
@@ -136,6 +151,8 @@ impl Connection {
         if self.session.client.is_none() && !self.session.subscriptions.is_empty() {
             self.session.client = self.service.client(&self.caller, &self.software).await.ok();
         }
+        let patterns = self.session.subscriptions.iter().map(|(_, it)| (it.pattern.clone(), it.options.qos.value()));
+        self.device.set_subscriptions(patterns.collect());
         let Some(client) = self.session.client.clone() else { return };
         let pending = self.session.subscriptions.iter_mut().map(|(number, subscription)| {
             // The user's rights may have been reloaded while the client was away.

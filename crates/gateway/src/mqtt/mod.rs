@@ -31,15 +31,16 @@ mod service;
 mod session;
 mod subscribe;
 mod subscription;
+mod system;
 mod websocket;
 mod wire;
 
+use crate::access::Peer;
 use crate::app::App;
 use crate::policy::SharedPolicy;
 use crate::tls::Bytestream;
 use enroute_session::ClientError;
 use service::Service;
-use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 use wire::Wire;
@@ -60,13 +61,22 @@ impl Mqtt {
         self.0.refusals.count()
     }
 
-    /// Acquires a permit for a WebSocket connection, if one is free.
-    fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.0.sockets).try_acquire_owned().ok()
-    }
-
     /// Serves one client until its session ends. The permit is released when the connection closes.
-    pub(crate) async fn serve(&self, stream: Box<dyn Bytestream>, from: IpAddr, permit: OwnedSemaphorePermit) {
+    pub(crate) async fn serve(&self, stream: Box<dyn Bytestream>, from: Peer, permit: OwnedSemaphorePermit) {
         lifecycle::serve(Arc::clone(&self.0), Wire::new(stream, permit), from).await;
     }
+}
+
+/// The parts of a stored session that the operator sees.
+pub(crate) struct SessionSummary {
+    pub(crate) user: Option<String>,
+    pub(crate) client_id: String,
+    /// The topic filters, each with its QoS.
+    pub(crate) subscriptions: Vec<(String, u8)>,
+}
+
+/// Describes a stored session, if it is that of an MQTT client.
+pub(crate) fn describe_session(session: &enroute_session::SessionInfo) -> Option<SessionSummary> {
+    let client_id = session.name.strip_prefix("mqtt ")?.to_owned();
+    Some(SessionSummary { user: None, client_id, subscriptions: Vec::new() })
 }

@@ -15,7 +15,7 @@ use enroute_protocol::Refusal;
 use enroute_session::{Client, ClientError, Delivery, Mode, Replay};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -23,8 +23,6 @@ use tokio_util::sync::CancellationToken;
 const RETAINED_REPLAY_AGE: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// Maximum time that startup waits for the replay of retained messages.
 const RETAINED_REPLAY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of WebSocket connections.
-const MAX_WEBSOCKETS: usize = 2_000;
 /// Events buffered in a client's session. The broker queues the rest, within its limits.
 const DELIVERY_WINDOW: usize = 256;
 
@@ -35,8 +33,6 @@ pub(super) struct Service {
     pub(super) sessions: Arc<Registry>,
     pub(super) retained: Arc<Retained>,
     pub(super) refusals: Refusals,
-    /// One permit per WebSocket connection.
-    pub(super) sockets: Arc<Semaphore>,
     /// Whether the broker accepts durable events, and whether it supports durable subscriptions.
     accepts_durable: bool,
     pub(super) supports_durable: bool,
@@ -56,7 +52,6 @@ impl Service {
             app,
             policy,
             sessions: Arc::default(),
-            sockets: Arc::new(Semaphore::new(MAX_WEBSOCKETS)),
             retained,
             refusals: Refusals::default(),
             accepts_durable: supports_durable && !is_leaf,

@@ -87,6 +87,8 @@ impl Connection {
     pub(super) fn unsubscribe(&mut self, unsubscribe: Unsubscribe) {
         let mut withdrawing = Vec::new();
         for pattern in &unsubscribe.topic_filters {
+            self.device.unsubscribed(pattern);
+            self.system.unsubscribe(pattern);
             let removed = self.session.subscriptions.remove(pattern);
             let client = self.session.client.clone();
             withdrawing.push(async move {
@@ -151,6 +153,8 @@ impl Connection {
         if let Some(consumer) = &mut subscription.consumer {
             consumer.attachment = attachment;
         }
+        self.device.subscribed(&subscription.pattern, subscription.options.qos.value());
+        self.system.subscribe(&subscription.pattern, subscription.selection.filter.clone(), subscription.id);
         let granted = match subscription.options.qos {
             QoS::AtMostOnce => SubscribeAckReason::GrantedQos0,
             QoS::AtLeastOnce => SubscribeAckReason::GrantedQos1,

@@ -102,13 +102,10 @@ impl Selection {
             filter = filter.and(&own, &limits).map_err(|excess| unclear(excess.to_string()))?;
         }
         let allowed =
-            caller.authorize_filter(filter.clone()).map_err(|problem| unclear(problem.detail().to_owned()))?;
-        if allowed == Filter::never() && filter != allowed {
-            return Err(Refused::new(
-                SubscribeAckReason::NotAuthorized,
-                "this user may not read any event that matches",
-            ));
-        }
+            caller.authorize_subscription(filter.clone()).map_err(|problem| match problem.is_forbidden() {
+                true => Refused::new(SubscribeAckReason::NotAuthorized, problem.detail()),
+                false => unclear(problem.detail().to_owned()),
+            })?;
         Ok(Selection { filter: allowed, requested: filter, is_view: view.is_some(), group })
     }
 }

@@ -1,8 +1,9 @@
-//! `GET /mqtt`: MQTT over WebSocket, for browsers and for networks that allow only HTTP.
+//! MQTT over WebSocket, for browsers and for networks that allow only HTTP.
 
 use super::Mqtt;
 use super::packet::MAX_PACKET_BYTES;
-use crate::access::Caller;
+use crate::access::Peer;
+use crate::app::App;
 use crate::problem::Problem;
 use axum::Extension;
 use axum::body::Bytes;
@@ -11,17 +12,19 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use futures::{Sink, Stream};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::task::TaskTracker;
 
 /// Size of the read buffer.
 const READ_BUFFER_BYTES: usize = 8 << 10;
 
 pub(crate) async fn upgrade(
     Extension(mqtt): Extension<Option<Mqtt>>,
-    caller: Caller,
+    Extension(app): Extension<App>,
+    Extension(connections): Extension<TaskTracker>,
+    Extension(mut peer): Extension<Peer>,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
 ) -> Result<Response, Problem> {
     let Some(mqtt) = mqtt else {
@@ -32,7 +35,7 @@ pub(crate) async fn upgrade(
         Problem::bad("no_websocket", error.body_text())
             .hint("this endpoint serves MQTT over WebSocket; connect with an MQTT client")
     })?;
-    let Some(permit) = mqtt.try_acquire() else {
+    let Ok(permit) = app.devices().sockets().try_acquire_owned() else {
         return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "limit_connections", "too many connections"));
     };
     // One WebSocket message may carry several packets.
@@ -40,9 +43,12 @@ pub(crate) async fn upgrade(
         .protocols(["mqtt", "mqttv3.1"])
         .max_message_size(2 * MAX_PACKET_BYTES)
         .max_frame_size(2 * MAX_PACKET_BYTES);
+    peer.scheme = if matches!(peer.scheme, "mqtts" | "wss") { "wss" } else { "ws" };
+    // Shutdown waits for the tracked connections, so that their wills are published.
+    let tracked = connections.token();
     Ok(upgrade.read_buffer_size(READ_BUFFER_BYTES).write_buffer_size(0).on_upgrade(async move |socket| {
-        let from = caller.address().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-        mqtt.serve(Box::new(Socket { socket, read: Bytes::new() }), from, permit).await;
+        mqtt.serve(app.devices().meter(Box::new(Socket { socket, read: Bytes::new() })), peer, permit).await;
+        drop(tracked);
     }))
 }
 

@@ -72,7 +72,11 @@ impl Site {
                 }
             }
         };
-        Site { gateway: Gateway::start(config, connect).await.unwrap(), node }
+        let gateway = Gateway::start(config, connect).await.unwrap();
+        if let Some(devices) = gateway.devices() {
+            node.report_devices(devices);
+        }
+        Site { gateway, node }
     }
 
     /// Sends a request and returns as soon as the response headers arrive.

@@ -1,5 +1,6 @@
 //! A client's connection: the handshake, a reader for requests, and a writer for replies and deliveries.
 
+mod devices;
 mod diagnostics;
 pub(crate) mod long_filters;
 pub(crate) mod outbox;

@@ -9,7 +9,7 @@ use crate::event_loop::{ClientRequest, Traffic};
 use crate::links::frames::{FramedReader, ReadError};
 use crate::security::access::{Authorized, ClientAuthorizer};
 use bytes::Bytes;
-use enroute_broker::{ClientId, Purpose, RejectionKind, RequestId};
+use enroute_broker::{ClientId, CommandExt, Purpose, RejectionKind, RequestId};
 use enroute_filter::Event;
 use enroute_session::IdleTimeout;
 use enroute_wire::{ClientFrame, ClientFrameExt, Frame, FrameReader, Kind, supports_extensions};
@@ -239,6 +239,17 @@ impl<'a> RequestReader<'a> {
     async fn on_extension(&mut self, frame: ClientFrameExt) -> Result<Option<Authorized>, SessionEnd> {
         self.window.take().await?;
         match frame {
+            ClientFrameExt::Command {
+                request,
+                command: command @ (CommandExt::ListDevices { .. } | CommandExt::Status),
+            } => {
+                if self.authorizer.status(request) {
+                    let permit = Arc::clone(&self.entry.status).acquire_owned().await.map_err(stopped)?;
+                    let (context, entry) = (self.context.clone(), self.entry.clone());
+                    self.context.spawn(super::devices::answer(context, entry, request, command, permit));
+                }
+                Ok(None)
+            }
             ClientFrameExt::Command { request, command } => Ok(self.authorizer.command_ext(request, command)),
             ClientFrameExt::Unsupported { request, reason } => {
                 let message = format!("this broker does not support the request, and may need an upgrade: {reason}");

@@ -2,7 +2,8 @@
 
 mod parse;
 pub(crate) mod settings;
-pub(crate) mod units;
+
+pub(crate) use enroute_session::units;
 
 use crate::{NodeError, Settings};
 use enroute_broker::{Budget, MergingConfig};

@@ -17,6 +17,7 @@
 //! be omitted while it has its default value.
 
 mod durable;
+mod mqtt;
 mod producer;
 mod rejection;
 mod revocation;
@@ -26,6 +27,7 @@ mod status;
 pub use durable::{
     Attachment, DurableCommand, DurableInfo, DurableOptions, DurablePage, FilterChange, PeekedEvent, StartPosition,
 };
+pub use mqtt::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
 pub use producer::{ProducerInfo, chain_digest};
 pub(crate) use rejection::describe_limit;
 pub use rejection::{Rejection, RejectionKind};
@@ -58,6 +60,15 @@ pub enum CommandExt {
         /// The last name of the previous page, or `None` for the first page.
         after: Option<Arc<str>>,
     },
+    /// Lists the MQTT clients of the broker's gateway, a page at a time. The reply is [`ReplyExt::Devices`].
+    ListDevices {
+        /// A text that the client id, user name or address must contain.
+        search: String,
+        /// [`DevicePage::next`] of the previous page, or `None` for the first page.
+        after: Option<String>,
+    },
+    /// Asks for the extension of the status alone, which is much cheaper. The reply is [`ReplyExt::Status`].
+    Status,
     /// Looks up a producer id without claiming it. The reply is [`ReplyExt::Producer`].
     DescribeProducer {
         /// The producer id.
@@ -95,6 +106,7 @@ impl CommandExt {
     /// The subscription name or producer id in the command, or an empty string.
     pub fn name(&self) -> &str {
         match self {
+            CommandExt::ListDevices { .. } | CommandExt::Status => "",
             CommandExt::Durable { name, .. }
             | CommandExt::DescribeProducer { name }
             | CommandExt::DeleteProducer { name } => name,
@@ -121,6 +133,10 @@ pub enum ReplyExt {
     Durable(Box<DurableInfo>),
     /// One page of durable subscriptions.
     DurablePage(DurablePage),
+    /// One page of MQTT clients.
+    Devices(DevicePage),
+    /// The extension of the status.
+    Status(Box<StatusExt>),
     /// The oldest unacknowledged events of a durable subscription.
     Events(Vec<PeekedEvent>),
     /// A stored session that has been opened.

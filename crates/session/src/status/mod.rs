@@ -1,5 +1,6 @@
 //! A broker's status and health, as its clients read them.
 
+pub(crate) mod devices;
 pub(crate) mod health;
 pub(crate) mod node;
 pub(crate) mod report;

@@ -3,7 +3,7 @@
 use crate::status::health::{Health, HealthMonitor};
 use crate::{Client, ClientError, ClientStatus, NodeStatus};
 use enroute_filter::Event;
-use enroute_protocol::StatusExt;
+use enroute_protocol::{MqttStatus, StatusExt};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -27,6 +27,9 @@ pub struct StatusReport {
     pub client_addresses: BTreeMap<u64, String>,
     /// The display names of the clients, by [`ClientStatus::client`].
     pub client_names: BTreeMap<u64, String>,
+    /// The MQTT server and its clients, or `None` if the broker does not serve MQTT.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mqtt: Option<MqttStatus>,
 }
 
 /// Events dropped from full queues since the broker started, including those of connections that have closed.
@@ -48,6 +51,7 @@ struct Additions {
     extension: Option<StatusExt>,
     dropped: DroppedEvents,
     client_addresses: BTreeMap<u64, String>,
+    mqtt: Option<MqttStatus>,
 }
 
 impl StatusReport {
@@ -60,13 +64,13 @@ impl StatusReport {
     /// [`ClientError::Protocol`] if the text is not a broker's status.
     pub fn from_json(json: &str) -> Result<StatusReport, ClientError> {
         let status: NodeStatus = serde_json::from_str(json).map_err(ClientError::protocol)?;
-        let Additions { health, extension, dropped, client_addresses } =
+        let Additions { health, extension, dropped, client_addresses, mqtt } =
             serde_json::from_str(json).map_err(ClientError::protocol)?;
         let (health, dropped) = match health {
             Some(health) => (health, dropped),
             None => HealthMonitor::assess_snapshot(&status),
         };
-        Ok(StatusReport { health, extension, dropped, client_addresses, ..StatusReport::from(status) })
+        Ok(StatusReport { health, extension, dropped, client_addresses, mqtt, ..StatusReport::from(status) })
     }
 
     /// Returns the broker-wide metrics by name: those of [`NodeStatus::metrics`], the extension's counters,

@@ -42,7 +42,7 @@ pub(crate) struct Deliveries {
     losses: watch::Receiver<u64>,
     lost: u64,
     stopping: CancellationToken,
-    revoked: CancellationToken,
+    caller: Caller,
     /// Whether the reader selects by topic, and so relies on the `topic` attribute.
     pub(crate) checks_topics: bool,
     /// Whether events are written as documents instead of flat attributes.
@@ -118,7 +118,7 @@ impl Deliveries {
             losses,
             lost: 0,
             stopping,
-            revoked: caller.revoked().clone(),
+            caller: caller.clone(),
             checks_topics: false,
             as_documents: false,
             is_over: false,
@@ -154,7 +154,7 @@ impl Deliveries {
             tokio::select! {
                 biased;
                 () = self.stopping.cancelled() => self.end("the gateway is shutting down"),
-                () = self.revoked.cancelled() => self.end(REVOKED),
+                () = self.caller.revoked().cancelled() => self.end(REVOKED),
                 error = ended_by_rules(Some(client.clone())) => self.end(&error.to_string()),
                 Ok(()) = self.losses.changed() => self.report_losses(),
                 Some(gap) = client.next_gap() => self.report_gap(gap),
@@ -175,7 +175,8 @@ impl Deliveries {
     fn write_all(&mut self, first: Delivery) {
         let mut next = Some(first);
         while let Some(delivery) = next {
-            if !(self.checks_topics && topics::is_contradictory(&delivery.event)) {
+            let is_forged = self.checks_topics && topics::is_contradictory(&delivery.event);
+            if !is_forged && self.caller.may_read(&delivery.event) {
                 self.write(&delivery);
                 self.remaining = self.remaining.map(|remaining| remaining - 1);
             }

@@ -1,5 +1,11 @@
 //! The gateway's configuration.
 
+mod limits;
+mod listener;
+
+pub use limits::MqttLimits;
+pub use listener::{CertificateName, Listener};
+
 use crate::token::TokenHash;
 use enroute_filter::Filter;
 use serde::{Deserialize, Deserializer};
@@ -18,14 +24,14 @@ pub const DEFAULT_MQTT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct GatewayConfig {
-    /// The address for HTTP, such as `127.0.0.1:7480`. A gateway that is started with neither `http` nor `mqtt` uses
+    /// The address for HTTP, such as `127.0.0.1:7480`. A gateway that is started without any address uses
     /// [`DEFAULT_ADDRESS`].
     #[serde(deserialize_with = "address")]
     pub http: Option<SocketAddr>,
     /// Serves MQTT at this address, such as `127.0.0.1:1883`. Default: none.
     #[serde(deserialize_with = "mqtt_address")]
     pub mqtt: Option<SocketAddr>,
-    /// A PEM file with the TLS certificate chain for HTTP and MQTT. Default: none.
+    /// A PEM file with the TLS certificate chain for `http` and `mqtt`. Default: none.
     pub certificate: Option<PathBuf>,
     /// A PEM file with the certificate's private key.
     pub key: Option<PathBuf>,
@@ -41,6 +47,14 @@ pub struct GatewayConfig {
     pub users: Vec<User>,
     /// MQTT topics that stand for filters. Default: none.
     pub views: Vec<View>,
+    /// A password file in Mosquitto's format, with further users of MQTT. Default: none.
+    pub password_file: Option<PathBuf>,
+    /// An ACL file in Mosquitto's format, with the topics that each client may read and write. Default: none.
+    pub acl_file: Option<PathBuf>,
+    /// Further addresses for MQTT. Default: none.
+    pub listeners: Vec<Listener>,
+    /// The limits of the MQTT server.
+    pub limits: MqttLimits,
 }
 
 /// A topic that stands for a filter, for MQTT clients that cannot send one.
@@ -74,7 +88,35 @@ pub struct User {
 impl GatewayConfig {
     /// Whether this address would accept remote clients without a token although `anonymous` is not set.
     pub fn is_open(&self, address: SocketAddr) -> bool {
-        !address.ip().to_canonical().is_loopback() && self.users.is_empty() && !self.anonymous
+        !address.ip().to_canonical().is_loopback() && !self.has_users_at(&Listener::new(address)) && !self.anonymous
+    }
+
+    /// Whether a listener would accept remote clients without credentials although `anonymous` is not set.
+    pub fn is_listener_open(&self, listener: &Listener) -> bool {
+        self.is_open(listener.address)
+            && !self.has_users_at(listener)
+            && !listener.requires_certificate()
+            && listener.anonymous.is_none()
+    }
+
+    /// Whether MQTT is served at any address.
+    pub fn serves_mqtt(&self) -> bool {
+        self.mqtt.is_some() || !self.listeners.is_empty()
+    }
+
+    /// Returns the paths of all files that the configuration names.
+    pub fn paths_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        let of_listeners = self.listeners.iter_mut().flat_map(|listener| {
+            let Listener { certificate, key, client_ca, client_crl, password_file, acl_file, .. } = listener;
+            [certificate, key, client_ca, client_crl, password_file, acl_file]
+        });
+        let own = [&mut self.certificate, &mut self.key, &mut self.password_file, &mut self.acl_file];
+        own.into_iter().chain(of_listeners).flatten()
+    }
+
+    /// Whether a listener has users that log in with a token or a password.
+    pub(crate) fn has_users_at(&self, listener: &Listener) -> bool {
+        !self.users.is_empty() || self.password_file.is_some() || listener.password_file.is_some()
     }
 }
 

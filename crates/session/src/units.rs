@@ -1,4 +1,4 @@
-//! The one syntax for sizes and durations in all settings.
+//! The one syntax for sizes and durations in all settings. The node and the gateway share it.
 
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serializer};
@@ -65,17 +65,18 @@ impl Quantity {
 }
 
 /// Reads a number of bytes, or a text such as `1 MiB`.
-pub(crate) fn size<'de, D: Deserializer<'de>, T: TryFrom<u64>>(from: D) -> Result<T, D::Error> {
+pub fn size<'de, D: Deserializer<'de>, T: TryFrom<u64>>(from: D) -> Result<T, D::Error> {
     let bytes = Quantity { hint: SIZE_HINT, parse: parse_size, accepts_numbers: true }.read(from)?;
     T::try_from(bytes).map_err(|_| D::Error::custom(format!("{bytes} bytes is too large for this machine")))
 }
 
-pub(crate) fn optional_size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<usize>, D::Error> {
+/// Reads a size that has no default.
+pub fn optional_size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<usize>, D::Error> {
     size(from).map(Some)
 }
 
 /// Reads a number of milliseconds, or a text such as `2s`.
-pub(crate) fn milliseconds<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+pub fn milliseconds<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
     Quantity { hint: DURATION_HINT, parse: parse_duration, accepts_numbers: true }.read(from)
 }
 
@@ -89,11 +90,13 @@ impl<'de> Deserialize<'de> for WithUnit {
     }
 }
 
-pub(crate) fn optional_duration<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+/// Reads a duration with a unit.
+pub fn optional_duration<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
     Ok(Option::<WithUnit>::deserialize(from)?.map(|duration| duration.0))
 }
 
-pub(crate) fn write_optional_duration<S: Serializer>(duration: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
+/// Writes a duration as [`optional_duration`] reads it.
+pub fn write_optional_duration<S: Serializer>(duration: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
     match duration {
         Some(duration) => to.serialize_some(&format!("{}ms", duration.as_millis())),
         None => to.serialize_none(),

@@ -1,11 +1,20 @@
 //! Optional TLS for HTTP and MQTT connections.
 
-use crate::config::GatewayConfig;
+mod clients;
+mod x509;
+
+pub(crate) use clients::ClientCertificate;
+
+use crate::config::{GatewayConfig, Listener};
+use crate::policy::MAIN_LISTENER;
 use crate::server::GatewayError;
+use clients::ClientVerifier;
 use enroute_filter::Timestamp;
-use rustls::ServerConfig;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ServerConfig, crypto::CryptoProvider};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -32,21 +41,39 @@ struct Identity {
     acceptor: TlsAcceptor,
     file: PathBuf,
     certificate: CertificateDer<'static>,
+    clients: Option<Arc<ClientVerifier>>,
 }
 
 impl Tls {
-    /// Loads the certificate. One that has expired or soon will is accepted with a warning in the log.
-    pub(crate) fn of(config: &GatewayConfig) -> Result<Tls, GatewayError> {
-        let Some((file, certificate, server)) = read(config)? else { return Ok(Tls(None)) };
-        if let Some(warning) = expiry_warning(file, &certificate, Timestamp::now()) {
-            tracing::warn!("{warning}");
-        }
-        let acceptor = TlsAcceptor::from(Arc::new(server));
-        Ok(Tls(Some(Arc::new(Identity { acceptor, file: file.to_owned(), certificate }))))
+    /// Loads a listener's certificate and the authorities of its clients. An expired certificate is accepted.
+    pub(crate) fn load(listener: &Listener) -> Result<Tls, GatewayError> {
+        let (file, key) = match (&listener.certificate, &listener.key) {
+            (Some(certificate), Some(key)) => (certificate, key),
+            (None, None) => return Ok(Tls(None)),
+            (Some(file), None) | (None, Some(file)) => {
+                return Err(certificate_error(file, "set both `certificate` and `key`, or neither"));
+            }
+        };
+        let provider = Arc::new(enroute_crypto::provider());
+        let certified = read_certified_key(file, key, &provider)?;
+        let certificate = certified.cert[0].clone();
+        let clients = listener.client_ca.as_deref().map(|path| ClientVerifier::load(path, listener, &provider));
+        let clients = clients.transpose()?.map(Arc::new);
+        let versions: &[_] = if listener.require_tls13 { &[&TLS13] } else { &[&TLS13, &TLS12] };
+        let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(versions);
+        let builder = builder.map_err(|error| certificate_error(file, error))?;
+        let builder = match clients.clone() {
+            Some(clients) => builder.with_client_cert_verifier(clients),
+            None => builder.with_no_client_auth(),
+        };
+        let acceptor = Arc::new(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))).into();
+        Ok(Tls(Some(Arc::new(Identity { acceptor, file: file.clone(), certificate, clients }))))
     }
 
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.0.is_some()
+    /// Returns whether a client that is already connected with this certificate, or without one, is still accepted.
+    pub(crate) fn accepts(&self, certificate: Option<&ClientCertificate>) -> bool {
+        let clients = self.0.as_ref().and_then(|identity| identity.clients.as_ref());
+        clients.is_none_or(|clients| clients.accepts(certificate))
     }
 
     /// A warning if the loaded certificate has expired or soon will. Its file may already hold a newer one.
@@ -55,16 +82,25 @@ impl Tls {
         expiry_warning(file, certificate, Timestamp::now())
     }
 
-    /// Performs the handshake if TLS is enabled. Returns `None` if it fails.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> Option<Box<dyn Bytestream>> {
-        let Some(Identity { acceptor, .. }) = self.0.as_deref() else { return Some(Box::new(stream)) };
-        match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
-            Ok(Ok(stream)) => Some(Box::new(stream)),
-            Ok(Err(error)) => {
-                tracing::debug!(%error, "the TLS handshake failed");
+    /// Performs the handshake if TLS is enabled, and also returns the client's certificate. Returns `None` if it fails.
+    pub(crate) async fn accept(&self, stream: TcpStream) -> Option<(Box<dyn Bytestream>, Option<ClientCertificate>)> {
+        let Some(Identity { acceptor, clients, .. }) = self.0.as_deref() else { return Some((Box::new(stream), None)) };
+        let address = stream.peer_addr().ok()?;
+        match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await.ok()? {
+            Ok(stream) => {
+                let chain = stream.get_ref().1.peer_certificates();
+                let certificate = clients.as_ref().zip(chain).and_then(|(clients, chain)| clients.verified(chain));
+                Some((Box::new(stream), certificate))
+            }
+            Err(error) => {
+                match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+                    Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented) => {
+                        tracing::info!(%address, %error, "refused a client certificate");
+                    }
+                    _ => tracing::debug!(%address, %error, "the TLS handshake failed"),
+                }
                 None
             }
-            Err(_) => None,
         }
     }
 }
@@ -76,51 +112,41 @@ impl GatewayConfig {
     /// # Errors
     /// [`GatewayError::Certificate`] if they cannot be used.
     pub fn check_certificate(&self) -> Result<Option<String>, GatewayError> {
-        Ok(read(self)?.and_then(|(file, certificate, _)| expiry_warning(file, &certificate, Timestamp::now())))
+        Ok(Tls::load(&self.all_listeners()[MAIN_LISTENER])?.warning())
     }
 }
 
-/// Loads the configured certificate, and returns its path, the leaf certificate and the server configuration.
-fn read(config: &GatewayConfig) -> Result<Option<(&Path, CertificateDer<'static>, ServerConfig)>, GatewayError> {
-    let (certificate, key) = match (&config.certificate, &config.key) {
-        (Some(certificate), Some(key)) => (certificate, key),
-        (None, None) => return Ok(None),
-        (Some(file), None) | (None, Some(file)) => {
-            return Err(certificate_error(file, "set both `certificate` and `key`, or neither"));
-        }
-    };
-    let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
-    let chain: Vec<_> = chain.map_err(|error| certificate_error(certificate, error))?;
-    let Some(first) = chain.first().cloned() else {
-        return Err(certificate_error(certificate, "the file contains no PEM certificate"));
-    };
+fn read_pem<T: PemObject>(file: &Path) -> Result<Vec<T>, GatewayError> {
+    let text = std::fs::read(file).map_err(|error| certificate_error(file, error))?;
+    let items = T::pem_slice_iter(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text));
+    items.collect::<Result<_, _>>().map_err(|error| certificate_error(file, error))
+}
+
+/// Loads a certificate chain, which is not empty, with its key.
+fn read_certified_key(certificate: &Path, key: &Path, provider: &CryptoProvider) -> Result<CertifiedKey, GatewayError> {
+    let chain: Vec<CertificateDer<'static>> = read_pem(certificate)?;
+    let first = chain.first().ok_or_else(|| certificate_error(certificate, "the file contains no PEM certificate"))?;
     let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| match error {
         pem::Error::NoItemsFound | pem::Error::Base64Decode(_) => {
             certificate_error(key, "the file contains no unencrypted PEM private key")
         }
         error => certificate_error(key, error),
     })?;
-    let provider = Arc::new(enroute_crypto::provider());
-    if provider.key_provider.load_private_key(secret.clone_key()).is_err() {
+    let Ok(secret) = provider.key_provider.load_private_key(secret) else {
         return Err(certificate_error(
             key,
             "the key must be RSA (2,048, 3,072 or 4,096 bits), P-256 or P-384 (with its public key), or Ed25519",
         ));
+    };
+    // rustls could compare the keys too, but it refuses certificates of version 1.
+    let Some(first) = x509::Certificate::parse(first) else {
+        return Err(certificate_error(certificate, "the first certificate is not an X.509 certificate"));
+    };
+    if secret.public_key().is_some_and(|public| public.as_ref() != first.public_key) {
+        let reason = format!("the first certificate does not match the key in {}", key.display());
+        return Err(certificate_error(certificate, reason));
     }
-    let versions = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let versions = versions.map_err(|error| certificate_error(certificate, error))?;
-    let server = versions.with_no_client_auth().with_single_cert(chain, secret);
-    let server = server.map_err(|error| match error {
-        rustls::Error::InconsistentKeys(_) => {
-            let key = key.display();
-            certificate_error(certificate, format!("the first certificate does not match the key in {key}"))
-        }
-        rustls::Error::InvalidCertificate(_) => {
-            certificate_error(certificate, "the first certificate is not an X.509 v3 certificate")
-        }
-        error => certificate_error(certificate, error),
-    })?;
-    Ok(Some((certificate, first, server)))
+    Ok(CertifiedKey::new(chain, secret))
 }
 
 /// A warning if a certificate has expired or soon will.

@@ -1,0 +1,157 @@
+//! Authenticates MQTT clients. The first of these that applies names the user:
+//!
+//! 1. The client's certificate, if the listener takes user names from certificates.
+//! 2. The user name, if the password file has it. The password must then match.
+//! 3. A token, sent as the password or the user name.
+//! 4. Nothing, if the listener serves anonymous clients. Credentials that could be checked and are wrong never count as
+//!    anonymous.
+
+pub(crate) mod acl;
+pub(crate) mod passwords;
+
+use crate::access::{Caller, Peer};
+use crate::policy::{ListenerPolicy, Policy};
+use acl::ClientRules;
+use passwords::{PasswordHash, Verifier};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Time limit for verifying a password, including the wait for a thread.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The contents of a CONNECT packet that decide whether it is accepted.
+pub(crate) struct Login<'a> {
+    pub(crate) client_id: &'a str,
+    pub(crate) user: Option<&'a str>,
+    pub(crate) password: Option<&'a [u8]>,
+    /// The protocol level: 3 for MQTT 3.1, 4 for 3.1.1, or 5.
+    pub(crate) version: u8,
+    pub(crate) keep_alive: u16,
+    pub(crate) is_persistent: bool,
+}
+
+/// The reason why a client is refused, with a description for the log and the client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Denied {
+    BadCredentials(&'static str),
+    NotAuthorized(&'static str),
+    BadClientId(&'static str),
+    Busy(&'static str),
+}
+
+/// The proof with which a client was admitted. A reload checks that it still holds.
+#[derive(Debug)]
+pub(crate) enum Credential {
+    Certificate(Arc<str>),
+    Password(Arc<str>, Arc<PasswordHash>),
+    Token(Caller),
+    /// No proof. The name is the one that the client states, if the listener trusts it.
+    Anonymous(Option<Arc<str>>),
+}
+
+impl Denied {
+    pub(crate) fn detail(&self) -> &'static str {
+        let (Denied::BadCredentials(detail)
+        | Denied::NotAuthorized(detail)
+        | Denied::BadClientId(detail)
+        | Denied::Busy(detail)) = self;
+        detail
+    }
+}
+
+/// Checks a client's credentials.
+pub(crate) async fn authenticate(
+    policy: &Policy,
+    verifier: &Verifier,
+    peer: &Peer,
+    login: &Login<'_>,
+) -> Result<Credential, Denied> {
+    // Mosquitto refuses with this code too, and does not reveal whether the user exists.
+    const WRONG_PASSWORD: Denied = Denied::NotAuthorized("invalid user name or password");
+    let listener = policy.listener(peer);
+    if !listener.tls.accepts(peer.certificate.as_deref()) {
+        return Err(Denied::NotAuthorized("the client certificate is no longer accepted"));
+    }
+    if let (Some(part), Some(certificate)) = (listener.settings.user_from_certificate, &peer.certificate) {
+        let name = certificate.name(part).ok_or(Denied::BadCredentials("the client certificate names no user"))?;
+        return Ok(Credential::Certificate(name.into()));
+    }
+    if let Some((user, hash)) = login.user.and_then(|user| Some((user, listener.passwords.as_ref()?.get(user)?))) {
+        let password = login.password.ok_or(WRONG_PASSWORD)?;
+        return match timeout(VERIFY_TIMEOUT, verifier.verify(hash, password)).await {
+            Ok(true) => Ok(Credential::Password(user.into(), Arc::clone(hash))),
+            Ok(false) => Err(WRONG_PASSWORD),
+            Err(_) => Err(Denied::Busy("too many passwords are waiting to be verified")),
+        };
+    }
+    let token = login.password.and_then(|password| std::str::from_utf8(password).ok()).or(login.user);
+    if let Some(caller) = token.and_then(|token| policy.access.user(token)) {
+        return Ok(Credential::Token(caller.clone()));
+    }
+    let has_passwords = listener.passwords.is_some();
+    let ignores_credentials = listener.settings.trust_user_names || !policy.access.has_users();
+    match token {
+        Some(_) if has_passwords => Err(WRONG_PASSWORD),
+        Some(_) if !ignores_credentials => Err(Denied::BadCredentials("invalid token")),
+        _ if listener.is_open() => {
+            Ok(Credential::Anonymous(login.user.filter(|_| listener.settings.trust_user_names).map(Arc::from)))
+        }
+        None if has_passwords => Err(Denied::NotAuthorized("this listener requires a user name and password")),
+        None if policy.access.has_users() => Err(Denied::BadCredentials("this gateway requires a token")),
+        _ => Err(Denied::NotAuthorized("this listener does not serve anonymous clients")),
+    }
+}
+
+impl Credential {
+    /// Returns the user name that the ACL file and the status use.
+    pub(crate) fn user(&self) -> Option<&str> {
+        match self {
+            Credential::Certificate(name) | Credential::Password(name, _) => Some(name),
+            Credential::Token(caller) => caller.name(),
+            Credential::Anonymous(name) => name.as_deref(),
+        }
+    }
+
+    /// Returns the caller, without the rules of the ACL file.
+    pub(crate) fn caller(&self) -> Caller {
+        match self {
+            Credential::Certificate(name) | Credential::Password(name, _) => Caller::named(Arc::clone(name)),
+            Credential::Token(caller) => caller.clone(),
+            Credential::Anonymous(_) => Caller::default(),
+        }
+    }
+
+    pub(crate) fn rules(&self, listener: &ListenerPolicy, client_id: &str) -> Option<ClientRules> {
+        listener.acl.as_ref().map(|acl| acl.rules(self.user(), Some(client_id)))
+    }
+
+    /// Returns whether a connected client would still be admitted as the same user after a reload.
+    pub(crate) fn holds(&self, policy: &Policy, peer: &Peer) -> bool {
+        let listener = policy.listener(peer);
+        let (settings, certificate) = (&listener.settings, peer.certificate.as_deref());
+        let certified = settings.user_from_certificate.zip(certificate).map(|(part, it)| it.name(part));
+        let is_same_user = match (self, certified) {
+            (Credential::Certificate(name), Some(Some(certified))) => **name == certified,
+            (Credential::Certificate(_), _) | (_, Some(_)) => false,
+            (Credential::Password(name, hash), None) => {
+                listener.passwords.as_ref().is_some_and(|file| file.get(name) == Some(hash))
+            }
+            (Credential::Token(caller), None) => policy.access.has_user(caller),
+            (Credential::Anonymous(name), None) => {
+                listener.is_open() && (name.is_none() || settings.trust_user_names && listener.passwords.is_none())
+            }
+        };
+        is_same_user && listener.tls.accepts(certificate)
+    }
+}
+
+/// Returns the trimmed lines of a file with their numbers, except for comments and empty lines.
+fn lines(bytes: &[u8]) -> impl Iterator<Item = Result<(usize, &str), String>> {
+    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+    let lines = (1..).zip(bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii));
+    lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(b"#")).map(|(number, line)| {
+        let text = std::str::from_utf8(line).ok().filter(|text| !text.contains('\0'));
+        text.map(|text| (number, text)).ok_or_else(|| format!("line {number} is not UTF-8; save the file as UTF-8"))
+    })
+}

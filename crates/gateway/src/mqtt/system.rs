@@ -1,0 +1,110 @@
+//! Delivers the gateway's `$SYS` topics to one client.
+//!
+//! They behave like retained QoS 0 messages: a new subscription receives every value, and then those that change.
+
+use super::packet::{Publish, PublishProperties, QoS};
+use crate::access::Caller;
+use crate::app::App;
+use crate::devices::system::Values;
+use crate::{payload, topics};
+use bytes::Bytes;
+use enroute_filter::{Event, Filter};
+use std::collections::{BTreeMap, VecDeque};
+use std::future::pending;
+use std::num::NonZeroU32;
+use tokio::sync::watch;
+
+/// A client's subscriptions to `$SYS` topics.
+pub(super) struct SystemFeed {
+    app: App,
+    caller: Caller,
+    /// `None` while there are no such subscriptions.
+    state: Option<Box<State>>,
+}
+
+struct State {
+    updates: watch::Receiver<Values>,
+    previous: Values,
+    subscriptions: BTreeMap<String, Subscription>,
+    /// The rest of the current update. The next one is read only when this is empty.
+    queue: VecDeque<Publish>,
+}
+
+struct Subscription {
+    filter: Filter,
+    id: Option<NonZeroU32>,
+    /// Whether it has not received any values yet.
+    is_new: bool,
+}
+
+impl SystemFeed {
+    pub(super) fn new(app: App, caller: Caller) -> SystemFeed {
+        SystemFeed { app, caller, state: None }
+    }
+
+    /// Adds or replaces a subscription, if its topic filter starts with `$SYS`. `filter` is the approved filter.
+    pub(super) fn subscribe(&mut self, pattern: &str, filter: Filter, id: Option<NonZeroU32>) {
+        if !pattern.starts_with("$SYS/") {
+            return;
+        }
+        let updates = self.app.devices().system.subscribe();
+        let (previous, subscriptions, queue) = match self.state.take() {
+            Some(state) => (state.previous, state.subscriptions, state.queue),
+            None => Default::default(),
+        };
+        let state = self.state.insert(Box::new(State { updates, previous, subscriptions, queue }));
+        state.subscriptions.insert(pattern.to_owned(), Subscription { filter, id, is_new: true });
+    }
+
+    pub(super) fn unsubscribe(&mut self, pattern: &str) {
+        self.state.take_if(|state| state.subscriptions.remove(pattern).is_some() && state.subscriptions.is_empty());
+    }
+
+    /// Waits for the next message. Cancel safe.
+    pub(super) async fn next(&mut self) -> Publish {
+        let Some(state) = &mut self.state else { return pending().await };
+        loop {
+            if let Some(publish) = state.queue.pop_front() {
+                return publish;
+            }
+            if state.updates.changed().await.is_err() {
+                return pending().await;
+            }
+            state.queue_update(&self.caller);
+        }
+    }
+}
+
+impl State {
+    fn queue_update(&mut self, caller: &Caller) {
+        let values = self.updates.borrow_and_update().clone();
+        for (index, value @ (topic, text)) in values.iter().enumerate() {
+            let has_changed = self.previous.get(index) != Some(value);
+            let Some(event) = event(topic, text).filter(|event| caller.may_read(event)) else { continue };
+            let due = self.subscriptions.values().filter(|it| (it.is_new || has_changed) && it.filter.matches(&event));
+            let due: Vec<&Subscription> = due.collect();
+            if due.is_empty() {
+                continue;
+            }
+            let subscription_ids = due.iter().filter_map(|subscription| subscription.id).collect();
+            self.queue.push_back(Publish {
+                dup: false,
+                retain: due.iter().any(|subscription| subscription.is_new),
+                qos: QoS::AtMostOnce,
+                topic: topic.as_str().into(),
+                packet_id: None,
+                payload: event.payload(),
+                properties: Some(PublishProperties { subscription_ids, ..PublishProperties::default() }),
+            });
+        }
+        for subscription in self.subscriptions.values_mut() {
+            subscription.is_new = false;
+        }
+        self.previous = values;
+    }
+}
+
+/// Returns the event that a message would be, so that filters and rights apply as they do to other messages.
+fn event(topic: &str, text: &str) -> Option<Event> {
+    Some(payload::event(topics::attributes(topic).ok()?, Bytes::copy_from_slice(text.as_bytes())).ok()?.event)
+}
