@@ -116,7 +116,7 @@ pub use config::{Config, Identity};
 pub use enroute_covering::{Budget, MergingConfig};
 pub use enroute_protocol::*;
 pub use envelope::{
-    event_of, group_event_of, invites_to, is_about_request, is_control, is_parcel, restore_tests, without_event,
+    Lane, event_of, group_event_of, invites_to, is_about_request, is_control, is_parcel, restore_tests, without_event,
 };
 pub use extension::{ConfigExt, InputExt, OutputExt, RetentionPolicy};
 

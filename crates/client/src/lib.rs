@@ -50,10 +50,10 @@ pub use enroute_session::{
     Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState, ConnectionStatus,
     ConsumerLimits, ConsumerOptions, Delivery, DroppedEvents, DurableHandle, DurableInfo, DurableListing,
     DurableOptions, DurableSubscription, GroupMessage, GroupOptions, Health, HealthState, IncompleteReplay,
-    InvalidResumeToken, Job, LinkQueueStatus, LinkReason, Member, MemberOptions, MemberStatus, Message, NodeStatus,
-    Notice, Options, PeerStatus, Portion, ProducerInfo, Publication, Publisher, RefusedStatus, Replay, RequestError,
-    ResumeToken, SharedSubscription, Sharing, SlowSubscriber, StartPosition, StatusReport, Subscribe, Subscribed,
-    Subscription, SubscriptionTrace, Task, Trace, Verdict, WaitingEvent, WhenFull, chain_digest,
+    InvalidResumeToken, Job, LinkCompression, LinkQueueStatus, LinkReason, Member, MemberOptions, MemberStatus,
+    Message, NodeStatus, Notice, Options, PeerStatus, Portion, ProducerInfo, Publication, Publisher, RefusedStatus,
+    Replay, RequestError, ResumeToken, SharedSubscription, Sharing, SlowSubscriber, StartPosition, StatusReport,
+    Subscribe, Subscribed, Subscription, SubscriptionTrace, Task, Trace, Verdict, WaitingEvent, WhenFull, chain_digest,
 };
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use enroute_wire::WireError;

@@ -89,6 +89,11 @@ impl HealthTracker {
         report.health = state.monitor.assess(&report.status, &extension, full_peers, self.started.elapsed());
         report.dropped = state.monitor.dropped();
         report.extension = Some(extension);
+        for (queue, _) in state.queues.values() {
+            if let Queue::Link(link) = queue {
+                report.link_compression.insert(link.id.0, link.compression_status());
+            }
+        }
         report
     }
 

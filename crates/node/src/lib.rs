@@ -77,10 +77,10 @@ pub use enroute_filter::{
 };
 pub use enroute_session::{
     AccessStatus, Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState,
-    ConnectionStatus, Delivery, DurableSubscription, Job, LinkQueueStatus, LinkReason, Member, MemberStatus,
-    NodeStatus, Notice, Options, PeerStatus, Portion, Publication, Publisher, RefusedStatus, Replay, RequestError,
-    SharedSubscription, Sharing, SlowSubscriber, Subscribe, Subscribed, Subscription, SubscriptionTrace, Task, Trace,
-    Verdict, WhenFull,
+    ConnectionStatus, Delivery, DurableSubscription, Job, LinkCompression, LinkQueueStatus, LinkReason, Member,
+    MemberStatus, NodeStatus, Notice, Options, PeerStatus, Portion, Publication, Publisher, RefusedStatus, Replay,
+    RequestError, SharedSubscription, Sharing, SlowSubscriber, Subscribe, Subscribed, Subscription, SubscriptionTrace,
+    Task, Trace, Verdict, WhenFull,
 };
 pub use enroute_session::{ConsumerLimits, DroppedEvents, Health, HealthState, MemberOptions, StatusReport};
 pub use enroute_session::{
@@ -92,6 +92,7 @@ pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use error::NodeError;
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};
+pub use links::compression::Compression;
 pub use node::{Node, StopReason};
 pub use security::access::{AccessRules, Permit, parse_who};
 pub use security::invitation::{Invitation, Invited, read_invitation, revoke};

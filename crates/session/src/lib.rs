@@ -80,7 +80,7 @@ pub use status::health::{Health, HealthMonitor, HealthState, QueueKind};
 pub use status::node::{
     AccessStatus, ClientStatus, LinkQueueStatus, LinkReason, MemberStatus, NodeStatus, PeerStatus, RefusedStatus,
 };
-pub use status::report::{DroppedEvents, StatusReport};
+pub use status::report::{DroppedEvents, LinkCompression, StatusReport};
 
 #[cfg(test)]
 mod tests;

@@ -39,7 +39,7 @@ impl fmt::Display for Traffic {
     }
 }
 
-/// The kind of a frame. The discriminants are the bytes on the wire.
+/// The kind of a frame. The discriminants are the bytes on the wire. [`LinkFrame`](crate::LinkFrame)s use further ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -308,6 +308,11 @@ impl FrameReader {
         let (length, rest) = self.buffer.split_first_chunk()?;
         let (&byte, content) = rest.get(..u32::from_le_bytes(*length) as usize)?.split_first()?;
         (byte == kind as u8 && content.len() <= max_length && kind.places().contains(&self.traffic)).then_some(content)
+    }
+
+    /// The kind of the stream, and its unconsumed bytes.
+    pub(crate) fn unread(&self) -> (Traffic, &[u8]) {
+        (self.traffic, &self.buffer)
     }
 
     /// Consumes a frame with `length` bytes of content, and returns the `last` bytes of it.

@@ -276,7 +276,8 @@ impl From<&WireError> for HelloRefused {
     }
 }
 
-/// The first frame of a data stream, which identifies its link. Layout: eight bytes for each field.
+/// The first frame of a data stream, which identifies its link. Layout: eight bytes for each field, and optionally
+/// one byte of [`LinkFeatures`](crate::LinkFeatures).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataHello {
     /// As in the link's [`Hello`].
@@ -287,10 +288,12 @@ pub struct DataHello {
 
 impl DataHello {
     pub(crate) fn put_frame(&self, out: &mut BytesMut) -> Result<(), WireError> {
-        put_fields(out, Kind::DataHello, |out| {
-            out.put_u64_le(self.dialled_by.0);
-            out.put_u64_le(self.dial);
-        })
+        put_fields(out, Kind::DataHello, |out| self.put(out))
+    }
+
+    pub(crate) fn put(&self, out: &mut BytesMut) {
+        out.put_u64_le(self.dialled_by.0);
+        out.put_u64_le(self.dial);
     }
 
     pub(crate) fn read(frame: &Frame) -> Result<DataHello, WireError> {

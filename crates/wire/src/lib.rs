@@ -19,6 +19,8 @@
 //! | data | the broker that opens it sends [`DataHello`], which identifies the control stream, and the other repeats it | [`DataFrame::Event`] |
 //! | client | the client sends [`ClientHello`], and the broker responds with [`ServerHello`] or [`HelloRefused`] | [`ClientFrame`]s one way, [`ServerFrame`]s the other |
 //!
+//! If both brokers announce the [`LinkFeatures`], their two streams also carry [`LinkFrame`]s.
+//!
 //! # Three kinds of content
 //!
 //! * The hellos must be understood before a version is negotiated. Their hand-written layouts never change, except for
@@ -44,6 +46,7 @@ mod fast_path;
 mod frame;
 mod hello;
 mod layout;
+mod link;
 mod mac;
 mod names;
 mod signed;
@@ -64,6 +67,7 @@ pub use extension::{
 };
 pub use frame::{Frame, FrameReader, Kind, Traffic, first_frame_size};
 pub use hello::{DataHello, Hello, HelloAck, HelloRefused, MAX_HELLO, RefusalCode, VersionRange};
+pub use link::{LinkFeatures, LinkFrame, MAX_BLOCK_BYTES};
 pub use mac::{hash_of_part, mac_input, verify_mac};
 pub use names::Names;
 pub use signed::{Claim, SIGNATURE, VerifyError, check_record, seal_link_state, seal_scope};

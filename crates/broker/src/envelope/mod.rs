@@ -5,6 +5,7 @@
 //! [`Envelope`]. [`reserved`] lists the values that tell the protocols apart.
 
 mod group;
+mod lane;
 mod lookup;
 mod marker;
 mod reply;
@@ -16,6 +17,7 @@ pub use group::group_event_of;
 pub(crate) use group::{
     Assignment, AssignmentKind, GroupMessage, MAX_UNWANTED, Probe, Run, Ticket, max_group_event_bytes,
 };
+pub use lane::Lane;
 pub(crate) use lookup::{Location, LookupMessage};
 pub(crate) use marker::{
     GroupMarker, MAX_GROUP_NAME_BYTES, has_group_marker, has_reserved_constraint, round_member_count,

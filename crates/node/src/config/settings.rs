@@ -2,7 +2,7 @@
 
 use crate::config::{parse, units};
 use crate::security::invitation::{Invitation, read_invitation};
-use crate::{NodeConfig, NodeError, RetentionPolicy, Signatures};
+use crate::{Compression, NodeConfig, NodeError, RetentionPolicy, Signatures};
 use bytes::Bytes;
 use enroute_transport::{TransportOptions, parse_peer_id};
 use libp2p::PeerId;
@@ -44,6 +44,8 @@ pub struct Settings {
     pub ca_file: Option<PathBuf>,
     /// The policy for signatures on routing records. Default: `check`.
     pub signatures: Signatures,
+    /// When the events on links to other brokers are compressed. Default: `auto`.
+    pub compression: Option<Compression>,
     /// The public key of the closed network. Brokers without an invitation to it are admitted only if
     /// [`NodeConfig::allow`] lists them. Default: the network of the `invitation`.
     pub network: Option<String>,
@@ -72,6 +74,7 @@ impl Default for Settings {
             retention_policy: RetentionPolicy::Evict,
             ca_file: None,
             signatures: Signatures::Check,
+            compression: None,
             network: None,
             invitation: None,
             trusted_networks: Vec::new(),
@@ -85,7 +88,7 @@ impl Default for Settings {
 type Membership = (Option<PeerId>, Option<(Invitation, Bytes)>);
 
 /// The names of the settings in a file, without the old ones.
-const NAMES: [&str; 12] = [
+const NAMES: [&str; 13] = [
     "name",
     "allow_block",
     "retention_size",
@@ -93,6 +96,7 @@ const NAMES: [&str; 12] = [
     "retention_policy",
     "ca_file",
     "signatures",
+    "compression",
     "network",
     "invitation",
     "trusted_networks",
@@ -156,6 +160,11 @@ impl Settings {
         options.ca_file.clone_from(&self.ca_file);
         options.check().map_err(|error| NodeError::Config(error.to_string()))?;
         Ok(options)
+    }
+
+    /// The compression that this broker asks for on its links.
+    pub fn compression(&self) -> Compression {
+        self.compression.unwrap_or_default()
     }
 
     fn check(&self) -> Result<(), NodeError> {

@@ -10,6 +10,8 @@ use tokio::time::Instant;
 /// The events queued for one receiver. Its owner wraps it in a lock to share it with the writer task.
 pub(crate) struct Backlog {
     pub(crate) events: FrameQueue,
+    /// The number and the size of the events that the owner has moved out of `events`, and that still count as queued.
+    moved: (usize, usize),
     pub(crate) policy: SlowSubscriber,
     max_events: usize,
     /// The owner may change this limit at any time.
@@ -64,6 +66,7 @@ impl Backlog {
     pub(crate) fn new(policy: SlowSubscriber, max_events: usize, max_bytes: usize) -> Backlog {
         Backlog {
             events: FrameQueue::default(),
+            moved: (0, 0),
             policy,
             max_events,
             max_bytes,
@@ -130,14 +133,35 @@ impl Backlog {
     /// Whether another event of `size` bytes would exceed `halves / 2` times the limits. An empty queue accepts any
     /// event.
     fn exceeds(&self, size: usize, halves: usize) -> bool {
-        let (events, bytes) = (self.events.frames(), self.events.bytes());
+        let (events, bytes) = self.queued();
         events > 0
             && (2 * events >= self.max_events.saturating_mul(halves)
                 || bytes.saturating_add(size) > self.max_bytes.saturating_mul(halves) / 2)
     }
 
     pub(crate) fn is_half_empty(&self) -> bool {
-        self.events.frames() * 2 <= self.max_events && self.events.bytes() * 2 <= self.max_bytes
+        let (events, bytes) = self.queued();
+        events * 2 <= self.max_events && bytes * 2 <= self.max_bytes
+    }
+
+    /// The number and the size of the events that count towards the limits.
+    pub(crate) fn queued(&self) -> (usize, usize) {
+        (self.events.frames() + self.moved.0, self.events.bytes() + self.moved.1)
+    }
+
+    /// Takes the oldest events for reordering. They count as queued until [`Backlog::release_moved`].
+    pub(crate) fn move_out(&mut self) -> Option<Chunk> {
+        let chunk = self.events.take(usize::MAX)?;
+        self.moved = (self.moved.0 + chunk.frames, self.moved.1 + chunk.bytes.len());
+        Some(chunk)
+    }
+
+    /// Records that events from [`Backlog::move_out`] have been taken for a write.
+    pub(crate) fn release_moved(&mut self, events: usize, bytes: usize) {
+        self.moved = (self.moved.0 - events, self.moved.1 - bytes);
+        if self.is_half_empty() {
+            self.permits.clear();
+        }
     }
 
     /// Takes the oldest events for one write, at most `limit`. Blocked sources resume when the queue is half empty.
@@ -152,7 +176,7 @@ impl Backlog {
     /// Blocks a source by keeping its permit until the queue drains or [`Backlog::release`] frees it. The permit is
     /// dropped immediately if the writer has already emptied the queue.
     pub(crate) fn hold(&mut self, permit: OwnedSemaphorePermit, until: Instant) {
-        if !self.finished && self.events.frames() > 0 {
+        if !self.finished && self.queued().0 > 0 {
             self.permits.push((until, permit));
         }
     }

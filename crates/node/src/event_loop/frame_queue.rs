@@ -84,6 +84,17 @@ impl FrameQueue {
         Ok(())
     }
 
+    /// The `limit` for which [`FrameQueue::take`] returns the most frames that fit into `bytes`, and at least one.
+    pub(crate) fn frames_within(&self, bytes: usize) -> usize {
+        let Some(first) = self.chunks.front().filter(|first| first.bytes.len() > bytes) else { return usize::MAX };
+        let (mut frames, mut size) = (0, first_frame_size(&first.bytes));
+        while size <= bytes {
+            frames += 1;
+            size += first_frame_size(&first.bytes[size..]);
+        }
+        frames.max(1)
+    }
+
     /// Takes the oldest chunk, or its first `limit` frames.
     pub(crate) fn take(&mut self, limit: usize) -> Option<Chunk> {
         let first = self.chunks.front_mut().filter(|_| limit > 0)?;

@@ -3,7 +3,7 @@
 
 pub(crate) mod backlog;
 pub(crate) mod batches;
-mod frame_queue;
+pub(crate) mod frame_queue;
 mod inputs;
 mod inserter;
 mod outputs;

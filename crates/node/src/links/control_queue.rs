@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use enroute_broker::Message;
-use enroute_wire::WireError;
+use enroute_wire::{LinkFrame, WireError};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -18,6 +18,9 @@ pub(crate) struct ControlQueue {
 #[derive(Default)]
 struct State {
     bytes: BytesMut,
+    /// The probes that are not acknowledged yet. As a count, they cannot make the queue overflow.
+    probes: u32,
+    is_behind: bool,
     finished: bool,
 }
 
@@ -51,6 +54,14 @@ impl ControlQueue {
         Ok(())
     }
 
+    /// Queues the acknowledgement of a probe, which says whether this broker reads more slowly than the link delivers.
+    pub(crate) fn acknowledge_probe(&self, is_behind: bool) {
+        let mut state = self.state.lock();
+        (state.probes, state.is_behind) = (state.probes.saturating_add(1), is_behind);
+        drop(state);
+        self.filled.notify_one();
+    }
+
     /// Appends the goodbye, and ignores all later messages.
     pub(crate) fn finish(&self, goodbye_frame: &[u8]) {
         let mut state = self.state.lock();
@@ -67,6 +78,10 @@ impl ControlQueue {
         loop {
             {
                 let mut state = self.state.lock();
+                if state.probes > 0 && !state.finished {
+                    let ack = LinkFrame::Ack { probes: std::mem::take(&mut state.probes), is_behind: state.is_behind };
+                    ack.encode(&mut state.bytes);
+                }
                 if !state.bytes.is_empty() {
                     return Some(state.bytes.split());
                 }

@@ -1,15 +1,24 @@
 //! The bounded queue of events for a neighbour. It tracks each event until its first byte has been written.
+//!
+//! On a slow link, the queue sorts its events into [lanes](Lane), which take turns. A fresh event then waits for at most
+//! one write of each stream's backlog. The limits apply to all lanes together.
 
 use crate::config::FullLink;
 use crate::event_loop::backlog::{Backlog, Queued};
-use bytes::Bytes;
-use enroute_broker::EventFrame;
+use crate::event_loop::frame_queue::Chunk;
+use bytes::{Bytes, BytesMut};
+use enroute_broker::{EventFrame, Lane};
 use enroute_session::SlowSubscriber;
 use enroute_wire::{
-    DataFrame, FrameReader, Traffic, can_encode, encode_event_frame, event_frame_size, first_frame_size,
+    DataFrame, Frame, FrameReader, Kind, MAX_BLOCK_BYTES, Traffic, can_encode, encode_event_frame, event_frame_size,
+    first_frame_size,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use std::collections::VecDeque;
 use tokio::sync::Notify;
+
+/// The size of a frame's length and kind.
+const FRAME_PREFIX_BYTES: usize = 5;
 
 /// Filled by the event loop, and emptied by the link's event writer. Unsent events are taken back when the link fails.
 pub(crate) struct EventQueue {
@@ -21,10 +30,61 @@ pub(crate) struct EventQueue {
 
 struct State {
     waiting: Backlog,
+    /// The sorted events, which are older than those in `waiting`.
+    lanes: Lanes,
     /// The chunk that the writer took last.
     writing: Bytes,
     /// The offset in `writing` of the first event of which no byte has been written.
     sent_offset: usize,
+}
+
+/// Whether a queue has events, and whether more can come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fill {
+    Empty,
+    Waiting,
+    /// The queue is finished, and has events.
+    Draining,
+    /// The queue is finished and empty.
+    Drained,
+}
+
+/// Encoded frames by [`Lane`], which are served in turn.
+#[derive(Default)]
+struct Lanes {
+    frames: [VecDeque<Bytes>; Lane::COUNT],
+    next: usize,
+}
+
+impl Lanes {
+    fn sort(&mut self, mut frames: Bytes) {
+        while !frames.is_empty() {
+            let frame = frames.split_to(first_frame_size(&frames));
+            let lane = match DataFrame::decode(Frame { kind: Kind::Event, content: frame.slice(FRAME_PREFIX_BYTES..) })
+            {
+                Ok(DataFrame::Event(event)) => Lane::of(&event),
+                _ => Lane::Live,
+            };
+            self.frames[lane as usize].push_back(frame);
+        }
+    }
+
+    /// Takes frames of the next lane that has any: at least one, and otherwise at most `limit` bytes.
+    fn take(&mut self, limit: usize) -> Option<Chunk> {
+        let mut turns = (0..Lane::COUNT).map(|turn| (self.next + turn) % Lane::COUNT);
+        let index = turns.find(|index| !self.frames[*index].is_empty())?;
+        self.next = index + 1;
+        let (lane, mut chunk) = (&mut self.frames[index], Chunk { bytes: BytesMut::new(), frames: 0 });
+        while let Some(frame) = lane.pop_front_if(|frame| chunk.frames == 0 || chunk.bytes.len() + frame.len() <= limit)
+        {
+            chunk.bytes.extend_from_slice(&frame);
+            chunk.frames += 1;
+        }
+        if lane.is_empty() {
+            *lane = VecDeque::new();
+        }
+        Some(chunk)
+    }
 }
 
 impl EventQueue {
@@ -34,7 +94,7 @@ impl EventQueue {
             FullLink::PushBack => SlowSubscriber::PushBack,
         };
         let waiting = Backlog::new(policy, max_events, max_bytes);
-        let state = Mutex::new(State { waiting, writing: Bytes::new(), sent_offset: 0 });
+        let state = Mutex::new(State { waiting, lanes: Lanes::default(), writing: Bytes::new(), sent_offset: 0 });
         EventQueue { state, filled: Notify::new(), version }
     }
 
@@ -63,23 +123,41 @@ impl EventQueue {
         self.filled.notify_one();
     }
 
-    /// Waits for events and takes one write's worth. Returns `None` when the queue is finished and empty.
-    pub(crate) async fn take(&self) -> Option<Bytes> {
-        loop {
-            {
-                let mut state = self.state.lock();
-                if let Some(piece) = state.waiting.take(usize::MAX) {
-                    state.writing = piece.bytes.freeze();
-                    state.sent_offset = 0;
-                    return Some(state.writing.clone());
-                }
-                state.writing = Bytes::new();
-                if state.waiting.finished {
-                    return None;
-                }
-            }
-            self.filled.notified().await;
+    /// Waits until [`EventQueue::wake`] is called, or the queue is finished.
+    pub(super) async fn woken(&self) {
+        self.filled.notified().await;
+    }
+
+    /// Tells the writer what is left to do, and frees the events that it has written.
+    pub(super) fn fill(&self) -> Fill {
+        let mut state = self.state.lock();
+        state.writing = Bytes::new();
+        match (state.waiting.queued().0 > 0, state.waiting.finished) {
+            (false, false) => Fill::Empty,
+            (true, false) => Fill::Waiting,
+            (true, true) => Fill::Draining,
+            (false, true) => Fill::Drained,
         }
+    }
+
+    /// Takes the events for one write: at least one, and otherwise at most `limit` bytes. On a slow link the lanes take
+    /// turns. On a fast one, events leave in the order of their arrival.
+    pub(super) fn take(&self, limit: usize, is_slow: bool) -> Option<Bytes> {
+        let state = &mut *self.state.lock();
+        if is_slow {
+            while let Some(chunk) = state.waiting.move_out() {
+                state.lanes.sort(chunk.bytes.freeze());
+            }
+        }
+        state.writing = match state.lanes.take(limit.min(MAX_BLOCK_BYTES)) {
+            Some(chunk) => {
+                state.waiting.release_moved(chunk.frames, chunk.bytes.len());
+                chunk.bytes.freeze()
+            }
+            None => state.waiting.take(state.waiting.events.frames_within(limit))?.bytes.freeze(),
+        };
+        state.sent_offset = 0;
+        Some(state.writing.clone())
     }
 
     /// Records that the first `bytes` of the current chunk have gone to the transport, so the events that begin there
@@ -94,7 +172,7 @@ impl EventQueue {
         events
     }
 
-    /// Finishes the queue, and returns all events of which no byte has been written, in order.
+    /// Finishes the queue, and returns all events of which no byte has been written, in order within each lane.
     pub(crate) fn take_unsent(&self) -> Vec<EventFrame> {
         let mut state = self.state.lock();
         state.waiting.finish();
@@ -111,6 +189,10 @@ impl EventQueue {
             }
         };
         read(writing.get(sent_offset..).unwrap_or_default());
+        while let Some(piece) = state.lanes.take(MAX_BLOCK_BYTES) {
+            state.waiting.release_moved(piece.frames, piece.bytes.len());
+            read(&piece.bytes);
+        }
         while let Some(piece) = state.waiting.take(usize::MAX) {
             read(&piece.bytes);
         }
@@ -124,7 +206,7 @@ impl EventQueue {
 
     /// The number of queued events.
     pub(crate) fn waiting(&self) -> usize {
-        self.state.lock().waiting.events.frames()
+        self.state.lock().waiting.queued().0
     }
 }
 
@@ -133,7 +215,6 @@ mod tests {
     use super::*;
     use crate::event_loop::backlog::PushOutcome;
     use enroute_broker::{BrokerId, EventId};
-    use futures::FutureExt;
 
     fn frame(sequence: u64, size: usize) -> EventFrame {
         let id = EventId { origin: BrokerId(1), incarnation: 1, sequence };
@@ -174,7 +255,7 @@ mod tests {
         for sequence in 1..=4 {
             assert!(push(&queue, sequence, 100));
         }
-        let taken = queue.take().now_or_never().unwrap().unwrap();
+        let taken = queue.take(usize::MAX, false).unwrap();
         assert!(push(&queue, 5, 100));
         let one = taken.len() / 4;
         assert_eq!(queue.written(0), 0);
@@ -186,6 +267,50 @@ mod tests {
         assert!(!push(&queue, 6, 1), "what is taken back is closed");
     }
 
+    /// Queues a live message of the durable stream.
+    fn push_durable(queue: &EventQueue, sequence: u64) {
+        let event = [&[0xe5, 18][..], &[0; 98]].concat().into();
+        assert_eq!(queue.push(&EventFrame { event, ..frame(sequence, 0) }).outcome, PushOutcome::Done);
+    }
+
+    /// Takes a write of at most two events, and returns their sequence numbers.
+    fn take_two(queue: &EventQueue, is_slow: bool) -> Vec<u64> {
+        let mut frames = FrameReader::new(Traffic::Data);
+        frames.push(&queue.take(2 * event_frame_size(&frame(0, 100)) + 1, is_slow).unwrap_or_default());
+        queue.written(usize::MAX);
+        std::iter::from_fn(|| frames.next_event()).map(|frame| frame.id.sequence).collect()
+    }
+
+    #[test]
+    fn live_events_overtake_a_backlog_only_on_a_slow_link() {
+        for (is_slow, expected) in [(true, [7, 8, 3, 4, 9, 5, 6].as_slice()), (false, &[3, 4, 5, 6, 7, 8, 9])] {
+            let queue = queue(100, usize::MAX);
+            for sequence in 1..=6 {
+                push_durable(&queue, sequence);
+            }
+            assert_eq!(take_two(&queue, is_slow), [1, 2]);
+            assert!((7..=9).all(|sequence| push(&queue, sequence, 100)));
+            assert_eq!((0..4).flat_map(|_| take_two(&queue, is_slow)).collect::<Vec<_>>(), expected);
+            assert_eq!(queue.fill(), Fill::Empty);
+        }
+    }
+
+    #[test]
+    fn sorted_events_count_towards_the_limit_and_keep_their_order() {
+        let queue = queue(6, usize::MAX);
+        for sequence in 1..=6 {
+            push_durable(&queue, sequence);
+        }
+        assert_eq!(take_two(&queue, true), [1, 2]);
+        for sequence in 7..=9 {
+            push_durable(&queue, sequence);
+        }
+        assert_eq!((queue.waiting(), queue.dropped()), (6, 1));
+        assert_eq!(take_two(&queue, false), [3, 4], "the link has become fast");
+        assert_eq!(sequences(&queue.take_unsent()), [5, 6, 7, 8]);
+        assert_eq!(queue.fill(), Fill::Drained);
+    }
+
     #[test]
     fn a_write_is_bounded_and_a_finished_queue_ends() {
         let queue = queue(1_000, usize::MAX);
@@ -194,7 +319,7 @@ mod tests {
         }
         queue.finish();
         let (mut sizes, mut events) = (Vec::new(), 0);
-        while let Some(taken) = queue.take().now_or_never().unwrap() {
+        while let Some(taken) = queue.take(usize::MAX, false) {
             sizes.push(taken.len());
             events += queue.written(taken.len());
         }

@@ -1,10 +1,15 @@
 //! Reads frames from a byte stream, and writes bytes to it.
 
+use crate::links::Link;
+use crate::links::link_frames::LinkFrames;
 use enroute_wire::{Frame, FrameReader, Traffic, WireError};
 use futures::FutureExt;
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 
 /// The sizes of reads. There may be very many streams and few are busy, so a stream starts small, moves up after a full
@@ -19,6 +24,8 @@ const MAX_HELLO_BYTES: usize = 4 << 10;
 pub(crate) struct FramedReader<R> {
     reader: R,
     frames: FrameReader,
+    /// Present on the streams of a link whose neighbour sends link frames.
+    link_frames: Option<Box<LinkFrames>>,
     read_size: usize,
     reads: Arc<AtomicU64>,
 }
@@ -36,12 +43,32 @@ pub(crate) enum ReadError {
 
 impl<R: AsyncRead + Unpin> FramedReader<R> {
     pub(crate) fn new(reader: R, traffic: Traffic) -> FramedReader<R> {
-        FramedReader { reader, frames: FrameReader::new(traffic), read_size: READ_SIZES[0], reads: Arc::default() }
+        FramedReader {
+            reader,
+            frames: FrameReader::new(traffic),
+            link_frames: None,
+            read_size: READ_SIZES[0],
+            reads: Arc::default(),
+        }
     }
 
     /// A counter of the reads that returned data, even part of a frame.
     pub(crate) fn reads(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.reads)
+    }
+
+    /// Handles the link frames of this stream from now on.
+    pub(super) fn for_link(mut self, link: &Arc<Link>) -> FramedReader<R> {
+        self.link_frames = LinkFrames::new(link).map(Box::new);
+        self
+    }
+
+    /// Returns the next frame if it is buffered.
+    fn next_buffered(&mut self) -> Result<Option<Frame>, WireError> {
+        match &mut self.link_frames {
+            Some(link_frames) => link_frames.next_frame(&mut self.frames),
+            None => self.frames.next_frame(),
+        }
     }
 
     /// Waits for the first frame. It must be a short hello, so that an unidentified peer cannot make the node buffer
@@ -58,7 +85,7 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
     /// As [`FramedReader::next`], but fails if more than `limit` bytes are buffered without forming a frame.
     async fn next_within(&mut self, limit: usize) -> Result<Option<Frame>, ReadError> {
         loop {
-            if let Some(frame) = self.frames.next_frame()? {
+            if let Some(frame) = self.next_buffered()? {
                 return Ok(Some(frame));
             }
             if self.frames.pending() > limit {
@@ -67,9 +94,17 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
             }
             let room = self.frames.room(self.read_size);
             let size = room.len();
-            let count = self.reader.read(room).await?;
+            let mut read = pin!(self.reader.read(room));
+            let count = poll_fn(|context| {
+                let polled = read.as_mut().poll(context);
+                if let (Poll::Pending, Some(link_frames)) = (&polled, &mut self.link_frames) {
+                    link_frames.on_wait();
+                }
+                polled
+            });
+            let count = count.await?;
             if count == 0 {
-                return if self.frames.pending() == 0 { Ok(None) } else { Err(ReadError::Truncated) };
+                return if self.buffered().pending() == 0 { Ok(None) } else { Err(ReadError::Truncated) };
             }
             self.record_read(count, size);
         }
@@ -91,7 +126,7 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
     /// [`FramedReader::next`], which also reports the end of the stream.
     pub(crate) fn next_ready(&mut self) -> Result<Option<Frame>, ReadError> {
         loop {
-            if let Some(frame) = self.frames.next_frame()? {
+            if let Some(frame) = self.next_buffered()? {
                 return Ok(Some(frame));
             }
             let room = self.frames.room(self.read_size);
@@ -106,7 +141,10 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
 
     /// The frames that are already buffered.
     pub(crate) fn buffered(&mut self) -> &mut FrameReader {
-        &mut self.frames
+        match &mut self.link_frames {
+            Some(link_frames) if link_frames.expanded.pending() > 0 => &mut link_frames.expanded,
+            _ => &mut self.frames,
+        }
     }
 
     pub(crate) fn get_mut(&mut self) -> &mut R {
@@ -118,7 +156,16 @@ impl<S: AsyncRead + AsyncWrite> FramedReader<S> {
     /// Splits the stream after the handshake into a reader, which keeps the buffered frames, and a write half.
     pub(crate) fn split(self) -> (FramedReader<ReadHalf<S>>, WriteHalf<S>) {
         let (reader, writer) = tokio::io::split(self.reader);
-        (FramedReader { reader, frames: self.frames, read_size: self.read_size, reads: self.reads }, writer)
+        (
+            FramedReader {
+                reader,
+                frames: self.frames,
+                link_frames: self.link_frames,
+                read_size: self.read_size,
+                reads: self.reads,
+            },
+            writer,
+        )
     }
 }
 

@@ -3,7 +3,7 @@
 //! The dialler opens the control stream and sends its hello. The other broker acknowledges it, or refuses it with a
 //! reason. The dialler then opens the data stream and sends the link's id, which the other broker echoes. The link
 //! exists only when both streams are acknowledged, because an acceptor that is not polled in time drops streams
-//! silently, and only the missing reply reveals that.
+//! silently, and only the missing reply reveals that. With the link's id, each side announces its [`LinkFeatures`].
 
 use crate::context::Shared;
 use crate::links::frames::{FramedReader, ReadError, write};
@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use enroute_broker::{BrokerId, Neighbour, Role};
 use enroute_wire::{
     BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, DataFrame, DataHello, EVENT_PROTOCOL, Hello, HelloAck,
-    HelloRefused, RefusalCode, Traffic, WireError,
+    HelloRefused, LinkFeatures, RefusalCode, Traffic, WireError,
 };
 use libp2p::{PeerId, Stream, StreamProtocol};
 use libp2p_stream::{Control, OpenStreamError};
@@ -47,6 +47,8 @@ pub(crate) struct Established {
     own_incarnation: u64,
     /// The faster round trip of the two hellos, if this broker dialled.
     pub(crate) round_trip: Option<Duration>,
+    /// The features that the neighbour announced on the data stream.
+    pub(crate) features: LinkFeatures,
     pub(crate) control: FramedStream,
     pub(crate) data: FramedStream,
 }
@@ -99,19 +101,30 @@ pub(crate) enum HandshakeError {
 /// The links whose control stream is acknowledged and whose data stream has not arrived yet.
 #[derive(Default)]
 pub(crate) struct PendingDataStreams {
-    waiting: Mutex<BTreeMap<(PeerId, BrokerId, u64), oneshot::Sender<FramedStream>>>,
+    waiting: Mutex<BTreeMap<(PeerId, BrokerId, u64), PendingDataStream>>,
+}
+
+struct PendingDataStream {
+    own_features: LinkFeatures,
+    /// Takes the stream and the neighbour's features.
+    sender: oneshot::Sender<(FramedStream, LinkFeatures)>,
 }
 
 impl PendingDataStreams {
-    fn expect(&self, peer: PeerId, hello: &Hello) -> oneshot::Receiver<FramedStream> {
+    fn expect(
+        &self,
+        peer: PeerId,
+        hello: &Hello,
+        own_features: LinkFeatures,
+    ) -> oneshot::Receiver<(FramedStream, LinkFeatures)> {
         let (sender, receiver) = oneshot::channel();
         let mut waiting = self.waiting.lock();
-        waiting.retain(|_, sender| !sender.is_closed());
-        waiting.insert((peer, hello.dialled_by, hello.dial), sender);
+        waiting.retain(|_, pending| !pending.sender.is_closed());
+        waiting.insert((peer, hello.dialled_by, hello.dial), PendingDataStream { own_features, sender });
         receiver
     }
 
-    fn take(&self, peer: PeerId, hello: DataHello) -> Option<oneshot::Sender<FramedStream>> {
+    fn take(&self, peer: PeerId, hello: DataHello) -> Option<PendingDataStream> {
         self.waiting.lock().remove(&(peer, hello.dialled_by, hello.dial))
     }
 }
@@ -152,13 +165,14 @@ pub(crate) async fn dial(
         )));
     }
     let hello = DataHello { dialled_by, dial };
-    let first = encode_data_hello(hello)?;
+    let first = encode_data_hello(hello, Some(context.settings.compression().features()))?;
     let (data, frame, second) = open(streams, peer, EVENT_PROTOCOL, Traffic::Data, &first).await?;
+    let features = LinkFeatures::of_data_hello(&frame);
     if or_protocol_error(DataFrame::decode(frame))? != DataFrame::Hello(hello) {
         return Err(HandshakeError::Protocol("its data stream does not begin with this link's id".into()));
     }
     let round_trip = Some(round_trip.min(second));
-    Ok(Established { peer, version, hello: answer, own_incarnation, round_trip, control, data })
+    Ok(Established { peer, version, hello: answer, own_incarnation, round_trip, features, control, data })
 }
 
 /// Opens a stream, sends its first frame and waits for the reply. Also returns the round-trip time. A stream that is
@@ -219,11 +233,11 @@ pub(crate) async fn accept(
     let own = context.hello(hello.dialled_by, hello.dial, role, false);
     let own_incarnation = own.incarnation;
     let version = or_protocol_error(BROKER_VERSIONS.highest_common(hello.versions))?;
-    let data = awaited.expect(peer, &hello);
+    let data = awaited.expect(peer, &hello, context.settings.compression().features());
     send(control.get_mut(), &encode(&ControlFrame::HelloAck(HelloAck { version, hello: own }))?).await?;
     let data = tokio::time::timeout(STEP_TIMEOUT * 2, data).await.map_err(|_| HandshakeError::Timeout)?;
-    let data = data.map_err(|_| HandshakeError::Ended)?;
-    Ok(Established { peer, version, hello, own_incarnation, round_trip: None, control, data })
+    let (data, features) = data.map_err(|_| HandshakeError::Ended)?;
+    Ok(Established { peer, version, hello, own_incarnation, round_trip: None, features, control, data })
 }
 
 /// Passes an inbound data stream to the handshake that waits for it.
@@ -235,14 +249,17 @@ pub(crate) async fn accept_data(
     let mut data = FramedReader::new(stream.compat(), Traffic::Data);
     let frame = tokio::time::timeout(STEP_TIMEOUT, data.hello()).await.map_err(|_| HandshakeError::Timeout)??;
     let frame = frame.ok_or(HandshakeError::Ended)?;
+    let features = LinkFeatures::of_data_hello(&frame);
     let hello = match or_protocol_error(DataFrame::decode(frame))? {
         DataFrame::Hello(hello) => hello,
         DataFrame::Event(_) => return Err(HandshakeError::Protocol("an event before the hello".into())),
     };
     let link = awaited.take(peer, hello);
     let link = link.ok_or_else(|| HandshakeError::Protocol("a data stream without a control stream".into()))?;
-    send(data.get_mut(), &encode_data_hello(hello)?).await?;
-    link.send(data).map_err(|_| HandshakeError::Ended)
+    // An older release gets exactly its own hello back.
+    let own_features = Some(link.own_features).filter(|_| features != LinkFeatures::default());
+    send(data.get_mut(), &encode_data_hello(hello, own_features)?).await?;
+    link.sender.send((data, features)).map_err(|_| HandshakeError::Ended)
 }
 
 /// Reads and validates the dialler's hello.
@@ -320,9 +337,13 @@ fn encode(frame: &ControlFrame) -> Result<BytesMut, HandshakeError> {
     or_protocol_error(frame.encode(&mut bytes)).map(|()| bytes)
 }
 
-fn encode_data_hello(hello: DataHello) -> Result<BytesMut, HandshakeError> {
+fn encode_data_hello(hello: DataHello, features: Option<LinkFeatures>) -> Result<BytesMut, HandshakeError> {
     let mut bytes = BytesMut::new();
-    or_protocol_error(DataFrame::Hello(hello).encode(&mut bytes)).map(|()| bytes)
+    let encoded = match features {
+        Some(features) => features.encode_data_hello(hello, &mut bytes),
+        None => DataFrame::Hello(hello).encode(&mut bytes),
+    };
+    or_protocol_error(encoded).map(|()| bytes)
 }
 
 fn or_protocol_error<T>(result: Result<T, WireError>) -> Result<T, HandshakeError> {

@@ -4,30 +4,37 @@
 //! and handles the end of the link.
 
 pub(crate) mod acceptors;
+pub(crate) mod compression;
 pub(crate) mod connection_limit;
 mod control_queue;
 pub(crate) mod event_queue;
+mod event_writer;
 pub(crate) mod frames;
 pub(crate) mod handshake;
+mod link_frames;
 pub(crate) mod swarm;
 pub(crate) mod transport;
+mod window;
 
 use crate::context::{Shared, broker_label};
 use crate::event_loop::backlog::Queued;
 use crate::event_loop::batches::{BatchSizer, MAX_PENDING_BATCHES, new_batch};
 use crate::event_loop::{ControlInput, Traffic};
+use crate::links::compression::CompressionState;
 use crate::links::control_queue::ControlQueue;
 use crate::links::event_queue::EventQueue;
+use crate::links::event_writer::write_events;
 use crate::links::frames::{FramedReader, ReadError, write};
 use crate::links::handshake::{Established, FramedStream};
 use crate::links::swarm::{DialTarget, SwarmCommand};
+use crate::links::window::Window;
 use crate::neighbours::peers::LinkLoss;
 use crate::security::access::LeafAuthorizer;
 use crate::security::signatures::RecordCheck;
 use bytes::BytesMut;
 use enroute_broker::{BrokerId, CloseReason, ControlBatch, EventFrame, LinkId, Message, Neighbour, Role};
-use enroute_session::{LinkQueueStatus, LinkReason};
-use enroute_wire::{ControlFrame, DataFrame, Goodbye, ShortText, WireError};
+use enroute_session::{LinkCompression, LinkQueueStatus, LinkReason};
+use enroute_wire::{ControlFrame, DataFrame, Goodbye, LinkFeatures, ShortText, WireError};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -55,6 +62,9 @@ pub(crate) struct Link {
     heartbeat_interval: Duration,
     control: ControlQueue,
     pub(crate) events: EventQueue,
+    /// Present if the neighbour acknowledges probes.
+    window: Option<parking_lot::Mutex<Window>>,
+    compression: CompressionState,
     pub(crate) batch_sizer: BatchSizer,
     /// Present on a link to a leaf broker.
     authorizer: Option<LeafAuthorizer>,
@@ -163,6 +173,10 @@ impl Link {
         self.events.finish();
     }
 
+    pub(crate) fn compression_status(&self) -> LinkCompression {
+        self.compression.status(self.window.as_ref().is_some_and(|window| window.lock().allowance().is_slow))
+    }
+
     pub(crate) fn status(&self) -> LinkQueueStatus {
         let get = |count: &AtomicU64| count.load(Ordering::Relaxed);
         LinkQueueStatus {
@@ -190,7 +204,7 @@ impl Link {
 /// Runs a link from the end of its handshake until it closes. `target` is present if this broker dialled.
 pub(crate) async fn run(context: Shared, established: Established, target: Option<DialTarget>) {
     let neighbour = established.neighbour();
-    let Established { peer, version, hello, round_trip, control, data, .. } = established;
+    let Established { peer, version, hello, round_trip, features, control, data, .. } = established;
     let (invitation, dialled) = (hello.invitation, target.is_some());
     context.admission.queue_revocation_exchange(peer);
     let config = &context.config;
@@ -207,6 +221,8 @@ pub(crate) async fn run(context: Shared, established: Established, target: Optio
         heartbeat_interval: config.heartbeat_interval(hello.keep_alive_ms),
         control: ControlQueue::new(version, config.link_control_bytes),
         events: EventQueue::new(version, config.full_link, config.link_queue_events, config.link_queue_bytes),
+        window: features.contains(LinkFeatures::PROBES).then(|| Window::new().into()),
+        compression: CompressionState::new(context.settings.compression().negotiate(features)),
         authorizer,
         counts: Counts::default(),
         batch_sizer: BatchSizer::default(),
@@ -279,8 +295,8 @@ fn link_kind(neighbour: Role) -> &'static str {
 
 /// Runs the four tasks of a link, and returns how and why it ended.
 async fn serve(context: &Shared, link: &Arc<Link>, control: FramedStream, data: FramedStream) -> (LinkLoss, String) {
-    let (control, control_writer) = control.split();
-    let (data, data_writer) = data.split();
+    let (control, control_writer) = control.for_link(link).split();
+    let (data, data_writer) = data.for_link(link).split();
     let mut readers = JoinSet::new();
     let mut writers = JoinSet::new();
     readers.spawn(read_control(Arc::clone(context), Arc::clone(link), control).in_current_span());
@@ -510,30 +526,6 @@ async fn write_control<W: AsyncWrite + Unpin>(link: Arc<Link>, mut writer: W) ->
             return TaskEnd::Broken(error.to_string());
         }
         add(&link.counts.control_bytes_sent, bytes.len() as u64);
-    }
-    finish(writer).await
-}
-
-async fn write_events<W: AsyncWrite + Unpin>(link: Arc<Link>, mut writer: W) -> TaskEnd {
-    while let Some(bytes) = link.events.take().await {
-        let mut written = 0;
-        while written < bytes.len() {
-            match writer.write(&bytes[written..]).await {
-                Ok(0) => return TaskEnd::Broken("the stream no longer accepts data".into()),
-                Ok(count) => {
-                    written += count;
-                    add(&link.counts.events_sent, link.events.written(written));
-                    add(&link.counts.event_bytes_sent, count as u64);
-                }
-                Err(error) => return TaskEnd::Broken(error.to_string()),
-            }
-        }
-        // A flush is needed only when the queue is empty.
-        if link.events.waiting() == 0
-            && let Err(error) = writer.flush().await
-        {
-            return TaskEnd::Broken(error.to_string());
-        }
     }
     finish(writer).await
 }

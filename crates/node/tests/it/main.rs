@@ -3,6 +3,7 @@
 mod acceptance;
 mod access;
 mod clients;
+mod compression;
 mod data_dir;
 mod forgery;
 mod health;

@@ -26,7 +26,7 @@ const LAST: i64 = 1 << 40;
 const PAYLOAD_BYTES: usize = 1 << 10;
 
 /// Starts a slow TCP proxy in front of a node, and returns its address.
-async fn throttled(node: &Node) -> Multiaddr {
+pub(crate) async fn throttled(node: &Node) -> Multiaddr {
     let mut parts: Vec<Protocol> = address(node).iter().map(Protocol::acquire).collect();
     let Protocol::Tcp(port) = parts[1] else { panic!("not over TCP: {parts:?}") };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

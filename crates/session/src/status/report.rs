@@ -30,6 +30,27 @@ pub struct StatusReport {
     /// The MQTT server and its clients, or `None` if the broker does not serve MQTT.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mqtt: Option<MqttStatus>,
+    /// The compression of each link, by [`LinkQueueStatus::link`](crate::LinkQueueStatus::link).
+    pub link_compression: BTreeMap<u64, LinkCompression>,
+}
+
+/// The compression of a link between brokers. The byte counts cover only the events that were compressed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LinkCompression {
+    /// The mode that the two brokers have negotiated: `auto`, `on` or `off`. It is `off` with an older neighbour.
+    pub mode: String,
+    /// Whether this broker would compress a burst of events now.
+    pub active: bool,
+    /// Bytes of events sent, before compression.
+    pub sent_bytes: u64,
+    /// The same events, after compression.
+    pub sent_compressed_bytes: u64,
+    /// Bytes of events received, after decompression.
+    pub received_bytes: u64,
+    /// The same events, before decompression.
+    pub received_compressed_bytes: u64,
 }
 
 /// Events dropped from full queues since the broker started, including those of connections that have closed.
@@ -52,6 +73,7 @@ struct Additions {
     dropped: DroppedEvents,
     client_addresses: BTreeMap<u64, String>,
     mqtt: Option<MqttStatus>,
+    link_compression: BTreeMap<u64, LinkCompression>,
 }
 
 impl StatusReport {
@@ -64,13 +86,21 @@ impl StatusReport {
     /// [`ClientError::Protocol`] if the text is not a broker's status.
     pub fn from_json(json: &str) -> Result<StatusReport, ClientError> {
         let status: NodeStatus = serde_json::from_str(json).map_err(ClientError::protocol)?;
-        let Additions { health, extension, dropped, client_addresses, mqtt } =
+        let Additions { health, extension, dropped, client_addresses, link_compression, mqtt } =
             serde_json::from_str(json).map_err(ClientError::protocol)?;
         let (health, dropped) = match health {
             Some(health) => (health, dropped),
             None => HealthMonitor::assess_snapshot(&status),
         };
-        Ok(StatusReport { health, extension, dropped, client_addresses, mqtt, ..StatusReport::from(status) })
+        Ok(StatusReport {
+            health,
+            extension,
+            dropped,
+            client_addresses,
+            link_compression,
+            mqtt,
+            ..StatusReport::from(status)
+        })
     }
 
     /// Returns the broker-wide metrics by name: those of [`NodeStatus::metrics`], the extension's counters,

@@ -16,6 +16,7 @@ pub(super) fn all(report: &StatusReport, names: &Names<'_>, details: bool) -> Ve
     let mut tables = vec![
         ("links", links(status, names, details)),
         ("leaves", leaves(status, names, details)),
+        ("compression", compression(report, names, details)),
         ("clients", clients(report, details)),
         ("durable subscriptions", durable_table(report)),
         ("groups", groups(&broker.groups)),
@@ -83,6 +84,26 @@ fn leaves(status: &NodeStatus, names: &Names<'_>, details: bool) -> Table {
             shorten(scope(&leaf.scope)),
         ];
         table.row(cells.into_iter().take(heading.len()));
+    }
+    table
+}
+
+/// Lists the links that have compressed anything, or all of them.
+fn compression(report: &StatusReport, names: &Names<'_>, details: bool) -> Table {
+    let mut table = Table::new(&["neighbour", "mode", "active", "bytes out", "compressed", "bytes in", "compressed"]);
+    for queue in &report.status.link_queues {
+        let Some(link) = report.link_compression.get(&queue.link) else { continue };
+        if details || link.sent_bytes > 0 || link.received_bytes > 0 {
+            table.row([
+                names.label(&queue.neighbour),
+                link.mode.clone(),
+                if link.active { "yes" } else { "no" }.to_owned(),
+                count(link.sent_bytes),
+                count(link.sent_compressed_bytes),
+                count(link.received_bytes),
+                count(link.received_compressed_bytes),
+            ]);
+        }
     }
     table
 }

@@ -1,0 +1,61 @@
+//! The classes of event frames that a driver may reorder on a link.
+
+use super::reply;
+use super::reserved::CONTROL_MARKER;
+use super::reserved::stream_kind::DURABLE_FLAG;
+use crate::EventFrame;
+
+/// A class of event frames whose order on a link matters. A frame may overtake those of other lanes, so a driver can
+/// keep a fresh event from waiting behind a stream's backlog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Lane {
+    /// Best-effort events, requests and replies, groups and lookups.
+    Live,
+    /// The messages of reliable streams.
+    Reliable,
+    /// The messages of durable streams, feeds and relays, and the replication of retained messages.
+    Durable,
+}
+
+impl Lane {
+    /// The number of lanes. `lane as usize` is below it.
+    pub const COUNT: usize = 3;
+
+    /// The lane of a frame, by the [kind](super::reserved) of its message.
+    pub fn of(frame: &EventFrame) -> Lane {
+        match frame.event[..] {
+            _ if reply::read_id(frame.id).is_some() => Lane::Live,
+            [CONTROL_MARKER, kind @ 0..64, ..] if kind & DURABLE_FLAG == 0 => Lane::Reliable,
+            [CONTROL_MARKER, 0..64 | 88..=95 | 120..=143 | 192..=207, ..] => Lane::Durable,
+            _ => Lane::Live,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::envelope::{LookupMessage, Stream, StreamMessage};
+    use crate::{BrokerId, EventId, Position};
+    use bytes::Bytes;
+
+    fn lane(event: Bytes) -> Lane {
+        let id = EventId { origin: BrokerId(1), incarnation: 2, sequence: 3 };
+        Lane::of(&EventFrame { hop_limit: 0, destinations: Default::default(), id, event })
+    }
+
+    #[test]
+    fn each_stream_has_its_lane() {
+        let at = Position::default();
+        for named in [None, Some(BrokerId(7))] {
+            let live = StreamMessage::Live { previous: at, event: Bytes::new() };
+            assert_eq!(lane(live.to_bytes(Stream::Reliable, named)), Lane::Reliable);
+            assert_eq!(lane(live.to_bytes(Stream::Durable, named)), Lane::Durable);
+            let gap = StreamMessage::FeedGap { feed: at, number: 1, after: at };
+            assert_eq!(lane(gap.to_bytes(Stream::Durable, named)), Lane::Durable);
+        }
+        assert_eq!(lane(LookupMessage::Query { number: 7, name: "orders".into() }.to_bytes()), Lane::Live);
+        assert_eq!(lane(Bytes::from_static(&[1, 0])), Lane::Live);
+    }
+}

@@ -1,0 +1,329 @@
+//! Compression of a link's events.
+//!
+//! Each direction has one DEFLATE stream that lasts as long as the link, so an attribute name is sent once and then
+//! referred to. The stream is flushed after each write, and cut into [blocks](LinkFrame::Compressed). Uncompressed
+//! events may travel between the blocks, so a writer can stop and resume compressing at any time.
+
+use bytes::BytesMut;
+use enroute_session::LinkCompression;
+use enroute_wire::{FrameReader, Kind, LinkFeatures, LinkFrame, MAX_BLOCK_BYTES, WireError};
+use flate2::{Compress, Decompress, FlushCompress, FlushDecompress, Status};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Level 9 saves another 9 % of the flights' bytes, in several times the CPU time.
+const LEVEL: u32 = 6;
+/// The size of the length at the start of a frame.
+const LENGTH_BYTES: usize = 4;
+/// The bytes after the length that are delta-encoded. They cover the longest usual header, that of a fetch response.
+const HEADER_BYTES: usize = 112;
+/// The most that events are assumed to shrink. It limits the size of a write whose events turn out incompressible.
+const MAX_EXPECTED_RATIO: usize = 12;
+/// The size of each step of decompression.
+const INFLATE_STEP_BYTES: usize = 16 << 10;
+
+/// When the events on a link between brokers are compressed. If the two brokers differ, `Off` overrides `On`, and `On`
+/// overrides `Auto`. The result holds for both directions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Compression {
+    /// While the link is the bottleneck.
+    #[default]
+    Auto,
+    /// Always, which suits a link that is paid for by volume.
+    On,
+    /// Never.
+    Off,
+}
+
+impl Compression {
+    /// The features that a broker with this setting announces.
+    pub(crate) fn features(self) -> LinkFeatures {
+        match self {
+            Compression::Auto => LinkFeatures::PROBES.with(LinkFeatures::COMPRESSION),
+            Compression::On => Compression::Auto.features().with(LinkFeatures::ALWAYS_COMPRESS),
+            Compression::Off => LinkFeatures::PROBES,
+        }
+    }
+
+    /// The mode of a link to a neighbour that has announced these features.
+    pub(super) fn negotiate(self, neighbour: LinkFeatures) -> Compression {
+        match self {
+            _ if !neighbour.contains(Compression::Auto.features()) => Compression::Off,
+            Compression::Auto if neighbour.contains(LinkFeatures::ALWAYS_COMPRESS) => Compression::On,
+            own => own,
+        }
+    }
+}
+
+/// The negotiated mode of a link, and the bytes that went through compression.
+#[derive(Debug)]
+pub(super) struct CompressionState {
+    pub(super) mode: Compression,
+    pub(super) sent: ByteCounts,
+    pub(super) received: ByteCounts,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ByteCounts {
+    original: AtomicU64,
+    compressed: AtomicU64,
+}
+
+impl ByteCounts {
+    pub(super) fn add(&self, original: usize, compressed: usize) {
+        self.original.fetch_add(original as u64, Ordering::Relaxed);
+        self.compressed.fetch_add(compressed as u64, Ordering::Relaxed);
+    }
+
+    fn get(&self) -> (u64, u64) {
+        (self.original.load(Ordering::Relaxed), self.compressed.load(Ordering::Relaxed))
+    }
+}
+
+impl CompressionState {
+    pub(super) fn new(mode: Compression) -> CompressionState {
+        CompressionState { mode, sent: ByteCounts::default(), received: ByteCounts::default() }
+    }
+
+    pub(super) fn is_active(&self, is_slow: bool) -> bool {
+        self.mode == Compression::On || self.mode == Compression::Auto && is_slow
+    }
+
+    pub(super) fn status(&self, is_slow: bool) -> LinkCompression {
+        let mut status = LinkCompression::default();
+        status.mode = match self.mode {
+            Compression::Auto => "auto",
+            Compression::On => "on",
+            Compression::Off => "off",
+        }
+        .into();
+        status.active = self.is_active(is_slow);
+        (status.sent_bytes, status.sent_compressed_bytes) = self.sent.get();
+        (status.received_bytes, status.received_compressed_bytes) = self.received.get();
+        status
+    }
+}
+
+/// Replaces each byte of a frame's header by its difference from the previous frame's. Sequence numbers and positions
+/// then become constant, which saves a third of the bytes of a small durable event.
+struct HeaderDelta {
+    previous: [u8; HEADER_BYTES],
+    /// The offset within the current frame, and the length that follows the frame's first four bytes.
+    offset: usize,
+    length: [u8; LENGTH_BYTES],
+}
+
+impl HeaderDelta {
+    fn new() -> HeaderDelta {
+        HeaderDelta { previous: [0; HEADER_BYTES], offset: 0, length: [0; LENGTH_BYTES] }
+    }
+
+    fn encode(&mut self, bytes: &mut [u8]) {
+        self.apply(bytes, |byte, previous| *byte = byte.wrapping_sub(std::mem::replace(previous, *byte)));
+    }
+
+    fn decode(&mut self, bytes: &mut [u8]) {
+        self.apply(bytes, |byte, previous| {
+            *byte = byte.wrapping_add(*previous);
+            *previous = *byte;
+        });
+    }
+
+    /// Transforms the next part of a sequence of frames, which may begin and end anywhere.
+    fn apply(&mut self, mut bytes: &mut [u8], transform: impl Fn(&mut u8, &mut u8)) {
+        while !bytes.is_empty() {
+            let Some(done) = self.offset.checked_sub(LENGTH_BYTES) else {
+                self.length[self.offset] = bytes[0];
+                self.offset += 1;
+                bytes = &mut bytes[1..];
+                continue;
+            };
+            let left = u32::from_le_bytes(self.length) as usize - done;
+            let count = left.min(bytes.len());
+            let (part, rest) = bytes.split_at_mut(count);
+            for (byte, previous) in part.iter_mut().zip(self.previous.iter_mut().skip(done)) {
+                transform(byte, previous);
+            }
+            self.offset = if count == left { 0 } else { self.offset + count };
+            bytes = rest;
+        }
+    }
+}
+
+/// The sender's context. It takes about 300 KiB.
+pub(super) struct Compressor {
+    deflate: Compress,
+    headers: HeaderDelta,
+    /// The sizes of the last write before and after compression.
+    last_sizes: (usize, usize),
+}
+
+impl Compressor {
+    pub(super) fn new() -> Compressor {
+        let deflate = Compress::new(flate2::Compression::new(LEVEL), false);
+        Compressor { deflate, headers: HeaderDelta::new(), last_sizes: (1, 1) }
+    }
+
+    /// The number of bytes that will probably compress to `compressed` bytes.
+    pub(super) fn input_for(&self, compressed: usize) -> usize {
+        let expected = compressed as u64 * self.last_sizes.0 as u64 / self.last_sizes.1 as u64;
+        expected.min(compressed.saturating_mul(MAX_EXPECTED_RATIO) as u64).min(MAX_BLOCK_BYTES as u64) as usize
+    }
+
+    /// Appends the blocks for whole event frames.
+    pub(super) fn compress(&mut self, frames: &[u8], out: &mut BytesMut) -> io::Result<()> {
+        let start = out.len();
+        for part in frames.chunks(MAX_BLOCK_BYTES) {
+            let mut part = part.to_vec();
+            self.headers.encode(&mut part);
+            // DEFLATE stores what it cannot compress, so one call always has room for everything.
+            let mut block = Vec::with_capacity(part.len() + part.len() / 8 + 512);
+            let before = self.deflate.total_in();
+            self.deflate.compress_vec(&part, &mut block, FlushCompress::Sync).map_err(io::Error::other)?;
+            if self.deflate.total_in() - before != part.len() as u64 || block.len() == block.capacity() {
+                return Err(io::Error::other("a compressed block exceeds its buffer"));
+            }
+            LinkFrame::Compressed(block.into()).encode(out);
+        }
+        self.last_sizes = (frames.len(), (out.len() - start).max(1));
+        Ok(())
+    }
+}
+
+/// The receiver's context. It takes about 45 KiB.
+pub(super) struct Decompressor {
+    inflate: Decompress,
+    headers: HeaderDelta,
+}
+
+impl Decompressor {
+    pub(super) fn new() -> Decompressor {
+        Decompressor { inflate: Decompress::new(false), headers: HeaderDelta::new() }
+    }
+
+    /// Expands a block into `frames`, and returns its original size.
+    pub(super) fn decompress(&mut self, mut block: &[u8], frames: &mut FrameReader) -> Result<usize, WireError> {
+        let invalid =
+            |what: &str| WireError::Malformed { kind: Kind::Event, what: format!("a compressed block {what}") };
+        let mut size = 0;
+        loop {
+            // A lone event needs only a small buffer, which the frames then keep alive.
+            let room = frames.room((size + MAX_EXPECTED_RATIO * block.len()).clamp(1 << 10, INFLATE_STEP_BYTES));
+            let (read_before, written_before) = (self.inflate.total_in(), self.inflate.total_out());
+            match self.inflate.decompress(block, room, FlushDecompress::Sync) {
+                Ok(Status::Ok | Status::BufError) => {}
+                Ok(Status::StreamEnd) | Err(_) => return Err(invalid("is damaged")),
+            }
+            let read = (self.inflate.total_in() - read_before) as usize;
+            let written = (self.inflate.total_out() - written_before) as usize;
+            if read == 0 && written == 0 {
+                return if block.is_empty() { Ok(size) } else { Err(invalid("is damaged")) };
+            }
+            size += written;
+            if size > MAX_BLOCK_BYTES {
+                return Err(invalid(&format!("expands to more than {MAX_BLOCK_BYTES} bytes")));
+            }
+            self.headers.decode(&mut room[..written]);
+            frames.filled(written);
+            block = &block[read..];
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use enroute_broker::{BrokerId, EventFrame, EventId};
+    use enroute_filter::Event;
+    use enroute_wire::{DataFrame, Traffic, encode_event_frame};
+    use rand::rngs::StdRng;
+    use rand::{Rng, RngExt, SeedableRng};
+
+    fn frame(sequence: u64, event: Vec<u8>) -> EventFrame {
+        let id = EventId { origin: BrokerId(0x1234_5678_9abc), incarnation: 1 << 40, sequence };
+        EventFrame { hop_limit: 20, destinations: [BrokerId(1 << 60)].into_iter().collect(), id, event: event.into() }
+    }
+
+    /// Both ends of a link.
+    struct Pair(Compressor, Decompressor, FrameReader);
+
+    impl Pair {
+        fn new() -> Pair {
+            Pair(Compressor::new(), Decompressor::new(), FrameReader::new(Traffic::Data))
+        }
+
+        /// Checks that one write arrives whole without any later one, and returns its size on the wire.
+        fn send(&mut self, sent: &[EventFrame]) -> usize {
+            let (mut bytes, mut blocks, mut wire) = (BytesMut::new(), BytesMut::new(), FrameReader::new(Traffic::Data));
+            for frame in sent {
+                encode_event_frame(frame, &mut bytes).unwrap();
+            }
+            self.0.compress(&bytes, &mut blocks).unwrap();
+            wire.push(&blocks);
+            while let Some(LinkFrame::Compressed(block)) = wire.next_link_frame().unwrap() {
+                self.1.decompress(&block, &mut self.2).unwrap();
+            }
+            for frame in sent {
+                let received = DataFrame::decode(self.2.next_frame().unwrap().expect("a whole frame")).unwrap();
+                assert!(received == DataFrame::Event(frame.clone()), "event {}", frame.id.sequence);
+            }
+            assert_eq!(self.2.pending(), 0);
+            blocks.len()
+        }
+    }
+
+    #[test]
+    fn events_of_any_size_and_content_survive() {
+        let (mut pair, mut random) = (Pair::new(), StdRng::seed_from_u64(1));
+        for _ in 0..60 {
+            let mut event = |sequence| {
+                let limit = [1, 200, 5_000, 150_000][random.random_range(0..4)];
+                let mut bytes = vec![7; random.random_range(0..limit)];
+                if random.random() {
+                    random.fill_bytes(&mut bytes);
+                }
+                frame(sequence, bytes)
+            };
+            pair.send(&[event(1), event(2), event(3)]);
+        }
+    }
+
+    #[test]
+    fn the_context_lasts_from_one_write_to_the_next() {
+        let reading = |n: i64| {
+            let event = Event::builder().attribute("sensor", "boiler-7").attribute("temperature", n % 9).build();
+            frame(n as u64, event.unwrap().as_bytes().to_vec())
+        };
+        let mut pair = Pair::new();
+        let sizes: Vec<usize> = (0..50).map(|n| pair.send(&[reading(n)])).collect();
+        assert!(sizes[0] > 60 && sizes[49] < 30, "{sizes:?}");
+        let burst: Vec<EventFrame> = (50..1_050).map(reading).collect();
+        assert!(pair.send(&burst) < 3 * burst.len());
+    }
+
+    #[test]
+    fn decompression_is_bounded_and_refuses_damage() {
+        let mut bomb = Vec::with_capacity(1 << 20);
+        let mut deflate = Compress::new(flate2::Compression::fast(), false);
+        deflate.compress_vec(&vec![0; 4 << 20], &mut bomb, FlushCompress::Sync).unwrap();
+        let mut frames = FrameReader::new(Traffic::Data);
+        let error = Decompressor::new().decompress(&bomb, &mut frames).unwrap_err();
+        assert!(error.to_string().contains("more than 65536 bytes") && frames.pending() <= MAX_BLOCK_BYTES, "{error}");
+        // An invalid block type, and a final block.
+        for block in [&[0x07, 0][..], &[0x03, 0]] {
+            assert!(Decompressor::new().decompress(block, &mut frames).is_err(), "{block:?}");
+        }
+    }
+
+    #[test]
+    fn off_overrides_on_and_on_overrides_auto() {
+        use Compression::{Auto, Off, On};
+        for (a, b, expected) in [(Auto, Auto, Auto), (Auto, On, On), (On, On, On), (Auto, Off, Off), (On, Off, Off)] {
+            assert_eq!([a.negotiate(b.features()), b.negotiate(a.features())], [expected; 2]);
+        }
+        assert_eq!(On.negotiate(LinkFeatures::default()), Off, "an older release");
+    }
+}
