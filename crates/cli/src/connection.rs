@@ -7,7 +7,7 @@ use crate::output::tell;
 use crate::runtime::{Interrupts, current_thread};
 use clap::Args;
 use enroute_broker::BrokerId;
-use enroute_client::{Builder, Client, ClientError, Keypair, Multiaddr, Notice, Subscribed};
+use enroute_client::{Builder, Client, ClientError, KEEP_ALIVE_RANGE, Keypair, Multiaddr, Notice, Subscribed};
 use enroute_filter::Filter;
 use enroute_node::read_keypair;
 use futures::{StreamExt, stream};
@@ -52,6 +52,9 @@ pub(crate) struct BrokerOption {
     /// The name of this client in `status`, `top` and the dashboard [default: the command and its process id]
     #[arg(long, value_name = "NAME", env = "ENROUTE_CLIENT_NAME", value_parser = arguments::name)]
     client_name: Option<String>,
+    /// The interval of heartbeats between this client and its broker, from 1s to 60s [default: 5s]
+    #[arg(long, value_name = "DURATION", env = "ENROUTE_KEEP_ALIVE", value_parser = keep_alive)]
+    keep_alive: Option<Duration>,
 }
 
 /// Records the subcommand, which is part of the default client name.
@@ -98,6 +101,9 @@ impl BrokerOption {
         let first = brokers.next().ok_or_else(|| Failure::usage("--broker is empty"))?;
         let mut builder =
             brokers.fold(Builder::new(first), Builder::add_broker).software(software).reconnect(reconnect);
+        if let Some(interval) = self.keep_alive {
+            builder = builder.keep_alive(interval);
+        }
         if let Some(dir) = &self.identity {
             builder = builder.keypair(read_identity(dir)?);
         }
@@ -114,6 +120,11 @@ impl BrokerOption {
         }
         builder.connect().await.map_err(|error| no_broker(&error))
     }
+}
+
+fn keep_alive(text: &str) -> Result<Duration, String> {
+    let interval = arguments::duration(text)?;
+    if KEEP_ALIVE_RANGE.contains(&interval) { Ok(interval) } else { Err("it must be from 1s to 60s".into()) }
 }
 
 fn read_identity(dir: &Path) -> Result<Keypair, Failure> {

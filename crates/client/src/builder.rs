@@ -3,14 +3,17 @@
 use crate::connector::{Connector, CurrentAddress};
 use crate::home::{HomeDialer, addresses_of, no_address};
 use enroute_protocol::Home;
-use enroute_session::{Client, ClientError, ConnectFuture, HomeTarget, Options, Settings, SlowSubscriber};
-use enroute_transport::{TransportOptions, check_address, is_websocket};
+use enroute_session::{
+    Client, ClientError, ConnectFuture, HomeTarget, Options, ProgressCounter, Settings, SlowSubscriber,
+};
+use enroute_transport::{ConnectionMeter, TransportOptions, check_address, is_websocket};
 use libp2p::Multiaddr;
 use libp2p::identity::Keypair;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::thread::available_parallelism;
+use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
@@ -180,6 +183,15 @@ impl Builder {
         self
     }
 
+    /// Sets the heartbeat interval of both directions, from 1 s to 60 s; other values are replaced by the nearest
+    /// limit. A long interval suits a metered connection. Either side closes a connection that has carried nothing for
+    /// almost three intervals. Brokers older than 0.1.2 keep the default. Default: 5 s.
+    #[must_use]
+    pub fn keep_alive(mut self, interval: Duration) -> Builder {
+        self.settings.keep_alive = Some(interval);
+        self
+    }
+
     /// Sets the name and version of the software, as reported to the broker.
     #[must_use]
     pub fn software(mut self, software: impl Into<String>) -> Builder {
@@ -228,16 +240,26 @@ impl Builder {
         let runtime = self.runtime.clone().map_or_else(|| runtime().as_ref().cloned(), Ok);
         let runtime = runtime.map_err(|error| unreachable(format!("cannot start the session's thread: {error}")))?;
         let dialer = Arc::new(Mutex::new(dialer));
+        let (mut settings, meter) = (self.settings.clone(), Arc::new(parking_lot::Mutex::new(None::<ConnectionMeter>)));
+        let (current_meter, is_quiet) = (Arc::clone(&meter), settings.keep_alive.is_some());
+        settings.progress =
+            Some(ProgressCounter::new(move || current_meter.lock().as_ref().map(ConnectionMeter::progress)));
         let connect = move |target| {
-            let dialer = Arc::clone(&dialer);
+            let (dialer, meter) = (Arc::clone(&dialer), Arc::clone(&meter));
             async move {
-                match &mut *dialer.lock().await {
-                    Dialer::AnyBroker(connector) => connector.connect(target).await,
-                    Dialer::Home(home) => home.connect(target).await,
+                let mut stream = match &mut *dialer.lock().await {
+                    Dialer::AnyBroker(connector) => connector.connect(target).await?,
+                    Dialer::Home(home) => home.connect(target).await?,
+                };
+                let found = ConnectionMeter::of(stream.get_mut());
+                if let Some(found) = found.as_ref().filter(|_| is_quiet) {
+                    found.set_quiet();
                 }
+                *meter.lock() = found;
+                Ok::<_, ClientError>(stream)
             }
         };
-        let starting = Client::start_remote(brokers, connect, self.options.clone(), self.settings.clone());
+        let starting = Client::start_remote(brokers, connect, self.options.clone(), settings);
         let client = match AbortOnDropHandle::new(runtime.spawn(starting.in_current_span())).await {
             Ok(result) => result?,
             Err(failed) => match failed.try_into_panic() {

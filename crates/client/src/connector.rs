@@ -17,16 +17,18 @@ use tokio::sync::oneshot;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
 use tracing::Instrument;
 
-/// The time limit for dialling, and for opening the stream.
+/// The time limit for each step of dialling, and for opening the stream.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time after which a connection without a stream is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval of libp2p's periodic exchanges. The session has its own heartbeats, and is otherwise silent.
+const NEVER: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 #[derive(NetworkBehaviour)]
 struct Behaviour {
     streams: libp2p_stream::Behaviour,
     identify: identify::Behaviour,
-    /// Answers the broker's pings, and detects a broker that has failed silently.
+    /// Answers the broker's pings.
     ping: ping::Behaviour,
 }
 
@@ -101,9 +103,7 @@ impl Connection {
     async fn to(address: &Multiaddr, keypair: &Keypair, options: &TransportOptions) -> Result<Connection, ClientError> {
         let undialable = |reason| ClientError::Address { address: address.to_string(), reason };
         let mut swarm = build(keypair, options).map_err(undialable)?;
-        let connected = tokio::time::timeout(DIAL_TIMEOUT, dial(&mut swarm, address)).await;
-        let connected = connected.map_err(|_| unreachable(address, "the connection attempt timed out"))?;
-        let peer = connected.map_err(|error| match error {
+        let peer = dial(&mut swarm, address).await.map_err(|error| match error {
             DialError::WrongPeerId { obtained, .. } => {
                 undialable(format!("another broker answers there: its peer id is {obtained}"))
             }
@@ -139,9 +139,9 @@ fn build(keypair: &Keypair, options: &TransportOptions) -> Result<Swarm<Behaviou
         streams: libp2p_stream::Behaviour::new(),
         // Without the cache, a lost broker is dialled only at the configured address, not at those that it announced.
         identify: identify::Behaviour::new(
-            identify::Config::new("/enroute/1".into(), keypair.public()).with_cache_size(0),
+            identify::Config::new("/enroute/1".into(), keypair.public()).with_cache_size(0).with_interval(NEVER),
         ),
-        ping: ping::Behaviour::new(ping::Config::new()),
+        ping: ping::Behaviour::new(ping::Config::new().with_interval(NEVER)),
     };
     let config = Config::with_tokio_executor().with_idle_connection_timeout(IDLE_TIMEOUT);
     Ok(Swarm::new(transport, behaviour, keypair.public().to_peer_id(), config))
@@ -170,14 +170,8 @@ async fn run(mut swarm: Swarm<Behaviour>, mut dropped: oneshot::Receiver<()>) {
     loop {
         tokio::select! {
             _ = &mut dropped => return,
-            event = swarm.select_next_some() => match event {
-                SwarmEvent::ConnectionClosed { .. } => return,
-                SwarmEvent::Behaviour(BehaviourEvent::Ping(ping::Event { result: Err(error), .. }))
-                    if !matches!(error, ping::Failure::Unsupported) =>
-                {
-                    return tracing::debug!(%error, "the connection to the broker has died");
-                }
-                _ => {}
+            event = swarm.select_next_some() => if let SwarmEvent::ConnectionClosed { .. } = event {
+                return;
             },
         }
     }

@@ -35,7 +35,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-/// How long a node that shuts down waits for its links and clients.
+/// How long a node that shuts down waits for its other tasks, after its links have closed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The capacity of the command channel to the swarm task.
 const SWARM_COMMAND_CAPACITY: usize = 256;
@@ -202,6 +202,7 @@ impl NodeBuilder {
         let data_dir = if FULL_FEATURED { config.data_dir.as_ref().map(DataDir::open).transpose()? } else { None };
         let keypair = choose_keypair(data_dir.as_ref(), keypair)?;
         restore_membership::<FULL_FEATURED>(&mut config, &mut settings, keypair.public().to_peer_id())?;
+        config.keep_alive_ms = settings.link_profile.keep_alive_ms(&config);
         let bound = settings.membership()?.1.and_then(|(invitation, _)| invitation.filters()).map(Arc::new);
         let access = Access::load(access, bound).map_err(NodeError::Config)?;
         let storage = data_dir.as_ref().map(|dir| storage::Storage::open(dir, &settings)).transpose()?;
@@ -407,6 +408,9 @@ async fn supervise(
     };
     tracing::info!("broker node stopping");
     context.tasks.close();
+    // Links limit their own time for draining.
+    context.open_links.close();
+    context.open_links.wait().await;
     if tokio::time::timeout(SHUTDOWN_TIMEOUT, context.tasks.wait()).await.is_err() {
         tracing::warn!("some links or clients could not be drained before the shutdown timeout");
         context.halt.cancel();

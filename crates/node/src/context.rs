@@ -101,6 +101,8 @@ pub(crate) struct Context {
     numbers: AtomicU64,
     /// All tasks except the swarm task.
     pub(crate) tasks: TaskTracker,
+    /// The links that are up or draining.
+    pub(crate) open_links: TaskTracker,
     /// Starts a graceful shutdown: accept nothing new, say goodbye, and drain the queues.
     pub(crate) stopping: CancellationToken,
     /// Ends the tasks that are still draining.
@@ -206,6 +208,7 @@ impl Context {
             refused_by: Refusals::default(),
             numbers: AtomicU64::new(0),
             tasks: TaskTracker::new(),
+            open_links: TaskTracker::new(),
             stopping: CancellationToken::new(),
             halt: CancellationToken::new(),
             failure: OnceLock::new(),

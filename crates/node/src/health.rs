@@ -5,7 +5,7 @@ use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use crate::links::Link;
 use enroute_broker::{Problem, StatusExt};
-use enroute_session::{HealthMonitor, NodeStatus, QueueKind, StatusReport};
+use enroute_session::{Health, HealthMonitor, NodeStatus, QueueKind, StatusReport};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,6 +14,13 @@ use tokio::time::Instant;
 
 /// The interval between samples of the counters. Without samples, an old loss would look new to the first caller.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A link is saturated if its queue has not been empty for this many seconds.
+const SATURATED_SECONDS: u64 = 5;
+/// How long a link that failed with events in transit keeps the broker degraded.
+const LOST_LINK_WINDOW: Duration = Duration::from_secs(600);
+/// The most saturated links that are reported, beginning with the longest queue.
+const MAX_SATURATED_LINKS: usize = 3;
 
 /// The node's health monitor, and the queues whose drops it counts.
 pub(crate) struct HealthTracker {
@@ -26,6 +33,8 @@ struct State {
     monitor: HealthMonitor,
     /// The open queues by client or link number, each with the drops that the monitor already has.
     queues: BTreeMap<u64, (Queue, u64)>,
+    /// The last link that failed with events in transit: the time, the neighbour and the reason.
+    lost_link: Option<(Instant, String, String)>,
 }
 
 enum Queue {
@@ -56,6 +65,45 @@ impl Queue {
     }
 }
 
+impl State {
+    fn links(&self) -> impl Iterator<Item = &Arc<Link>> {
+        self.queues.values().filter_map(|(queue, _)| if let Queue::Link(link) = queue { Some(link) } else { None })
+    }
+
+    fn link_problems(&self) -> Vec<Problem> {
+        let mut saturated = BTreeMap::new();
+        for link in self.links() {
+            let (traffic, queued) = (link.traffic(), link.events.waiting());
+            if traffic.saturated_seconds >= SATURATED_SECONDS && queued > 0 {
+                let cause = format!(
+                    "the link to {} has been saturated for {} s at {} kbit/s, and its backlog of {queued} events is {}",
+                    link.neighbour_name(),
+                    traffic.saturated_seconds,
+                    traffic.sent_bytes_per_second / 125,
+                    if traffic.is_backlog_growing { "growing" } else { "not growing" },
+                );
+                saturated.insert((queued, link.id), cause);
+            }
+        }
+        let remedy = "wait if this is a burst or a catch-up; otherwise publish less, narrow the filters beyond the link, \
+                      or give it more bandwidth";
+        let causes = saturated.into_values().rev().take(MAX_SATURATED_LINKS);
+        let mut problems: Vec<Problem> = causes.map(|cause| Problem::new("link_saturated", cause, remedy)).collect();
+        if let Some((at, neighbour, reason)) = self.lost_link.as_ref().filter(|it| it.0.elapsed() < LOST_LINK_WINDOW) {
+            let seconds = at.elapsed().as_secs();
+            problems.push(Problem::new(
+                "link_lost",
+                format!(
+                    "the link to {neighbour} failed {seconds} s ago, and may have lost best-effort events: {reason}"
+                ),
+                "check the connection, and raise `keep_alive` if it only pauses; publish reliable or durable events if \
+                 they must survive a failure",
+            ));
+        }
+        problems
+    }
+}
+
 impl HealthTracker {
     pub(crate) fn new() -> HealthTracker {
         HealthTracker { started: Instant::now(), state: Mutex::default() }
@@ -78,6 +126,11 @@ impl HealthTracker {
         self.state.lock().monitor.record_link_failure(&link.neighbour_name(), reason, self.started.elapsed());
     }
 
+    /// Records that a link has failed with events in transit.
+    pub(crate) fn record_lost_link(&self, link: &Link, reason: &str) {
+        self.state.lock().lost_link = Some((Instant::now(), link.neighbour_name(), reason.to_owned()));
+    }
+
     pub(crate) fn record_identity_conflict(&self) {
         self.state.lock().monitor.record_identity_conflict(self.started.elapsed());
     }
@@ -86,7 +139,13 @@ impl HealthTracker {
     pub(crate) fn report(&self, status: NodeStatus, extension: StatusExt, full_peers: &[String]) -> StatusReport {
         let mut report = StatusReport::from(status);
         let mut state = self.sample_queues();
-        report.health = state.monitor.assess(&report.status, &extension, full_peers, self.started.elapsed());
+        let mut problems =
+            state.monitor.assess(&report.status, &extension, full_peers, self.started.elapsed()).problems;
+        problems.extend(state.link_problems());
+        report.health = Health::new(problems);
+        for link in state.links() {
+            report.link_traffic.insert(link.id.0, link.traffic());
+        }
         report.dropped = state.monitor.dropped();
         report.extension = Some(extension);
         for (queue, _) in state.queues.values() {
@@ -99,7 +158,7 @@ impl HealthTracker {
 
     fn sample_queues(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock();
-        let (State { monitor, queues }, now) = (&mut *state, self.started.elapsed());
+        let (State { monitor, queues, .. }, now) = (&mut *state, self.started.elapsed());
         for (queue, recorded) in queues.values_mut() {
             queue.record_new_drops(recorded, monitor, now);
         }

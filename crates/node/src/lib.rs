@@ -65,7 +65,7 @@ mod storage;
 pub use advertisement::Advertisement;
 pub use builder::NodeBuilder;
 pub use config::settings::Settings;
-pub use config::{FullLink, NodeConfig};
+pub use config::{FullLink, LinkProfile, NodeConfig};
 pub use enroute_broker::RevocationInfo;
 pub use enroute_broker::{
     BrokerId, Denial, EventId, Gap, Interested, Mode, Problem, Receipt, Refusal, Rejection, RejectionKind,
@@ -87,7 +87,7 @@ pub use enroute_session::{
     ConsumerOptions, DurableHandle, DurableInfo, DurableListing, DurableOptions, GroupMessage, GroupOptions,
     IncompleteReplay, InvalidResumeToken, Message, ResumeToken, StartPosition, WaitingEvent,
 };
-pub use enroute_session::{ProducerInfo, chain_digest};
+pub use enroute_session::{LinkTraffic, ProducerInfo, chain_digest};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use error::NodeError;
 pub use libp2p::identity::Keypair;

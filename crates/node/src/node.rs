@@ -211,7 +211,8 @@ impl Node {
     }
 
     /// Shuts down gracefully: handles the pending requests of in-process clients, drains the queues, and closes links
-    /// and connections. Returns when every task has ended, which takes at most about ten seconds.
+    /// and connections. Returns when every task has ended, which takes at most about ten seconds, or longer while a
+    /// link drains a backlog within [`Settings::shutdown_timeout`](crate::Settings::shutdown_timeout).
     pub async fn shutdown(&self) {
         let pending = std::mem::take(&mut *self.pending.lock());
         // A client that keeps publishing is cut off after the timeout.

@@ -144,6 +144,7 @@ impl Client {
     {
         options.reconnect |= settings.offline;
         brokers.invitation = settings.invitation;
+        (brokers.liveness.interval, brokers.liveness.progress) = (settings.keep_alive, settings.progress);
         let (requests, notices) = (Arc::<RequestQueue>::default(), Arc::<Notices>::default());
         let inbox = Arc::new(Inbox::new(options.delivery_window));
         let (status_sender, status) = watch::channel(ConnectionStatus::new());

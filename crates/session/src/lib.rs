@@ -39,7 +39,7 @@ pub use connection::failover::DialTarget;
 pub use connection::keepalive::IdleTimeout as Silence;
 /// Old name of [`Keepalive`].
 pub use connection::keepalive::Keepalive as SignsOfLife;
-pub use connection::keepalive::{IdleTimeout, Keepalive};
+pub use connection::keepalive::{IdleTimeout, KEEP_ALIVE_RANGE, Keepalive, ProgressCounter};
 pub use connection::notices::Notice;
 pub use connection::request::Response;
 /// Old name of [`PendingPublications`].
@@ -80,7 +80,7 @@ pub use status::health::{Health, HealthMonitor, HealthState, QueueKind};
 pub use status::node::{
     AccessStatus, ClientStatus, LinkQueueStatus, LinkReason, MemberStatus, NodeStatus, PeerStatus, RefusedStatus,
 };
-pub use status::report::{DroppedEvents, LinkCompression, StatusReport};
+pub use status::report::{DroppedEvents, LinkCompression, LinkTraffic, StatusReport};
 
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,8 @@
 //! The options of a session.
 
+use crate::ProgressCounter;
 use enroute_wire::SlowSubscriber;
+use std::time::Duration;
 
 /// The options of a session.
 #[derive(Clone, Debug)]
@@ -32,4 +34,9 @@ pub struct Settings {
     pub waiting_publications: usize,
     /// The invitation that identifies this client's team to the broker. Default: none.
     pub invitation: Option<String>,
+    /// The heartbeat interval of both directions, which is limited to [`KEEP_ALIVE_RANGE`](crate::KEEP_ALIVE_RANGE).
+    /// Brokers older than 0.1.2 keep the default. Default: 5 s.
+    pub keep_alive: Option<Duration>,
+    /// The progress of the current connection, which counts like a heartbeat. Default: none.
+    pub progress: Option<ProgressCounter>,
 }

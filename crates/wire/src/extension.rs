@@ -6,6 +6,7 @@
 //! | frame | kind | content |
 //! | --- | --- | --- |
 //! | [`ClientFrameExt::Command`] | request | `0xff`, which starts no bincode integer; the request number, eight bytes; JSON |
+//! | [`ClientFrameExt::KeepAlive`] | request | `0xff`; request number 0, which no request has; milliseconds, four bytes |
 //! | [`ServerFrameExt::Reply`] | status | the request number, eight bytes; JSON |
 //! | a notification | status | request number 0, which no request has; JSON |
 //!
@@ -21,6 +22,7 @@ use crate::layout::Reader;
 use crate::{Frame, Kind, ServerFrame, ShortText, WireError};
 use bytes::{BufMut, BytesMut};
 use enroute_protocol::{CommandExt, Purpose, ReplyExt, RequestId, SessionCommand};
+use std::time::Duration;
 
 const EXTENSION_MARKER: u8 = 0xff;
 
@@ -40,6 +42,11 @@ pub enum ClientFrameExt {
         request: RequestId,
         /// The request.
         command: CommandExt,
+    },
+    /// Sets the heartbeat interval of both directions. It has no reply.
+    KeepAlive {
+        /// The interval.
+        interval: Duration,
     },
     /// A request that this release cannot read, probably from a newer client. The broker refuses it and keeps the
     /// connection.
@@ -62,6 +69,10 @@ impl ClientFrameExt {
         }
         let mut reader = Reader::new(frame.kind, frame.content.slice(1..));
         let request = RequestId(reader.u64("request number")?);
+        if request == NOTIFICATION && reader.peek().len() == size_of::<u32>() {
+            let interval = Duration::from_millis(reader.u32("heartbeat interval")?.into());
+            return Ok(Some(ClientFrameExt::KeepAlive { interval }));
+        }
         Ok(Some(match serde_json::from_slice::<CommandExt>(reader.peek()) {
             Ok(command) => {
                 check_text(frame.kind, "name", command.name())?;
@@ -93,6 +104,19 @@ pub fn encode_command_ext(request: RequestId, command: &CommandExt, out: &mut By
         Ok(())
     })
     .inspect_err(|_| out.truncate(start))
+}
+
+/// Appends the frame of [`ClientFrameExt::KeepAlive`].
+///
+/// # Errors
+/// As for any frame; this one is always within the limits.
+pub fn encode_keep_alive(interval: Duration, out: &mut BytesMut) -> Result<(), WireError> {
+    put_frame(out, Kind::Request, |out| {
+        out.put_u8(EXTENSION_MARKER);
+        out.put_u64_le(NOTIFICATION.0);
+        out.put_u32_le(u32::try_from(interval.as_millis()).unwrap_or(u32::MAX));
+        Ok(())
+    })
 }
 
 /// A broker's frame that [`ServerFrame`] has no variant for.
@@ -159,6 +183,14 @@ mod tests {
             encode_command_ext(request, &command, &mut out).unwrap();
             assert_eq!(ClientFrameExt::decode(&read(&out)), Ok(Some(ClientFrameExt::Command { request, command })));
         }
+    }
+
+    #[test]
+    fn a_heartbeat_interval_has_the_documented_bytes() {
+        let (interval, mut out) = (Duration::from_secs(60), BytesMut::new());
+        encode_keep_alive(interval, &mut out).unwrap();
+        assert_eq!(read(&out).content[..], [0xff, 0, 0, 0, 0, 0, 0, 0, 0, 0x60, 0xea, 0, 0]);
+        assert_eq!(ClientFrameExt::decode(&read(&out)), Ok(Some(ClientFrameExt::KeepAlive { interval })));
     }
 
     #[test]

@@ -64,6 +64,7 @@ pub use event::{
 };
 pub use extension::{
     ATTACHED_EVENT, ClientFrameExt, NOTIFICATION, ServerFrameExt, decode_reply_ext, encode_command_ext,
+    encode_keep_alive,
 };
 pub use frame::{Frame, FrameReader, Kind, Traffic, first_frame_size};
 pub use hello::{DataHello, Hello, HelloAck, HelloRefused, MAX_HELLO, RefusalCode, VersionRange};

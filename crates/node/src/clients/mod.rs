@@ -2,11 +2,13 @@
 
 mod devices;
 mod diagnostics;
+pub(crate) mod liveness;
 pub(crate) mod long_filters;
 pub(crate) mod outbox;
 pub(crate) mod remote_addresses;
 mod requests;
 
+use crate::clients::liveness::ClientConnection;
 use crate::clients::outbox::{Outbox, WriteBatch};
 use crate::clock::unix_seconds;
 use crate::context::Shared;
@@ -20,19 +22,23 @@ use crate::security::invitation::Invitation;
 use bytes::BytesMut;
 use enroute_broker::ClientId;
 use enroute_session::{ClientStatus, IdleTimeout, Keepalive, SlowSubscriber};
+use enroute_transport::ConnectionMeter;
 use enroute_wire::{
     CLIENT_VERSIONS, ClientFrame, ClientHello, Goodbye, HelloRefused, RefusalCode, ServerFrame, ServerHello, ShortText,
     supports_keepalive,
 };
+use futures::future::OptionFuture;
 use requests::{RequestReader, SessionEnd};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, WriteHalf};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tracing::Instrument;
 
-/// The timeout for a client's hello, and for each step of closing its connection.
+/// The timeout for a client's hello.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for each step of closing a client's connection.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most unanswered requests of one client.
 const MAX_REQUESTS: usize = 8_192;
@@ -75,12 +81,26 @@ impl ClientEntry {
     }
 }
 
-/// Serves one client connection, from the handshake until it closes.
-pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(context: Shared, mut principal: Principal, stream: S) {
+/// Serves a client in the same process.
+pub(crate) fn serve<S: AsyncRead + AsyncWrite + Unpin>(
+    context: Shared,
+    principal: Principal,
+    stream: S,
+) -> impl Future<Output = ()> {
+    serve_over(context, principal, stream, None)
+}
+
+/// Serves one client, from the handshake until its stream closes.
+pub(crate) async fn serve_over<S: AsyncRead + AsyncWrite + Unpin>(
+    context: Shared,
+    mut principal: Principal,
+    stream: S,
+    connection: Option<ClientConnection>,
+) {
     let peer_id = principal.peer_id().to_owned();
     let mut frames = FramedReader::new(stream, enroute_wire::Traffic::FromClient);
     let (hello, invitation) =
-        match tokio::time::timeout(STEP_TIMEOUT, read_hello(&context, &mut principal, &mut frames)).await {
+        match tokio::time::timeout(HELLO_TIMEOUT, read_hello(&context, &mut principal, &mut frames)).await {
             Ok(Ok(hello)) => hello,
             Ok(Err(Some(refused))) => {
                 // An overloaded broker refuses many clients, so this warning is throttled.
@@ -119,7 +139,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(context: Shared, mu
     let authorizer = ClientAuthorizer::new(&context, &entry, version, principal, bound.flatten(), rules);
     // Boxed, because the task would otherwise hold several copies of these futures, and there may be ten thousand
     // tasks.
-    Box::pin(run(&context, &entry, authorizer, frames, expires)).instrument(span).await;
+    Box::pin(run(&context, &entry, authorizer, frames, expires, connection)).instrument(span).await;
     context.clients.fetch_sub(1, Ordering::AcqRel);
 }
 
@@ -175,6 +195,7 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     authorizer: ClientAuthorizer,
     frames: FramedReader<S>,
     expires: Option<u64>,
+    connection: Option<ClientConnection>,
 ) {
     let version = authorizer.version;
     let (frames, mut writer) = frames.split();
@@ -196,13 +217,21 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     let window = Semaphore::new(MAX_REQUESTS);
     let supports_keepalive = supports_keepalive(version);
     // An in-process client cannot vanish silently, and its application may block the task that sends its heartbeats.
-    let idle_timeout = IdleTimeout::new(supports_keepalive && !entry.peer_id.is_empty());
-    let mut output = Box::pin(write_all(entry, writer, Keepalive::new(supports_keepalive), &window));
+    let mut idle_timeout = IdleTimeout::new(supports_keepalive && connection.is_some());
+    if let Some(connection) = &connection {
+        connection.count_progress(&mut idle_timeout);
+    }
+    let meter = connection.as_ref().and_then(|connection| connection.meter.clone());
+    let unresponsive = connection.filter(|_| !supports_keepalive).map(|connection| Box::pin(connection.unresponsive()));
+    let (interval, intervals) = watch::channel(Duration::ZERO);
+    let mut output = Box::pin(write_all(entry, writer, Keepalive::new(supports_keepalive), intervals, meter, &window));
     let permits = Arc::new(Semaphore::new(MAX_PENDING_BATCHES));
-    let mut input =
-        Box::pin(RequestReader::new(context, entry, authorizer, &window, &permits).run(frames, idle_timeout));
+    let mut input = Box::pin(
+        RequestReader::new(context, entry, authorizer, &window, &permits, &interval).run(frames, idle_timeout),
+    );
     let end = tokio::select! {
         Err(end) = &mut input => end,
+        Some(()) = OptionFuture::from(unresponsive) => SessionEnd::Gone("no response to pings".into()),
         never = end_at_expiry(entry, expires) => match never {},
         written = &mut output => match written {
             Ok(()) => {
@@ -241,11 +270,14 @@ async fn end_at_expiry(entry: &ClientEntry, expires: Option<u64>) -> std::conver
     std::future::pending().await
 }
 
-/// Writes the client's outbox, up to and including the goodbye. An error is the reason for an earlier end.
+/// Writes the client's outbox, up to and including the goodbye. `intervals` has the heartbeat intervals that the
+/// client requests. An error is the reason for an earlier end.
 async fn write_all<S: AsyncWrite>(
     entry: &ClientEntry,
     mut writer: WriteHalf<S>,
     mut keepalive: Keepalive,
+    mut intervals: watch::Receiver<Duration>,
+    meter: Option<ConnectionMeter>,
     window: &Semaphore,
 ) -> Result<(), String> {
     let mut heartbeat = BytesMut::new();
@@ -254,6 +286,13 @@ async fn write_all<S: AsyncWrite>(
         let taken = tokio::select! {
             biased;
             taken = entry.outbox.take() => taken,
+            Ok(()) = intervals.changed() => {
+                keepalive.set_interval(*intervals.borrow_and_update());
+                if let Some(meter) = &meter {
+                    meter.set_quiet();
+                }
+                continue;
+            }
             () = keepalive.due() => Ok(Some(WriteBatch { replies: heartbeat.clone(), ..WriteBatch::default() })),
         };
         let batch = match taken {

@@ -11,12 +11,13 @@ use crate::security::access::{Authorized, ClientAuthorizer};
 use bytes::Bytes;
 use enroute_broker::{ClientId, CommandExt, Purpose, RejectionKind, RequestId};
 use enroute_filter::Event;
-use enroute_session::IdleTimeout;
+use enroute_session::{IdleTimeout, KEEP_ALIVE_RANGE};
 use enroute_wire::{ClientFrame, ClientFrameExt, Frame, FrameReader, Kind, supports_extensions};
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::AsyncRead;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// The most window slots that the reader reserves at a time.
 const WINDOW_RESERVATION: usize = 128;
@@ -80,6 +81,8 @@ pub(super) struct RequestReader<'a> {
     window: Window<'a>,
     /// One permit for each batch that may wait for the core.
     permits: &'a Arc<Semaphore>,
+    /// The heartbeat interval that the client has requested.
+    interval: &'a watch::Sender<Duration>,
 }
 
 impl<'a> RequestReader<'a> {
@@ -89,8 +92,9 @@ impl<'a> RequestReader<'a> {
         authorizer: ClientAuthorizer,
         window: &'a Semaphore,
         permits: &'a Arc<Semaphore>,
+        interval: &'a watch::Sender<Duration>,
     ) -> RequestReader<'a> {
-        RequestReader { context, entry, authorizer, window: Window { open: window, reserved: 0 }, permits }
+        RequestReader { context, entry, authorizer, window: Window { open: window, reserved: 0 }, permits, interval }
     }
 
     /// Reads requests until the connection ends, and returns the reason.
@@ -99,8 +103,11 @@ impl<'a> RequestReader<'a> {
         mut frames: FramedReader<R>,
         mut idle_timeout: IdleTimeout,
     ) -> Result<Infallible, SessionEnd> {
-        let reads = frames.reads();
+        let (reads, mut intervals) = (frames.reads(), self.interval.subscribe());
         loop {
+            if intervals.has_changed().unwrap_or(false) {
+                idle_timeout.set_interval(*intervals.borrow_and_update());
+            }
             self.apply_new_rules().await?;
             let first = tokio::select! {
                 biased;
@@ -237,6 +244,10 @@ impl<'a> RequestReader<'a> {
 
     /// Authorizes an extension frame, and returns the request for the core if there is one.
     async fn on_extension(&mut self, frame: ClientFrameExt) -> Result<Option<Authorized>, SessionEnd> {
+        if let ClientFrameExt::KeepAlive { interval } = frame {
+            self.interval.send_replace(interval.clamp(*KEEP_ALIVE_RANGE.start(), *KEEP_ALIVE_RANGE.end()));
+            return Ok(None);
+        }
         self.window.take().await?;
         match frame {
             ClientFrameExt::Command {

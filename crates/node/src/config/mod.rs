@@ -5,8 +5,9 @@ pub(crate) mod settings;
 
 pub(crate) use enroute_session::units;
 
+use crate::links::liveness::KeepAlive;
 use crate::{NodeError, Settings};
-use enroute_broker::{Budget, MergingConfig};
+use enroute_broker::{Budget, MergingConfig, Role};
 use enroute_session::SlowSubscriber;
 use enroute_transport::{AddressError, check_address, parse_address};
 use libp2p::multiaddr::Protocol;
@@ -19,6 +20,31 @@ use std::time::Duration;
 
 /// The valid range of [`NodeConfig::keep_alive_ms`].
 const KEEP_ALIVE_MS: RangeInclusive<u64> = 50..=60_000;
+
+const DEFAULT_KEEP_ALIVE_MS: u64 = 1_000;
+
+/// A set of defaults for the kind of network that a broker's links use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum LinkProfile {
+    /// Detect a failure within seconds.
+    #[default]
+    Standard,
+    /// Send few bytes and tolerate pauses, as a cellular or satellite uplink requires: a keep-alive interval of 60 s,
+    /// and compression.
+    Metered,
+}
+
+impl LinkProfile {
+    /// The keep-alive interval of a configuration with this profile, which replaces only the default.
+    pub(crate) fn keep_alive_ms(self, config: &NodeConfig) -> u64 {
+        match (self, config.keep_alive_ms) {
+            (LinkProfile::Metered, DEFAULT_KEEP_ALIVE_MS) => *KEEP_ALIVE_MS.end(),
+            (_, configured) => configured,
+        }
+    }
+}
 
 /// The policy for a link whose event queue is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,7 +94,8 @@ pub struct NodeConfig {
     #[serde(deserialize_with = "parse::peer_ids")]
     pub allow: Vec<PeerId>,
     /// The heartbeat interval of an idle link, in milliseconds. A link that is silent for three intervals is closed.
-    /// A file calls it `keep_alive`, with a unit. Default: 1000.
+    /// A leaf's longer interval also applies at its parent's end. A file calls it `keep_alive`, with a unit.
+    /// Default: 1000.
     #[serde(alias = "keep_alive", deserialize_with = "units::milliseconds")]
     pub keep_alive_ms: u64,
     /// The size limit of a link's queue of control messages. An overflow resets the link. Default: 64 MiB.
@@ -118,7 +145,7 @@ impl Default for NodeConfig {
             leaf: Vec::new(),
             data_dir: None,
             allow: Vec::new(),
-            keep_alive_ms: 1_000,
+            keep_alive_ms: DEFAULT_KEEP_ALIVE_MS,
             link_control_bytes: 64 << 20,
             link_queue_events: 65_536,
             link_queue_bytes: 64 << 20,
@@ -247,10 +274,15 @@ impl NodeConfig {
         }
     }
 
-    /// The interval of heartbeats to a neighbour. `wanted_ms` is the neighbour's own interval, or 0 if it sent none.
-    pub(crate) fn heartbeat_interval(&self, wanted_ms: u32) -> Duration {
-        let wanted = if wanted_ms == 0 { self.keep_alive_ms } else { u64::from(wanted_ms).max(*KEEP_ALIVE_MS.start()) };
-        Duration::from_millis(wanted.min(self.keep_alive_ms))
+    /// The intervals of a link. `wanted_ms` is the neighbour's own interval, or 0 if it sent none. A parent adopts a
+    /// leaf's longer interval, because only the leaf knows what its uplink costs.
+    pub(crate) fn keep_alive_with(&self, neighbour: Role, wanted_ms: u32) -> KeepAlive {
+        let wanted = match wanted_ms {
+            0 => self.keep_alive(),
+            _ => Duration::from_millis(u64::from(wanted_ms).clamp(*KEEP_ALIVE_MS.start(), *KEEP_ALIVE_MS.end())),
+        };
+        let expected = if neighbour == Role::Leaf { wanted.max(self.keep_alive()) } else { self.keep_alive() };
+        KeepAlive { expected, heartbeat: expected.min(wanted) }
     }
 
     /// The interval at which this broker expects heartbeats.
@@ -322,13 +354,29 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_use_the_shorter_interval() {
-        for (own, wanted, interval) in
-            [(1_000, 30_000, 1_000), (30_000, 1_000, 1_000), (30_000, 0, 30_000), (1_000, 1, 50)]
-        {
+    fn heartbeats_use_the_shorter_interval_unless_a_leaf_wants_a_longer_one() {
+        for (own, role, wanted, intervals) in [
+            (1_000, Role::Core, 30_000, [1_000, 1_000]),
+            (30_000, Role::Core, 1_000, [30_000, 1_000]),
+            (30_000, Role::Core, 0, [30_000, 30_000]),
+            (1_000, Role::Core, 1, [1_000, 50]),
+            (1_000, Role::Parent, 30_000, [1_000, 1_000]),
+            (1_000, Role::Leaf, 30_000, [30_000, 30_000]),
+            (1_000, Role::Leaf, u32::MAX, [60_000, 60_000]),
+            (30_000, Role::Leaf, 1_000, [30_000, 1_000]),
+        ] {
             let config = NodeConfig { keep_alive_ms: own, ..NodeConfig::default() };
-            assert_eq!(config.heartbeat_interval(wanted), Duration::from_millis(interval), "{own} and {wanted}");
+            let [expected, heartbeat] = intervals.map(Duration::from_millis);
+            assert_eq!(config.keep_alive_with(role, wanted), KeepAlive { expected, heartbeat }, "{own} and {wanted}");
         }
+    }
+
+    #[test]
+    fn the_metered_profile_lengthens_only_the_default_keep_alive() {
+        let keep_alive = |more: &str| NodeConfig::from_toml(&format!("link_profile = 'metered'\n{more}"));
+        assert_eq!(keep_alive("").unwrap().keep_alive_ms, 60_000);
+        assert_eq!(keep_alive("keep_alive = '20s'").unwrap().keep_alive_ms, 20_000);
+        assert!(keep_alive("keep_alive = '1s'").unwrap_err().to_string().contains("remove `keep_alive`"));
     }
 
     #[test]

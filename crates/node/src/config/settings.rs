@@ -1,6 +1,6 @@
 //! The settings that [`NodeConfig`] has no field for.
 
-use crate::config::{parse, units};
+use crate::config::{LinkProfile, parse, units};
 use crate::security::invitation::{Invitation, read_invitation};
 use crate::{Compression, NodeConfig, NodeError, RetentionPolicy, Signatures};
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use toml::de::DeTable;
 /// The smallest size limit of the log: two segments.
 const MIN_LOG_BYTES: u64 = 128 << 20;
 const MAX_NAME_CHARS: usize = 64;
+const DEFAULT_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The settings of a node that [`NodeConfig`] has no field for. Both are read from the same file.
 ///
@@ -44,7 +45,8 @@ pub struct Settings {
     pub ca_file: Option<PathBuf>,
     /// The policy for signatures on routing records. Default: `check`.
     pub signatures: Signatures,
-    /// When the events on links to other brokers are compressed. Default: `auto`.
+    /// When the events on links to other brokers are compressed. Default: `auto`, or `on` with the `metered`
+    /// [profile](Settings::link_profile).
     pub compression: Option<Compression>,
     /// The public key of the closed network. Brokers without an invitation to it are admitted only if
     /// [`NodeConfig::allow`] lists them. Default: the network of the `invitation`.
@@ -61,6 +63,11 @@ pub struct Settings {
     /// Whether to discard the network, invitation and allow-list that the data directory holds, so that any broker can
     /// join. Default: false.
     pub open_network: bool,
+    /// The defaults for this broker's links: `standard` or `metered`. Default: `standard`.
+    pub link_profile: LinkProfile,
+    /// The longest time for which a broker that is stopping sends the backlogs of its links. Default: 30 s.
+    #[serde(deserialize_with = "units::optional_duration", serialize_with = "units::write_optional_duration")]
+    pub shutdown_timeout: Option<Duration>,
 }
 
 impl Default for Settings {
@@ -80,6 +87,8 @@ impl Default for Settings {
             trusted_networks: Vec::new(),
             require_client_invitation: None,
             open_network: false,
+            link_profile: LinkProfile::Standard,
+            shutdown_timeout: None,
         }
     }
 }
@@ -88,7 +97,7 @@ impl Default for Settings {
 type Membership = (Option<PeerId>, Option<(Invitation, Bytes)>);
 
 /// The names of the settings in a file, without the old ones.
-const NAMES: [&str; 13] = [
+const NAMES: &[&str] = &[
     "name",
     "allow_block",
     "retention_size",
@@ -102,6 +111,8 @@ const NAMES: [&str; 13] = [
     "trusted_networks",
     "require_client_invitation",
     "open_network",
+    "link_profile",
+    "shutdown_timeout",
 ];
 
 /// The old and the new names of renamed settings. The last one belongs to [`NodeConfig`].
@@ -127,7 +138,7 @@ impl Settings {
         let places: Vec<Range<usize>> = settings.map(|(name, value)| name.span().start..value.span().end).collect();
         // Each part is parsed with the other blanked out, so that errors keep their line numbers.
         let config = toml::from_str(&blank(text, |at| places.iter().any(|place| place.contains(&at))));
-        let config: NodeConfig = config.map_err(|error| {
+        let mut config: NodeConfig = config.map_err(|error| {
             let names: String = NAMES.iter().map(|name| format!("`{name}`, ")).collect();
             let text = error.to_string();
             NodeError::Config(match error.message().starts_with("unknown field") {
@@ -137,9 +148,22 @@ impl Settings {
         })?;
         let settings: Settings =
             toml::from_str(&blank(text, |at| !places.iter().any(|place| place.contains(&at)))).map_err(failed)?;
+        let keep_alive_ms = settings.link_profile.keep_alive_ms(&config);
+        let is_set = ["keep_alive", "keep_alive_ms"].iter().any(|name| table.get_ref().contains_key(*name));
+        if is_set && keep_alive_ms != config.keep_alive_ms {
+            let text = "link_profile is \"metered\", which replaces a keep_alive of 1s: remove `keep_alive`, or choose \
+                        another value";
+            return Err(NodeError::Config(text.into()));
+        }
+        config.keep_alive_ms = keep_alive_ms;
         config.check()?;
         settings.check()?;
         Ok((config, settings))
+    }
+
+    /// The longest time for which a broker that is stopping sends the backlogs of its links.
+    pub fn shutdown_timeout(&self) -> Duration {
+        self.shutdown_timeout.unwrap_or(DEFAULT_SHUTDOWN_TIMEOUT)
     }
 
     /// The running time after which retention deletes an event.
@@ -164,7 +188,10 @@ impl Settings {
 
     /// The compression that this broker asks for on its links.
     pub fn compression(&self) -> Compression {
-        self.compression.unwrap_or_default()
+        self.compression.unwrap_or(match self.link_profile {
+            LinkProfile::Standard => Compression::Auto,
+            LinkProfile::Metered => Compression::On,
+        })
     }
 
     fn check(&self) -> Result<(), NodeError> {

@@ -115,6 +115,7 @@ impl EventLoop {
         let (log, recovered) = log.unzip();
         let mut config = ConfigExt::default();
         config.retention = context.settings.retention_policy;
+        config.keep_alive = context.config.keep_alive();
         broker.configure(config);
         let mut event_loop = EventLoop {
             signer: Signer::new(context.clone()),
@@ -524,6 +525,9 @@ impl EventLoop {
 
     /// Closes all links and clients gracefully. Their queues are still drained.
     fn close_all(&mut self) {
+        if let events @ 1.. = self.broker.waiting_to_go_up().count() {
+            tracing::warn!(events, "the broker is stopping, so the best-effort events that it buffers are lost");
+        }
         for entry in self.clients.values() {
             entry.outbox.finish(Goodbye::ShuttingDown);
         }

@@ -1,10 +1,13 @@
 //! Accepts inbound streams, and spawns a task for each.
 
+use crate::clients::liveness::ClientConnection;
 use crate::context::Shared;
 use crate::links::handshake::{self, PendingDataStreams};
+use crate::links::ping::Pinger;
 use crate::links::swarm::report_handshake_error;
 use crate::security::access::Principal;
 use crate::{clients, links};
+use enroute_transport::ConnectionMeter;
 use enroute_wire::{BROKER_PROTOCOL, CLIENT_PROTOCOL, EVENT_PROTOCOL};
 use futures::StreamExt;
 use libp2p::{PeerId, Stream, StreamProtocol};
@@ -21,6 +24,7 @@ pub(crate) struct Acceptors {
     control: IncomingStreams,
     data: IncomingStreams,
     clients: IncomingStreams,
+    streams: Control,
 }
 
 impl Acceptors {
@@ -29,6 +33,7 @@ impl Acceptors {
             control: streams.accept(StreamProtocol::new(BROKER_PROTOCOL))?,
             data: streams.accept(StreamProtocol::new(EVENT_PROTOCOL))?,
             clients: streams.accept(StreamProtocol::new(CLIENT_PROTOCOL))?,
+            streams: streams.clone(),
         })
     }
 
@@ -38,13 +43,15 @@ impl Acceptors {
         let awaited = Arc::new(PendingDataStreams::default());
         let slots = Arc::new(Semaphore::new(MAX_PENDING_HANDSHAKES));
         let (control_awaited, control_slots) = (awaited.clone(), slots.clone());
+        let (streams, link_streams) = (self.streams.clone(), self.streams);
         accept(context, self.control, move |context, peer, stream| {
             let (slot, awaited) = (control_slots.clone().try_acquire_owned().ok()?, control_awaited.clone());
+            let streams = link_streams.clone();
             Some(async move {
                 let established = handshake::accept(&context, &awaited, peer, stream).await;
                 drop(slot);
                 match established {
-                    Ok(established) => links::run(context, established, None).await,
+                    Ok(established) => links::run(context, established, None, streams).await,
                     Err(error) => report_handshake_error(&context, peer, &error),
                 }
             })
@@ -58,9 +65,10 @@ impl Acceptors {
                 }
             })
         });
-        accept(context, self.clients, |context, peer, stream| {
+        accept(context, self.clients, move |context, peer, mut stream| {
             let principal = Principal::Peer(peer.to_string(), None);
-            Some(clients::serve(context, principal, stream.compat()))
+            let (meter, pinger) = (ConnectionMeter::of(&mut stream), Pinger::new(streams.clone(), peer));
+            Some(clients::serve_over(context, principal, stream.compat(), Some(ClientConnection { meter, pinger })))
         });
     }
 }

@@ -23,8 +23,8 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
 
-/// The timeout of each step of the handshake.
-const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of each step of the handshake. The longest step opens a stream and takes two round trips.
+const STEP_TIMEOUT: Duration = Duration::from_secs(12);
 /// The most attempts to open a stream that is dropped without a reply.
 const MAX_ATTEMPTS: u32 = 9;
 /// The longest delay before the second attempt. It doubles with each attempt. The actual delay is a random part of it,
@@ -230,7 +230,8 @@ pub(crate) async fn accept(
         }
     };
     let role = if hello.role == Role::Leaf { Role::Parent } else { Role::Core };
-    let own = context.hello(hello.dialled_by, hello.dial, role, false);
+    let keep_alive_ms = context.config.keep_alive_with(hello.role, hello.keep_alive_ms).expected.as_millis() as u32;
+    let own = Hello { keep_alive_ms, ..context.hello(hello.dialled_by, hello.dial, role, false) };
     let own_incarnation = own.incarnation;
     let version = or_protocol_error(BROKER_VERSIONS.highest_common(hello.versions))?;
     let data = awaited.expect(peer, &hello, context.settings.compression().features());

@@ -12,6 +12,8 @@ mod event_writer;
 pub(crate) mod frames;
 pub(crate) mod handshake;
 mod link_frames;
+pub(crate) mod liveness;
+pub(crate) mod ping;
 pub(crate) mod swarm;
 pub(crate) mod transport;
 mod window;
@@ -26,6 +28,8 @@ use crate::links::event_queue::EventQueue;
 use crate::links::event_writer::write_events;
 use crate::links::frames::{FramedReader, ReadError, write};
 use crate::links::handshake::{Established, FramedStream};
+use crate::links::liveness::Liveness;
+use crate::links::ping::Pinger;
 use crate::links::swarm::{DialTarget, SwarmCommand};
 use crate::links::window::Window;
 use crate::neighbours::peers::LinkLoss;
@@ -34,7 +38,9 @@ use crate::security::signatures::RecordCheck;
 use bytes::BytesMut;
 use enroute_broker::{BrokerId, CloseReason, ControlBatch, EventFrame, LinkId, Message, Neighbour, Role};
 use enroute_session::{LinkCompression, LinkQueueStatus, LinkReason};
+use enroute_transport::ConnectionMeter;
 use enroute_wire::{ControlFrame, DataFrame, Goodbye, LinkFeatures, ShortText, WireError};
+use libp2p_stream::Control;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -45,11 +51,10 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::Instrument;
 
-/// The longest time for which a link drains during a graceful close.
+/// The time for which a link drains during a graceful close, beyond two round trips. A shutdown may take longer.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// A link that ends sooner than this counts as a failed attempt, because the neighbour may have refused it.
 const MIN_STABLE_TIME: Duration = Duration::from_secs(5);
-const MAX_MISSED_HEARTBEATS: u32 = 3;
 /// A batch of control messages above this size is split, because the core may take long for it.
 const SPLIT_THRESHOLD_BYTES: usize = 8 << 10;
 
@@ -59,7 +64,7 @@ pub(crate) struct Link {
     pub(crate) neighbour: Neighbour,
     software: String,
     dialled: bool,
-    heartbeat_interval: Duration,
+    liveness: Liveness,
     control: ControlQueue,
     pub(crate) events: EventQueue,
     /// Present if the neighbour acknowledges probes.
@@ -69,8 +74,6 @@ pub(crate) struct Link {
     /// Present on a link to a leaf broker.
     authorizer: Option<LeafAuthorizer>,
     counts: Counts,
-    /// The read counters of both streams.
-    reads: [Arc<AtomicU64>; 2],
     /// The first goodbye of either side.
     goodbye: OnceLock<Goodbye>,
 }
@@ -161,7 +164,11 @@ impl Link {
     /// Closes the link after its queues have been written.
     pub(crate) fn close(&self, goodbye: Goodbye) {
         self.goodbye.get_or_init(|| goodbye.clone());
-        self.send_goodbye(goodbye);
+        match goodbye {
+            // The goodbye follows the backlog, because the neighbour stops reading soon after it.
+            Goodbye::ShuttingDown => self.events.finish(),
+            goodbye => self.send_goodbye(goodbye),
+        }
     }
 
     fn send_goodbye(&self, goodbye: Goodbye) {
@@ -202,7 +209,8 @@ impl Link {
 }
 
 /// Runs a link from the end of its handshake until it closes. `target` is present if this broker dialled.
-pub(crate) async fn run(context: Shared, established: Established, target: Option<DialTarget>) {
+pub(crate) async fn run(context: Shared, mut established: Established, target: Option<DialTarget>, streams: Control) {
+    let meter = ConnectionMeter::of(established.control.get_mut().get_mut());
     let neighbour = established.neighbour();
     let Established { peer, version, hello, round_trip, features, control, data, .. } = established;
     let (invitation, dialled) = (hello.invitation, target.is_some());
@@ -211,6 +219,7 @@ pub(crate) async fn run(context: Shared, established: Established, target: Optio
     let authorizer = (neighbour.role == Role::Leaf).then(|| {
         LeafAuthorizer::new(&context, &neighbour.peer_id, context.admission.bound(&peer, invitation.as_ref()))
     });
+    let keep_alive = config.keep_alive_with(neighbour.role, hello.keep_alive_ms);
     let is_core = neighbour.role == Role::Core;
     let bound = context.admission.bound_update(&peer, invitation.as_ref()).filter(|_| is_core);
     let link = Arc::new(Link {
@@ -218,7 +227,7 @@ pub(crate) async fn run(context: Shared, established: Established, target: Optio
         neighbour,
         software: hello.software.to_string(),
         dialled,
-        heartbeat_interval: config.heartbeat_interval(hello.keep_alive_ms),
+        liveness: Liveness::new(keep_alive, &control, &data, meter),
         control: ControlQueue::new(version, config.link_control_bytes),
         events: EventQueue::new(version, config.full_link, config.link_queue_events, config.link_queue_bytes),
         window: features.contains(LinkFeatures::PROBES).then(|| Window::new().into()),
@@ -226,7 +235,6 @@ pub(crate) async fn run(context: Shared, established: Established, target: Optio
         authorizer,
         counts: Counts::default(),
         batch_sizer: BatchSizer::default(),
-        reads: [control.reads(), data.reads()],
         goodbye: OnceLock::new(),
     });
     let _tracked = context.health.track_link(&link);
@@ -250,7 +258,14 @@ pub(crate) async fn run(context: Shared, established: Established, target: Optio
         }
         tracing::info!(%peer, dialled, "{} up", link_kind(role));
         let up = Instant::now();
-        let (mut loss, reason) = serve(&context, &link, control, data).await;
+        let is_open = context.open_links.token();
+        let (mut loss, reason) = tokio::select! {
+            ended = serve(&context, &link, control, data) => ended,
+            never = link.measure_round_trips(&context, Pinger::new(streams, peer), round_trip) => match never {},
+            () = shutdown_deadline(&context) => (LinkLoss::Stable, "the shutdown timeout has expired".into()),
+        };
+        report_backlog(&context, &link, &reason);
+        drop(is_open);
         if loss == LinkLoss::Stable && up.elapsed() < MIN_STABLE_TIME {
             loss = LinkLoss::Brief;
         }
@@ -270,6 +285,27 @@ pub(crate) async fn run(context: Shared, established: Established, target: Optio
     }
     .instrument(span)
     .await;
+}
+
+async fn shutdown_deadline(context: &Shared) {
+    context.stopping.cancelled().await;
+    tokio::time::sleep(context.settings.shutdown_timeout()).await; // sleep: the deadline for draining
+}
+
+/// Reports the events that a link which has ended may have lost. Queued ones are rerouted, except at a shutdown.
+fn report_backlog(context: &Shared, link: &Link, reason: &str) {
+    if !context.stopping.is_cancelled() {
+        if link.has_events_in_transit() {
+            context.health.record_lost_link(link, reason);
+        }
+    } else if link.has_backlog() {
+        tracing::warn!(
+            unsent_events = link.events.waiting(),
+            reason,
+            "the broker is stopping with a backlog on this link, so best-effort and reliable events that are unsent or \
+             in transit are lost; raise `shutdown_timeout` or publish durable events"
+        );
+    }
 }
 
 /// Whether the end of a link counts towards flapping. Links that the brokers give up while they arrange the mesh do
@@ -306,23 +342,23 @@ async fn serve(context: &Shared, link: &Arc<Link>, control: FramedStream, data: 
     let first = tokio::select! {
         Some(end) = readers.join_next() => end,
         Some(end) = writers.join_next() => end,
-        end = heartbeat_timeout(link, context.config.keep_alive()) => Ok(end),
+        () = link.silence() => Ok(TaskEnd::Silent),
     };
     let first = first.unwrap_or_else(|error| TaskEnd::Broken(format!("a task failed: {error}")));
     let ended = match first {
         TaskEnd::Drained => {
             // The other writer is still draining, and the neighbour's last frames are still read.
-            drain(&mut writers, &mut readers, link).await;
+            drain(context, &mut writers, &mut readers, link).await;
             (LinkLoss::Stable, "closed by this broker".into())
         }
         TaskEnd::EventsEnded => {
-            let goodbye = drain(&mut readers, &mut writers, link).await;
+            let goodbye = drain(context, &mut readers, &mut writers, link).await;
             goodbye
                 .as_ref()
                 .map_or((LinkLoss::Stable, "the neighbour closed the data stream".into()), closed_by_neighbour)
         }
         TaskEnd::Goodbye(goodbye) => {
-            drain(&mut readers, &mut writers, link).await;
+            drain(context, &mut readers, &mut writers, link).await;
             closed_by_neighbour(&goodbye)
         }
         TaskEnd::Broken(reason) => (LinkLoss::Stable, reason),
@@ -333,12 +369,12 @@ async fn serve(context: &Shared, link: &Arc<Link>, control: FramedStream, data: 
                 Goodbye::Unreadable(ShortText::clip(error.to_string())),
                 error.to_string(),
             );
-            drain(&mut writers, &mut readers, link).await;
+            drain(context, &mut writers, &mut readers, link).await;
             (LinkLoss::Stable, error.to_string())
         }
         TaskEnd::Forged(reason) => {
             close_for_violation(context, link, Goodbye::Closed(CloseReason::Violation(reason.clone())), reason.clone());
-            drain(&mut writers, &mut readers, link).await;
+            drain(context, &mut writers, &mut readers, link).await;
             (LinkLoss::Stable, reason)
         }
         TaskEnd::Silent => {
@@ -359,10 +395,19 @@ fn close_for_violation(context: &Shared, link: &Link, goodbye: Goodbye, reason: 
     link.close(goodbye);
 }
 
-/// Waits up to [`DRAIN_TIMEOUT`] until both directions end, so that queued frames are written and the neighbour's last
-/// ones are read. Returns the neighbour's goodbye.
-async fn drain(first: &mut JoinSet<TaskEnd>, second: &mut JoinSet<TaskEnd>, link: &Link) -> Option<Goodbye> {
-    link.send_goodbye(Goodbye::Other(ShortText::clip("closed by the other side")));
+/// Waits until both directions end, so that queued frames are written and the neighbour's last ones are read. It gives
+/// up after [`DRAIN_TIMEOUT`], unless the broker is stopping and a backlog remains. Returns the neighbour's goodbye.
+async fn drain(
+    context: &Shared,
+    first: &mut JoinSet<TaskEnd>,
+    second: &mut JoinSet<TaskEnd>,
+    link: &Link,
+) -> Option<Goodbye> {
+    let is_stopping = context.stopping.is_cancelled();
+    link.send_goodbye(match is_stopping {
+        true => Goodbye::ShuttingDown,
+        false => Goodbye::Other(ShortText::clip("closed by the other side")),
+    });
     let mut goodbye = None;
     let both = async {
         for tasks in [first, second] {
@@ -373,8 +418,18 @@ async fn drain(first: &mut JoinSet<TaskEnd>, second: &mut JoinSet<TaskEnd>, link
             }
         }
     };
-    if tokio::time::timeout(DRAIN_TIMEOUT, both).await.is_err() {
-        tracing::debug!("timed out draining the link");
+    let timeout = async {
+        loop {
+            tokio::time::sleep(DRAIN_TIMEOUT + 2 * link.liveness.round_trip()).await; // sleep: the time for draining
+            if !is_stopping || !link.has_backlog() {
+                break;
+            }
+        }
+    };
+    tokio::select! {
+        () = both => {}
+        () = timeout => tracing::debug!("timed out draining the link"),
+        () = link.silence(), if is_stopping => tracing::debug!("the link died while it drained"),
     }
     goodbye
 }
@@ -383,23 +438,6 @@ fn closed_by_neighbour(goodbye: &Goodbye) -> (LinkLoss, String) {
     let is_shut_out = matches!(goodbye, Goodbye::Closed(CloseReason::OldIncarnation));
     let loss = if is_shut_out { LinkLoss::IdentityConflict } else { LinkLoss::Stable };
     (loss, format!("closed by the neighbour: {goodbye}"))
-}
-
-/// Returns when nothing has been received for too long. It counts ticks instead of elapsed time, so that a pause of
-/// this process is not mistaken for the neighbour's silence.
-async fn heartbeat_timeout(link: &Link, keep_alive: Duration) -> TaskEnd {
-    let mut ticks = tokio::time::interval(keep_alive);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut reads, mut missed) = (u64::MAX, 0);
-    loop {
-        ticks.tick().await;
-        let now = link.reads.iter().map(|reads| reads.load(Ordering::Relaxed)).sum();
-        missed = if now == reads { missed + 1 } else { 0 };
-        reads = now;
-        if missed >= MAX_MISSED_HEARTBEATS {
-            return TaskEnd::Silent;
-        }
-    }
 }
 
 /// Splits a large batch into single messages, so that the core can handle events between them.
@@ -419,6 +457,7 @@ async fn read_control<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mu
             Ok(None) => return TaskEnd::Broken("the neighbour closed the stream unexpectedly".into()),
             Err(error) => return failed(error),
         };
+        link.liveness.on_control_frame();
         add(&link.counts.control_bytes_received, frame.size() as u64);
         match ControlFrame::decode(&frame) {
             Ok(ControlFrame::Message(message)) => {
@@ -451,6 +490,7 @@ async fn read_control<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mu
             Ok(ControlFrame::KeepAlive) => {}
             Ok(ControlFrame::Goodbye(goodbye)) => {
                 link.goodbye.get_or_init(|| goodbye.clone());
+                link.confirm_all();
                 return TaskEnd::Goodbye(goodbye);
             }
             Ok(ControlFrame::Hello(_) | ControlFrame::HelloAck(_) | ControlFrame::HelloRefused(_)) => {
@@ -515,13 +555,16 @@ async fn write_control<W: AsyncWrite + Unpin>(link: Arc<Link>, mut writer: W) ->
     if let Err(error) = ControlFrame::KeepAlive.encode(&mut heartbeat) {
         return TaskEnd::Broken(error.to_string());
     }
+    let mut sent_at = Instant::now();
     loop {
         // Any control message also serves as a heartbeat.
-        let bytes = match tokio::time::timeout(link.heartbeat_interval, link.control.take()).await {
+        let bytes = match tokio::time::timeout_at(link.heartbeat_due(sent_at), link.control.take()).await {
             Ok(Some(bytes)) => bytes,
             Ok(None) => break,
+            Err(_) if link.heartbeat_due(sent_at) > Instant::now() => continue,
             Err(_) => heartbeat.clone(),
         };
+        sent_at = Instant::now();
         if let Err(error) = write(&mut writer, &bytes).await {
             return TaskEnd::Broken(error.to_string());
         }

@@ -15,7 +15,7 @@ use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError, ListenError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Swarm, ping};
 use libp2p_stream::Control;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -88,8 +88,6 @@ pub(crate) struct SwarmTask<const FULL_FEATURED: bool> {
     peers: Peers,
     /// `None` if this broker does not choose neighbours itself.
     mesh: Option<NeighbourSelector>,
-    /// The last round-trip time to each connected peer.
-    round_trips: HashMap<PeerId, Duration>,
     has_reported_tried: bool,
 }
 
@@ -105,7 +103,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         } else {
             None
         };
-        SwarmTask { context, swarm, streams, peers, mesh, round_trips: HashMap::new(), has_reported_tried: false }
+        SwarmTask { context, swarm, streams, peers, mesh, has_reported_tried: false }
     }
 
     /// Runs until `stop` is cancelled. That happens after all other tasks have ended, because their streams need the
@@ -171,12 +169,9 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                     }
                 }
             }
-            SwarmEvent::ConnectionClosed { peer_id, connection_id, num_established, .. } => {
+            SwarmEvent::ConnectionClosed { peer_id, connection_id, .. } => {
                 self.context.remote_addresses.remove(peer_id, connection_id);
                 self.count_connections();
-                if num_established == 0 {
-                    self.round_trips.remove(&peer_id);
-                }
             }
             SwarmEvent::OutgoingConnectionError { connection_id, error, .. } => {
                 self.on_dial_error(connection_id, &error)
@@ -200,13 +195,6 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
             SwarmEvent::IncomingConnectionError { error, .. } => tracing::debug!(%error, "incoming connection"),
             SwarmEvent::Behaviour(BehaviourEvent::Ping(ping::Event { connection, result: Ok(took), peer })) => {
                 self.on_round_trip(connection, peer, took);
-            }
-            // A peer that merely lacks the ping protocol is alive.
-            SwarmEvent::Behaviour(BehaviourEvent::Ping(ping::Event { connection, result: Err(error), peer }))
-                if !matches!(error, ping::Failure::Unsupported) =>
-            {
-                tracing::info!(%peer, %connection, %error, "connection has died: no response to pings");
-                self.swarm.close_connection(connection);
             }
             #[cfg(feature = "mdns")]
             SwarmEvent::Behaviour(BehaviourEvent::Mdns(libp2p::mdns::Event::Discovered(found)))
@@ -246,12 +234,8 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         }
     }
 
-    /// Handles the result of a ping.
+    /// Handles the result of the one ping that every connection starts with.
     fn on_round_trip(&mut self, connection: ConnectionId, peer: PeerId, took: Duration) {
-        self.round_trips.insert(peer, took);
-        if self.peers.is_linked(peer) {
-            self.report_round_trip(peer, took);
-        }
         let linked = self.peers.linked();
         let Some(mesh) = &mut self.mesh else { return };
         if let Some((member, true)) = mesh.dialled(connection) {
@@ -283,7 +267,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                 () = context.stopping.cancelled() => return,
             };
             match established {
-                Ok(established) => links::run(context, established, Some(target)).await,
+                Ok(established) => links::run(context, established, Some(target), streams).await,
                 Err(error) => {
                     report_handshake_error(&context, peer, &error);
                     // The swarm task outlives this one.
@@ -313,10 +297,6 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
 
     fn announce_addresses(&self) {
         self.send_to_core(ControlInput::Addresses(self.context.announced_addresses()));
-    }
-
-    fn report_round_trip(&self, peer: PeerId, took: Duration) {
-        self.send_to_core(ControlInput::RoundTrip { neighbour: BrokerId::of_peer(&peer.to_string()), took });
     }
 
     /// Opens and closes links as the selector decides. Returns the text of the address book if that has changed.
@@ -380,9 +360,6 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                 self.peers.link_up(peer);
                 if let Some(mesh) = &mut self.mesh {
                     mesh.link_up(&peer);
-                }
-                if let Some(&took) = self.round_trips.get(&peer) {
-                    self.report_round_trip(peer, took);
                 }
             }
             SwarmCommand::LinkDown { peer, reason, loss } => {

@@ -12,8 +12,12 @@ use std::time::Duration;
 /// only unused connections, such as the second one between two brokers that dialled each other.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The timeout for establishing a connection. After it, a leaf broker tries its next uplink.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of each step of establishing a connection. After it, a leaf broker tries its next uplink. It allows two
+/// round trips of 3 s, because a proxy may accept a connection before it has made its own.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(7);
+
+/// The interval of libp2p's periodic exchanges. Links and clients have their own heartbeats, and are otherwise silent.
+const NEVER: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 /// Limits the resources that one untrusted peer can hold.
 const MAX_CONNECTIONS_PER_PEER: u32 = 64;
@@ -22,7 +26,7 @@ const MAX_CONNECTIONS_PER_PEER: u32 = 64;
 pub(crate) struct Behaviour {
     pub(crate) streams: libp2p_stream::Behaviour,
     pub(crate) identify: identify::Behaviour,
-    /// Detects connections that have died silently.
+    /// Answers pings, and measures each new connection once.
     pub(crate) ping: ping::Behaviour,
     pub(crate) limits: connection_limits::Behaviour,
     #[cfg(feature = "mdns")]
@@ -49,9 +53,12 @@ pub(crate) fn build<const MAY_LISTEN: bool>(
         identify: identify::Behaviour::new(
             // With the address cache, opening a stream on a connection that has just closed would dial an address that
             // the peer reported, bypassing the configured address and any proxy there.
-            identify::Config::new("/enroute/1".into(), key).with_agent_version(software).with_cache_size(0),
+            identify::Config::new("/enroute/1".into(), key)
+                .with_agent_version(software)
+                .with_cache_size(0)
+                .with_interval(NEVER),
         ),
-        ping: ping::Behaviour::new(ping::Config::new()),
+        ping: ping::Behaviour::new(ping::Config::new().with_interval(NEVER)),
         limits: connection_limits::Behaviour::new(limits),
         #[cfg(feature = "mdns")]
         mdns: libp2p::mdns::tokio::Behaviour::new(libp2p::mdns::Config::default(), peer).map_err(|e| failed(&e))?,

@@ -34,7 +34,7 @@ pub(crate) use policy::{Action, LinkLimits, Purpose};
 const DECISION_INTERVAL: Duration = Duration::from_millis(500);
 /// The mean interval between measurements of the round-trip time to a member.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
-const MEASURE_TIMEOUT: Duration = Duration::from_secs(10);
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(40);
 /// The delay after the first failed dial. It doubles with each failure.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The longest delay, which also applies when a member has no room for a link.

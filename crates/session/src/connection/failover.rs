@@ -1,6 +1,6 @@
 //! Failover: a session tries its brokers in turn.
 
-use super::Connection;
+use super::{Connection, Liveness};
 use crate::{ClientError, Options};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -24,8 +24,7 @@ pub(crate) struct Failover<C> {
     count: usize,
     /// The index of the broker that was tried last.
     current: usize,
-    /// Whether a connection can fail silently, so that only missing heartbeats reveal it.
-    needs_heartbeats: bool,
+    pub(crate) liveness: Liveness,
     /// The invitation that the session presents.
     pub(crate) invitation: Option<String>,
     connect: C,
@@ -39,7 +38,8 @@ where
 {
     pub(crate) fn new(count: usize, needs_heartbeats: bool, connect: C) -> Failover<C> {
         let count = count.max(1);
-        Failover { count, current: count - 1, needs_heartbeats, invitation: None, connect }
+        let liveness = Liveness { needs_heartbeats, interval: None, progress: None };
+        Failover { count, current: count - 1, liveness, invitation: None, connect }
     }
 
     /// Tries each broker once, starting after the one that was tried last. The first connection therefore follows the
@@ -65,7 +65,7 @@ where
         let (mut wait, mut again) = (INITIAL_HANDSHAKE_DELAY, false);
         loop {
             let stream = (self.connect)(DialTarget { broker: self.current, again }).await?;
-            match Connection::open(stream, self.needs_heartbeats, options, self.invitation.as_deref()).await {
+            match Connection::open(stream, self.liveness.clone(), options, self.invitation.as_deref()).await {
                 Err(ClientError::Disconnected { reason }) if wait <= MAX_HANDSHAKE_DELAY => {
                     tracing::debug!(reason, "the hello was not answered");
                 }

@@ -1,16 +1,57 @@
 //! Heartbeats. A connection can fail silently, and its transport may notice late or never. Each side therefore sends
-//! heartbeats, and closes the connection if nothing arrives for too long.
+//! heartbeats, and closes the connection if it carries no bytes for too long.
 
 use std::future::pending;
+use std::ops::RangeInclusive;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
+/// The heartbeat intervals that a client can choose.
+pub const KEEP_ALIVE_RANGE: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(60);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
-/// The interval between checks for received data, and the number of consecutive checks that may find none: at most 14 s
-/// in total. The intervals are long because a broker may have ten thousand idle clients.
-const CHECK_INTERVAL: Duration = Duration::from_millis(3_500);
+/// The number of consecutive checks that may find no received data.
 const MAX_IDLE_CHECKS: u32 = 3;
+
+/// The interval between checks. A failure is detected within 2.8 heartbeat intervals, or 14 s by default. Checks are
+/// rare because a broker may have ten thousand idle clients.
+fn check_interval(heartbeat_interval: Duration) -> Duration {
+    heartbeat_interval * 7 / 10
+}
+
+/// Reads a number that changes whenever the connection below a stream carries bytes, or `None` if that is unknown. On a
+/// thin link, the stream itself can yield nothing for longer than the timeout.
+#[derive(Clone)]
+pub struct ProgressCounter(Arc<AssertUnwindSafe<ReadProgress>>);
+
+type ReadProgress = Box<dyn Fn() -> Option<u64> + Send + Sync>;
+
+impl ProgressCounter {
+    /// Wraps the function that reads the number.
+    pub fn new(read: impl Fn() -> Option<u64> + Send + Sync + 'static) -> ProgressCounter {
+        ProgressCounter(Arc::new(AssertUnwindSafe(Box::new(read))))
+    }
+
+    pub(crate) fn read(&self) -> Option<u64> {
+        (self.0.0)()
+    }
+}
+
+impl std::fmt::Debug for ProgressCounter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("ProgressCounter")
+    }
+}
+
+impl PartialEq for ProgressCounter {
+    fn eq(&self, other: &ProgressCounter) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for ProgressCounter {}
 
 /// The timer for sending heartbeats.
 #[derive(Debug)]
@@ -20,6 +61,11 @@ impl Keepalive {
     /// Creates the timer. It never fires unless `enabled` says that the peer understands heartbeats.
     pub fn new(enabled: bool) -> Keepalive {
         Keepalive(enabled.then(|| every(HEARTBEAT_INTERVAL)))
+    }
+
+    /// Changes the interval, if the timer is enabled.
+    pub fn set_interval(&mut self, interval: Duration) {
+        self.0 = self.0.take().map(|_| every(interval));
     }
 
     /// Waits until the next heartbeat is due. This method is cancel safe.
@@ -39,12 +85,28 @@ pub struct IdleTimeout {
     /// The number of reads at the previous check.
     reads: u64,
     missed: u32,
+    progress: Option<ProgressCounter>,
 }
 
 impl IdleTimeout {
     /// Creates the detector. It never fires unless `enabled` says that the peer sends heartbeats.
     pub fn new(enabled: bool) -> IdleTimeout {
-        IdleTimeout { checks: enabled.then(|| every(CHECK_INTERVAL)), reads: 0, missed: 0 }
+        IdleTimeout {
+            checks: enabled.then(|| every(check_interval(HEARTBEAT_INTERVAL))),
+            reads: 0,
+            missed: 0,
+            progress: None,
+        }
+    }
+
+    /// Changes the interval at which the peer sends heartbeats, if the detector is enabled.
+    pub fn set_interval(&mut self, interval: Duration) {
+        self.checks = self.checks.take().map(|_| every(check_interval(interval)));
+    }
+
+    /// Counts the connection's progress like a successful read.
+    pub fn count_progress(&mut self, progress: ProgressCounter) {
+        self.progress = Some(progress);
     }
 
     /// Waits until `reads`, the number of successful reads, has not changed for too long. Await it only while the
@@ -53,7 +115,8 @@ impl IdleTimeout {
         let Some(checks) = &mut self.checks else { return pending().await };
         while self.missed < MAX_IDLE_CHECKS {
             checks.tick().await;
-            let reads = reads.load(Ordering::Relaxed);
+            let progress = self.progress.as_ref().and_then(ProgressCounter::read).unwrap_or(0);
+            let reads = reads.load(Ordering::Relaxed).wrapping_add(progress);
             self.missed = if reads == self.reads { self.missed + 1 } else { 0 };
             self.reads = reads;
         }
@@ -69,4 +132,17 @@ fn every(period: Duration) -> Interval {
     let mut ticks = interval_at(Instant::now() + period, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_that_carries_bytes_outlasts_a_stream_that_yields_none() {
+        let (mut timeout, start) = (IdleTimeout::new(true), Instant::now());
+        timeout.count_progress(ProgressCounter::new(move || Some(start.elapsed().as_secs().min(100))));
+        timeout.expired(&AtomicU64::new(0)).await;
+        assert!((110..=114).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
+    }
 }

@@ -16,7 +16,7 @@ pub(crate) mod state;
 pub(crate) mod task;
 mod writer;
 
-use crate::{ClientError, IdleTimeout, Options};
+use crate::{ClientError, IdleTimeout, KEEP_ALIVE_RANGE, Options, ProgressCounter};
 use bytes::{Bytes, BytesMut};
 use enroute_filter::Limits;
 use enroute_protocol::BrokerId;
@@ -31,24 +31,60 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use writer::Writer;
 
 /// The time limit for the broker's hello.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for which a closing session waits for outstanding replies.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
+/// A broker of the first release sends no heartbeats, but it pings the connection twice in this time.
+const OLD_BROKER_INTERVAL: Duration = Duration::from_secs(30);
+
+/// How a session detects a failed connection.
+#[derive(Clone)]
+pub(crate) struct Liveness {
+    /// Whether a stream can fail silently, so that only missing heartbeats reveal it.
+    needs_heartbeats: bool,
+    /// The heartbeat interval, unless it is the default.
+    pub(crate) interval: Option<Duration>,
+    pub(crate) progress: Option<ProgressCounter>,
+}
+
+impl Liveness {
+    /// The interval to request from a broker of this protocol version.
+    fn interval_for(&self, version: u16) -> Option<Duration> {
+        let interval = self.interval?.clamp(*KEEP_ALIVE_RANGE.start(), *KEEP_ALIVE_RANGE.end());
+        if !wire::supports_extensions(version) {
+            tracing::warn!("the broker is too old to change its heartbeat interval, so the default applies");
+            return None;
+        }
+        Some(interval)
+    }
+
+    fn idle_timeout(self, version: u16, interval: Option<Duration>) -> IdleTimeout {
+        let has_heartbeats = wire::supports_keepalive(version);
+        let sees_pings = self.progress.as_ref().and_then(ProgressCounter::read).is_some();
+        let mut timeout = IdleTimeout::new(self.needs_heartbeats && (has_heartbeats || sees_pings));
+        if let Some(interval) = if has_heartbeats { interval } else { Some(OLD_BROKER_INTERVAL) } {
+            timeout.set_interval(interval);
+        }
+        if let Some(progress) = self.progress {
+            timeout.count_progress(progress);
+        }
+        timeout
+    }
+}
 
 /// A stream whose handshake is complete.
 pub(crate) struct Connection<S> {
     stream: S,
     frames: FrameReader,
     hello: ServerHello,
-    /// Whether the stream can fail silently, so that only missing heartbeats reveal it.
-    needs_heartbeats: bool,
+    liveness: Liveness,
 }
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
     /// Performs the handshake.
     pub(crate) async fn open(
         mut stream: S,
-        needs_heartbeats: bool,
+        liveness: Liveness,
         options: &Options,
         invitation: Option<&str>,
     ) -> Result<Connection<S>, ClientError> {
@@ -56,7 +92,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let hello =
             tokio::time::timeout(HANDSHAKE_TIMEOUT, exchange_hellos(&mut stream, &mut frames, options, invitation));
         match hello.await {
-            Ok(hello) => Ok(Connection { hello: hello?, stream, frames, needs_heartbeats }),
+            Ok(hello) => Ok(Connection { hello: hello?, stream, frames, liveness }),
             Err(_) => Err(ClientError::protocol("the handshake timed out")),
         }
     }
@@ -91,7 +127,11 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let ServerHello { version, broker, limits, .. } = self.hello;
         let (read_half, write_half) = tokio::io::split(self.stream);
         let mut writer = Writer::new(write_half, version);
-        let idle = IdleTimeout::new(wire::supports_keepalive(version) && self.needs_heartbeats);
+        let interval = self.liveness.interval_for(version);
+        if let Some(interval) = interval {
+            writer.set_keep_alive(interval)?;
+        }
+        let idle = self.liveness.idle_timeout(version, interval);
         let reader = Reader { broker, frames: self.frames, names: Names::default(), limits: &limits, session, pending };
         let mut reading = std::pin::pin!(reader.read(read_half, idle, &mut on_reply));
         let shared = (Arc::clone(&session.requests), Arc::clone(pending), Arc::clone(&session.inbox));

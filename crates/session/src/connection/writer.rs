@@ -12,6 +12,7 @@ use enroute_filter::Event;
 use enroute_protocol::Purpose;
 use enroute_wire::{self as wire, ClientFrame, Goodbye, Kind, MAX_V1_ATTRIBUTES, WireError};
 use std::collections::VecDeque;
+use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt, WriteHalf};
 use tokio::sync::oneshot;
 
@@ -46,6 +47,12 @@ impl<S: AsyncWrite> Writer<S> {
     pub(super) fn new(writer: WriteHalf<S>, version: u16) -> Writer<S> {
         let keepalive = Keepalive::new(wire::supports_keepalive(version));
         Writer { writer, version, buffer: BytesMut::new(), keepalive, closing: None }
+    }
+
+    /// Changes the heartbeat interval, and asks the broker to do the same.
+    pub(super) fn set_keep_alive(&mut self, interval: Duration) -> Result<(), ClientError> {
+        self.keepalive.set_interval(interval);
+        wire::encode_keep_alive(interval, &mut self.buffer).map_err(ClientError::Unsendable)
     }
 
     /// Sends a goodbye and shuts the stream down. Returns whether that has worked.

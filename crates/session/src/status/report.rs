@@ -23,6 +23,8 @@ pub struct StatusReport {
     pub extension: Option<StatusExt>,
     /// The events dropped from full queues.
     pub dropped: DroppedEvents,
+    /// The round trip and the rates of each link, by [`LinkQueueStatus::link`](crate::LinkQueueStatus::link).
+    pub link_traffic: BTreeMap<u64, LinkTraffic>,
     /// The network addresses of remote clients, by [`ClientStatus::client`].
     pub client_addresses: BTreeMap<u64, String>,
     /// The display names of the clients, by [`ClientStatus::client`].
@@ -64,6 +66,30 @@ pub struct DroppedEvents {
     pub links: u64,
 }
 
+/// The measurements of a link between brokers. Bytes include encryption but not TCP/IP headers. Over QUIC they are those
+/// of the messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LinkTraffic {
+    /// The last round trip in microseconds, including any wait behind data in transit.
+    pub round_trip_us: Option<u64>,
+    /// The heartbeat interval that the two brokers have agreed on, in milliseconds.
+    pub keep_alive_ms: u64,
+    /// The bytes that the connection has sent.
+    pub sent_bytes: u64,
+    /// The bytes that the connection has received.
+    pub received_bytes: u64,
+    /// The sending rate, averaged over five seconds.
+    pub sent_bytes_per_second: u64,
+    /// The receiving rate, averaged over five seconds.
+    pub received_bytes_per_second: u64,
+    /// The time for which the link's event queue has not been empty.
+    pub saturated_seconds: u64,
+    /// Whether that queue has grown within five seconds.
+    pub is_backlog_growing: bool,
+}
+
 /// The members of the status JSON that [`NodeStatus`] does not have.
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -71,6 +97,7 @@ struct Additions {
     health: Option<Health>,
     extension: Option<StatusExt>,
     dropped: DroppedEvents,
+    link_traffic: BTreeMap<u64, LinkTraffic>,
     client_addresses: BTreeMap<u64, String>,
     mqtt: Option<MqttStatus>,
     link_compression: BTreeMap<u64, LinkCompression>,
@@ -86,7 +113,7 @@ impl StatusReport {
     /// [`ClientError::Protocol`] if the text is not a broker's status.
     pub fn from_json(json: &str) -> Result<StatusReport, ClientError> {
         let status: NodeStatus = serde_json::from_str(json).map_err(ClientError::protocol)?;
-        let Additions { health, extension, dropped, client_addresses, link_compression, mqtt } =
+        let Additions { health, extension, dropped, client_addresses, link_compression, link_traffic, mqtt } =
             serde_json::from_str(json).map_err(ClientError::protocol)?;
         let (health, dropped) = match health {
             Some(health) => (health, dropped),
@@ -98,6 +125,7 @@ impl StatusReport {
             dropped,
             client_addresses,
             link_compression,
+            link_traffic,
             mqtt,
             ..StatusReport::from(status)
         })

@@ -17,6 +17,7 @@ pub(super) fn all(report: &StatusReport, names: &Names<'_>, details: bool) -> Ve
         ("links", links(status, names, details)),
         ("leaves", leaves(status, names, details)),
         ("compression", compression(report, names, details)),
+        ("link traffic", link_traffic(report, names)),
         ("clients", clients(report, details)),
         ("durable subscriptions", durable_table(report)),
         ("groups", groups(&broker.groups)),
@@ -50,7 +51,7 @@ fn links(status: &NodeStatus, names: &Names<'_>, details: bool) -> Table {
         let cells = [
             names.label(&link.neighbour),
             if link.in_sync { "up" } else { "syncing" }.to_owned(),
-            link.round_trip_us.map_or("-".to_owned(), |us| format!("{}.{:03} ms", count(us / 1_000), us % 1_000)),
+            milliseconds(link.round_trip_us),
             count(link.events_sent),
             count(link.events_received),
             count(queue.map_or(0, |queue| queue.events_waiting)),
@@ -106,6 +107,31 @@ fn compression(report: &StatusReport, names: &Names<'_>, details: bool) -> Table
         }
     }
     table
+}
+
+/// Lists the links of all roles, including a leaf's uplink.
+fn link_traffic(report: &StatusReport, names: &Names<'_>) -> Table {
+    let heading =
+        ["link to", "last round trip", "kbit/s out", "kbit/s in", "bytes out", "bytes in", "backlog", "keep-alive"];
+    let mut table = Table::new(&heading);
+    for queue in &report.status.link_queues {
+        let Some(traffic) = report.link_traffic.get(&queue.link) else { continue };
+        table.row([
+            names.label(&queue.neighbour),
+            milliseconds(traffic.round_trip_us),
+            count(traffic.sent_bytes_per_second / 125),
+            count(traffic.received_bytes_per_second / 125),
+            count(traffic.sent_bytes),
+            count(traffic.received_bytes),
+            count(queue.events_waiting),
+            format!("{} s", traffic.keep_alive_ms as f64 / 1e3),
+        ]);
+    }
+    table
+}
+
+fn milliseconds(microseconds: Option<u64>) -> String {
+    microseconds.map_or("-".to_owned(), |us| format!("{}.{:03} ms", count(us / 1_000), us % 1_000))
 }
 
 /// Lists the slowest and busiest clients first.

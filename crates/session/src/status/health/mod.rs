@@ -52,6 +52,8 @@ impl Health {
         "invitation_expiring",
         "invitation_revoked",
         "link_flapping",
+        "link_lost",
+        "link_saturated",
         "log_damaged",
         "log_full",
         "log_gap",

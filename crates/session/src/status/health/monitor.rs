@@ -278,7 +278,7 @@ impl HealthMonitor {
             latest.last_reason
         );
         let remedy = "check the connection and whether the neighbour keeps restarting; if the link only pauses, raise \
-                      `keep_alive` at both ends";
+                      `keep_alive` at the leaf, or at both core brokers";
         Some(Problem::new("link_flapping", cause, remedy))
     }
 

@@ -1,0 +1,305 @@
+//! Heartbeats, the detection of a dead link, and the measurement of a link's round trip and rates.
+//!
+//! 1. A link is alive while it carries bytes, even if they complete no frame. It is dead after three keep-alive
+//!    intervals and two round trips without any.
+//! 2. Each broker sends a heartbeat when it has sent no control message for an interval. With long intervals the brokers
+//!    take turns, so that one packet crosses the link in each interval.
+//! 3. A ping measures the round trip, and confirms that all earlier bytes have arrived. A link whose interval is longer
+//!    than the default is **quiet**: it is pinged only after traffic.
+
+use super::Link;
+use super::handshake::FramedStream;
+use super::ping::Pinger;
+use crate::context::Shared;
+use crate::event_loop::ControlInput;
+use enroute_session::LinkTraffic;
+use enroute_transport::ConnectionMeter;
+use parking_lot::Mutex;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+
+const MAX_MISSED_HEARTBEATS: u32 = 3;
+/// The longest interval between two checks. It equals the default keep-alive interval.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// From this keep-alive interval, the brokers take turns. A shorter one leaves too little time for a late heartbeat.
+const ALTERNATING_INTERVAL: Duration = Duration::from_secs(30);
+/// The most that a slow round trip counts for timeouts, so that a neighbour cannot stretch them at will.
+const MAX_ROUND_TRIP: Duration = Duration::from_secs(30);
+/// The interval between pings on a link that is not quiet.
+const PING_INTERVAL: Duration = Duration::from_secs(15);
+/// Any link is pinged when it has carried this many bytes, at most once in [`RATE_INTERVAL`]. That costs at most 2 %.
+const PING_AFTER_BYTES: u64 = 16 << 10;
+/// Fewer unconfirmed bytes than [`PING_AFTER_BYTES`] cross a link of 16 kbit/s within this time.
+const TRANSIT_TIME: Duration = Duration::from_secs(10);
+/// Fewer unconfirmed bytes than this are not a backlog.
+const MIN_BACKLOG_BYTES: u64 = 4 << 10;
+/// The time over which rates are averaged.
+const RATE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The keep-alive intervals of one link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KeepAlive {
+    /// The interval at which this broker expects heartbeats.
+    pub(crate) expected: Duration,
+    /// The shorter of that interval and the neighbour's, which both brokers use for sending.
+    pub(crate) heartbeat: Duration,
+}
+
+impl KeepAlive {
+    /// The time of the next heartbeat, given the last control messages in both directions.
+    fn heartbeat_due(self, has_dialled: bool, sent_at: Instant, heard_at: Instant) -> Instant {
+        if self.heartbeat < ALTERNATING_INTERVAL {
+            return sent_at + self.heartbeat;
+        }
+        // This is before the dialler's next turn, and after a leaf's lease request, whose response replaces it.
+        let latest = sent_at + self.heartbeat * 197 / 100;
+        if has_dialled { latest.min(sent_at.max(heard_at) + self.heartbeat) } else { latest }
+    }
+
+    fn is_quiet(self) -> bool {
+        self.heartbeat > CHECK_INTERVAL
+    }
+}
+
+/// See the [module documentation](self).
+pub(super) struct Liveness {
+    keep_alive: KeepAlive,
+    /// `None` if the transport has no byte stream. The streams' own counts then take its place.
+    meter: Option<ConnectionMeter>,
+    /// The read counters of both streams.
+    reads: [Arc<AtomicU64>; 2],
+    state: Mutex<State>,
+}
+
+struct State {
+    /// The arrival time of the last control frame.
+    heard_at: Instant,
+    /// The progress counter at the last check, and the length of the checks since it has last changed.
+    progress: u64,
+    silence: Duration,
+    round_trip: Option<Duration>,
+    /// The sent bytes that are known to have arrived.
+    confirmed: u64,
+    /// The number of events sent until the last check, and the time of the last check at which it had grown.
+    events_sent: (u64, Instant),
+    /// The time since which every check has found events in the queue.
+    queued_since: Option<Instant>,
+    /// The start of the current rate interval, with the bytes sent and received and the queued events at that time.
+    sample: (Instant, [u64; 2], usize),
+    /// The bytes per second in both directions, and whether the queue has grown, in the last interval.
+    rates: [u64; 2],
+    is_growing: bool,
+}
+
+impl Liveness {
+    pub(super) fn new(
+        keep_alive: KeepAlive,
+        control: &FramedStream,
+        data: &FramedStream,
+        meter: Option<ConnectionMeter>,
+    ) -> Liveness {
+        if let Some(meter) = meter.as_ref().filter(|_| keep_alive.is_quiet()) {
+            meter.set_quiet();
+        }
+        let now = Instant::now();
+        let bytes = meter.as_ref().map_or([0; 2], |meter| [meter.bytes_sent(), meter.bytes_received()]);
+        let state = State {
+            heard_at: now,
+            progress: u64::MAX,
+            silence: Duration::ZERO,
+            round_trip: None,
+            confirmed: bytes[0],
+            events_sent: (0, now),
+            queued_since: None,
+            sample: (now, bytes, 0),
+            rates: [0; 2],
+            is_growing: false,
+        };
+        Liveness { keep_alive, meter, reads: [control.reads(), data.reads()], state: Mutex::new(state) }
+    }
+
+    pub(super) fn on_control_frame(&self) {
+        self.state.lock().heard_at = Instant::now();
+    }
+
+    /// The last measured round trip, for timeouts. It is zero before the first one.
+    pub(super) fn round_trip(&self) -> Duration {
+        self.state.lock().round_trip.unwrap_or_default().min(MAX_ROUND_TRIP)
+    }
+}
+
+impl Link {
+    /// The time of the next heartbeat, if this broker sent its last control message at `sent_at`.
+    pub(super) fn heartbeat_due(&self, sent_at: Instant) -> Instant {
+        self.liveness.keep_alive.heartbeat_due(self.dialled, sent_at, self.liveness.state.lock().heard_at)
+    }
+
+    /// The bytes sent and received, on the wire if they are known.
+    fn bytes(&self) -> [u64; 2] {
+        let (counts, get) = (&self.counts, |count: &AtomicU64| count.load(Ordering::Relaxed));
+        match &self.liveness.meter {
+            Some(meter) => [meter.bytes_sent(), meter.bytes_received()],
+            None => [
+                get(&counts.control_bytes_sent) + get(&counts.event_bytes_sent),
+                get(&counts.control_bytes_received) + get(&counts.event_bytes_received),
+            ],
+        }
+    }
+
+    /// Records that the neighbour needs nothing more of what has been sent.
+    pub(super) fn confirm_all(&self) {
+        self.liveness.state.lock().confirmed = self.bytes()[0];
+    }
+
+    /// Whether more than a few events have been sent that may not have arrived yet.
+    pub(super) fn has_events_in_transit(&self) -> bool {
+        let (sent, state) = (self.counts.events_sent.load(Ordering::Relaxed), self.liveness.state.lock());
+        let unconfirmed = self.bytes()[0].saturating_sub(state.confirmed);
+        let is_recent = sent > state.events_sent.0 || state.events_sent.1.elapsed() < TRANSIT_TIME;
+        sent > 0 && unconfirmed >= if is_recent { MIN_BACKLOG_BYTES } else { PING_AFTER_BYTES }
+    }
+
+    /// Whether events are queued or in transit.
+    pub(super) fn has_backlog(&self) -> bool {
+        self.events.waiting() > 0 || self.has_events_in_transit()
+    }
+
+    pub(crate) fn traffic(&self) -> LinkTraffic {
+        let (state, mut traffic) = (self.liveness.state.lock(), LinkTraffic::default());
+        [traffic.sent_bytes, traffic.received_bytes] = self.bytes();
+        [traffic.sent_bytes_per_second, traffic.received_bytes_per_second] = state.rates;
+        traffic.round_trip_us = state.round_trip.map(|round_trip| round_trip.as_micros() as u64);
+        traffic.keep_alive_ms = self.liveness.keep_alive.heartbeat.as_millis() as u64;
+        traffic.saturated_seconds = state.queued_since.map_or(0, |since| since.elapsed().as_secs());
+        traffic.is_backlog_growing = state.is_growing;
+        traffic
+    }
+
+    /// Returns when the link has carried nothing for too long. It counts checks instead of elapsed time, so that a pause
+    /// of this process is not mistaken for the neighbour's silence. This method is cancel safe.
+    pub(super) async fn silence(&self) {
+        let Liveness { keep_alive, meter, reads, state } = &self.liveness;
+        let period = keep_alive.expected.min(CHECK_INTERVAL);
+        let mut checks = interval(period);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        checks.tick().await;
+        loop {
+            let reads: u64 = reads.iter().map(|reads| reads.load(Ordering::Relaxed)).sum();
+            let progress = reads + meter.as_ref().map_or(0, ConnectionMeter::progress);
+            // Whole checks only, so that the round trip of a fast link adds none.
+            let round_trips = period * (2 * self.liveness.round_trip()).div_duration_f64(period) as u32;
+            let silence = {
+                let mut state = state.lock();
+                state.silence = if progress == state.progress { state.silence + period } else { Duration::ZERO };
+                state.progress = progress;
+                state.silence
+            };
+            if silence >= keep_alive.expected * MAX_MISSED_HEARTBEATS + round_trips {
+                return;
+            }
+            self.sample_traffic();
+            checks.tick().await;
+        }
+    }
+
+    fn sample_traffic(&self) {
+        let (now, bytes, queued) = (Instant::now(), self.bytes(), self.events.waiting());
+        let (sent, mut state) = (self.counts.events_sent.load(Ordering::Relaxed), self.liveness.state.lock());
+        if sent > state.events_sent.0 {
+            state.events_sent = (sent, now);
+        }
+        state.queued_since = (queued > 0).then(|| state.queued_since.unwrap_or(now));
+        let (since, bytes_before, queued_before) = state.sample;
+        if now - since >= RATE_INTERVAL {
+            let rate =
+                |direction: usize| (bytes[direction] - bytes_before[direction]) as f64 / (now - since).as_secs_f64();
+            state.rates = [rate(0) as u64, rate(1) as u64];
+            (state.sample, state.is_growing) = ((now, bytes, queued), queued > queued_before);
+        }
+    }
+
+    /// Measures the round trip for as long as the link lasts, and reports it to the core. `first` is the handshake's.
+    pub(super) async fn measure_round_trips(
+        &self,
+        context: &Shared,
+        mut pinger: Pinger,
+        first: Option<Duration>,
+    ) -> Infallible {
+        self.liveness.state.lock().round_trip = first;
+        loop {
+            let mut bytes = self.bytes();
+            match pinger.open().await {
+                Ok(()) => bytes = self.ping(context, &mut pinger).await,
+                Err(error) if error.kind() == std::io::ErrorKind::Unsupported => return std::future::pending().await,
+                Err(error) => tracing::debug!(%error, "cannot open a stream for pings"),
+            }
+            let answered_at = Instant::now();
+            loop {
+                tokio::time::sleep(RATE_INTERVAL).await; // sleep: the pause between pings
+                let is_busy = self.bytes().iter().zip(bytes).any(|(now, before)| now - before >= PING_AFTER_BYTES);
+                if is_busy || !self.liveness.keep_alive.is_quiet() && answered_at.elapsed() >= PING_INTERVAL {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Measures one round trip, and returns the byte counts from before it. While the ping waits behind a backlog, its
+    /// age is reported too, so that the core's timeouts grow before they expire.
+    async fn ping(&self, context: &Shared, pinger: &mut Pinger) -> [u64; 2] {
+        let (bytes, sent_at) = (self.bytes(), Instant::now());
+        let report = async |took| {
+            // The event loop has stopped if this fails.
+            let _ = context.control.send(ControlInput::RoundTrip { neighbour: self.neighbour.broker, took }).await;
+        };
+        let mut ping = std::pin::pin!(pinger.ping());
+        let mut wait = self.liveness.round_trip().max(CHECK_INTERVAL) * 2;
+        loop {
+            match timeout(wait, &mut ping).await {
+                Ok(Ok(())) => break,
+                Ok(Err(_)) => return bytes,
+                // A dead link is not a slow one.
+                Err(_) if self.liveness.state.lock().silence > 2 * CHECK_INTERVAL => {}
+                Err(_) => report(sent_at.elapsed()).await,
+            }
+            wait = sent_at.elapsed();
+        }
+        let took = sent_at.elapsed();
+        {
+            let mut state = self.liveness.state.lock();
+            (state.round_trip, state.confirmed) = (Some(took), state.confirmed.max(bytes[0]));
+        }
+        report(took).await;
+        bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The seconds at which the dialler and the other broker send their heartbeats on an idle link.
+    fn heartbeats(interval_seconds: u64, until_seconds: u64) -> [Vec<u64>; 2] {
+        let (interval, start) = (Duration::from_secs(interval_seconds), Instant::now());
+        let keep_alive = KeepAlive { expected: interval, heartbeat: interval };
+        let (mut sent_at, mut times) = ([start; 2], [Vec::new(), Vec::new()]);
+        loop {
+            let due = [0, 1].map(|side| keep_alive.heartbeat_due(side == 0, sent_at[side], sent_at[1 - side]));
+            let side = usize::from(due[1] < due[0]);
+            if due[side] > start + Duration::from_secs(until_seconds) {
+                return times;
+            }
+            sent_at[side] = due[side];
+            times[side].push((due[side] - start).as_secs());
+        }
+    }
+
+    #[test]
+    fn the_brokers_take_turns_only_with_a_long_interval() {
+        assert_eq!(heartbeats(2, 6), [[2, 4, 6], [2, 4, 6]]);
+        assert_eq!(heartbeats(60, 360), [[60, 178, 296], [118, 236, 354]]);
+    }
+}

@@ -1,0 +1,50 @@
+//! Pings on demand, in libp2p's ping protocol, which brokers and clients of every release answer.
+//!
+//! libp2p's own pings have one interval for all connections, and time out behind a backlog.
+
+use futures::{AsyncReadExt, AsyncWriteExt};
+use libp2p::{PeerId, Stream, ping};
+use libp2p_stream::{Control, OpenStreamError};
+use std::io;
+
+/// The protocol's fixed payload size.
+const PING_BYTES: usize = 32;
+
+/// Sends pings to one peer.
+pub(crate) struct Pinger {
+    streams: Control,
+    peer: PeerId,
+    /// `None` before the first ping, and after one that has failed or was cancelled.
+    stream: Option<Stream>,
+}
+
+impl Pinger {
+    pub(crate) fn new(streams: Control, peer: PeerId) -> Pinger {
+        Pinger { streams, peer, stream: None }
+    }
+
+    /// Opens the stream if necessary, which takes a round trip of its own. If the peer lacks the protocol, the error
+    /// has the kind [`io::ErrorKind::Unsupported`].
+    pub(crate) async fn open(&mut self) -> io::Result<()> {
+        if self.stream.is_none() {
+            let stream = self.streams.open_stream(self.peer, ping::PROTOCOL_NAME).await;
+            self.stream = Some(stream.map_err(|error| match error {
+                OpenStreamError::UnsupportedProtocol(_) => io::ErrorKind::Unsupported.into(),
+                error => io::Error::other(error),
+            })?);
+        }
+        Ok(())
+    }
+
+    /// Sends a ping and waits for the response, without a timeout.
+    pub(crate) async fn ping(&mut self) -> io::Result<()> {
+        self.open().await?;
+        let mut stream = self.stream.take().ok_or(io::ErrorKind::NotConnected)?;
+        let mut payload = [0; PING_BYTES];
+        stream.write_all(&payload).await?;
+        stream.flush().await?;
+        stream.read_exact(&mut payload).await?;
+        self.stream = Some(stream);
+        Ok(())
+    }
+}
