@@ -96,7 +96,7 @@ impl Broker {
             peer_id: net.cx.identity.peer_id.to_string(),
             incarnation: net.cx.identity.incarnation,
             starting: net.router.is_starting(),
-            complete: net.interest.view_is_complete(&net.router, &net.cx),
+            complete: net.interest.is_synchronized(&net.router, &net.cx),
             links: net.router.status(),
             brokers: Vec::new(),
             unsigned: 0,
@@ -126,6 +126,8 @@ impl Broker {
     pub fn status_ext(&self) -> StatusExt {
         let mut status = StatusExt::default();
         status.counters = self.net.cx.counters_ext;
+        status.starting = self.net.router.is_starting();
+        status.ready = self.net.interest.is_synchronized(&self.net.router, &self.net.cx);
         self.streams.storage.add_storage_status(&mut status, &self.net);
         status
     }

@@ -127,7 +127,33 @@ const traffic = [
   ),
 ];
 
+const deviceState = (device) =>
+  device.connection
+    ? `Connected for ${duration(device.connection.seconds)}`
+    : device.connected_at
+      ? `Connected to ${nameOf(device.connected_at)}`
+      : `Disconnected for ${duration(device.disconnected_seconds ?? 0)}`;
+
+function deviceTopics(device) {
+  const shown = device.subscriptions.slice(0, 3).map((one) => one.topic);
+  const more = device.subscription_count - shown.length;
+  return (shown.join(", ") || "–") + (more ? ` and ${number(more)} more` : "");
+}
+
 const tables = {
+  devices: new Table(
+    "MQTT clients",
+    [
+      { title: "Client id", value: (device) => device.client_id },
+      { title: "User", value: (device) => device.user ?? "–" },
+      { title: "Address", value: (device) => device.connection?.address ?? "–" },
+      { title: "State", value: deviceState },
+      { title: "Subscriptions", value: deviceTopics },
+      count("Backlog", (device) => device.backlog),
+      count("Dropped", (device) => device.dropped),
+    ],
+    { key: (device) => JSON.stringify([device.client_id, device.user]), none: "No MQTT client was found.", sort: 5 },
+  ),
   clients: new Table(
     "Clients",
     [
@@ -238,7 +264,33 @@ const tables = {
   ),
 };
 
+const deviceTotals = html("p", { id: "device-totals", class: "soft" });
+const deviceSearch = html("input", {
+  id: "find-device",
+  type: "search",
+  placeholder: "Find a client id, user or address",
+  "aria-label": "Find an MQTT client",
+  autocomplete: "off",
+});
+tables.devices.heading.after(html("div", { class: "heading" }, deviceTotals, deviceSearch));
+
+/** The status lists only the largest backlogs, so the broker does the searching. */
+async function showDevices() {
+  const { mqtt } = network.status;
+  const search = deviceSearch.value.trim();
+  if (!mqtt) return void (tables.devices.box.hidden = true);
+  const page = search && (await ask("v1/devices?search=" + encodeURIComponent(search)).catch(() => null));
+  if (search !== deviceSearch.value.trim() || (search && !page)) return;
+  const devices = page ? page.devices : mqtt.devices;
+  const totals = `${number(mqtt.connected)} connected, ${number(mqtt.disconnected)} disconnected, backlog ${number(mqtt.backlog)}.`;
+  const isCut = page ? page.next : mqtt.devices_left_out;
+  const cut = page ? `the first ${number(devices.length)} matches` : `the ${number(devices.length)} largest backlogs`;
+  setText(deviceTotals, totals + (isCut ? ` The table has ${cut}.` : ""));
+  tables.devices.show(devices);
+}
+
 function showTables() {
+  showDevices();
   tables.clients.show(network.clients);
   tables.links.show(network.links);
   tables.leaves.show([...network.leaves.values()]);

@@ -112,6 +112,10 @@ impl Access {
         !self.users.is_empty()
     }
 
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        self.users.values().any(|caller| caller.name() == Some(name))
+    }
+
     /// Returns whether a caller's entry still exists, unchanged.
     pub(crate) fn has_user(&self, caller: &Caller) -> bool {
         caller.user.as_ref().and_then(|user| self.users.get(&user.token)).is_some_and(|now| now.user == caller.user)

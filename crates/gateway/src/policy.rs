@@ -68,14 +68,18 @@ impl Policy {
             settings = previous.running_listeners(settings);
         }
         let (mut passwords, mut acls) = (Files::new(PasswordFile::parse), Files::new(AclFile::parse));
-        let mut listeners = Vec::new();
-        for (index, settings) in settings.into_iter().enumerate() {
+        let (mut files, mut listeners) = (Vec::new(), Vec::new());
+        for listener in &settings {
+            let passwords = passwords.get(listener.password_file.as_deref().or(config.password_file.as_deref()))?;
+            files.push((passwords, acls.get(listener.acl_file.as_deref().or(config.acl_file.as_deref()))?));
+        }
+        for (index, (settings, (passwords, acl))) in settings.into_iter().zip(files).enumerate() {
             let was = previous.map(|previous| previous.listeners[index].anonymous);
             listeners.push(ListenerPolicy {
                 origins: settings.origins.as_ref().unwrap_or(&config.origins).clone(),
                 tls: Tls::load(&settings)?,
-                passwords: passwords.get(settings.password_file.as_deref().or(config.password_file.as_deref()))?,
-                acl: acls.get(settings.acl_file.as_deref().or(config.acl_file.as_deref()))?,
+                passwords,
+                acl,
                 anonymous: Anonymous::of(config, &settings, was),
                 settings,
             });
@@ -108,6 +112,17 @@ impl Policy {
     /// Returns the listener at which a client has connected.
     pub(crate) fn listener(&self, peer: &Peer) -> &ListenerPolicy {
         &self.listeners[peer.listener]
+    }
+
+    /// Returns whether some listener could still admit this user, or an anonymous client for `None`.
+    pub(crate) fn may_exist(&self, user: Option<&str>) -> bool {
+        let Some(user) = user else { return self.listeners.iter().any(ListenerPolicy::is_open) };
+        let has_password =
+            |listener: &ListenerPolicy| listener.passwords.as_ref().is_some_and(|it| it.get(user).is_some());
+        self.listeners
+            .iter()
+            .any(|listener| listener.settings.user_from_certificate.is_some() || has_password(listener))
+            || self.access.has_name(user)
     }
 
     /// Returns a warning if a certificate has expired or soon will.

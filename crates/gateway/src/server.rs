@@ -22,7 +22,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -35,6 +35,8 @@ pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(65);
 pub(crate) const MAX_BUFFER_BYTES: usize = 64 << 10;
 /// Time that shutdown waits for requests in progress.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Connections that may wait to be accepted. Devices reconnect all at once after a restart.
+const LISTEN_BACKLOG: u32 = 4_096;
 /// Delay after a failed accept.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -142,12 +144,12 @@ impl Gateway {
         let main = |address| Listener { certificate: config.certificate.clone(), ..Listener::new(address) };
         let mut http = None;
         if let Some(address) = config.http.or((!config.serves_mqtt()).then_some(DEFAULT_ADDRESS)) {
-            http = Some(Socket::bind(&main(address), MAIN_LISTENER, &config).await?);
+            http = Some(Socket::bind(&main(address), MAIN_LISTENER, &config)?);
         }
         let (main_mqtt, mut mqtt) = (config.mqtt.map(main), Vec::new());
         let further = (MAIN_LISTENER + 1..).zip(&config.listeners);
         for (index, listener) in main_mqtt.iter().map(|listener| (MAIN_LISTENER, listener)).chain(further) {
-            mqtt.push(Socket::bind(listener, index, &config).await?);
+            mqtt.push(Socket::bind(listener, index, &config)?);
         }
         let stopping = CancellationToken::new();
         let app = App::start(connect, stopping.clone()).await?;
@@ -311,7 +313,7 @@ struct Socket {
 
 impl Socket {
     /// Refuses to expose the gateway to remote clients without authentication.
-    async fn bind(settings: &Listener, index: usize, config: &GatewayConfig) -> Result<Socket, GatewayError> {
+    fn bind(settings: &Listener, index: usize, config: &GatewayConfig) -> Result<Socket, GatewayError> {
         let address = settings.address;
         if config.is_listener_open(settings) {
             return Err(GatewayError::Open { address });
@@ -321,10 +323,21 @@ impl Socket {
             let secrets = if config.users.is_empty() { "passwords" } else { "tokens" };
             tracing::warn!(%address, "{secrets} are sent in plaintext: configure a certificate or a TLS proxy");
         }
-        let bound = TcpListener::bind(address).await.and_then(|listener| Ok((listener.local_addr()?, listener)));
+        let bound = listen(address, index != MAIN_LISTENER).and_then(|listener| Ok((listener.local_addr()?, listener)));
         let (address, listener) = bound.map_err(|reason| GatewayError::Listen { address, reason })?;
         Ok(Socket { listener, address, index, scheme: settings.scheme() })
     }
+}
+
+/// Binds an address. With `is_one_family`, an IPv6 address leaves IPv4 to another listener.
+fn listen(address: SocketAddr, is_one_family: bool) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv6() { TcpSocket::new_v6()? } else { TcpSocket::new_v4()? };
+    if address.is_ipv6() && is_one_family {
+        socket2::SockRef::from(&socket).set_only_v6(true)?;
+    }
+    socket.set_reuseaddr(cfg!(unix))?;
+    socket.bind(address)?;
+    socket.listen(LISTEN_BACKLOG)
 }
 
 /// Passes each accepted connection to `serve`, with its permit.

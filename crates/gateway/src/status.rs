@@ -2,7 +2,8 @@
 
 use crate::problem::Problem;
 use axum::http::StatusCode;
-use enroute_session::{Client, StatusReport};
+use enroute_protocol::NO_PUBLISHERS;
+use enroute_session::{Client, ClientError, StatusReport};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -51,6 +52,20 @@ impl StatusClient {
         let json: Arc<str> = json?.into();
         *latest = Some(Snapshot { asked, json: Arc::clone(&json) });
         Ok(json)
+    }
+
+    /// Returns whether the broker is starting, and whether it is ready. Probes are frequent and need no token, so this
+    /// avoids the whole status, whose cost grows with the number of clients.
+    pub(crate) async fn readiness(&self) -> Result<(bool, bool), Problem> {
+        match timeout(STATUS_TIMEOUT, self.client.status_ext()).await.map_err(|_| busy())? {
+            Ok(status) => Ok((status.starting, status.ready)),
+            // The broker is of an earlier release.
+            Err(ClientError::Refused(_)) => {
+                let broker = self.report().await?.status.broker;
+                Ok((broker.starting, broker.complete || broker.scope == NO_PUBLISHERS))
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     pub(crate) async fn report(&self) -> Result<StatusReport, Problem> {

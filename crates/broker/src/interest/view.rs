@@ -92,6 +92,21 @@ impl Interests {
         !self.scope.is_pending() && !self.missing_answers(router, cx).any
     }
 
+    /// Whether the view is complete, or the scope is empty so that no answer is needed. A broker that is starting is
+    /// not synchronized, and neither is a leaf without a path.
+    ///
+    /// Leases and publishers need [`Interests::view_is_complete`], because an empty scope tells them no interest.
+    pub(crate) fn is_synchronized(&self, router: &Router, cx: &Context) -> bool {
+        if self.scope.is_pending() || router.is_starting() {
+            return false;
+        }
+        match (&self.uplink, self.scope.is_nobody()) {
+            (Some(uplink), true) => !uplink.path().is_empty(),
+            (None, true) => true,
+            (_, false) => self.is_all_answered(router, cx),
+        }
+    }
+
     /// Whether every reachable broker has announced its interest for a scope that contains this event.
     pub(crate) fn view_is_complete_for(&mut self, event: &Event, router: &Router, cx: &Context) -> bool {
         self.is_scope_announced_for(event, router, cx) && !self.missing_answers(router, cx).any

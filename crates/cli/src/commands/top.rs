@@ -1,6 +1,6 @@
 //! `enroute top`: a live view of a broker's problems and its slowest and busiest clients and links.
 
-use super::status::{Names, client_address, durable_table, health, no_status};
+use super::status::{Names, client_address, devices_summary, durable_table, health, no_status};
 use crate::connection::BrokerOption;
 use crate::failure::Failure;
 use crate::output::{Output, reader_gone};
@@ -90,8 +90,9 @@ impl Rates<'_> {
         if more > 0 {
             health += &format!("\n  and {more} more (`enroute status` shows all)");
         }
+        let mqtt = report.mqtt.as_ref().map(|mqtt| format!("\nMQTT: {}", devices_summary(mqtt))).unwrap_or_default();
         let mut text = format!(
-            "{health}\nevents/s: {published} published, {delivered} delivered, {forwarded} forwarded\n\n\
+            "{health}\nevents/s: {published} published, {delivered} delivered, {forwarded} forwarded{mqtt}\n\n\
              {clients}\n\n{links}"
         );
         let groups = self.groups(&status.broker.groups);

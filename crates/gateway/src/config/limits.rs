@@ -13,9 +13,6 @@ pub struct MqttLimits {
     /// Maximum connected clients, over all listeners. Default: 200,000.
     #[serde(deserialize_with = "count")]
     pub max_connections: usize,
-    /// Maximum sessions, connected or not. Default: 1,000,000.
-    #[serde(deserialize_with = "count")]
-    pub max_sessions: usize,
     /// Maximum size of a packet from a client, in bytes. Default: the largest that the broker can forward.
     #[serde(deserialize_with = "optional_size")]
     pub max_packet_size: Option<usize>,
@@ -51,7 +48,6 @@ impl Default for MqttLimits {
     fn default() -> MqttLimits {
         MqttLimits {
             max_connections: 200_000,
-            max_sessions: 1_000_000,
             max_packet_size: None,
             max_payload_size: None,
             max_inflight: 512,

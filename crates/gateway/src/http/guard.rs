@@ -19,6 +19,9 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use std::net::IpAddr;
 
+/// The headers that an allowed origin may send, besides those of CloudEvents.
+const ALLOWED_HEADERS: &str = "authorization, content-type, last-event-id";
+
 impl Policy {
     /// Admits or rejects a request. Returns the origin that may read the response, for an allowed cross-origin request.
     fn check(&self, request: &mut Request) -> Result<Option<HeaderValue>, Problem> {
@@ -131,7 +134,16 @@ pub(crate) async fn guard(State(policy): State<SharedPolicy>, mut request: Reque
         }
     };
     if is_preflight(&request) {
-        return with_security_headers(StatusCode::NO_CONTENT.into_response(), foreign);
+        let is_foreign = foreign.is_some();
+        let mut response = with_security_headers(StatusCode::NO_CONTENT.into_response(), foreign);
+        // The extension attributes of a CloudEvent are headers with any names.
+        let requested = header_text(request.headers(), header::ACCESS_CONTROL_REQUEST_HEADERS).to_ascii_lowercase();
+        let attributes = requested.split(',').map(str::trim).filter(|name| name.starts_with("ce-"));
+        let allowed = [ALLOWED_HEADERS].into_iter().chain(attributes).collect::<Vec<_>>().join(", ");
+        if let Some(allowed) = HeaderValue::try_from(allowed).ok().filter(|_| is_foreign) {
+            response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_HEADERS, allowed);
+        }
+        return response;
     }
     with_security_headers(next.run(request).await, foreign)
 }
@@ -163,7 +175,7 @@ fn with_security_headers(mut response: Response, reader: Option<HeaderValue>) ->
     set(header::VARY, "origin");
     if let Some(reader) = reader {
         set(header::ACCESS_CONTROL_ALLOW_METHODS, "GET, POST");
-        set(header::ACCESS_CONTROL_ALLOW_HEADERS, "authorization, content-type, last-event-id");
+        set(header::ACCESS_CONTROL_ALLOW_HEADERS, ALLOWED_HEADERS);
         // Seconds for which a browser may cache the preflight result.
         set(header::ACCESS_CONTROL_MAX_AGE, "600");
         response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, reader);

@@ -20,11 +20,11 @@ pub(crate) async fn is_alive(State(app): State<App>) -> Result<&'static str, Pro
 
 /// `GET /readyz`: the readiness probe, which fails until subscriptions are synchronised with all reachable brokers.
 pub(crate) async fn is_ready(State(app): State<App>) -> Result<&'static str, Problem> {
-    let broker = app.observer().report().await?.status.broker;
-    if broker.starting {
+    let (is_starting, is_ready) = app.observer().readiness().await?;
+    if is_starting {
         return Err(not_ready("starting", "the broker is starting and has not joined its network yet"));
     }
-    if !broker.complete {
+    if !is_ready {
         return Err(not_ready("incomplete", "subscriptions are not yet synchronized with every reachable broker"));
     }
     Ok("ok\n")

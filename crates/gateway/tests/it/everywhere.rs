@@ -28,6 +28,7 @@ async fn mqtt_message_reaches_a_stream_and_a_durable_subscription() {
         device.publish(message("site7/boiler/temp", value, QoS::AtLeastOnce)).await;
     }
 
+    browser.first_id().await;
     let id = browser.line().await.unwrap();
     let data = browser.line().await.unwrap();
     let shown: Value = serde_json::from_str(data.strip_prefix("data: ").unwrap()).unwrap();

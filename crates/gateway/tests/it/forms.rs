@@ -38,7 +38,7 @@ async fn a_cloud_event_is_the_same_in_all_its_forms() {
     client.subscribe("all", "time < TIMESTAMP '2019-01-01T00:00:00Z'".parse().unwrap()).await.unwrap();
     let headers = "ce-specversion: 1.0\nce-id: 17\nce-source: /caf%C3%A9\nce-type: reading\nce-time: 2018-04-05T17:31:00Z\nce-site: 7\n\
                    content-type: application/json";
-    let event = r#"{"specversion":"1.0","id":"17","source":"/café","type":"reading","time":"2018-04-05T17:31:00Z","site":"7",
+    let event = r#"{"specversion":"1.0","id":"17","source":"/café","type":"reading","time":"2018-04-05T17:31:00Z","site":7,
         "datacontenttype":"application/json","data":{"celsius":21.5,"id":3}}"#;
     let data = r#"{"celsius":21.5,"id":3}"#;
     for (headers, body, many) in [

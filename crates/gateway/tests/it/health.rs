@@ -19,6 +19,19 @@ async fn a_broker_is_alive_and_ready_for_everybody() {
 }
 
 #[tokio::test]
+async fn brokers_without_publishers_are_ready() {
+    let hall = Site::of(Node::builder().listen("/memory/0".parse().unwrap()), "").await;
+    let core = Site::of(Node::builder().peer(hall.node.addresses()[0].clone()), "").await;
+    let leaf = Site::of(Node::builder().leaf([hall.node.addresses()[0].clone()]), "").await;
+    for site in [&hall, &core, &leaf] {
+        soon(site.node.joined(1)).await.unwrap();
+        soon(async { while site.call("GET /readyz", "", "").await.status != 200 {} }).await;
+    }
+    let lost = Site::of(Node::builder().leaf(["/memory/1".parse().unwrap()]), "").await;
+    assert_eq!(lost.call("GET /readyz", "", "").await.status, 503);
+}
+
+#[tokio::test]
 async fn status_and_metrics_count_events() {
     let hall = Node::builder().listen("/memory/0".parse().unwrap()).start().await.unwrap();
     let site = Site::of(Node::builder().peer(hall.addresses()[0].clone()), "").await;

@@ -156,6 +156,13 @@ impl Stream {
         }
     }
 
+    /// Reads the id with which a stream of server-sent events starts.
+    pub(crate) async fn first_id(&mut self) -> String {
+        let id = self.line().await.unwrap().strip_prefix("id: ").unwrap().to_owned();
+        assert_eq!(self.line().await.unwrap(), "");
+        id
+    }
+
     pub(crate) async fn json(&mut self) -> Value {
         serde_json::from_str(&self.line().await.unwrap()).unwrap()
     }

@@ -36,6 +36,7 @@ async fn browsers_get_server_sent_events() {
         Stream::open(&site, "/v1/events?filter=text%20=%20:text&:text=a%0Ab'", "accept: text/event-stream").await;
     assert_eq!(stream.head.headers["content-type"], "text/event-stream");
     site.call("POST /v1/events?payload", "", r#"{"text":"a\nb'"}"#).await;
+    stream.first_id().await;
     assert!(stream.line().await.unwrap().starts_with("id: "));
     let (data, end) = (stream.line().await.unwrap(), stream.line().await.unwrap());
     let event: serde_json::Value = serde_json::from_str(data.strip_prefix("data: ").unwrap()).unwrap();
@@ -114,6 +115,7 @@ async fn last_event_id_resumes_a_stream() {
     let site = Site::of(Node::builder().data_dir(&data), "").await;
     let path = "/v1/events?filter=n%20%3E%201&filter=n%20%3E%203";
     let mut stream = Stream::open(&site, path, "accept: text/event-stream").await;
+    let first = stream.first_id().await;
     assert_eq!(site.call("POST /v1/events?durable", "", "{\"n\":1}{\"n\":2}").await.status, 200);
     let last = stream.line().await.unwrap().strip_prefix("id: ").unwrap().to_owned();
     drop(stream);
@@ -121,10 +123,33 @@ async fn last_event_id_resumes_a_stream() {
     let mut stream = Stream::open(&site, &format!("{path}&count=2"), &format!("last-event-id: {last}")).await;
     assert_eq!(stream.json().await["attributes"], json!({"n": 3}));
     assert_eq!(stream.json().await["subscriptions"], json!(["1", "2"]));
+    let mut stream = Stream::open(&site, path, &format!("last-event-id: {first}")).await;
+    assert_eq!(stream.json().await["attributes"], json!({"n": 2}), "an id from before any event misses nothing");
     let mut stream = Stream::open(&site, "/v1/events?filter=TRUE&since=1h&count=1", "").await;
     assert_eq!(stream.json().await["attributes"], json!({"n": 1}));
     let answer = site.call("GET /v1/events?filter=TRUE&since=yesterday", "", "").await;
     assert_eq!(answer.problem(), "parameter_value");
+}
+
+#[tokio::test]
+async fn an_id_holds_the_last_durable_event_of_every_broker() {
+    let far = Node::builder().data_dir(scratch("resume-far")).listen("/memory/0".parse().unwrap());
+    let far = Site::of(far, "").await;
+    let near =
+        Site::of(Node::builder().data_dir(scratch("resume-near")).peer(far.node.addresses()[0].clone()), "").await;
+    crate::site::soon(near.node.joined(1)).await.unwrap();
+    let mut stream = Stream::open(&near, "/v1/events?filter=TRUE", "accept: text/event-stream").await;
+    let (mut id, mut events) = (stream.first_id().await, Vec::new());
+    for (site, options) in [(&far, "?durable"), (&near, "?durable"), (&far, "")] {
+        let answer = site.call(&format!("POST /v1/events{options}"), "", "{}").await.json();
+        events.push(answer["receipts"][0]["id"].as_str().unwrap().to_owned());
+        id = stream.line().await.unwrap();
+        assert!(
+            stream.line().await.unwrap().contains(events.last().unwrap()) && stream.line().await.unwrap().is_empty()
+        );
+    }
+    // An event that is not durable can overtake one that is, so it must not move the position.
+    assert_eq!(events.iter().map(|event| id.contains(event)).collect::<Vec<_>>(), [true, true, false], "{id}");
 }
 
 #[tokio::test]

@@ -20,6 +20,10 @@ pub struct StatusExt {
     pub sessions: u64,
     /// The sum of their backlogs.
     pub sessions_waiting: u64,
+    /// The same as [`Status::starting`](crate::Status::starting), for probes that avoid the whole status.
+    pub starting: bool,
+    /// The same as [`Status::complete`](crate::Status::complete).
+    pub ready: bool,
     /// The conditions that make the broker degraded.
     pub problems: Vec<Problem>,
 }

@@ -45,6 +45,16 @@ impl ResumeToken {
         self
     }
 
+    /// The time from which brokers without a position are replayed.
+    pub fn start(&self) -> SystemTime {
+        UNIX_EPOCH.checked_add(Duration::from_millis(self.start_ms)).unwrap_or_else(SystemTime::now)
+    }
+
+    /// The last consumed event of each broker.
+    pub fn last_events(&self) -> impl ExactSizeIterator<Item = EventId> {
+        self.last.values().copied()
+    }
+
     /// The time since the start, or `None` if the start is in the future.
     pub(crate) fn age(&self) -> Option<Duration> {
         SystemTime::now().duration_since(UNIX_EPOCH).ok()?.checked_sub(Duration::from_millis(self.start_ms))

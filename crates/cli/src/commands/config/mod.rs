@@ -1,5 +1,9 @@
-//! `enroute config`: check a configuration file, or print one to start from.
+//! `enroute config`: check a configuration file, print one to start from, or convert that of Mosquitto.
 
+#[cfg(feature = "gateway")]
+mod import;
+#[cfg(feature = "gateway")]
+mod password;
 mod secrets;
 mod table;
 
@@ -29,6 +33,19 @@ pub(crate) enum ConfigCommand {
     },
     /// Print an example configuration with every setting and its default
     Example,
+    /// Convert a Mosquitto configuration, and list the options that have no equivalent
+    #[cfg(feature = "gateway")]
+    Import {
+        /// The path of mosquitto.conf
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+    },
+    /// Hash a password from standard input, and print the line for a password file
+    #[cfg(feature = "gateway")]
+    Password {
+        /// The user's name
+        name: String,
+    },
 }
 
 pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
@@ -44,6 +61,10 @@ pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
             print(format_args!("{}: ok", file.display()))
         }
         ConfigCommand::Example => print(EXAMPLE.trim_end()),
+        #[cfg(feature = "gateway")]
+        ConfigCommand::Import { file } => import::run(&file),
+        #[cfg(feature = "gateway")]
+        ConfigCommand::Password { name } => password::run(&name),
     }
 }
 

@@ -1,5 +1,6 @@
 //! `enroute status`: a broker's health, a summary of its state, and the details on request.
 
+mod devices;
 mod health;
 mod names;
 mod summary;
@@ -9,7 +10,9 @@ use crate::connection::BrokerOption;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::runtime::current_thread;
+use crate::table::count;
 use clap::Args;
+pub(crate) use devices::devices_summary;
 use enroute_client::{ClientError, StatusReport};
 pub(crate) use health::health;
 pub(crate) use names::Names;
@@ -31,11 +34,19 @@ pub(crate) struct Options {
     /// Exit with 1 if the broker is degraded
     #[arg(long)]
     check: bool,
+    /// List all MQTT clients instead, or those whose id, user or address contains TEXT. With --json, one per line
+    #[arg(long, value_name = "TEXT", num_args = 0..=1, default_missing_value = "", conflicts_with_all = ["details", "check"])]
+    devices: Option<String>,
 }
 
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     current_thread(async {
         let client = options.broker.connect().await?;
+        if let Some(search) = &options.devices {
+            let listed = devices::list(&client, search, options.json).await;
+            client.close().await;
+            return listed;
+        }
         let json = client.status_json().await.map_err(no_status)?;
         client.close().await;
         let report = StatusReport::from_json(&json).map_err(no_status)?;
@@ -65,6 +76,13 @@ pub(crate) fn no_status(error: ClientError) -> Failure {
 fn render(report: &StatusReport, details: bool) -> String {
     let names = Names::of(&report.status);
     let mut sections = vec![health(&report.health, &names), summary::summary(report, &names, details)];
+    let mut devices = devices::devices_table(report.mqtt.as_ref(), &names);
+    let omitted = devices.truncate(if details { usize::MAX } else { SUMMARY_ROWS }) as u64;
+    match omitted + report.mqtt.as_ref().map_or(0, |mqtt| mqtt.devices_left_out) {
+        _ if devices.is_empty() => {}
+        0 => sections.push(format!("MQTT clients\n{devices}")),
+        more => sections.push(format!("MQTT clients\n{devices}\n  and {} more (--devices shows all)", count(more))),
+    }
     for (title, mut table) in tables::all(report, &names, details) {
         let omitted = if details { 0 } else { table.truncate(SUMMARY_ROWS) };
         match omitted {

@@ -60,6 +60,9 @@ pub(super) fn summary(report: &StatusReport, names: &Names<'_>, details: bool) -
         let subscriptions = counted(subscriptions, "subscription", "subscriptions");
         lines.add("durable", format!("{subscriptions}, backlog {}", count(backlog)));
     }
+    if let Some(mqtt) = &report.mqtt {
+        lines.add("MQTT", super::devices_summary(mqtt));
+    }
     add_counters(&mut lines, report);
     if details {
         add_details(&mut lines, status);
@@ -131,8 +134,8 @@ fn add_details(lines: &mut Lines, status: &NodeStatus) {
     lines.add("incarnation", broker.incarnation.to_string());
     let state = match (broker.starting, broker.complete) {
         (true, _) => "starting",
+        (false, _) if broker.scope == NO_PUBLISHERS => "idle (no publishers)",
         (false, true) => "subscriptions are synchronized",
-        (false, false) if broker.scope == NO_PUBLISHERS => "idle (no publishers)",
         (false, false) => "synchronizing subscriptions",
     };
     lines.add("state", state);

@@ -18,9 +18,7 @@ pub(crate) struct CharsetDecoder {
 impl CharsetDecoder {
     /// Selects the decoder from a request's headers.
     pub(crate) fn of(headers: &HeaderMap) -> Result<CharsetDecoder, Problem> {
-        if let Some(coding) = headers.get(CONTENT_ENCODING).filter(|coding| *coding != "identity") {
-            return Err(compressed(&String::from_utf8_lossy(coding.as_bytes())));
-        }
+        refuse_compressed(headers)?;
         let content_type = header_text(headers, CONTENT_TYPE);
         let encoding = match charset(content_type) {
             None => UTF_8,
@@ -49,6 +47,14 @@ impl CharsetDecoder {
             }
         }
     }
+}
+
+/// Refuses a body with a content coding, which would otherwise be published as it is.
+pub(crate) fn refuse_compressed(headers: &HeaderMap) -> Result<(), Problem> {
+    let mut codings = headers.get_all(CONTENT_ENCODING).iter().map(|coding| String::from_utf8_lossy(coding.as_bytes()));
+    codings
+        .find(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case("identity"))
+        .map_or(Ok(()), |it| Err(compressed(&it)))
 }
 
 fn unsupported(kind: &str, detail: String) -> Problem {

@@ -36,17 +36,15 @@ pub(crate) fn is_structured_mode(headers: &HeaderMap) -> bool {
 pub(crate) fn from_headers(headers: &HeaderMap, data: Bytes) -> Result<Converted, Problem> {
     let mut attributes = Vec::new();
     for (name, value) in headers {
-        let name = match name.as_str() {
-            "content-type" => "datacontenttype",
-            name => match name.strip_prefix(PREFIX) {
-                Some(name) => name,
-                None => continue,
-            },
-        };
-        let text = text_of(value);
-        let text = percent_decode_str(&text).decode_utf8();
-        let text = text.map_err(|_| invalid(format!("{name} is not valid UTF-8")))?;
-        attributes.push((name.to_owned(), infer_value(name, &text)));
+        if let Some(name) = name.as_str().strip_prefix(PREFIX) {
+            let text = unquote(&text_of(value));
+            let text = percent_decode_str(&text).decode_utf8();
+            let text = text.map_err(|_| invalid(format!("{name} is not valid UTF-8")))?;
+            attributes.push((name.to_owned(), infer_value(name, &text)));
+        } else if name == CONTENT_TYPE {
+            // This header has its own syntax, and is neither quoted nor percent-encoded.
+            attributes.push(("datacontenttype".to_owned(), text_of(value).as_ref().into()));
+        }
     }
     event(attributes, data)
 }
@@ -58,7 +56,9 @@ pub(crate) fn from_json(text: &str) -> Result<Converted, Problem> {
     for (name, value) in &members {
         match (name.as_ref(), serde_json::from_str(value.get())) {
             ("data" | "data_base64", _) | (_, Ok(serde_json::Value::Null)) => {}
-            (name, Ok(serde_json::Value::String(text))) => attributes.push((name.to_owned(), infer_value(name, &text))),
+            (name, Ok(serde_json::Value::String(text))) => {
+                attributes.push((name.to_owned(), string_value(name, &text)))
+            }
             (name, Ok(serde_json::Value::Bool(_) | serde_json::Value::Number(_))) => {
                 attributes.push((name.to_owned(), payload::value(value.get())));
             }
@@ -77,7 +77,7 @@ fn data(members: &BTreeMap<Cow<'_, str>, &RawValue>) -> Result<Bytes, Problem> {
         let decoded = BASE64.decode(encoded.as_bytes());
         return decoded.map(Bytes::from).map_err(|error| invalid(format!("data_base64: {error}")));
     }
-    let is_json = text("datacontenttype").is_none_or(|content_type| content_type.contains("json"));
+    let is_json = text("datacontenttype").is_none_or(|content_type| content_type.to_ascii_lowercase().contains("json"));
     let data = members.get("data").map(|data| data.get().to_owned()).unwrap_or_default();
     Ok(text("data").filter(|_| !is_json).unwrap_or(data).into())
 }
@@ -90,15 +90,26 @@ fn text_of(header: &HeaderValue) -> Cow<'_, str> {
     }
 }
 
-/// Infers an attribute's type from its text. Headers are untyped, so for consistency anything that looks like a number
-/// is one in every mode.
-fn infer_value(name: &str, text: &str) -> Value {
-    let time = if name == "time" { text.parse::<Timestamp>().ok() } else { None };
-    match time {
-        Some(time) => time.into(),
-        None if name == "time" || REQUIRED.contains(&name) || STRING_ATTRIBUTES.contains(&name) => text.into(),
-        None => payload::value(text),
+/// Removes the quotes and escapes of a quoted string, as section 3.1.3.2 of the HTTP binding requires.
+fn unquote(text: &str) -> String {
+    let Some(quoted) = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) else { return text.to_owned() };
+    let (mut characters, mut plain) = (quoted.chars(), String::new());
+    while let Some(character) = characters.next() {
+        plain.push(if character == '\\' { characters.next().unwrap_or(character) } else { character });
     }
+    plain
+}
+
+/// Infers the type of an extension attribute from its text, because headers are untyped.
+fn infer_value(name: &str, text: &str) -> Value {
+    let is_standard = name == "time" || REQUIRED.contains(&name) || STRING_ATTRIBUTES.contains(&name);
+    if is_standard { string_value(name, text) } else { payload::value(text) }
+}
+
+/// Returns a string, or the timestamp that it stands for if the attribute is `time`.
+fn string_value(name: &str, text: &str) -> Value {
+    let time = if name == "time" { text.parse::<Timestamp>().ok() } else { None };
+    time.map_or_else(|| text.into(), Value::from)
 }
 
 fn event(attributes: Vec<(String, Value)>, data: Bytes) -> Result<Converted, Problem> {
@@ -116,6 +127,18 @@ fn invalid(detail: String) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn headers_are_unquoted_and_then_percent_decoded() {
+        for (header, subject) in
+            [(r#""a \"b\" \\""#, r#"a "b" \"#), ("%22a%22", r#""a""#), ("\"%2541\"", "%41"), ("\"", "\"")]
+        {
+            let all = REQUIRED.map(|name| (name, "1")).into_iter().chain([("subject", header)]);
+            let headers = all.map(|(name, text)| (format!("ce-{name}").parse().unwrap(), text.parse().unwrap()));
+            let event = from_headers(&HeaderMap::from_iter(headers), Bytes::new()).unwrap().event;
+            assert_eq!(event.get("subject").and_then(|value| value.as_str()), Some(subject), "{header}");
+        }
+    }
 
     #[test]
     fn latin1_headers_are_decoded() {

@@ -48,7 +48,9 @@ pub(crate) async fn publish(
     let mut batch = Batch::new(&sessions.publisher, caller, mode(&parameters)?);
     if cloud_events::is_binary_mode(&headers) {
         parameters.only(&["reliable", "durable"])?;
-        return publish_one(batch, cloud_events::from_headers(&headers, read_body(body).await?)?).await;
+        let data = read_body(body).await?;
+        charset::refuse_compressed(&headers)?;
+        return publish_one(batch, cloud_events::from_headers(&headers, data)?).await;
     }
     let reader = Reader::of(&parameters, &headers)?;
     let mut records = Records::of(&headers, body, app.stopping())?;

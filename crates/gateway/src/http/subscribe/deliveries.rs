@@ -47,6 +47,8 @@ pub(crate) struct Deliveries {
     pub(crate) checks_topics: bool,
     /// Whether events are written as documents instead of flat attributes.
     pub(crate) as_documents: bool,
+    /// The start of a stream whose events have ids.
+    start: Option<ReplayStart>,
     is_over: bool,
     _permit: OwnedSemaphorePermit,
 }
@@ -121,9 +123,17 @@ impl Deliveries {
             caller: caller.clone(),
             checks_topics: false,
             as_documents: false,
+            start: None,
             is_over: false,
             _permit: permit,
         }
+    }
+
+    /// Gives each event an id, which a reconnecting browser sends back in `Last-Event-ID`. The first id is sent
+    /// immediately, because the connection may break before any event.
+    pub(crate) fn send_ids(&mut self, start: ReplayStart) {
+        self.written.extend_from_slice(format!("id: {}\n\n", start.advanced(&self.source)).as_bytes());
+        self.start = Some(start);
     }
 
     /// Sends a warning about the filter before any event.
@@ -200,9 +210,8 @@ impl Deliveries {
             payload: payload.filter(|payload| !payload.is_empty()),
             payload_base64: payload.is_none().then(|| BASE64.encode(&bytes)),
         };
-        if self.format == StreamFormat::EventStream {
-            // A reconnecting browser sends this id back in `Last-Event-ID`.
-            self.written.extend_from_slice(format!("id: {}\n", ReplayStart::resume_token(delivery.id)).as_bytes());
+        if let Some(start) = &self.start {
+            self.written.extend_from_slice(format!("id: {}\n", start.advanced(&self.source)).as_bytes());
         }
         self.format.write(None, &full, &mut self.written);
     }

@@ -34,18 +34,22 @@ pub(crate) async fn subscribe(
     let values = Values::of(&parameters)?;
     let (filters, count) = (filters(&parameters, &values, &caller)?, parameters.number("count")?);
     let as_documents = parameters.flag("document")?;
-    let past = ReplayStart::of(&parameters, &headers)?;
     let format = if header_text(&headers, ACCEPT).contains("text/event-stream") {
         StreamFormat::EventStream
     } else {
         StreamFormat::JsonLines
     };
     let (client, permit) = app.stream(&caller, header_text(&headers, USER_AGENT)).await?;
+    let past = ReplayStart::of(&parameters, &headers)?;
+    let past = past.or_else(|| (format == StreamFormat::EventStream).then(ReplayStart::now));
     // If the request is cancelled here, dropping the client removes its subscriptions.
-    let (source, missing) = Source::begin(client, filters, past).await?;
+    let (source, missing) = Source::begin(client, filters, past.as_ref()).await?;
     let mut deliveries = Deliveries::new(source, format, count, missing, &caller, app.stopping(), permit);
     deliveries.checks_topics = parameters.all("topic").next().is_some();
     deliveries.as_documents = as_documents;
+    if let Some(start) = past.filter(|_| format == StreamFormat::EventStream) {
+        deliveries.send_ids(start);
+    }
     for warning in parameters.all("filter").flat_map(|text| values.warnings(text)) {
         deliveries.warn(&warning);
     }

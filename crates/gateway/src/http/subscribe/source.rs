@@ -1,29 +1,36 @@
 //! The source of a stream's events: live subscriptions, or a replay that continues live.
+//!
+//! A stream of server-sent events is always a replay, if only from the present. Unlike a live subscription, a replay
+//! knows which events are durable, and delivers those of each broker in order. Its position is therefore a valid point
+//! to resume from: the last durable event of each broker, and the stream's start for all other brokers.
 
 use crate::http::parameters::Parameters;
 use crate::problem::Problem;
 use axum::http::HeaderMap;
 use enroute_filter::{Filter, Limits};
-use enroute_protocol::EventId;
-use enroute_session::{Client, ClientError, Delivery, Replay, Subscribed};
+use enroute_session::{Client, ClientError, Delivery, Replay, ResumeToken, Subscribed};
 use futures::future::try_join_all;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// A resumed stream replays this much extra, to cover events that were in flight when the connection was lost.
-const RESUME_MARGIN: Duration = Duration::from_secs(10);
+/// A resumed stream replays this much extra, because another gateway's clock may differ.
+const CLOCK_MARGIN: Duration = Duration::from_secs(1);
+/// The same for the ids of earlier releases, which hold the time of writing and so miss the events in flight.
+const OLD_ID_MARGIN: Duration = Duration::from_secs(10);
+/// Maximum brokers in an id, which must fit a request header. The events of further ones are repeated.
+const MAX_ID_BROKERS: usize = 100;
 
 /// Longer than any retention, but small enough for time arithmetic not to overflow.
 const MAX_REPLAY_AGE: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The position from which a stream replays durable events.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReplayStart {
-    since: Duration,
-    /// From this event's broker, only later events are replayed.
-    after: Option<EventId>,
-    /// Whether a browser is reconnecting automatically. Its stream must not fail if replay is unavailable.
-    is_resumed: bool,
+    position: ResumeToken,
+    /// The time before the position's start that is replayed too.
+    margin: Duration,
+    /// Whether the request has asked for a replay, and must fail without one. A browser that reconnects must not.
+    is_required: bool,
 }
 
 /// The subscriptions of a stream, named 1, 2, …
@@ -36,8 +43,7 @@ pub(crate) enum Source {
 impl ReplayStart {
     /// Parses `?since=2h`, `?since=EVENT`, or the `Last-Event-ID` of a reconnecting browser.
     pub(crate) fn of(parameters: &Parameters, headers: &HeaderMap) -> Result<Option<ReplayStart>, Problem> {
-        let last =
-            headers.get("last-event-id").and_then(|id| id.to_str().ok()).and_then(ReplayStart::from_resume_token);
+        let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()).and_then(ReplayStart::from_id);
         match parameters.all("since").last() {
             _ if last.is_some() => Ok(last),
             None => Ok(None),
@@ -48,9 +54,18 @@ impl ReplayStart {
         }
     }
 
+    /// Returns the start of a new stream.
+    pub(crate) fn now() -> ReplayStart {
+        ReplayStart { position: ResumeToken::at(SystemTime::now()), margin: Duration::ZERO, is_required: false }
+    }
+
     fn parse(text: &str) -> Option<ReplayStart> {
+        let required = |position| ReplayStart { position, margin: Duration::ZERO, is_required: true };
         if let Ok(event) = text.parse() {
-            return Some(ReplayStart { since: Duration::ZERO, after: Some(event), is_resumed: false });
+            return Some(required(ResumeToken::at(SystemTime::now()).after(event)));
+        }
+        if let Some(start) = ReplayStart::from_id(text) {
+            return Some(ReplayStart { is_required: true, ..start });
         }
         let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
         let seconds = match unit {
@@ -61,24 +76,32 @@ impl ReplayStart {
             _ => return None,
         };
         let since = Duration::from_secs(number.parse::<u64>().ok()?.checked_mul(seconds)?);
-        (since <= MAX_REPLAY_AGE).then_some(ReplayStart { since, after: None, is_resumed: false })
+        (since <= MAX_REPLAY_AGE).then(|| required(ResumeToken::ago(since)))
     }
 
-    /// Returns the SSE id from which a reader can resume: the event's id and the time it was sent.
-    pub(crate) fn resume_token(id: EventId) -> String {
-        format!("{id}@{}", now().as_millis())
+    /// Parses the id of a server-sent event. Earlier releases wrote `EVENT@MILLISECONDS`.
+    fn from_id(id: &str) -> Option<ReplayStart> {
+        let Some((event, written)) = id.split_once('@') else {
+            return Some(ReplayStart { position: id.parse().ok()?, margin: CLOCK_MARGIN, is_required: false });
+        };
+        let written =
+            UNIX_EPOCH.checked_add(Duration::from_millis(written.parse().ok()?).saturating_sub(OLD_ID_MARGIN))?;
+        Some(ReplayStart { position: ResumeToken::at(written).after(event.parse().ok()?), ..ReplayStart::now() })
     }
 
-    fn from_resume_token(resume_token: &str) -> Option<ReplayStart> {
-        let (event, written) = resume_token.split_once('@')?;
-        let written = Duration::from_millis(written.parse().ok()?);
-        let since = (now().saturating_sub(written) + RESUME_MARGIN).min(MAX_REPLAY_AGE);
-        Some(ReplayStart { since, after: Some(event.parse().ok()?), is_resumed: true })
+    /// Returns the position after the events that a source has returned. Its start stays the same, so that the margin
+    /// does not add up over many reconnections.
+    pub(crate) fn advanced(&self, source: &Source) -> ResumeToken {
+        let Source::Replay(_, replay, _) = source else { return self.position.clone() };
+        let events = replay.resume_token().last_events().take(MAX_ID_BROKERS);
+        events.fold(ResumeToken::at(self.position.start()), ResumeToken::after)
     }
-}
 
-fn now() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    fn age(&self) -> Duration {
+        // A position counts whole milliseconds, which must not add events to a stream that starts now.
+        let age = self.position.start().elapsed().unwrap_or_default().saturating_sub(Duration::from_millis(1));
+        (age + self.margin).min(MAX_REPLAY_AGE)
+    }
 }
 
 impl Source {
@@ -86,7 +109,7 @@ impl Source {
     pub(crate) async fn begin(
         client: Client,
         filters: Vec<Filter>,
-        past: Option<ReplayStart>,
+        past: Option<&ReplayStart>,
     ) -> Result<(Source, Vec<String>), Problem> {
         if let Some(past) = past {
             match replay(&client, &filters, past).await {
@@ -94,7 +117,7 @@ impl Source {
                     let missing = missing([replay.subscribed().clone()]);
                     return Ok((Source::Replay(client, replay, filters), missing));
                 }
-                Err(_) if past.is_resumed => {}
+                Err(_) if !past.is_required => {}
                 Err(problem) => return Err(problem),
             }
         }
@@ -137,11 +160,11 @@ impl Source {
     }
 }
 
-async fn replay(client: &Client, filters: &[Filter], past: ReplayStart) -> Result<Replay, Problem> {
+async fn replay(client: &Client, filters: &[Filter], past: &ReplayStart) -> Result<Replay, Problem> {
     let limits = Limits::default();
     let any = filters.iter().try_fold(Filter::never(), |any, filter| any.or(filter, &limits));
     let any = any?;
-    client.replay("1", any, past.since, past.after).await.map_err(Problem::from)
+    client.replay("1", any, past.age(), past.position.last_events()).await.map_err(Problem::from)
 }
 
 fn names() -> impl Iterator<Item = String> {
@@ -172,11 +195,17 @@ mod tests {
 
     #[test]
     fn replay_starts_are_parsed() {
-        let event: EventId = "eb24c97cd14991e5-1797912809028-1".parse().unwrap();
-        let past = |seconds, after| Some(ReplayStart { since: Duration::from_secs(seconds), after, is_resumed: false });
-        assert_eq!(ReplayStart::parse("90s"), past(90, None));
-        assert_eq!(ReplayStart::parse("7d"), past(604_800, None));
-        assert_eq!(ReplayStart::parse(&event.to_string()), past(0, Some(event)));
+        let event = "eb24c97cd14991e5-1797912809028-1";
+        let id = format!("resume1.1000000.1.{event}");
+        let read = |text: &str| {
+            let position = ReplayStart::parse(text).unwrap().position;
+            (position.start(), position.last_events().map(|event| event.to_string()).collect::<String>())
+        };
+        let second = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
+        assert_eq!(read(&id), (second(1_000), event.to_owned()));
+        assert_eq!(read(&format!("{event}@1000000")), (second(990), event.to_owned()));
+        assert_eq!(read(event).1, event);
+        assert_eq!(ReplayStart::parse("180h").unwrap().age().as_secs() / 86_400, 7);
         for bad in [
             "",
             "h",
@@ -191,8 +220,6 @@ mod tests {
         ] {
             assert_eq!(ReplayStart::parse(bad), None, "{bad}");
         }
-        let resumed = ReplayStart::from_resume_token(&ReplayStart::resume_token(event)).unwrap();
-        assert!(resumed.after == Some(event) && resumed.since >= RESUME_MARGIN && resumed.since < 2 * RESUME_MARGIN);
-        assert_eq!(ReplayStart::from_resume_token("17"), None);
+        assert_eq!(ReplayStart::from_id("17"), None);
     }
 }

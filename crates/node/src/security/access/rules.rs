@@ -15,6 +15,8 @@ use std::sync::Arc;
 pub(super) const INVITATION_RULE: &str = "invitation";
 /// Matches every client.
 const WILDCARD: &str = "*";
+/// Matches every client of the gateway, with or without a user name.
+const GATEWAY: &str = "gateway";
 /// The prefixes of team names and of gateway user names.
 const TEAM_PREFIX: &str = "team:";
 const USER_PREFIX: &str = "user:";
@@ -123,7 +125,9 @@ impl Principal {
             Principal::Peer(peer_id, team) => {
                 [peer_id.clone()].into_iter().chain(team.iter().map(|team| format!("{TEAM_PREFIX}{team}"))).collect()
             }
-            Principal::User(user) => user.iter().map(|user| format!("{USER_PREFIX}{user}")).collect(),
+            Principal::User(user) => {
+                vec![user.as_ref().map_or(GATEWAY.to_owned(), |user| format!("{USER_PREFIX}{user}"))]
+            }
         }
     }
 }
@@ -170,10 +174,12 @@ impl AccessRules {
 
     /// The permissions of a client with these names: its peer id, `team:NAME` or `user:NAME`.
     pub fn permit(&self, names: &[String]) -> Permit {
-        let is_named = |rule: &&Arc<Rule>| rule.who.iter().any(|who| who == WILDCARD || names.contains(who));
+        let is_user = names.iter().any(|name| name.starts_with(USER_PREFIX));
+        let is_meant = |who: &String| who == WILDCARD || who == GATEWAY && is_user || names.contains(who);
+        let is_named = |rule: &&Arc<Rule>| rule.who.iter().any(is_meant);
         Permit {
             is_unrestricted: self.rules.is_empty(),
-            client: names.first().map_or("anonymous clients", String::as_str).into(),
+            client: names.first().filter(|name| *name != GATEWAY).map_or("anonymous clients", String::as_str).into(),
             rule: self.rules.iter().find(is_named).cloned(),
             rules: self.clone(),
             sessions: None,
@@ -236,14 +242,14 @@ fn names<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     Ok(Vec::<Name>::deserialize(from)?.into_iter().map(|name| name.0).collect())
 }
 
-/// Parses an entry of a rule's `who` list: `*`, `team:NAME`, `user:NAME` or a peer id.
+/// Parses an entry of a rule's `who` list: `*`, `gateway`, `team:NAME`, `user:NAME` or a peer id.
 ///
 /// # Errors
 /// The text has none of these forms.
 pub fn parse_who(text: &str) -> Result<String, String> {
     let text = text.trim();
     let is_name = |prefix| text.strip_prefix(prefix).is_some_and(|name: &str| !name.trim().is_empty());
-    if text == WILDCARD || is_name(TEAM_PREFIX) || is_name(USER_PREFIX) {
+    if text == WILDCARD || text == GATEWAY || is_name(TEAM_PREFIX) || is_name(USER_PREFIX) {
         return Ok(text.to_owned());
     }
     parse_peer_id(text)
