@@ -6,6 +6,7 @@ use crate::envelope::reserved::PARENT;
 use crate::interest::{Network, PrivateFilters, RemoteFilters, WatchId};
 use crate::pipeline::Publisher;
 use crate::recipients::Recipients;
+use crate::retained::Retained;
 use crate::streams::Streams;
 use crate::{
     BrokerId, ClientId, Config, ConfigExt, Identity, Input, InputExt, Insertions, Interested, LinkId, LinkState,
@@ -21,6 +22,7 @@ pub struct Broker {
     pub(crate) net: Network,
     pub(crate) local: Recipients,
     pub(crate) streams: Streams,
+    pub(crate) retained: Retained,
     /// Best-effort publications that wait for a complete view of the subscriptions of other brokers.
     pub(crate) waiting: PublicationQueue<Publisher>,
     /// The requests that wait at a leaf for a path to the core. They do not hold up other publications.
@@ -39,6 +41,7 @@ impl Broker {
             net: Network::new(Context::new(identity, config, now), filters),
             local: Recipients::default(),
             streams: Streams::default(),
+            retained: Retained::default(),
             waiting: PublicationQueue::default(),
             held_requests: PublicationQueue::default(),
         }
@@ -200,6 +203,12 @@ impl Broker {
     /// it.
     pub fn set_latest_incarnation(&mut self, latest: u64, now: Time) {
         self.net.router.limit_incarnations(latest, now)
+    }
+
+    /// Sets the wall clock at `now`, as the time since 1970. It orders and expires retained messages, and nothing else
+    /// depends on it. Call this before the first input, and again when the clock may have been set.
+    pub fn set_wall_clock(&mut self, unix_time: Duration, now: Time) {
+        self.net.cx.wall_clock_offset = (unix_time.as_micros() as i64).wrapping_sub_unsigned(now.0);
     }
 
     /// Gives a new core broker all its links, already synchronised, and ends its start phase. Returns its link state.

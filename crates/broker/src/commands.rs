@@ -129,6 +129,7 @@ impl Broker {
         status.starting = self.net.router.is_starting();
         status.ready = self.net.interest.is_synchronized(&self.net.router, &self.net.cx);
         self.streams.storage.add_storage_status(&mut status, &self.net);
+        self.streams.storage.add_retained_status(&mut status, &self.net.cx);
         status
     }
 

@@ -7,10 +7,11 @@ use crate::common::CleanupBudget;
 use crate::context::Timer;
 use crate::envelope::is_control;
 use crate::interest::{DeferredAck, LeafUpdate, Network, Requester, Uplink};
+use crate::retained::Retained;
 use crate::routing::{ChannelEvent, RecordUpdate, RouteChange};
 use crate::{
-    BrokerId, CloseReason, Detach, EventFrame, Input, InputExt, LeafMessage, LinkId, LinkState, MAX_PATH, Message,
-    Neighbour, Payload, Purpose, Role, ScopeRecord,
+    BrokerId, CloseReason, CommandExt, Detach, EventFrame, Input, InputExt, LeafMessage, LinkId, LinkState, MAX_PATH,
+    Message, Neighbour, Payload, Purpose, Role, ScopeRecord,
 };
 use enroute_filter::Filter;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 impl Broker {
     #[cfg_attr(not(enroute_small), inline(always))]
     pub(super) fn dispatch(&mut self, input: Input) {
+        let first_output = self.net.cx.out.len();
         // A dead link is removed before the due timers run, so that they send nothing on it.
         let gone = matches!(input, Input::LinkDown { .. });
         if !gone {
@@ -41,7 +43,12 @@ impl Broker {
             Input::Command { client, request, command } => self.on_command(client, request, command),
             Input::Publish { client, request, event } => self.on_publish(client, request, Purpose::default(), event),
             Input::PublishAs { client, request, purpose, event } => self.on_publish(client, request, purpose, event),
-            Input::Recovered(recovered) => self.streams.on_recovered(recovered, &mut self.local, &mut self.net),
+            Input::Recovered(recovered) => {
+                self.streams.on_recovered(recovered, &mut self.local, &mut self.net);
+                if self.net.cx.config_ext.retained.is_kept_from_start {
+                    self.retained.activate(&mut self.streams, &mut self.local, &mut self.net);
+                }
+            }
             Input::Stored { upto, is_full } => self.streams.on_stored(upto, is_full, &mut self.local, &mut self.net),
             Input::Fetched { read, fetched } => self.streams.on_fetched(read, fetched, &mut self.local, &mut self.net),
             Input::StorageFailed { reason } => self.streams.storage.on_storage_failed(reason, &mut self.net.cx),
@@ -53,7 +60,10 @@ impl Broker {
                 self.net.router.on_outsider(broker);
                 self.net.interest.view_changed();
             }
-            Input::Bound { broker, bound } => self.net.interest.on_bound(broker, bound, &mut self.net.router),
+            Input::Bound { broker, bound } => {
+                self.net.interest.on_bound(broker, bound, &mut self.net.router);
+                self.retained.on_bound(broker, &mut self.net);
+            }
             Input::Timer => {}
         }
         if gone {
@@ -64,6 +74,17 @@ impl Broker {
             || !self.net.interest.is_settled()
             || self.streams.has_loopback()
             || self.streams.storage.has_backfills()
+        {
+            self.settle_all();
+        }
+        self.settle_retained(first_output);
+    }
+
+    /// Passes the outputs of this input that are meant for the map of retained messages to that map.
+    #[inline]
+    fn settle_retained(&mut self, first_output: usize) {
+        while self.streams.storage.keeps_retained()
+            && self.retained.settle(first_output, &mut self.streams, &mut self.net)
         {
             self.settle_all();
         }
@@ -122,6 +143,13 @@ impl Broker {
             Timer::StoreOffsets => streams.on_store_cursors_due(&mut net.cx),
             Timer::LookupDeadline => streams.storage.on_lookup_due(net),
             Timer::Redelivery => streams.on_tasks_due(local, net),
+            Timer::AnnounceRetainedSoon
+            | Timer::AnnounceRetainedToCore
+            | Timer::AnnounceRetainedToAll
+            | Timer::RetryRetainedAnnouncement(_)
+            | Timer::RetryRetainedPull(_)
+            | Timer::StoreRetainedSources
+            | Timer::StoreRetainedSourcesSoon => self.retained.on_timer(timer, streams, net),
             Timer::PathDeadline => {
                 if let Some(link) = self.net.interest.give_up_path() {
                     self.close(link, CloseReason::NoPath);
@@ -159,9 +187,20 @@ impl Broker {
     }
 
     pub(super) fn dispatch_ext(&mut self, input: InputExt) {
+        let first_output = self.net.cx.out.len();
         self.on_timers();
-        let Broker { net, local, streams, .. } = self;
+        let Broker { net, local, streams, retained, .. } = self;
         match input {
+            InputExt::Command { client, request, command: CommandExt::KeepRetained, .. } => {
+                retained.activate(streams, local, net);
+                retained.reply_when_caught_up(client, request);
+            }
+            InputExt::Command { client, request, command: CommandExt::FindRetained(query), readable } => {
+                match Retained::find(&query, readable.as_ref(), streams, &net.cx) {
+                    Ok(reply) => net.cx.reply_ext(client, request, reply),
+                    Err(refusal) => net.cx.refuse(client, request, refusal),
+                }
+            }
             InputExt::Command { client, request, command, readable } => {
                 let admitted = local.clients.admit_client(client, &net.cx);
                 let done = admitted
@@ -171,12 +210,18 @@ impl Broker {
                 }
             }
             InputExt::LeafRights { link, readable } => {
+                retained.on_leaf_rights(link, &readable, net);
                 local.groups.on_leaf_rights(link, readable, &mut local.requests, net)
             }
+            InputExt::RetentionDue { .. } if retained.holds_back_retention(streams, &net.cx) => {}
             InputExt::RetentionDue { upto, is_over_size } => streams.on_retention_due(upto, is_over_size, local, net),
-            InputExt::LogGap { after, until } => streams.on_log_gap(after, until, local, net),
+            InputExt::LogGap { after, until } => {
+                streams.on_log_gap(after, until, local, net);
+                retained.on_log_gap(streams, local, net);
+            }
         }
         self.settle_all();
+        self.settle_retained(first_output);
     }
 
     fn settle_all(&mut self) {
@@ -263,6 +308,7 @@ impl Broker {
 
     #[cold]
     fn on_link_up(&mut self, link: LinkId, neighbour: Neighbour) {
+        self.retained.on_link_up(&neighbour, &self.net);
         let Network { cx, interest, router } = &mut self.net;
         let broker = neighbour.broker;
         cx.round_trips.add_link(link, neighbour.role);
@@ -438,6 +484,7 @@ impl Broker {
     fn on_peer_changed(&mut self, broker: BrokerId) {
         self.net.interest.view_changed_by(broker, &self.net.router, &self.net.cx);
         self.streams.invite(broker, &mut self.net);
+        self.retained.on_core_peer_changed(broker, &self.streams, &mut self.net);
     }
 
     /// Forgets all state that was shared with a broker which has restarted or was purged.
@@ -531,6 +578,7 @@ impl Broker {
                 }
                 if change.has_path {
                     self.streams.on_new_path(&mut self.net);
+                    self.retained.on_new_path(&mut self.streams, &mut self.local, &mut self.net);
                     // Requests may have waited for the path.
                     self.net.interest.view_changed();
                 }
@@ -573,6 +621,7 @@ impl Broker {
 
     fn on_leaf_gone(&mut self, link: LinkId) {
         let Some(leaf) = self.net.interest.remove_leaf(link, &mut self.net.cx) else { return };
+        self.retained.on_leaf_gone(leaf.id, link);
         self.streams.end_leaf_streams(link, &mut self.net);
         self.streams.resync_streams(leaf.id, &mut self.net);
         self.collect_garbage();
@@ -580,6 +629,7 @@ impl Broker {
     }
 
     fn on_parent_gone(&mut self) {
+        self.retained.on_parent_gone();
         if let Some(parent) = self.net.interest.remove_parent(&mut self.net.cx) {
             self.streams.resync_streams(parent, &mut self.net);
         }

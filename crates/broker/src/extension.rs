@@ -16,6 +16,8 @@ use std::time::Duration;
 pub struct ConfigExt {
     /// The treatment of unacknowledged events when the log reaches a retention limit.
     pub retention: RetentionPolicy,
+    /// The map of retained messages.
+    pub retained: RetainedConfig,
     /// The heartbeat interval of a leaf's uplink. If it exceeds half of [`Config::lease`](crate::Config::lease), the
     /// leaf asks for leases of three intervals, and renews them just before every second heartbeat.
     pub keep_alive: Duration,
@@ -31,6 +33,25 @@ pub enum RetentionPolicy {
     Evict,
     /// Keep them. While the log exceeds its size limit, the broker refuses durable events.
     Refuse,
+}
+
+/// The settings of the map of retained messages. Tombstones count towards both limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RetainedConfig {
+    /// The most topics. Default: 1,000,000.
+    pub max_messages: usize,
+    /// The most bytes of their events. Default: 256 MiB.
+    pub max_bytes: usize,
+    /// Whether a broker with a log keeps the map from its recovery on, before a client asks for it. Retention then
+    /// waits until the map has the retained messages in that log. Default: false.
+    pub is_kept_from_start: bool,
+}
+
+impl Default for RetainedConfig {
+    fn default() -> RetainedConfig {
+        RetainedConfig { max_messages: 1_000_000, max_bytes: 256 << 20, is_kept_from_start: false }
+    }
 }
 
 /// An input that [`Input`](crate::Input) has no variant for.

@@ -102,6 +102,7 @@ mod io;
 mod pipeline;
 mod recipients;
 mod requests;
+mod retained;
 mod routing;
 mod status;
 mod streams;
@@ -117,8 +118,9 @@ pub use enroute_covering::{Budget, MergingConfig};
 pub use enroute_protocol::*;
 pub use envelope::{
     Lane, event_of, group_event_of, invites_to, is_about_request, is_control, is_parcel, restore_tests, without_event,
+    without_retained,
 };
-pub use extension::{ConfigExt, InputExt, OutputExt, RetentionPolicy};
+pub use extension::{ConfigExt, InputExt, OutputExt, RetainedConfig, RetentionPolicy};
 
 pub use interest::{Changes, RemoteFilters, WatchId};
 pub use io::{After, Fetched, Input, Interested, LogEntry, Neighbour, Notice, Output, Recovered};

@@ -64,6 +64,12 @@ impl Broker {
         if let Err(refusal) = local.clients.admit_event(client, &event, net) {
             return net.cx.refuse(client, request, refusal);
         }
+        // The storage itself records a durable event in the map of retained messages.
+        let is_volatile = matches!(purpose, Purpose::Event(Mode::BestEffort | Mode::Reliable));
+        let retained = match self.streams.storage.check_retained(&event, &mut net.cx) {
+            Ok(is_retained) => (is_retained && is_volatile).then(|| event.clone()),
+            Err(refusal) => return net.cx.refuse(client, request, refusal),
+        };
         let publisher = Publisher::Client(client, request);
         let published = match purpose {
             Purpose::Event(Mode::Reliable) => {
@@ -80,6 +86,8 @@ impl Broker {
         };
         if let Err(refusal) = published {
             self.net.cx.refuse(client, request, refusal);
+        } else if let Some(event) = retained {
+            self.streams.storage.retain_local(&event, &mut self.net.cx);
         }
     }
 
@@ -249,6 +257,7 @@ impl Broker {
                 }
                 Envelope::Lookup(message) => streams.storage.on_lookup(frame.id.origin, message, net),
                 Envelope::Reply(reply) => local.requests.on_reply(reply, net),
+                Envelope::Retained(message) => self.retained.on_core_message(frame.id.origin, message, streams, net),
                 Envelope::Malformed => net.cx.counters.strays += 1,
                 Envelope::Unknown => net.cx.report_unknown_message(frame.id.origin),
             }
@@ -304,6 +313,7 @@ impl Broker {
                     local.requests.route_reply(reply, hop_limit, net);
                 }
             }
+            Envelope::Retained(message) => self.retained.on_leaf_message(link, message, streams, local, net),
             Envelope::Malformed => {}
             Envelope::Lookup(_) | Envelope::Unknown => net.cx.report_unknown_message(frame.id.origin),
         }
@@ -352,6 +362,7 @@ impl Broker {
                 return local.groups.on_group_message(frame.id.origin, message, &mut local.requests, net);
             }
             Envelope::Reply(reply) => return local.requests.on_reply(reply, net),
+            Envelope::Retained(message) => return self.retained.on_parent_message(message, streams, net),
             Envelope::Malformed => return net.cx.counters.strays += 1,
             Envelope::Lookup(_) | Envelope::Unknown => return net.cx.report_unknown_message(frame.id.origin),
         }

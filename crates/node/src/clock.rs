@@ -1,5 +1,6 @@
 //! The wall clock, with guards against a wrong one. The node measures time on the monotonic clock. It needs the wall
-//! clock only for incarnations and invitations, which are compared between machines, and for downtime.
+//! clock only for incarnations and invitations, which are compared between machines, for downtime, and for retained
+//! messages.
 
 use enroute_transport::is_clock_set;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,6 +11,10 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_secs(24 * 60 * 60);
 /// Milliseconds since 1970. A broker without a data directory uses this as its incarnation.
 pub(crate) fn unix_milliseconds() -> u64 {
     milliseconds(SystemTime::now())
+}
+
+pub(crate) fn unix_time() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 pub(crate) fn unix_seconds() -> u64 {

@@ -31,6 +31,7 @@ pub use extension::{
     OpenMode, OpenSession, SessionChange, SessionCommand, SessionEntry, SessionInfo, SessionNotice, SessionPage,
     SessionState, session_delivery,
 };
+pub use extension::{RetainedPage, RetainedQuery, RetainedStatus};
 pub use leaf_message::{Attach, Detach, LeafMessage, MAX_PATH};
 pub use message::{
     AnnouncedFilter, BrokerIncarnation, Digest, EventFrame, Interest, InterestPart, LinkEnd, LinkState, MAX_ADDRESSES,

@@ -68,6 +68,7 @@ pub use enroute_protocol::{
     OpenMode, OpenSession, SessionChange, SessionEntry, SessionInfo, SessionPage, SessionState,
 };
 pub use enroute_protocol::{ProducerInfo, chain_digest};
+pub use enroute_protocol::{RetainedPage, RetainedQuery};
 pub use enroute_wire::SlowSubscriber;
 pub use error::ClientError;
 pub use options::{Options, Settings};

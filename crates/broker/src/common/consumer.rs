@@ -19,14 +19,18 @@ const MAX_UNACKNOWLEDGED_BYTES: usize = 16 << 20;
 
 /// Whether an event of this age has exceeded its time to live.
 pub(crate) fn is_expired(event: &Event, age: Duration) -> bool {
-    let ttl = match event.get(TTL) {
-        Some(ValueRef::Int(seconds)) => seconds as f64,
-        Some(ValueRef::Float(seconds)) => seconds,
+    time_to_live(event).is_some_and(|ttl| age.as_secs_f64() > ttl)
+}
+
+/// An event's time to live, in seconds.
+pub(crate) fn time_to_live(event: &Event) -> Option<f64> {
+    match event.get(TTL)? {
+        ValueRef::Int(seconds) => Some(seconds as f64),
+        ValueRef::Float(seconds) => Some(seconds),
         // Tabular input may turn numbers into strings.
-        Some(ValueRef::String(text)) => text.trim().parse().unwrap_or(f64::INFINITY),
-        _ => return false,
-    };
-    age.as_secs_f64() > ttl
+        ValueRef::String(text) => text.trim().parse().ok(),
+        _ => None,
+    }
 }
 
 /// A matcher over filters that are identified by keys.

@@ -12,6 +12,6 @@ pub(crate) use backoff::{Backoff, INITIAL_RETRY_DELAY, MAX_RETRY_DELAY};
 pub(crate) use batch_match::{EVENTS_PER_THREAD, MatchCache, PREFETCH_BATCH};
 pub use bound::{Bound, is_revocation};
 pub use cleanup::CleanupBudget;
-pub(crate) use consumer::{FilterIndex, Window, is_expired};
+pub(crate) use consumer::{FilterIndex, Window, is_expired, time_to_live};
 pub(crate) use peer_tests::{PeerFilter, PeerIndex, TestRestorer};
 pub(crate) use publications::PublicationQueue;

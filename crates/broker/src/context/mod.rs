@@ -29,6 +29,8 @@ pub(crate) struct Context {
     pub(crate) started_at: Time,
     /// The running time of all earlier incarnations that the log knows.
     pub(crate) earlier_uptime: Duration,
+    /// The wall clock in microseconds since 1970, minus `now`. Only retained messages use it.
+    pub(crate) wall_clock_offset: i64,
     pub(crate) timers: Timers,
     pub(crate) round_trips: RoundTrips,
     pub(crate) counters: Counters,
@@ -61,6 +63,7 @@ impl Context {
             now,
             started_at: now,
             earlier_uptime: Duration::ZERO,
+            wall_clock_offset: 0,
             timers: Timers::default(),
             round_trips: RoundTrips::default(),
             counters: Counters::default(),
@@ -164,6 +167,11 @@ impl Context {
     /// The total running time of all incarnations that the log knows.
     pub(crate) fn uptime(&self) -> Time {
         Time(0) + self.earlier_uptime + self.now.since(self.started_at)
+    }
+
+    /// The wall clock, in microseconds since 1970.
+    pub(crate) fn unix_micros(&self) -> u64 {
+        self.now.0.saturating_add_signed(self.wall_clock_offset)
     }
 
     pub(crate) fn own_stream(&self, stream: Stream) -> Origin {

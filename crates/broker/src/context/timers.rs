@@ -71,6 +71,20 @@ pub(crate) enum Timer {
     LookupDeadline,
     /// Events that wait for a group member may have timed out.
     AssignmentDeadline,
+    /// Urgent changes of the retained messages are announced to all peers.
+    AnnounceRetainedSoon,
+    /// Routine changes of the retained messages are announced to the core brokers.
+    AnnounceRetainedToCore,
+    /// They are announced to the parent and the leaves too.
+    AnnounceRetainedToAll,
+    /// An announcement of the retained messages has no acknowledgement.
+    RetryRetainedAnnouncement(BrokerId),
+    /// A pull of retained messages has no response.
+    RetryRetainedPull(BrokerId),
+    /// The positions of the intake of retained messages are stored, as they are regularly.
+    StoreRetainedSources,
+    /// They are stored because it has received an event.
+    StoreRetainedSourcesSoon,
     /// This leaf has waited long enough for a path to the core.
     PathDeadline,
 }

@@ -10,6 +10,7 @@ mod lookup;
 mod marker;
 mod reply;
 pub(crate) mod reserved;
+mod retained;
 mod stream;
 mod test_marks;
 
@@ -25,6 +26,8 @@ pub(crate) use marker::{
 };
 pub use reply::is_about_request;
 pub(crate) use reply::{ReplyKind, ReplyMessage, ResponderCount};
+pub use retained::without_retained;
+pub(crate) use retained::{ChangeCursor, MapSummary, Offer, RetainedMessage};
 pub(crate) use stream::{
     Age, FeedRequest, FetchResponse, FetchStatus, Origin, Stream, StreamEnvelope, StreamMessage, encode_durable_event,
     max_event_bytes,
@@ -38,7 +41,7 @@ pub(crate) use test_marks::{
 use crate::{EventFrame, MAX_PATH};
 use bytes::Bytes;
 use enroute_filter::{Event, Limits};
-use reserved::{CONTROL_MARKER, group_kind, lookup_kind};
+use reserved::{CONTROL_MARKER, group_kind, lookup_kind, retained_kind};
 
 /// The hop limit of a frame that travels up from a leaf broker. Leaves can form a cycle while their paths change.
 pub(crate) const MAX_UPSTREAM_HOPS: u16 = 2 * MAX_PATH as u16;
@@ -52,6 +55,7 @@ pub(crate) enum Envelope {
     Group(GroupMessage),
     Lookup(LookupMessage),
     Reply(ReplyMessage),
+    Retained(RetainedMessage),
     /// A group message or lookup that cannot be decoded.
     Malformed,
     /// A control message that this release does not know, or a truncated stream message.
@@ -76,6 +80,9 @@ impl Envelope {
             [CONTROL_MARKER, kind @ (lookup_kind::QUERY | lookup_kind::ANSWER), ref rest @ ..] => {
                 LookupMessage::read(kind, rest).map_or(Envelope::Malformed, Envelope::Lookup)
             }
+            [CONTROL_MARKER, retained_kind::ANNOUNCE..=retained_kind::OFFER, ..] => {
+                RetainedMessage::read(body).map_or(Envelope::Malformed, Envelope::Retained)
+            }
             _ => StreamMessage::read(body).map_or(Envelope::Unknown, Envelope::Stream),
         }
     }
@@ -84,14 +91,18 @@ impl Envelope {
 /// The event in the body of a frame between brokers: the body itself, or the event inside a stream or group message.
 pub fn event_of(body: &Bytes, limits: &Limits) -> Option<Event> {
     let plain = Event::from_bytes(body.clone(), limits).ok();
-    let in_stream = || Event::from_bytes(stream::split_event(body)?.0, limits).ok();
+    let in_stream = || Event::from_bytes(split_event(body)?.0, limits).ok();
     plain.or_else(in_stream).or_else(|| Assignment::read(body, limits).map(|(_, assignment)| assignment.event))
 }
 
 /// The same stream message without its event, or `None` if the body is not a stream message with an event. A driver
 /// sends it to a broker that may not read the event, so that the position of that broker still advances.
 pub fn without_event(body: &Bytes) -> Option<Bytes> {
-    stream::split_event(body).map(|(_, rest)| rest)
+    split_event(body).map(|(_, rest)| rest)
+}
+
+fn split_event(body: &Bytes) -> Option<(Bytes, Bytes)> {
+    retained::split_entry(body).or_else(|| stream::split_event(body))
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@
 //! | 0 to 14; also with 16, 32 or 48 added | [streams](stream_kind) |
 //! | 64 to 72 | [groups](group_kind) |
 //! | 80, 81 | [lookups](lookup_kind) |
+//! | 192 to 196 | [retained messages](retained_kind), only to brokers of release 0.1.2 or later |
 //! | 88 to 93, 120 to 125 | feeds and relays: the stream kinds 72 to 77, which always have the durable flag |
 //!
 //! # Numbers that no event or client has
@@ -25,6 +26,7 @@
 //! | feed numbers from [`FIRST_RELAY_NUMBER`] | a relay, not a feed |
 //! | lookup numbers with [`HOME_BIT`] or [`DELETED_BIT`] | an announcement, not a query |
 //! | client ids counting down from [`LAST_BACKFILL_CLIENT`] | the replay of a backfill |
+//! | client id [`RETAINED_CLIENT`] | the intake of retained messages |
 //! | a leaf's broker id as a client id | the feed and the relays of that leaf |
 //! | lease request numbers with bits from [`LEASE_SECONDS_SHIFT`] | a request for a longer lease |
 //! | broker id [`PARENT`] | at a leaf broker, the rest of the network |
@@ -34,7 +36,7 @@
 //! Clients and drivers need these too: the capability bits in the [start nonce](crate::start_nonce), the
 //! [ids of requests](crate::EventId::of_request), and the end of a [gap without an end](crate::Gap::unreachable).
 
-use crate::BrokerId;
+use crate::{BrokerId, ClientId};
 
 /// First byte of a control message. No encoded event starts with it.
 pub(crate) const CONTROL_MARKER: u8 = 0xe5;
@@ -83,6 +85,15 @@ pub(super) mod lookup_kind {
     pub(crate) const ANSWER: u8 = 81;
 }
 
+/// Kinds of message about retained messages.
+pub(super) mod retained_kind {
+    pub(crate) const ANNOUNCE: u8 = 192;
+    pub(crate) const ACK: u8 = 193;
+    pub(crate) const PULL: u8 = 194;
+    pub(crate) const ENTRY: u8 = 195;
+    pub(crate) const OFFER: u8 = 196;
+}
+
 /// Kinds of reply, as the distance of the frame's sequence from that of the request.
 pub(super) mod reply_kind {
     pub(crate) const ANSWER: u64 = 1;
@@ -104,6 +115,8 @@ pub(crate) const HOME_BIT: u64 = 1 << 63;
 pub(crate) const DELETED_BIT: u64 = 1 << 62;
 /// Backfills count their client ids down from here, which no driver reaches.
 pub(crate) const LAST_BACKFILL_CLIENT: u64 = u64::MAX;
+/// The client that receives retained messages for the map. Neither drivers nor backfills count this far.
+pub(crate) const RETAINED_CLIENT: ClientId = ClientId(0x7e7a << 48);
 /// A leaf broker stores the subscriptions of the rest of the network under this id, which no broker has.
 pub(crate) const PARENT: BrokerId = BrokerId(0);
 
@@ -120,6 +133,10 @@ pub(crate) mod attribute {
     pub(crate) const REVOCATION_PREFIX: &str = "enroute.revocation";
     /// The event's time to live, in seconds.
     pub(crate) const TTL: &str = "enroute.ttl";
+    /// Marks a retained message.
+    pub(crate) const MQTT_RETAIN: &str = "mqtt.retain";
+    /// The time at which a retained message was published, in microseconds since 1970.
+    pub(crate) const MQTT_AT: &str = "mqtt.at";
     /// The subscription in which a dead letter failed.
     pub(crate) const FAILED: &str = "enroute.failed";
     /// The reason that the last consumer of a dead letter gave.

@@ -39,6 +39,7 @@ mod response;
 mod source;
 mod unreachable;
 
+pub(crate) use durable::retained::{RetainedMap, RetainedRecord, SourcePositions, Urgency, retained_filter};
 pub(crate) use response::Response;
 
 use crate::common::PublicationQueue;

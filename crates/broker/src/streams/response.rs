@@ -172,7 +172,9 @@ impl Streams {
             None if response.to == net.cx.identity.id => true,
             None => net.interest.interested(event).iter().any(|owner| owner.0 == response.to.0),
         };
-        if is_wanted && !is_expired(event, age.total()) {
+        // An expired retained message still replaces the one before it.
+        let is_for_map = || response.filter.as_ref().is_some_and(|it| *it.requested == *super::retained_filter());
+        if is_wanted && (!is_expired(event, age.total()) || is_for_map()) {
             self.announce_downtime(response, age.downtime, net);
             let event = event.as_bytes().clone();
             response.events += 1;

@@ -5,6 +5,7 @@ mod interest;
 mod invariants;
 mod leaves;
 mod requests;
+mod retained;
 mod routing;
 mod status;
 mod streams;

@@ -92,6 +92,10 @@ impl Config {
         [of("http", self.gateway.http), of("mqtt", self.gateway.mqtt)].into_iter().flatten()
     }
 
+    pub(crate) fn serves_mqtt(&self) -> bool {
+        self.gateway.serves_mqtt()
+    }
+
     /// Applies the command-line overrides.
     pub(crate) fn with(mut self, options: &GatewayOptions) -> Config {
         self.gateway.http = options.http.or(self.gateway.http);

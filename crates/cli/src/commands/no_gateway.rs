@@ -36,6 +36,10 @@ impl Config {
         std::iter::empty()
     }
 
+    pub(crate) fn serves_mqtt(&self) -> bool {
+        false
+    }
+
     pub(crate) fn with(self, _: &GatewayOptions) -> Config {
         self
     }

@@ -17,13 +17,6 @@ pub(super) enum ConsumerName {
     Group(String),
 }
 
-impl ConsumerName {
-    pub(super) fn name(&self) -> &str {
-        let (ConsumerName::Durable(name) | ConsumerName::Group(name)) = self;
-        name
-    }
-}
-
 /// The handle from which a consumer receives events.
 #[derive(Debug)]
 pub(super) enum Attachment {

@@ -2,17 +2,14 @@
 
 use super::message::MessageConverter;
 use super::packet::{Malformed, Packet, Publish, PublishAckReason, QoS, Reason, ack};
-use super::retained::Retained;
 use super::service::Service;
 use crate::access::Caller;
 use crate::payload::Converted;
 use crate::problem::Problem;
-use enroute_filter::Event;
 use enroute_protocol::{Receipt, Refusal};
 use enroute_session::{ClientError, Publication};
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::num::NonZeroU16;
-use std::sync::Arc;
 
 /// Maximum unacknowledged QoS 1 and 2 messages from a client.
 pub(super) const RECEIVE_MAXIMUM: u16 = 1_024;
@@ -35,8 +32,6 @@ struct Pending {
     id: NonZeroU16,
     qos: QoS,
     state: State,
-    /// Stored as the retained message once the broker accepts it.
-    retained: Option<(Arc<Retained>, Event)>,
 }
 
 #[derive(Debug)]
@@ -72,7 +67,7 @@ impl Incoming {
         let (id, qos) = (publish.packet_id, publish.qos);
         if let Some(id) = id.filter(|_| qos == QoS::ExactlyOnce) {
             if self.received.contains(&id) {
-                self.open.push_back(Pending { id, qos, state: State::Duplicate, retained: None });
+                self.open.push_back(Pending { id, qos, state: State::Duplicate });
                 return Ok(());
             }
             if self.received.len() >= usize::from(RECEIVE_MAXIMUM) {
@@ -80,7 +75,6 @@ impl Incoming {
             }
             self.received.insert(id);
         }
-        let mut retained = None;
         let state = match self.event(&publish, caller) {
             Err((reason, detail)) => {
                 service.refusals.add(client, &publish.topic, &detail);
@@ -90,22 +84,13 @@ impl Incoming {
                 if let Some(warning) = &warning {
                     service.refusals.warn(client, &publish.topic, warning);
                 }
-                retained = publish.retain.then(|| (Arc::clone(&service.retained), event.clone()));
                 let sessions = service.app.sessions(caller).await.map_err(|error| broken(&error))?;
                 let publication = sessions.publisher.publish_as_nowait(service.mode(&publish), event).await;
                 State::Published(publication.map_err(|error| broken(&error))?, warning)
             }
         };
-        match (id, state) {
-            (Some(id), state) => self.open.push_back(Pending { id, qos, state, retained }),
-            (None, State::Published(publication, _)) => {
-                if let Some((retained, event)) = retained
-                    && publication.await.is_ok()
-                {
-                    retained.put(&event);
-                }
-            }
-            (None, State::Refused(..) | State::Duplicate) => {}
+        if let Some(id) = id {
+            self.open.push_back(Pending { id, qos, state });
         }
         Ok(())
     }
@@ -148,12 +133,9 @@ impl Incoming {
             State::Refused(reason, detail) => Ok((*reason, Some(std::mem::take(detail)))),
             State::Duplicate => Ok((PublishAckReason::Success, None)),
         };
-        let (id, qos, retained) = (oldest.id, oldest.qos, oldest.retained.take());
+        let (id, qos) = (oldest.id, oldest.qos);
         self.open.pop_front();
         let (reason, detail) = answer?;
-        if let Some((retained, event)) = retained.filter(|_| reason == PublishAckReason::Success) {
-            retained.put(&event);
-        }
         let mut acknowledgement = ack(id, reason);
         acknowledgement.reason_string = detail.map(Into::into);
         if qos == QoS::AtLeastOnce {
@@ -197,6 +179,9 @@ fn published(
             Ok((PublishAckReason::NotAuthorized, Some(error.to_string())))
         }
         Err(error @ ClientError::Unsendable(_)) => Ok((PublishAckReason::QuotaExceeded, Some(error.to_string()))),
+        Err(error @ ClientError::Refused(Refusal::Limit { .. })) if error.to_string().contains("retained") => {
+            Ok((PublishAckReason::QuotaExceeded, Some(error.to_string())))
+        }
         Err(error) => Err(error),
     }
 }

@@ -1,28 +1,20 @@
 //! State shared by all MQTT connections.
 
 use super::losses::log_losses;
-use super::message::{self, MessageConverter};
+use super::message::MessageConverter;
 use super::packet::{Publish, QoS};
 use super::refusals::Refusals;
 use super::registry::Registry;
 use super::retained::Retained;
 use super::session::Session;
-use crate::access::{Behalf, Caller};
+use crate::access::Caller;
 use crate::app::App;
 use crate::policy::SharedPolicy;
-use enroute_filter::{Event, Filter};
+use enroute_filter::Event;
 use enroute_protocol::Refusal;
-use enroute_session::{Client, ClientError, Delivery, Mode, Replay};
+use enroute_session::{Client, ClientError, Mode};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::oneshot;
-use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
 
-/// Retained messages are read from all that the logs retain. A shorter window would lose them after a long downtime.
-const RETAINED_REPLAY_AGE: Duration = Duration::from_secs(100 * 365 * 86_400);
-/// Maximum time that startup waits for the replay of retained messages.
-const RETAINED_REPLAY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Events buffered in a client's session. The broker queues the rest, within its limits.
 const DELIVERY_WINDOW: usize = 256;
 
@@ -31,7 +23,7 @@ pub(super) struct Service {
     pub(super) app: App,
     pub(super) policy: SharedPolicy,
     pub(super) sessions: Arc<Registry>,
-    pub(super) retained: Arc<Retained>,
+    pub(super) retained: Retained,
     pub(super) refusals: Refusals,
     /// Whether the broker accepts durable events, and whether it supports durable subscriptions.
     accepts_durable: bool,
@@ -44,10 +36,7 @@ impl Service {
         let probe = app.own().forget_durable("mqtt").await;
         let supports_durable = !matches!(probe, Err(ClientError::Refused(Refusal::NothingStored)));
         let is_leaf = app.own().status().await?.broker.uplink.is_some();
-        let retained = Arc::<Retained>::default();
-        let client = app.client(Behalf::Gateway, "mqtt retained messages", DELIVERY_WINDOW).await?;
-        tokio::spawn(log_losses(client.connection(), "retained messages".to_owned()));
-        keep_retained(client, Arc::clone(&retained), app.stopping()).await?;
+        let retained = Retained::start(&app).await?;
         Ok(Arc::new(Service {
             app,
             policy,
@@ -81,10 +70,7 @@ impl Service {
 
     async fn publish(&self, will: &Publish, caller: &Caller, event: Event) -> Result<(), ClientError> {
         let sessions = self.app.sessions(caller).await?;
-        sessions.publisher.publish_as(self.mode(will), event.clone()).await?;
-        if will.retain {
-            self.retained.put(&event);
-        }
+        sessions.publisher.publish_as(self.mode(will), event).await?;
         Ok(())
     }
 
@@ -100,48 +86,5 @@ impl Service {
         if let Err(reason) = published {
             tracing::warn!(%caller, reason, "cannot publish an MQTT will");
         }
-    }
-}
-
-/// Starts collecting retained messages until shutdown. Returns when the replay has caught up or timed out.
-async fn keep_retained(
-    client: Client,
-    retained: Arc<Retained>,
-    stopping: CancellationToken,
-) -> Result<(), ClientError> {
-    let filter = Filter::parse(&format!("{} = TRUE", message::RETAIN)).unwrap_or_else(|_| Filter::never());
-    let mut past = match client.replay("retained", filter.clone(), RETAINED_REPLAY_AGE, None).await {
-        Ok(replay) => Some(replay),
-        Err(ClientError::Refused(_)) => None,
-        Err(error) => return Err(error),
-    };
-    if past.is_none() {
-        client.subscribe("retained", filter).await?;
-    }
-    let (sender, caught_up) = oneshot::channel();
-    tokio::spawn(async move {
-        let collect = async {
-            // Taking only the newest event of each `topic` would let an invalid one hide a valid one.
-            while let Some(past) = &mut past
-                && let Some(delivery) = past.next_past().await
-            {
-                retained.put(&delivery.event);
-            }
-            // Startup may have stopped waiting.
-            let _ = sender.send(());
-            while let Some(delivery) = next(&mut past, &client).await {
-                retained.put(&delivery.event);
-            }
-        };
-        stopping.run_until_cancelled(collect).await;
-    });
-    let _ = timeout(RETAINED_REPLAY_TIMEOUT, caught_up).await;
-    Ok(())
-}
-
-async fn next(past: &mut Option<Replay>, client: &Client) -> Option<Delivery> {
-    match past {
-        Some(past) => past.next().await,
-        None => client.next().await,
     }
 }

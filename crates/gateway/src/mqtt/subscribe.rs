@@ -9,7 +9,7 @@ use super::packet::{
 };
 use super::session::{with_qos, without_qos};
 use super::subscription::{Refused, SHARED, Selection, Subscription, filters};
-use enroute_filter::Filter;
+use enroute_filter::{Event, Filter};
 use enroute_protocol::{Refusal, RejectionKind};
 use enroute_session::{Client, ClientError, DurableSubscription, MemberOptions};
 use futures::future::{join, join_all};
@@ -34,7 +34,7 @@ pub(super) struct Attempt {
     number: u32,
     /// The filters of the subscription that this one replaces.
     previous: Option<Selection>,
-    result: Result<Option<Attachment>, ClientError>,
+    result: Result<(Option<Attachment>, Vec<Event>), ClientError>,
 }
 
 impl Connection {
@@ -71,12 +71,15 @@ impl Connection {
             }
             let subscription = subscription.map(|subscription| {
                 let (filter, name) = (subscription.selection.filter.clone(), subscription.place());
-                (self.session.subscriptions.put(subscription), filter, name)
+                let pattern = Some(&**pattern).filter(|_| !subscription.selection.is_view);
+                let retained = self.service.retained.lookup(&self.caller, pattern, &filter);
+                (self.session.subscriptions.put(subscription), filter, name, retained)
             });
             let client = client.clone();
             pending.push(async move {
-                let (number, filter, name) = subscription?;
-                Ok(Attempt { number, previous, result: place(client, number, &filter, name).await })
+                let (number, filter, name, retained) = subscription?;
+                let result = async { Ok((place(client, number, &filter, name).await?, retained.all().await?)) };
+                Ok(Attempt { number, previous, result: result.await })
             });
         }
         let id = subscribe.packet_id;
@@ -137,7 +140,7 @@ impl Connection {
 
     fn conclude(&mut self, Attempt { number, previous, result }: Attempt) -> Result<SubscribeAckReason, Refused> {
         match result {
-            Ok(attachment) => Ok(self.on_subscribed(number, previous.is_none(), attachment)),
+            Ok((attachment, retained)) => Ok(self.on_subscribed(number, previous.is_none(), attachment, retained)),
             Err(error) => {
                 self.session.subscriptions.restore(number, previous);
                 Err(refused(&error))
@@ -145,7 +148,13 @@ impl Connection {
         }
     }
 
-    fn on_subscribed(&mut self, number: u32, is_new: bool, attachment: Option<Attachment>) -> SubscribeAckReason {
+    fn on_subscribed(
+        &mut self,
+        number: u32,
+        is_new: bool,
+        attachment: Option<Attachment>,
+        retained: Vec<Event>,
+    ) -> SubscribeAckReason {
         // The client may have unsubscribed already.
         let Some(subscription) = self.session.subscriptions.get_mut(number) else {
             return SubscribeAckReason::GrantedQos0;
@@ -168,13 +177,6 @@ impl Connection {
             RetainHandling::NoAtSubscribe => false,
         };
         if is_retained_wanted {
-            let pattern = Some(subscription.pattern.as_str()).filter(|_| !subscription.selection.is_view);
-            let mut retained = self.service.retained.find(pattern, &subscription.selection.filter);
-            // The broker's access rules may have narrowed the live and the durable subscription.
-            let narrowed = |name: &str| self.session.client.as_ref()?.narrowed(name);
-            let consumer = subscription.consumer.as_ref().and_then(|consumer| narrowed(consumer.place().name()));
-            let left: Vec<Filter> = consumer.into_iter().chain(narrowed(&number.to_string())).collect();
-            retained.retain(|event| left.is_empty() || left.iter().any(|filter| filter.matches(event)));
             self.session.send_retained(number, retained);
         }
         granted

@@ -4,6 +4,7 @@ use crate::config::{LinkProfile, parse, units};
 use crate::security::invitation::{Invitation, read_invitation};
 use crate::{Compression, NodeConfig, NodeError, RetentionPolicy, Signatures};
 use bytes::Bytes;
+use enroute_broker::RetainedConfig;
 use enroute_transport::{TransportOptions, parse_peer_id};
 use libp2p::PeerId;
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,8 @@ use toml::de::DeTable;
 
 /// The smallest size limit of the log: two segments.
 const MIN_LOG_BYTES: u64 = 128 << 20;
+/// The largest limit on retained messages. Every checkpoint of the log holds all of them, and is limited to 1 GiB.
+const MAX_RETAINED_SIZE: usize = 512 << 20;
 const MAX_NAME_CHARS: usize = 64;
 const DEFAULT_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -43,6 +46,15 @@ pub struct Settings {
     pub retention_policy: RetentionPolicy,
     /// A PEM file with the certificates to trust for `wss://` addresses. Default: the system's certificates.
     pub ca_file: Option<PathBuf>,
+    /// The most topics with a retained MQTT message or a tombstone. Default: 1,000,000.
+    pub max_retained_messages: usize,
+    /// The most bytes of retained MQTT messages and tombstones. Default: 256 MiB.
+    #[serde(deserialize_with = "units::size")]
+    pub max_retained_size: usize,
+    /// Whether an MQTT gateway will use this node. The node then reads the retained messages that only its log has,
+    /// such as those of release 0.1.1, before retention can delete them. A file cannot set this. Default: false.
+    #[serde(skip)]
+    pub expects_mqtt: bool,
     /// The policy for signatures on routing records. Default: `check`.
     pub signatures: Signatures,
     /// When the events on links to other brokers are compressed. Default: `auto`, or `on` with the `metered`
@@ -80,6 +92,9 @@ impl Default for Settings {
             log_days: 7,
             retention_policy: RetentionPolicy::Evict,
             ca_file: None,
+            max_retained_messages: RetainedConfig::default().max_messages,
+            max_retained_size: RetainedConfig::default().max_bytes,
+            expects_mqtt: false,
             signatures: Signatures::Check,
             compression: None,
             network: None,
@@ -104,6 +119,8 @@ const NAMES: &[&str] = &[
     "retention_age",
     "retention_policy",
     "ca_file",
+    "max_retained_messages",
+    "max_retained_size",
     "signatures",
     "compression",
     "network",
@@ -202,6 +219,10 @@ impl Settings {
         }
         if self.max_age() < Duration::from_secs(1) {
             return Err(NodeError::Config("retention_age (log_days) must be at least 1s".into()));
+        }
+        if self.max_retained_size > MAX_RETAINED_SIZE {
+            let size = self.max_retained_size;
+            return Err(NodeError::Config(format!("max_retained_size is {size} bytes, but must be at most 512 MiB")));
         }
         self.membership().map(drop)
     }

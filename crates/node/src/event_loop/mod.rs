@@ -12,7 +12,7 @@ mod traffic;
 pub(crate) use inputs::{ClientRequest, ControlInput, ExtensionRequest, Traffic};
 
 use crate::clients::ClientEntry;
-use crate::clock::latest_incarnation;
+use crate::clock::{latest_incarnation, unix_time};
 use crate::context::Shared;
 use crate::event_loop::backlog::Backlog;
 use crate::links::{Link, PastNeighbours};
@@ -116,6 +116,9 @@ impl EventLoop {
         let mut config = ConfigExt::default();
         config.retention = context.settings.retention_policy;
         config.keep_alive = context.config.keep_alive();
+        config.retained.max_messages = context.settings.max_retained_messages;
+        config.retained.max_bytes = context.settings.max_retained_size;
+        config.retained.is_kept_from_start = context.settings.expects_mqtt;
         broker.configure(config);
         let mut event_loop = EventLoop {
             signer: Signer::new(context.clone()),
@@ -143,6 +146,7 @@ impl EventLoop {
             last_event: None,
             interrupted: VecDeque::new(),
         };
+        event_loop.broker.set_wall_clock(unix_time(), event_loop.now());
         if let Some(recovered) = recovered {
             event_loop.handle(Input::Recovered(recovered));
         }
@@ -230,6 +234,7 @@ impl EventLoop {
         if let Some(latest) = latest_incarnation() {
             self.broker.set_latest_incarnation(latest, self.now());
         }
+        self.broker.set_wall_clock(unix_time(), self.now());
         match input {
             ControlInput::LinkUp(link) => {
                 let input = Input::LinkUp { link: link.id, neighbour: link.neighbour.clone() };
@@ -380,6 +385,7 @@ impl EventLoop {
 
     fn handle_ext(&mut self, input: InputExt) {
         let now = self.now();
+        self.broker.set_wall_clock(unix_time(), now);
         self.broker.handle_ext(input, now, &mut self.outputs);
         self.dispatch_outputs(now);
         self.flush_notifications();

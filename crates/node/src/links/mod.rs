@@ -538,7 +538,7 @@ async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut
         add(&link.counts.events_received, batch.len() as u64);
         add(&link.counts.event_bytes_received, bytes);
         if let Some(authorizer) = &link.authorizer {
-            batch.retain(|frame| authorizer.allows_publish(frame, link.id.0));
+            batch.retain_mut(|frame| authorizer.filter_inbound(frame, link.id.0));
         }
         let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return TaskEnd::Drained };
         if context.traffic.send(Traffic::Events { link: link.id, frames: batch, permit }).await.is_err() {

@@ -20,6 +20,7 @@ mod durable;
 mod mqtt;
 mod producer;
 mod rejection;
+mod retained;
 mod revocation;
 mod session;
 mod status;
@@ -31,6 +32,7 @@ pub use mqtt::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, Mqt
 pub use producer::{ProducerInfo, chain_digest};
 pub(crate) use rejection::describe_limit;
 pub use rejection::{Rejection, RejectionKind};
+pub use retained::{RetainedPage, RetainedQuery, RetainedStatus};
 pub use revocation::RevocationInfo;
 pub use session::{
     OpenMode, OpenSession, SessionChange, SessionCommand, SessionEntry, SessionInfo, SessionNotice, SessionPage,
@@ -95,6 +97,10 @@ pub enum CommandExt {
     },
     /// Asks for one [`SessionNotice::Due`], as soon as a session is due. The reply is `Stored`.
     WatchSessions,
+    /// Makes the broker keep the retained messages of the network. The reply is `Stored`, once it has caught up.
+    KeepRetained,
+    /// Looks up retained messages. The reply is [`ReplyExt::Retained`].
+    FindRetained(RetainedQuery),
     /// Lists the broker's revocations, a page at a time. The reply is [`ReplyExt::Revocations`].
     ListRevocations {
         /// The last peer id of the previous page, or `None` for the first page.
@@ -119,7 +125,7 @@ impl CommandExt {
             },
             CommandExt::ListSessions { after } => after.as_deref().unwrap_or_default(),
             CommandExt::WatchSessions => "",
-            CommandExt::AllowSequenceGaps => "",
+            CommandExt::AllowSequenceGaps | CommandExt::KeepRetained | CommandExt::FindRetained(_) => "",
         }
     }
 }
@@ -149,6 +155,8 @@ pub enum ReplyExt {
     Count(u64),
     /// The state of a producer id, or `None` if this broker has never stored an event of it.
     Producer(Option<ProducerInfo>),
+    /// One page of retained messages.
+    Retained(RetainedPage),
     /// One page of revocations. The page after the last one is empty.
     Revocations(Vec<RevocationInfo>),
 }

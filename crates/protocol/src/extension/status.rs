@@ -1,6 +1,6 @@
 //! Status that [`Status`](crate::Status) and [`Counters`](crate::Counters) have no field for.
 
-use super::DurableInfo;
+use super::{DurableInfo, RetainedStatus};
 use serde::{Deserialize, Serialize};
 
 /// The extension of [`Status`](crate::Status).
@@ -24,6 +24,8 @@ pub struct StatusExt {
     pub starting: bool,
     /// The same as [`Status::complete`](crate::Status::complete).
     pub ready: bool,
+    /// The map of retained messages. It is all zeros if this broker keeps none.
+    pub retained: RetainedStatus,
     /// The conditions that make the broker degraded.
     pub problems: Vec<Problem>,
 }

@@ -14,6 +14,7 @@ pub(crate) mod listing;
 pub(crate) mod queue;
 pub(crate) mod replay;
 pub(crate) mod resume;
+mod retained;
 pub(crate) mod shared;
 pub(crate) mod stored;
 pub(crate) mod subscription;

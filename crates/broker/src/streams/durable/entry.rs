@@ -3,6 +3,7 @@
 //! An entry is a [`LogRecord`] in bincode, followed by the event if it has one. Released variants never change, and new
 //! ones are added at the end.
 
+use super::retained::RetainedRecord;
 use crate::envelope::{Origin, Stream};
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
@@ -77,6 +78,8 @@ pub(crate) enum LogRecord {
     RemoteHome(BrokerId),
     /// Another broker has durable events, and was in contact at this running time.
     SourceSeen { source: BrokerId, at: Time },
+    /// The map of retained messages has changed.
+    Retained(RetainedRecord),
 }
 
 /// The delivery options of a subscription. See [`DurableOptions`](crate::DurableOptions).

@@ -1,11 +1,12 @@
 //! The state that results from the entries of the log. Each segment starts with a checkpoint of it.
 //!
 //! A checkpoint is the fields that release 0.1.1 wrote, then the byte [`EXTENSION_FORMAT`], then the fields marked
-//! `#[serde(skip)]` here. A checkpoint of 0.1.1 ends before that byte.
+//! `#[serde(skip)]` here. A checkpoint of 0.1.1 ends before that byte. Optional sections follow, each after its tag.
 
 use super::acked::{AckedRanges, before};
 use super::entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, decode, encode};
 use super::history::History;
+use super::retained::RetainedMap;
 use crate::envelope::{Origin, Stream};
 use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
 use bytes::Bytes;
@@ -16,6 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const EXTENSION_FORMAT: u8 = 1;
+/// The tags of the optional sections.
+const RETAINED_SECTION: u8 = 1;
 
 /// The most gaps that wait for a subscription's next consumer. Further ones are only counted.
 pub(super) const MAX_PENDING_GAPS: usize = 64;
@@ -207,6 +210,8 @@ pub(crate) struct Ledger {
     /// The other brokers that have durable events, each with the running time of the last contact.
     #[serde(skip)]
     pub(super) sources: BTreeMap<BrokerId, Time>,
+    #[serde(skip)]
+    pub(super) retained: RetainedMap,
 }
 
 impl Ledger {
@@ -219,12 +224,18 @@ impl Ledger {
         let Some((&EXTENSION_FORMAT, rest)) = rest.split_first() else { return rest.is_empty().then_some(ledger) };
         let (fields, rest) = decode(rest)?;
         (ledger.history, ledger.digests, ledger.last_missing, ledger.evicted_upto, ledger.remote_homes) = fields;
-        let ((sources, details), rest) = decode::<(_, Vec<Details>)>(rest)?;
+        let ((sources, details), mut rest) = decode::<(_, Vec<Details>)>(rest)?;
         ledger.sources = sources;
         for (subscription, details) in ledger.subscriptions.values_mut().zip(details) {
             subscription.details = details;
         }
-        rest.is_empty().then_some(ledger)
+        while let Some((&tag, section)) = rest.split_first() {
+            match tag {
+                RETAINED_SECTION => (ledger.retained, rest) = decode(section)?,
+                _ => return None,
+            }
+        }
+        Some(ledger)
     }
 
     pub(super) fn to_checkpoint(&self) -> Bytes {
@@ -234,6 +245,9 @@ impl Ledger {
         let details: Vec<&Details> = self.subscriptions.values().map(|it| &it.details).collect();
         encode(&(&self.history, &self.digests, self.last_missing, self.evicted_upto, &self.remote_homes), &mut bytes);
         encode(&(&self.sources, details), &mut bytes);
+        if !self.retained.is_unused() {
+            encode(&(RETAINED_SECTION, &self.retained), &mut bytes);
+        }
         bytes.into()
     }
 
@@ -312,6 +326,7 @@ impl Ledger {
             }
             LogRecord::RemoteHome(broker) => _ = self.remote_homes.insert(*broker, at),
             LogRecord::SourceSeen { source, at } => _ = self.sources.insert(*source, *at),
+            LogRecord::Retained(record) => self.retained.apply(record, event),
             LogRecord::Started { downtime } => self.downtime = *downtime,
             LogRecord::Lost { after, until } => {
                 self.history.note_gap(*after, *until);

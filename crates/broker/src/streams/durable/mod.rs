@@ -22,6 +22,7 @@ mod ledger;
 mod lookup;
 mod producers;
 mod redelivery;
+pub(super) mod retained;
 mod retention;
 mod scan;
 mod sources;
@@ -104,6 +105,7 @@ pub(crate) struct Storage {
     counting: Counting,
     retention: Retention,
     backfills: Backfills,
+    retained: retained::RetainedState,
     /// The client that currently holds each producer id.
     producers: BTreeMap<Arc<str>, ClientId>,
     /// The producer id and subscriptions of each client that uses the log.
@@ -212,6 +214,10 @@ impl Storage {
     fn append(&mut self, record: &LogRecord, event: Option<&Event>, action: OnCommit, cx: &mut Context) {
         if !std::mem::replace(&mut self.has_begun, true) {
             self.append(&LogRecord::Started { downtime: self.ledger.downtime }, None, OnCommit::Nothing, cx);
+        }
+        // The map's entry goes first, so that no crash can leave an acknowledged message without it.
+        if let (LogRecord::Published { .. }, Some(event)) = (record, event) {
+            self.retain_local(event, cx);
         }
         let at = Position::from(cx.next_event_id());
         self.ledger.apply(at, record, event);

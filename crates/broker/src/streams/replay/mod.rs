@@ -10,6 +10,7 @@
 //! [barrier](super::leaf_proxy::barrier).
 
 mod fetch;
+mod resume;
 
 use super::relay::Relay;
 use super::{FOREVER, Streams, event_id, gap_between};

@@ -68,6 +68,8 @@ pub(crate) struct World {
     pub(crate) unreadable: BTreeMap<BrokerId, u64>,
     /// The brokers that present themselves as the first release.
     pub(crate) old_releases: BTreeSet<BrokerId>,
+    /// Whether the others present themselves as release 0.1.2, and not as 0.1.1.
+    pub(crate) is_extended: bool,
     connections: Vec<Connection>,
     /// The inputs in flight with their broker and link, ordered by arrival time and then by the order of sending.
     in_flight: BTreeMap<(Time, u64), (BrokerId, LinkId, InFlight)>,
@@ -86,6 +88,10 @@ pub(crate) struct World {
     pub(crate) config_ext: ConfigExt,
     /// The logs of the brokers that have one; they outlive crashes.
     pub(crate) disks: BTreeMap<BrokerId, Disk>,
+}
+
+fn nonce(is_extended: bool, incarnation: u64) -> u64 {
+    if is_extended { extended_start_nonce(incarnation as u16) } else { start_nonce(incarnation as u32) }
 }
 
 impl World {
@@ -107,7 +113,7 @@ impl World {
         let id = BrokerId::of_peer(name);
         let incarnation = self.incarnations.entry(id).or_insert(0);
         *incarnation += 1;
-        let identity = Identity { start_nonce: start_nonce(*incarnation as u32), ..identity(name, *incarnation) };
+        let identity = Identity { start_nonce: nonce(self.is_extended, *incarnation), ..identity(name, *incarnation) };
         self.start_as(identity, config);
         if let Some(recovered) = self.disks.get_mut(&id).map(|disk| disk.recover(self.now)) {
             self.input(id, Input::Recovered(recovered));
@@ -183,7 +189,7 @@ impl World {
                 incarnation: self.brokers[&other].incarnation(),
                 start_nonce: match self.old_releases.contains(&other) {
                     true => 7,
-                    false => start_nonce(self.incarnations.get(&other).copied().unwrap_or(0) as u32),
+                    false => nonce(self.is_extended, self.incarnations.get(&other).copied().unwrap_or(0)),
                 },
                 dialled_by: from,
                 dial: self.dials,

@@ -130,7 +130,9 @@ fn configuration(options: Options, mut from_file: Configuration) -> Result<Confi
     settings.name = options.name.or(settings.name.take());
     settings.invitation = options.invitation.or(settings.invitation.take());
     options.membership.apply(settings);
-    Ok(Configuration { gateway: from_file.gateway.with(&options.gateway), ..from_file })
+    let gateway = from_file.gateway.with(&options.gateway);
+    from_file.settings.expects_mqtt = gateway.serves_mqtt();
+    Ok(Configuration { gateway, ..from_file })
 }
 
 /// Prints the broker's identity and addresses for users and scripts. A blocked or closed standard output must not stop

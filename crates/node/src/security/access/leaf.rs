@@ -5,6 +5,7 @@ use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use enroute_broker::{
     Bound, Denial, EventFrame, Right, event_of, group_event_of, is_about_request, is_revocation, without_event,
+    without_retained,
 };
 use enroute_filter::{Event, Filter};
 use parking_lot::{Mutex, MutexGuard};
@@ -79,9 +80,14 @@ impl LeafAuthorizer {
         by_invitation.chain([by_rule]).filter(|filter| *filter != Filter::always()).collect()
     }
 
-    /// Whether an event from the leaf may pass. `link` identifies the leaf in the audit log.
-    pub(crate) fn allows_publish(&self, frame: &EventFrame, link: u64) -> bool {
+    /// Whether a frame from the leaf may pass. `link` identifies the leaf in the audit log.
+    pub(crate) fn filter_inbound(&self, frame: &mut EventFrame, link: u64) -> bool {
         let Some((denial, event)) = self.authorize(frame, Right::Publish) else { return true };
+        // A leaf also offers the retained messages that it has only read, so this is no violation.
+        if let Some(rest) = without_retained(&frame.event) {
+            frame.event = rest;
+            return true;
+        }
         if self.fingerprint(frame).is_some_and(|fingerprint| self.current().returnable.remove(fingerprint)) {
             return true;
         }

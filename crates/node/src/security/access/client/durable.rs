@@ -67,6 +67,10 @@ impl ClientAuthorizer {
                     return Err(enroute_broker::RejectionKind::NotOwner.refusal(message));
                 }
             }
+            CommandExt::FindRetained(_) => {
+                self.require(Right::Subscribe)?;
+                return Ok(Some(self.permit.guarded_or_readable()));
+            }
             CommandExt::AllowSequenceGaps => self.require(Right::Publish)?,
             // Lists, and any command that is added later, need the admin right.
             _ => self.require(Right::Operate)?,

@@ -1,0 +1,171 @@
+//! The messages with which two brokers [synchronise](crate::retained) their retained messages.
+//!
+//! The body is the control marker, the kind, and then numbers of eight bytes each. An entry ends with its event.
+
+use super::reserved::CONTROL_MARKER;
+use super::reserved::retained_kind::{ACK, ANNOUNCE, ENTRY, OFFER, PULL};
+use crate::Position;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// A place in the sequence of changes of one broker's map.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ChangeCursor {
+    /// A hash of the reader's rights, or 0 if it may read everything. Under other rights the position is void, because
+    /// changes before it were withheld.
+    pub(crate) rights: u64,
+    pub(crate) at: Position,
+}
+
+/// The state of a broker's map.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MapSummary {
+    /// Its latest change.
+    pub(crate) head: ChangeCursor,
+    /// The sum of the fingerprints of its entries.
+    pub(crate) digest: u64,
+}
+
+/// A message of the synchronisation protocol.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum RetainedMessage {
+    Announce(MapSummary),
+    /// Acknowledges an announcement. `own` is `None` if the sender keeps no map.
+    Ack {
+        head: ChangeCursor,
+        own: Option<MapSummary>,
+    },
+    /// Requests the entries with the fingerprints in `wanted`, and then an offer of about `max_bytes` of entries.
+    Pull {
+        request: u64,
+        after: ChangeCursor,
+        max_bytes: u64,
+        wanted: Vec<u64>,
+    },
+    /// One wanted entry. The event is empty if a driver has withheld it.
+    Entry {
+        request: u64,
+        version: u64,
+        event: Bytes,
+    },
+    Offer(Offer),
+}
+
+/// The end of the response to a pull.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Offer {
+    pub(crate) request: u64,
+    /// The number of entries that were sent before this message.
+    pub(crate) sent: u64,
+    /// The fingerprints of the entries that changed after the pull's cursor and up to `upto`.
+    pub(crate) fingerprints: Vec<u64>,
+    pub(crate) upto: ChangeCursor,
+    /// Whether `upto` is the latest change.
+    pub(crate) is_end: bool,
+}
+
+const ENTRY_HEADER_BYTES: usize = 2 + 2 * 8;
+
+impl ChangeCursor {
+    fn numbers(self) -> [u64; 3] {
+        [self.rights, self.at.incarnation, self.at.number]
+    }
+
+    fn of([rights, incarnation, number]: [u64; 3]) -> ChangeCursor {
+        ChangeCursor { rights, at: Position { incarnation, number } }
+    }
+}
+
+impl MapSummary {
+    fn numbers(self) -> Vec<u64> {
+        [&self.head.numbers()[..], &[self.digest]].concat()
+    }
+
+    fn of(numbers: &[u64]) -> Option<MapSummary> {
+        let (head, rest) = numbers.split_first_chunk()?;
+        Some(MapSummary { head: ChangeCursor::of(*head), digest: *rest.first()? })
+    }
+}
+
+impl RetainedMessage {
+    pub(crate) fn to_bytes(&self) -> Bytes {
+        let (kind, numbers, event): (u8, Vec<u64>, &[u8]) = match self {
+            RetainedMessage::Announce(summary) => (ANNOUNCE, summary.numbers(), &[]),
+            RetainedMessage::Ack { head, own } => {
+                (ACK, [&head.numbers()[..], &own.map(MapSummary::numbers).unwrap_or_default()].concat(), &[])
+            }
+            RetainedMessage::Pull { request, after, max_bytes, wanted } => {
+                (PULL, [&after.numbers()[..], &[*request, *max_bytes], wanted].concat(), &[])
+            }
+            RetainedMessage::Entry { request, version, event } => (ENTRY, vec![*request, *version], event),
+            RetainedMessage::Offer(Offer { request, sent, fingerprints, upto, is_end }) => {
+                (OFFER, [&upto.numbers()[..], &[*request, *sent, u64::from(*is_end)], fingerprints].concat(), &[])
+            }
+        };
+        let mut body = Vec::with_capacity(2 + 8 * numbers.len() + event.len());
+        body.extend([CONTROL_MARKER, kind]);
+        body.extend(numbers.iter().flat_map(|number| number.to_le_bytes()));
+        body.extend(event);
+        body.into()
+    }
+
+    pub(super) fn read(body: &Bytes) -> Option<RetainedMessage> {
+        let kind = *body.get(1)?;
+        let header = body.get(2..if kind == ENTRY { ENTRY_HEADER_BYTES } else { body.len() })?;
+        let numbers: Vec<u64> = header.as_chunks().0.iter().map(|number| u64::from_le_bytes(*number)).collect();
+        if let (ENTRY, &[request, version]) = (kind, &numbers[..]) {
+            return Some(RetainedMessage::Entry { request, version, event: body.slice(ENTRY_HEADER_BYTES..) });
+        }
+        let (cursor, rest) = numbers.split_first_chunk()?;
+        let cursor = ChangeCursor::of(*cursor);
+        match (kind, rest) {
+            (ANNOUNCE, _) => MapSummary::of(&numbers).map(RetainedMessage::Announce),
+            (ACK, _) => Some(RetainedMessage::Ack { head: cursor, own: MapSummary::of(rest) }),
+            (PULL, &[request, max_bytes, ref wanted @ ..]) => {
+                Some(RetainedMessage::Pull { request, after: cursor, max_bytes, wanted: wanted.to_vec() })
+            }
+            (OFFER, &[request, sent, is_end, ref fingerprints @ ..]) => {
+                let fingerprints = fingerprints.to_vec();
+                Some(RetainedMessage::Offer(Offer { request, sent, fingerprints, upto: cursor, is_end: is_end != 0 }))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Splits an entry into its event and the same message without it.
+pub(super) fn split_entry(body: &Bytes) -> Option<(Bytes, Bytes)> {
+    let is_entry = body.starts_with(&[CONTROL_MARKER, ENTRY]) && body.len() >= ENTRY_HEADER_BYTES;
+    is_entry.then(|| (body.slice(ENTRY_HEADER_BYTES..), body.slice(..ENTRY_HEADER_BYTES)))
+}
+
+/// If a frame's body carries a copy of a retained message, returns the same body without that message. A driver passes
+/// it to the core in place of a copy that the sender may not publish. Otherwise the core would request it again.
+pub fn without_retained(body: &Bytes) -> Option<Bytes> {
+    split_entry(body).map(|(_, rest)| rest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_round_trip_and_truncated_ones_do_not_panic() {
+        let head = ChangeCursor::of([1, 2, 3]);
+        let summary = MapSummary { head: ChangeCursor::of([4, 5, 6]), digest: 7 };
+        for message in [
+            RetainedMessage::Announce(summary),
+            RetainedMessage::Ack { head, own: None },
+            RetainedMessage::Ack { head, own: Some(summary) },
+            RetainedMessage::Pull { request: 8, after: head, max_bytes: 9, wanted: vec![10, 11] },
+            RetainedMessage::Entry { request: 8, version: 9, event: Bytes::from_static(b"an event") },
+            RetainedMessage::Offer(Offer { request: 8, sent: 9, fingerprints: vec![10], upto: head, is_end: true }),
+        ] {
+            let body = message.to_bytes();
+            for length in 0..body.len() {
+                assert_ne!(RetainedMessage::read(&body.slice(..length)).as_ref(), Some(&message));
+            }
+            assert_eq!(RetainedMessage::read(&body), Some(message));
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! The intake: an internal client that receives the retained messages which are published at other brokers.
+//!
+//! At a core broker it is a replay, which continues where the previous run stopped. That covers brokers without a map,
+//! such as those of earlier releases. Its first run also reads this broker's own log, which migrates the retained
+//! messages of release 0.1.1.
+//!
+//! At a leaf it is a plain subscription, because the parent's map has the latest of what the leaf has missed. A replay
+//! would send every intermediate value over the uplink. Only a leaf below a parent of an earlier release replays.
+
+use crate::context::{Context, Timer};
+use crate::envelope::reserved::RETAINED_CLIENT;
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::{RetainedRecord, SourcePositions, Streams, retained_filter};
+use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, OutputExt, Position, RequestId, Time};
+use enroute_filter::Event;
+use std::sync::Arc;
+use std::time::Duration;
+
+const NAME: &str = "retained messages";
+/// The replay's positions are stored this long after a delivery, and otherwise at the longer interval.
+const STORE_DELAY: Duration = Duration::from_secs(5);
+const STORE_INTERVAL: Duration = Duration::from_secs(60);
+/// The longest time for which retention waits for the replay of this broker's own log.
+const MAX_MIGRATION_TIME: Duration = Duration::from_secs(600);
+
+/// The way in which events arrive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum IntakeMode {
+    Replay,
+    Subscription,
+}
+
+/// See the [module documentation](self).
+#[derive(Debug, Default)]
+pub(super) struct Intake {
+    mode: Option<IntakeMode>,
+    /// The time and the last own position when the map became active. It records later local events itself.
+    activated: Option<(Time, Position)>,
+    is_caught_up: bool,
+}
+
+fn key() -> (ClientId, Arc<str>) {
+    (RETAINED_CLIENT, NAME.into())
+}
+
+#[inline]
+pub(super) fn is_for_intake(output: &Output) -> bool {
+    matches!(
+        output,
+        Output::Deliver { client: RETAINED_CLIENT, .. }
+            | Output::DeliverDurably { client: RETAINED_CLIENT, .. }
+            | Output::Gap { client: RETAINED_CLIENT, .. }
+            | Output::CaughtUp { client: RETAINED_CLIENT, .. }
+            | Output::Reply { client: RETAINED_CLIENT, .. }
+    )
+}
+
+impl Intake {
+    pub(super) fn mode(&self) -> Option<IntakeMode> {
+        self.mode
+    }
+
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.is_caught_up
+    }
+
+    /// Starts to receive events, in place of any earlier subscription or replay.
+    pub(super) fn start(&mut self, mode: IntakeMode, streams: &mut Streams, local: &mut Recipients, net: &mut Network) {
+        self.activated.get_or_insert((net.cx.now, net.cx.own_position(net.cx.ids.last_event)));
+        (self.mode, self.is_caught_up) = (Some(mode), mode == IntakeMode::Subscription);
+        let (client, name) = key();
+        if mode == IntakeMode::Subscription {
+            local.clients.on_client_connected(client);
+            local.clients.on_subscribe(client, RequestId(0), name, retained_filter().clone(), net);
+            streams.end_replay(&key(), net);
+            return;
+        }
+        let SourcePositions { mut after, caught_up_in } = streams.storage.retained().progress.sources.clone();
+        let recovered = streams.storage.recovered_upto();
+        if caught_up_in == Some(recovered.incarnation) {
+            after.insert(net.cx.identity.id, recovered);
+        }
+        let known = after.into_iter().filter(|(source, _)| streams.is_durable_source(*source, &net.cx));
+        let after = known.map(|(origin, at)| EventId { origin, incarnation: at.incarnation, sequence: at.number });
+        streams.on_replay(key(), RequestId(0), retained_filter().clone(), Duration::MAX, after.collect(), net);
+        local.clients.unsubscribe(client, &name, net);
+        net.cx.timers.set(Timer::StoreRetainedSources, Some(net.cx.now + STORE_INTERVAL));
+    }
+
+    /// Handles the outputs for this client. `has_map` tells whether a broker is known to keep a map.
+    pub(super) fn receive(
+        &mut self,
+        outputs: Vec<Output>,
+        has_map: impl Fn(BrokerId) -> bool,
+        streams: &mut Streams,
+        net: &mut Network,
+    ) {
+        let mut upto = None;
+        for output in outputs {
+            match output {
+                Output::Deliver { delivery, .. } => self.retain(delivery, Duration::ZERO, streams, &mut net.cx),
+                Output::DeliverDurably { at, delivery, age, .. } => {
+                    upto = Some(at);
+                    self.retain(delivery, age, streams, &mut net.cx);
+                }
+                Output::Gap { gap, .. } if self.mode == Some(IntakeMode::Replay) && !has_map(gap.until.origin) => {
+                    warn_of_gap(gap, &mut net.cx)
+                }
+                Output::CaughtUp { .. } => self.is_caught_up = true,
+                _ => {}
+            }
+        }
+        let is_recorded = streams.storage.retained().progress.sources.caught_up_in == Some(net.cx.identity.incarnation);
+        if !is_recorded && streams.has_replayed_own_log(&key(), &net.cx) == Some(true) {
+            self.store_positions(streams, &mut net.cx);
+        }
+        if let Some(upto) = upto {
+            streams.acknowledge_replay(&key(), upto, net);
+            net.cx.timers.start(Timer::StoreRetainedSourcesSoon, net.cx.now + STORE_DELAY);
+        }
+    }
+
+    fn retain(&self, Delivery { id, event, .. }: Delivery, age: Duration, streams: &mut Streams, cx: &mut Context) {
+        let is_recorded = id.origin == cx.identity.id && self.activated.is_some_and(|(_, at)| Position::from(id) > at);
+        if !is_recorded
+            && !id.is_request()
+            && let Ok(event) = Event::from_bytes(event, &cx.config.limits)
+        {
+            streams.storage.retain_event(id.origin, &event, age, cx);
+        }
+    }
+
+    /// Stores the replay's positions if they have changed. The own position does not count, because every entry of the
+    /// log changes it.
+    pub(super) fn store_positions(&self, streams: &mut Streams, cx: &mut Context) {
+        if self.mode != Some(IntakeMode::Replay) {
+            return;
+        }
+        cx.timers.set(Timer::StoreRetainedSources, Some(cx.now + STORE_INTERVAL));
+        let (stored, own) = (&streams.storage.retained().progress.sources, cx.identity.id);
+        let is_caught_up = streams.has_replayed_own_log(&key(), cx) == Some(true);
+        let caught_up_in = if is_caught_up { Some(cx.identity.incarnation) } else { stored.caught_up_in };
+        let after = streams.replay_positions(&key(), cx);
+        let has_log = streams.storage.last_stored() != Position::default();
+        let has_moved = after.iter().any(|(source, at)| *source != own && stored.after.get(source) != Some(at));
+        if (has_moved || caught_up_in != stored.caught_up_in) && has_log {
+            streams.storage.record_retained(RetainedRecord::Read(SourcePositions { after, caught_up_in }), None, cx);
+        }
+    }
+
+    /// Whether this broker's log may have retained messages that the map lacks.
+    pub(super) fn is_migrating(&self, streams: &Streams, cx: &Context) -> bool {
+        self.activated.is_some_and(|(at, _)| cx.now.since(at) < MAX_MIGRATION_TIME)
+            && streams.storage.retained().progress.sources.caught_up_in != Some(cx.identity.incarnation)
+            && streams.has_replayed_own_log(&key(), cx) == Some(false)
+    }
+}
+
+/// An unreachable source still has its events, and history from before the first contact was never promised.
+fn warn_of_gap(gap: Gap, cx: &mut Context) {
+    if !gap.is_unreachable() && gap.after.incarnation != 0 && gap.until.origin != cx.identity.id {
+        cx.emit(OutputExt::Warning(format!(
+            "broker {} deleted events before this broker could read them; retained messages among them are lost unless \
+             another MQTT gateway has them",
+            gap.until.origin
+        )));
+    }
+}

@@ -1,0 +1,298 @@
+//! Retained messages: the latest message of each MQTT topic, the same at every broker that keeps them.
+//!
+//! A broker keeps the map if a client asks for it, as the MQTT gateway does, or if one of its leaves keeps it. Other
+//! brokers store nothing, and answer one announcement per peer and start. The [storage](crate::streams) owns the map
+//! and records local publications. This layer brings it the messages of other brokers, in two ways:
+//!
+//! - The [`intake`] receives them as ordinary events. That is immediate, and works with publishers at any broker.
+//! - [`sync`] compares the map with those of the other core brokers, or of the parent and the leaves. That repairs
+//!   whatever the events have not brought, regardless of log retention. It sends nothing while nothing changes.
+
+mod intake;
+mod sync;
+
+use crate::context::{Context, Timer};
+use crate::envelope::RetainedMessage;
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::{RetainedRecord, Streams, Urgency};
+use crate::{
+    BrokerId, ClientId, LinkId, Neighbour, Output, Refusal, RejectionKind, Reply, ReplyExt, RequestId, RetainedQuery,
+    Role, is_extended,
+};
+use enroute_filter::{Event, Filter};
+use intake::{Intake, IntakeMode, is_for_intake};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use sync::{Path, Peer};
+
+/// The delay between an urgent change and its announcement, in which further changes are collected.
+const URGENT_DELAY: Duration = Duration::from_millis(100);
+/// The same for a routine change. It is longer on the links of leaves, which may be metered.
+const CORE_DELAY: Duration = Duration::from_secs(5);
+const LEAF_DELAY: Duration = Duration::from_secs(60);
+
+/// See the [module documentation](self).
+#[derive(Debug, Default)]
+pub(crate) struct Retained {
+    intake: Intake,
+    peers: BTreeMap<BrokerId, Peer>,
+    /// Whether the latest parent is of a release without this protocol.
+    has_old_parent: bool,
+    /// The read rights of the restricted leaves.
+    leaf_rights: BTreeMap<LinkId, Vec<Filter>>,
+    /// The requests that are answered when the map has caught up.
+    waiting: Vec<(ClientId, RequestId)>,
+}
+
+/// Commands, and the work at the end of each input.
+impl Retained {
+    /// Starts to keep the map, unless this broker does so already.
+    pub(crate) fn activate(&mut self, streams: &mut Streams, local: &mut Recipients, net: &mut Network) {
+        if streams.storage.keeps_retained() {
+            return;
+        }
+        streams.storage.activate_retained(&mut net.cx);
+        self.intake.start(self.intake_mode(net), streams, local, net);
+        let reachable: Vec<BrokerId> = net.router.topology().reachable().collect();
+        for broker in reachable {
+            self.on_core_peer_changed(broker, streams, net);
+        }
+        self.on_new_path(streams, local, net);
+    }
+
+    fn intake_mode(&self, net: &Network) -> IntakeMode {
+        if net.interest.uplink.is_none() || self.has_old_parent { IntakeMode::Replay } else { IntakeMode::Subscription }
+    }
+
+    /// Replies to a request when the map has caught up with all reachable brokers.
+    pub(crate) fn reply_when_caught_up(&mut self, client: ClientId, request: RequestId) {
+        self.waiting.push((client, request));
+    }
+
+    /// Answers a lookup. `readable` is the filter of the events that the client may read, or `None` for all.
+    pub(crate) fn find(
+        query: &RetainedQuery,
+        readable: Option<&Filter>,
+        streams: &Streams,
+        cx: &Context,
+    ) -> Result<ReplyExt, Refusal> {
+        if !streams.storage.keeps_retained() {
+            return Err(RejectionKind::Unsupported.refusal("this broker does not keep retained messages"));
+        }
+        let is_wanted = |event: &Event| query.filter.matches(event) && readable.is_none_or(|it| it.matches(event));
+        let pattern = query.pattern.as_deref().unwrap_or("#");
+        Ok(ReplyExt::Retained(streams.storage.retained().find(pattern, query.from, cx.unix_micros(), is_wanted)))
+    }
+
+    /// Takes the intake's outputs from index `first` on, and acts on the changes of the map. Returns whether there were
+    /// such outputs, because handling them can cause more.
+    #[inline]
+    pub(crate) fn settle(&mut self, first: usize, streams: &mut Streams, net: &mut Network) -> bool {
+        let has_outputs = net.cx.out.iter().skip(first).any(is_for_intake);
+        if has_outputs {
+            let outputs: Vec<Output> = net.cx.out.extract_if(first.., |output| is_for_intake(output)).collect();
+            self.intake.receive(outputs, |broker| self.peers.get(&broker).is_some_and(Peer::has_map), streams, net);
+        }
+        if let Some(urgency) = streams.storage.take_retained_change() {
+            schedule_announcements(urgency, &mut net.cx);
+        }
+        if !self.waiting.is_empty() && self.is_caught_up(net) {
+            for (client, request) in std::mem::take(&mut self.waiting) {
+                net.cx.reply(client, request, Reply::Stored);
+            }
+        }
+        has_outputs
+    }
+
+    fn is_caught_up(&self, net: &Network) -> bool {
+        let is_synced = |peer: &Peer| matches!(peer.path, Path::Leaf(_)) || peer.is_synced();
+        !net.router.is_starting() && self.intake.is_caught_up() && self.peers.values().all(is_synced)
+    }
+
+    /// Whether retention has to wait, because the log may have retained messages that the map lacks.
+    pub(crate) fn holds_back_retention(&self, streams: &Streams, cx: &Context) -> bool {
+        self.intake.is_migrating(streams, cx)
+    }
+
+    /// Reads all sources and maps again, because the lost part of the log may have had entries of the map.
+    pub(crate) fn on_log_gap(&mut self, streams: &mut Streams, local: &mut Recipients, net: &mut Network) {
+        if streams.storage.retained().is_unused() {
+            return;
+        }
+        streams.storage.record_retained(RetainedRecord::Restarted, None, &mut net.cx);
+        if let Some(mode) = self.intake.mode() {
+            self.intake.start(mode, streams, local, net);
+        }
+    }
+
+    pub(crate) fn on_timer(&mut self, timer: Timer, streams: &mut Streams, net: &mut Network) {
+        match timer {
+            Timer::StoreRetainedSources | Timer::StoreRetainedSourcesSoon => {
+                self.intake.store_positions(streams, &mut net.cx)
+            }
+            Timer::RetryRetainedAnnouncement(broker) => {
+                if let Some(peer) = self.peers.get_mut(&broker) {
+                    peer.retry_announcement(streams.storage.retained(), net);
+                }
+            }
+            Timer::RetryRetainedPull(broker) => {
+                if let Some(peer) = self.peers.get_mut(&broker) {
+                    peer.retry_pull(streams, net);
+                }
+            }
+            _ => {
+                let is_due = |peer: &&mut Peer| match timer {
+                    Timer::AnnounceRetainedToCore => peer.path == Path::Core,
+                    _ => true,
+                };
+                for peer in self.peers.values_mut().filter(is_due) {
+                    peer.announce(streams.storage.retained(), net);
+                }
+            }
+        }
+    }
+}
+
+fn schedule_announcements(urgency: Urgency, cx: &mut Context) {
+    match urgency {
+        Urgency::Urgent => _ = cx.timers.start(Timer::AnnounceRetainedSoon, cx.now + URGENT_DELAY),
+        Urgency::Routine => {
+            cx.timers.start(Timer::AnnounceRetainedToCore, cx.now + CORE_DELAY);
+            cx.timers.start(Timer::AnnounceRetainedToAll, cx.now + LEAF_DELAY);
+        }
+    }
+}
+
+/// The peers.
+impl Retained {
+    /// A core broker may have appeared, vanished or restarted.
+    pub(crate) fn on_core_peer_changed(&mut self, broker: BrokerId, streams: &Streams, net: &mut Network) {
+        if !streams.storage.keeps_retained() || broker == net.cx.identity.id || net.interest.uplink.is_some() {
+            return;
+        }
+        let topology = net.router.topology();
+        let record = topology.link_state(broker).filter(|it| is_extended(it.start_nonce));
+        let Some(incarnation) = topology.route(broker).and(record).map(|record| record.version.incarnation) else {
+            if self.peers.get(&broker).is_some_and(|peer| peer.path == Path::Core) {
+                self.peers.remove(&broker);
+            }
+            return;
+        };
+        if self.peers.get(&broker).is_none_or(|peer| (peer.path, peer.incarnation) != (Path::Core, incarnation)) {
+            let mut peer = Peer::new(broker, Path::Core, incarnation, &net.cx);
+            peer.set_readable(net.interest.bounds().of(broker).map(|it| it.subscribe.clone()).into_iter().collect());
+            peer.announce(streams.storage.retained(), net);
+            self.peers.insert(broker, peer);
+        }
+    }
+
+    /// A core broker's bound has changed.
+    pub(crate) fn on_bound(&mut self, broker: BrokerId, net: &mut Network) {
+        if let Some(peer) = self.peers.get_mut(&broker).filter(|peer| peer.path == Path::Core) {
+            peer.set_readable(net.interest.bounds().of(broker).map(|it| it.subscribe.clone()).into_iter().collect());
+            schedule_announcements(Urgency::Urgent, &mut net.cx);
+        }
+    }
+
+    pub(crate) fn on_leaf_rights(&mut self, link: LinkId, readable: &[Filter], net: &mut Network) {
+        let leaf = net.interest.leaves.control_capable_leaf(link);
+        if let Some(peer) = leaf.and_then(|leaf| self.peers.get_mut(&leaf)).filter(|it| it.path == Path::Leaf(link)) {
+            peer.set_readable(readable.to_vec());
+            schedule_announcements(Urgency::Urgent, &mut net.cx);
+        }
+        match leaf.is_none() || readable.is_empty() {
+            true => self.leaf_rights.remove(&link),
+            false => self.leaf_rights.insert(link, readable.to_vec()),
+        };
+    }
+
+    pub(crate) fn on_leaf_gone(&mut self, leaf: BrokerId, link: LinkId) {
+        self.leaf_rights.remove(&link);
+        if self.peers.get(&leaf).is_some_and(|peer| peer.path == Path::Leaf(link)) {
+            self.peers.remove(&leaf);
+        }
+    }
+
+    /// Notes the release of a new parent, before the link is used.
+    pub(crate) fn on_link_up(&mut self, neighbour: &Neighbour, net: &Network) {
+        let needs_parent = net.interest.uplink.as_ref().is_some_and(|it| it.parent().is_none() && !it.is_attaching());
+        if needs_parent && neighbour.role == Role::Parent {
+            self.has_old_parent = !is_extended(neighbour.start_nonce);
+        }
+    }
+
+    /// Starts to synchronise with the parent, if there is one.
+    pub(crate) fn on_new_path(&mut self, streams: &mut Streams, local: &mut Recipients, net: &mut Network) {
+        let parent = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent());
+        let Some(parent) = parent.filter(|_| streams.storage.keeps_retained()) else { return };
+        let mode = self.intake_mode(net);
+        if self.intake.mode() != Some(mode) {
+            self.intake.start(mode, streams, local, net);
+        }
+        if !self.has_old_parent && self.peers.get(&parent).is_none_or(|peer| peer.path != Path::Parent) {
+            let mut peer = Peer::new(parent, Path::Parent, 0, &net.cx);
+            peer.announce(streams.storage.retained(), net);
+            self.peers.insert(parent, peer);
+        }
+    }
+
+    pub(crate) fn on_parent_gone(&mut self) {
+        self.peers.retain(|_, peer| peer.path != Path::Parent);
+    }
+
+    pub(crate) fn on_core_message(
+        &mut self,
+        from: BrokerId,
+        message: RetainedMessage,
+        streams: &mut Streams,
+        net: &mut Network,
+    ) {
+        if streams.storage.keeps_retained() {
+            self.on_message(from, Path::Core, message, streams, net);
+        } else if let RetainedMessage::Announce(summary) = message {
+            Path::Core.send(from, &RetainedMessage::Ack { head: summary.head, own: None }, net);
+        }
+    }
+
+    pub(crate) fn on_parent_message(&mut self, message: RetainedMessage, streams: &mut Streams, net: &mut Network) {
+        if let Some(parent) = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent()) {
+            self.on_message(parent, Path::Parent, message, streams, net);
+        }
+    }
+
+    /// A leaf's announcement makes this broker keep the map too, because the leaf has no other peer.
+    pub(crate) fn on_leaf_message(
+        &mut self,
+        link: LinkId,
+        message: RetainedMessage,
+        streams: &mut Streams,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let Some(leaf) = net.interest.leaves.control_capable_leaf(link) else { return };
+        let path = Path::Leaf(link);
+        if matches!(message, RetainedMessage::Announce(_)) {
+            self.activate(streams, local, net);
+            if self.peers.get(&leaf).is_none_or(|peer| matches!(peer.path, Path::Leaf(_)) && peer.path != path) {
+                let mut peer = Peer::new(leaf, path, 0, &net.cx);
+                peer.set_readable(self.leaf_rights.get(&link).cloned().unwrap_or_default());
+                self.peers.insert(leaf, peer);
+            }
+        }
+        self.on_message(leaf, path, message, streams, net);
+    }
+
+    fn on_message(
+        &mut self,
+        from: BrokerId,
+        path: Path,
+        message: RetainedMessage,
+        streams: &mut Streams,
+        net: &mut Network,
+    ) {
+        if self.peers.get(&from).is_some_and(|peer| peer.path == path) {
+            sync::on_message(&mut self.peers, from, message, streams, net);
+        }
+    }
+}

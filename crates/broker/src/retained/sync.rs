@@ -1,0 +1,352 @@
+//! Anti-entropy between two maps. Each direction is independent.
+//!
+//! 1. A broker **announces** the head and the digest of its map when it meets a peer, and some time after a change. It
+//!    repeats that until the peer acknowledges it. The acknowledgement has the peer's own head and digest.
+//! 2. A broker stores a **cursor** in each peer's changes. If the digests are equal, the cursor moves to the head.
+//! 3. Otherwise it **pulls**. The peer **offers** the fingerprints of one page of changes after the cursor, and the
+//!    next pull asks for the **entries** that are unknown. The cursor passes a page when all of those have arrived.
+//! 4. A pull that times out is repeated from the cursor, without wanted entries. Its offer queues behind the entries
+//!    that are still under way, so a slow link carries no entry twice.
+//! 5. A peer is offered only what it may read, and only what it may publish is accepted from it.
+//!
+//! A cursor is logged after the entries that it covers. A crash or a restore therefore takes back both together, and
+//! needs no special case: the changes of a new incarnation follow all earlier ones.
+
+use crate::context::{Context, Timer};
+use crate::envelope::{ChangeCursor, MapSummary, Offer, RetainedMessage};
+use crate::interest::Network;
+use crate::streams::{RetainedMap, RetainedRecord, Streams};
+use crate::{BrokerId, LinkId, Position, Time};
+use bytes::Bytes;
+use enroute_filter::{Event, Filter};
+use smallvec::smallvec;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// The delay before the first retry of an announcement or a pull. It doubles with each retry.
+const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(2);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
+/// The size of a page adapts to the link, so that one takes about this long beyond the round trips.
+const PAGE_TIME: Duration = Duration::from_secs(1);
+const MIN_PAGE_BYTES: u64 = 16 << 10;
+const MAX_PAGE_BYTES: u64 = 1 << 20;
+/// The most changes that one offer covers.
+const MAX_PAGE_CHANGES: usize = 2_048;
+
+/// The way to a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Path {
+    Core,
+    Parent,
+    Leaf(LinkId),
+}
+
+impl Path {
+    pub(super) fn send(self, to: BrokerId, message: &RetainedMessage, net: &mut Network) {
+        match self {
+            Path::Core => net.router.send_control(smallvec![to], message.to_bytes(), &mut net.cx),
+            Path::Parent => _ = net.interest.send_control_to_parent(message.to_bytes(), &mut net.cx),
+            Path::Leaf(link) => {
+                let id = net.cx.next_control_id();
+                net.interest.leaves.send_to_child(link, id, message.to_bytes(), &mut net.cx);
+            }
+        }
+    }
+}
+
+/// A reachable broker that knows this protocol.
+#[derive(Debug)]
+pub(super) struct Peer {
+    id: BrokerId,
+    pub(super) path: Path,
+    pub(super) incarnation: u64,
+    /// The filters that an event must all match for the peer to read it.
+    readable: Vec<Filter>,
+    /// A hash of those filters.
+    rights: u64,
+    /// Whether it keeps a map. `None` until it has said so.
+    has_map: Option<bool>,
+    /// The head that it has acknowledged.
+    acked: Option<ChangeCursor>,
+    /// The head of the unacknowledged announcement, and the delay before its next retry.
+    announced: Option<(ChangeCursor, Duration)>,
+    /// Whether another announcement follows that acknowledgement.
+    is_announcement_due: bool,
+    pull: Option<Pull>,
+    last_request: u64,
+    page_bytes: u64,
+}
+
+/// A pull that waits for its offer or for a retry.
+#[derive(Debug)]
+struct Pull {
+    sent_at: Time,
+    timeout: Duration,
+    wanted: BTreeSet<u64>,
+    /// The cursor once the wanted entries have arrived.
+    upto: Option<ChangeCursor>,
+    received: u64,
+    /// Whether the peer has announced something since, which the offer may not cover.
+    is_outdated: bool,
+}
+
+impl Peer {
+    pub(super) fn new(id: BrokerId, path: Path, incarnation: u64, cx: &Context) -> Peer {
+        Peer {
+            id,
+            path,
+            incarnation,
+            readable: Vec::new(),
+            rights: 0,
+            has_map: None,
+            acked: None,
+            announced: None,
+            is_announcement_due: false,
+            pull: None,
+            // Responses to an earlier `Peer` for the same broker may still arrive, and must match no request.
+            last_request: xxh3_64_with_seed(&cx.now.0.to_le_bytes(), cx.identity.incarnation),
+            page_bytes: MIN_PAGE_BYTES,
+        }
+    }
+
+    pub(super) fn set_readable(&mut self, readable: Vec<Filter>) {
+        self.rights = readable.iter().fold(0, |hash, filter| xxh3_64_with_seed(&filter.to_bytes(), hash));
+        self.readable = readable;
+    }
+
+    pub(super) fn has_map(&self) -> bool {
+        self.has_map == Some(true)
+    }
+
+    /// Whether this broker has everything that the peer has announced.
+    pub(super) fn is_synced(&self) -> bool {
+        self.has_map.is_some() && self.pull.is_none()
+    }
+
+    fn may_read(&self, event: &Event) -> bool {
+        self.readable.iter().all(|filter| filter.matches(event))
+    }
+
+    fn summary(&self, map: &RetainedMap) -> MapSummary {
+        MapSummary { head: ChangeCursor { rights: self.rights, at: map.head() }, digest: map.digest() }
+    }
+
+    fn first_retry_delay(&self, net: &Network) -> Duration {
+        net.retry_delay(self.id, INITIAL_RETRY_DELAY)
+    }
+
+    /// Announces the map, unless the peer has no use for that or an announcement is under way.
+    pub(super) fn announce(&mut self, map: &RetainedMap, net: &mut Network) {
+        self.is_announcement_due = self.announced.is_some();
+        if self.has_map == Some(false) || self.is_announcement_due {
+            return;
+        }
+        if let Some(acked) = self.acked.filter(|acked| acked.rights == self.rights) {
+            let mut changes = map.changes_after(acked.at);
+            if !changes.by_ref().take(MAX_PAGE_CHANGES).any(|it| self.may_read(&it.event)) && changes.next().is_none() {
+                self.acked = Some(self.summary(map).head);
+                return;
+            }
+        }
+        self.send_announcement(self.first_retry_delay(net), map, net);
+    }
+
+    pub(super) fn retry_announcement(&mut self, map: &RetainedMap, net: &mut Network) {
+        if let Some((_, delay)) = self.announced {
+            self.send_announcement((2 * delay).min(MAX_RETRY_DELAY), map, net);
+        }
+    }
+
+    fn send_announcement(&mut self, retry_delay: Duration, map: &RetainedMap, net: &mut Network) {
+        let summary = self.summary(map);
+        self.announced = Some((summary.head, retry_delay));
+        net.cx.timers.set(Timer::RetryRetainedAnnouncement(self.id), Some(net.cx.now + retry_delay));
+        self.path.send(self.id, &RetainedMessage::Announce(summary), net);
+    }
+
+    fn on_announcement(&mut self, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
+        let own = Some(self.summary(streams.storage.retained()));
+        self.path.send(self.id, &RetainedMessage::Ack { head: summary.head, own }, net);
+        self.on_summary(summary, streams, net);
+    }
+
+    fn on_ack(&mut self, head: ChangeCursor, own: Option<MapSummary>, streams: &mut Streams, net: &mut Network) {
+        if self.announced.take().is_some() {
+            net.cx.timers.set(Timer::RetryRetainedAnnouncement(self.id), None);
+            self.acked = Some(head);
+        }
+        match own {
+            Some(summary) => self.on_summary(summary, streams, net),
+            // The peer announces its map when it starts to keep one, and that may have overtaken this message.
+            None => _ = self.has_map.get_or_insert(false),
+        }
+        if std::mem::take(&mut self.is_announcement_due) {
+            self.announce(streams.storage.retained(), net);
+        }
+    }
+
+    fn on_summary(&mut self, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
+        self.has_map = Some(true);
+        if summary.digest == streams.storage.retained().digest() {
+            self.move_cursor(summary.head, streams, &mut net.cx);
+        } else if let Some(pull) = &mut self.pull {
+            pull.is_outdated = true;
+        } else if summary.head != self.cursor(streams) {
+            self.send_pull(None, BTreeSet::new(), self.first_retry_delay(net), streams, net);
+        }
+    }
+
+    fn cursor(&self, streams: &Streams) -> ChangeCursor {
+        streams.storage.retained().progress.cursors.get(&self.id).copied().unwrap_or_default()
+    }
+
+    fn move_cursor(&self, cursor: ChangeCursor, streams: &mut Streams, cx: &mut Context) {
+        if cursor != self.cursor(streams) {
+            streams.storage.record_retained(RetainedRecord::Synced { peer: self.id, cursor }, None, cx);
+        }
+    }
+
+    /// Asks for the wanted entries of the page that ends at `upto`, and for the next page.
+    fn send_pull(
+        &mut self,
+        upto: Option<ChangeCursor>,
+        wanted: BTreeSet<u64>,
+        timeout: Duration,
+        streams: &Streams,
+        net: &mut Network,
+    ) {
+        self.last_request = self.last_request.wrapping_add(1);
+        let message = RetainedMessage::Pull {
+            request: self.last_request,
+            after: upto.unwrap_or(self.cursor(streams)),
+            max_bytes: self.page_bytes,
+            wanted: wanted.iter().copied().collect(),
+        };
+        self.path.send(self.id, &message, net);
+        self.wait(upto, wanted, timeout, &mut net.cx);
+    }
+
+    fn wait(&mut self, upto: Option<ChangeCursor>, wanted: BTreeSet<u64>, timeout: Duration, cx: &mut Context) {
+        self.pull = Some(Pull { sent_at: cx.now, timeout, wanted, upto, received: 0, is_outdated: false });
+        cx.timers.set(Timer::RetryRetainedPull(self.id), Some(cx.now + timeout));
+    }
+
+    pub(super) fn retry_pull(&mut self, streams: &Streams, net: &mut Network) {
+        if let Some(pull) = &self.pull {
+            let timeout = (2 * pull.timeout).clamp(self.first_retry_delay(net).min(MAX_RETRY_DELAY), MAX_RETRY_DELAY);
+            self.page_bytes = MIN_PAGE_BYTES;
+            self.send_pull(None, BTreeSet::new(), timeout, streams, net);
+        }
+    }
+
+    fn on_pull(
+        &self,
+        request: u64,
+        after: ChangeCursor,
+        max_bytes: u64,
+        wanted: &[u64],
+        map: &RetainedMap,
+        net: &mut Network,
+    ) {
+        let (mut sent, mut bytes) = (0, 0);
+        let entries = wanted.iter().take(MAX_PAGE_CHANGES).filter_map(|wanted| map.with_fingerprint(*wanted));
+        for entry in entries.filter(|entry| self.may_read(&entry.event)) {
+            // No page is larger, so this limits only a pull that repeats or invents fingerprints.
+            if bytes >= MAX_PAGE_BYTES {
+                break;
+            }
+            let event = entry.event.as_bytes().clone();
+            (sent, bytes) = (sent + 1, bytes + event.len() as u64);
+            self.path.send(self.id, &RetainedMessage::Entry { request, version: entry.version, event }, net);
+        }
+        self.path.send(self.id, &RetainedMessage::Offer(self.offer(request, sent, after, max_bytes, map)), net);
+    }
+
+    fn offer(&self, request: u64, sent: u64, after: ChangeCursor, max_bytes: u64, map: &RetainedMap) -> Offer {
+        // A cursor beyond the head belongs to a history that this broker has lost.
+        let is_valid = after.rights == self.rights && after.at <= map.head();
+        let mut at = if is_valid { after.at } else { Position::default() };
+        let (mut changes, mut fingerprints, mut bytes) = (map.changes_after(at).peekable(), Vec::new(), 0);
+        for entry in changes.by_ref().take(MAX_PAGE_CHANGES) {
+            at = entry.changed;
+            if self.may_read(&entry.event) {
+                fingerprints.push(entry.fingerprint);
+                bytes += entry.event.as_bytes().len() as u64;
+            }
+            if bytes >= max_bytes.min(MAX_PAGE_BYTES) {
+                break;
+            }
+        }
+        let is_end = changes.peek().is_none();
+        let upto = ChangeCursor { rights: self.rights, at: if is_end { map.head() } else { at } };
+        Offer { request, sent, fingerprints, upto, is_end }
+    }
+
+    fn on_entry(&mut self, request: u64, version: u64, event: Bytes, streams: &mut Streams, net: &mut Network) {
+        if let Some(pull) = &mut self.pull {
+            pull.received += u64::from(request == self.last_request);
+            net.cx.timers.set(Timer::RetryRetainedPull(self.id), Some(net.cx.now + pull.timeout));
+        }
+        // A restricted broker also offers what it has only read, so this is not counted as a violation.
+        let bound = net.interest.bounds().of(self.id).filter(|_| self.path == Path::Core);
+        if let Ok(event) = Event::from_bytes(event, &net.cx.config.limits)
+            && bound.is_none_or(|bound| bound.may_publish(&event))
+        {
+            streams.storage.retain_copy(version, &event, &mut net.cx);
+        }
+    }
+
+    /// `is_under_way` tells whether another peer is about to send the entry with a fingerprint.
+    fn on_offer(&mut self, offer: Offer, is_under_way: impl Fn(u64) -> bool, streams: &mut Streams, net: &mut Network) {
+        let Some(pull) = self.pull.take_if(|_| offer.request == self.last_request) else { return };
+        if pull.received != offer.sent {
+            return self.wait(None, BTreeSet::new(), pull.timeout, &mut net.cx);
+        }
+        let took = net.cx.now.since(pull.sent_at);
+        self.page_bytes = match took < PAGE_TIME + 2 * net.round_trip(self.id) {
+            true => (self.page_bytes * 2).min(MAX_PAGE_BYTES),
+            false => (self.page_bytes / 2).max(MIN_PAGE_BYTES),
+        };
+        let map = streams.storage.retained();
+        let offered = offer.fingerprints.into_iter().take(MAX_PAGE_CHANGES);
+        let wanted: BTreeSet<u64> = offered.filter(|offered| map.with_fingerprint(*offered).is_none()).collect();
+        if let Some(cursor) = if wanted.is_empty() { Some(offer.upto) } else { pull.upto } {
+            self.move_cursor(cursor, streams, &mut net.cx);
+        }
+        if wanted.iter().any(|wanted| is_under_way(*wanted)) {
+            self.wait(None, BTreeSet::new(), PAGE_TIME, &mut net.cx);
+        } else if wanted.is_empty() && offer.is_end && !pull.is_outdated {
+            net.cx.timers.set(Timer::RetryRetainedPull(self.id), None);
+        } else {
+            self.send_pull(Some(offer.upto), wanted, self.first_retry_delay(net).max(2 * took), streams, net);
+        }
+    }
+}
+
+/// Handles a message from a peer.
+pub(super) fn on_message(
+    peers: &mut BTreeMap<BrokerId, Peer>,
+    from: BrokerId,
+    message: RetainedMessage,
+    streams: &mut Streams,
+    net: &mut Network,
+) {
+    let Some(mut peer) = peers.remove(&from) else { return };
+    match message {
+        RetainedMessage::Announce(summary) => peer.on_announcement(summary, streams, net),
+        RetainedMessage::Ack { head, own } => peer.on_ack(head, own, streams, net),
+        RetainedMessage::Pull { request, after, max_bytes, wanted } => {
+            peer.on_pull(request, after, max_bytes, &wanted, streams.storage.retained(), net)
+        }
+        RetainedMessage::Entry { request, version, event } => peer.on_entry(request, version, event, streams, net),
+        RetainedMessage::Offer(offer) => {
+            // A new broker would otherwise download the whole map from every peer. It does not wait for a leaf, whose
+            // link may be slow.
+            let others = peers.values().filter(|other| !matches!(other.path, Path::Leaf(_)));
+            let pulls: Vec<&Pull> = others.filter_map(|other| other.pull.as_ref()).collect();
+            peer.on_offer(offer, |wanted| pulls.iter().any(|pull| pull.wanted.contains(&wanted)), streams, net);
+        }
+    }
+    peers.insert(from, peer);
+}
