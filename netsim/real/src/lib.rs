@@ -37,7 +37,7 @@ mod unsupported;
 
 pub use log::Reader;
 pub use network::{Network, Plans};
-pub use proxy::{Proxy, Wire};
+pub use proxy::{Proxy, ProxyTraffic, Wire};
 pub use random::{Kind, RandomFaults};
 pub use run::{Settings, beside, run};
 pub use trial::{Fault, Trial};

@@ -3,6 +3,7 @@
 //! One end dials the proxy, which dials the other end. The proxy does not interpret the bytes, and keeps their order.
 
 use enroute_netsim::{resent, seeded};
+use parking_lot::Mutex;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -20,6 +21,42 @@ const CHUNK_BYTES: usize = 16 << 10;
 
 /// The most chunks in flight in one direction, which is 1 MiB in total.
 const MAX_CHUNKS: usize = 64;
+
+/// The payload of a full TCP packet.
+const PACKET_BYTES: usize = 1_400;
+
+/// The time for which TCP delays an acknowledgement, so that a reply can carry it.
+const DELAYED_ACK: Duration = Duration::from_millis(40);
+
+/// The traffic that has entered a proxy, in both directions together.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct ProxyTraffic {
+    /// Bytes of TCP payload.
+    pub bytes: u64,
+    /// Packets with payload.
+    pub packets: u64,
+    /// The packets that were sent soon enough after one had arrived to carry its TCP acknowledgement.
+    pub replies: u64,
+    /// Connections that their ends have closed, and not a fault.
+    pub closed: u64,
+}
+
+#[derive(Debug, Default)]
+struct Meter {
+    traffic: ProxyTraffic,
+    /// The time of the last delivery in each direction, unless it has been replied to.
+    delivered: [Option<Instant>; 2],
+}
+
+impl Meter {
+    fn record_read(&mut self, direction: usize, bytes: usize) {
+        self.traffic.bytes += bytes as u64;
+        self.traffic.packets += bytes.div_ceil(PACKET_BYTES) as u64;
+        let is_reply = self.delivered[1 - direction].take().is_some_and(|at| at.elapsed() < DELAYED_ACK);
+        self.traffic.replies += u64::from(is_reply);
+    }
+}
 
 /// The properties of a proxied link, in each direction.
 #[derive(Clone, Copy, Debug, Default)]
@@ -57,6 +94,7 @@ pub struct Proxy {
     address: SocketAddr,
     control: watch::Sender<ProxyState>,
     struck: Arc<AtomicUsize>,
+    meter: Arc<Mutex<Meter>>,
     accepting: AbortHandle,
 }
 
@@ -70,9 +108,10 @@ impl Proxy {
         let address = listener.local_addr()?;
         let control = ProxyState { target: None, cut: false, resets: 0, silences: 0, stalled_until: None, wire };
         let (control, watching) = watch::channel(control);
-        let struck = Arc::default();
-        let accepting = tokio::spawn(accept(listener, watching, Arc::clone(&struck))).abort_handle();
-        Ok(Proxy { address, control, struck, accepting })
+        let (struck, meter) = (Arc::default(), Arc::default());
+        let accepting =
+            tokio::spawn(accept(listener, watching, Arc::clone(&struck), Arc::clone(&meter))).abort_handle();
+        Ok(Proxy { address, control, struck, meter, accepting })
     }
 
     /// The listening address.
@@ -111,6 +150,11 @@ impl Proxy {
         self.control.send_modify(|control| control.silences += 1);
     }
 
+    /// The traffic since the proxy started.
+    pub fn traffic(&self) -> ProxyTraffic {
+        self.meter.lock().traffic
+    }
+
     /// The number of connections that have been reset.
     pub fn struck(&self) -> usize {
         self.struck.load(Ordering::Relaxed)
@@ -123,7 +167,12 @@ impl Drop for Proxy {
     }
 }
 
-async fn accept(listener: TcpListener, control: watch::Receiver<ProxyState>, struck: Arc<AtomicUsize>) {
+async fn accept(
+    listener: TcpListener,
+    control: watch::Receiver<ProxyState>,
+    struck: Arc<AtomicUsize>,
+    meter: Arc<Mutex<Meter>>,
+) {
     loop {
         // The process may have too many open files. The dialler retries, and so does this loop.
         let Ok((near, _)) = listener.accept().await else {
@@ -132,7 +181,7 @@ async fn accept(listener: TcpListener, control: watch::Receiver<ProxyState>, str
         };
         let ProxyState { target, cut, .. } = *control.borrow();
         if let Some(target) = target.filter(|_| !cut) {
-            tokio::spawn(join(near, target, control.clone(), Arc::clone(&struck)));
+            tokio::spawn(join(near, target, control.clone(), Arc::clone(&struck), Arc::clone(&meter)));
         }
     }
 }
@@ -143,6 +192,7 @@ async fn join(
     target: SocketAddr,
     mut control: watch::Receiver<ProxyState>,
     struck: Arc<AtomicUsize>,
+    meter: Arc<Mutex<Meter>>,
 ) {
     let before = *control.borrow_and_update();
     let Ok(mut far) = TcpStream::connect(target).await else { return };
@@ -153,8 +203,10 @@ async fn join(
         let (near_read, near_write) = near.split();
         let (far_read, far_write) = far.split();
         let changed = |now: &ProxyState| now.cut || now.resets != before.resets || now.silences != before.silences;
+        let there = pump(near_read, far_write, there, &meter, 0);
+        let back = pump(far_read, near_write, back, &meter, 1);
         tokio::select! {
-            _ = async { tokio::join!(pump(near_read, far_write, there), pump(far_read, near_write, back)) } => None,
+            _ = async { tokio::join!(there, back) } => None,
             over = control.wait_for(changed) => over.ok().map(|control| *control),
         }
     };
@@ -168,7 +220,8 @@ async fn join(
             // The proxy was dropped.
             _ = control.wait_for(|_| false) => {}
         },
-        Some(_) | None => {}
+        Some(_) => {}
+        None => meter.lock().traffic.closed += 1,
     }
 }
 
@@ -179,7 +232,13 @@ async fn discard(stream: &mut TcpStream) {
 }
 
 /// Copies one direction of a connection, including its shutdown.
-async fn pump(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, control: watch::Receiver<ProxyState>) -> io::Result<()> {
+async fn pump(
+    mut from: ReadHalf<'_>,
+    mut to: WriteHalf<'_>,
+    control: watch::Receiver<ProxyState>,
+    meter: &Mutex<Meter>,
+    direction: usize,
+) -> io::Result<()> {
     let wire = control.borrow().wire;
     let (sender, mut chunks) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_CHUNKS);
     let reading = async move {
@@ -187,6 +246,7 @@ async fn pump(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, control: watch::Rec
         let mut random = seeded(wire.seed, "loss");
         // A read error is forwarded as a normal shutdown.
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
+            meter.lock().record_read(direction, length);
             let times = 1 + 2 * resent(&mut random, wire.loss, length as u64) as u32;
             if sender.send((Instant::now() + wire.delay * times, buffer[..length].to_vec())).await.is_err() {
                 break;
@@ -195,16 +255,22 @@ async fn pump(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, control: watch::Rec
     };
     let writing = async move {
         let mut free = Instant::now();
+        // A throttled link delivers one packet at a time, or what it carries in the timers' resolution of 1 ms.
+        let part_bytes = wire.bandwidth.map_or(CHUNK_BYTES, |bandwidth| PACKET_BYTES.max((bandwidth / 1_000) as usize));
         while let Some((due, bytes)) = chunks.recv().await {
-            if !wire.delay.is_zero() || wire.bandwidth.is_some() {
-                sleep_until(due.max(free)).await;
-            }
-            while let Some(until) = stalled(&control) {
-                sleep_until(until).await;
-            }
-            to.write_all(&bytes).await?;
-            if let Some(bandwidth) = wire.bandwidth {
-                free = free.max(due) + Duration::from_secs_f64(bytes.len() as f64 / bandwidth.max(1) as f64);
+            free = free.max(due);
+            for part in bytes.chunks(part_bytes) {
+                if let Some(bandwidth) = wire.bandwidth {
+                    free += Duration::from_secs_f64(part.len() as f64 / bandwidth.max(1) as f64);
+                }
+                if !wire.delay.is_zero() || wire.bandwidth.is_some() {
+                    sleep_until(free).await;
+                }
+                while let Some(until) = stalled(&control) {
+                    sleep_until(until).await;
+                }
+                meter.lock().delivered[direction] = Some(Instant::now());
+                to.write_all(part).await?;
             }
         }
         to.shutdown().await
@@ -244,7 +310,7 @@ mod tests {
     #[tokio::test]
     async fn bytes_are_delayed_and_stay_in_order() {
         let delay = Duration::from_millis(20);
-        let (_proxy, _listener, mut near, mut far) =
+        let (proxy, _listener, mut near, mut far) =
             through(Wire { delay, bandwidth: Some(1 << 20), ..Wire::default() }).await;
         let start = Instant::now();
         let sent: Vec<u8> = (0..100_000u32).map(|number| (number % 251) as u8).collect();
@@ -253,8 +319,9 @@ mod tests {
         let mut received = Vec::new();
         timeout(DEADLINE, far.read_to_end(&mut received)).await.expect("in time").expect("to its end");
         assert_eq!(received, sent);
-        // Only a lower bound holds on a busy machine. The last chunk is sent before its transmission time has passed.
-        let least = delay + Duration::from_secs_f64((sent.len() - CHUNK_BYTES) as f64 / f64::from(1 << 20));
+        assert_eq!((proxy.traffic().bytes, proxy.traffic().replies), (100_000, 0));
+        // Only a lower bound holds on a busy machine.
+        let least = delay + Duration::from_secs_f64(sent.len() as f64 / f64::from(1 << 20));
         assert!(start.elapsed() >= least, "{:?} < {least:?}", start.elapsed());
     }
 

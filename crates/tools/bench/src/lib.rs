@@ -6,6 +6,7 @@
 //! - `interest/`: [`covering`], [`merging`] and [`leaves`] measure how brokers reduce the filters that they announce.
 //! - `broker/`: [`arrays`], [`placing`] and [`steps`] measure the core, and [`restart`] and [`siege`] a broker process.
 //! - `forward/`: [`forward`] measures throughput and latency through chains of brokers.
+//! - `uplink/`: [`uplink`] compares a leaf broker with an MQTT bridge on throttled links.
 //! - `workload/`: [`workload`] generates seeded subscriptions and events.
 //! - `support/`: [`allocation`], [`clock`], [`driver`], [`machine`] and [`random`] serve all benchmarks.
 
@@ -14,6 +15,7 @@ pub mod forward;
 mod interest;
 mod matching;
 mod support;
+pub mod uplink;
 pub mod workload;
 
 pub use broker::*;

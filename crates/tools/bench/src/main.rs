@@ -9,6 +9,7 @@ use enroute_bench::machine::Circumstances;
 use enroute_bench::paper::{self, Part};
 use enroute_bench::{
     arrays, churn, covering, formulas, forward, leaves, measure, merging, placing, restart, siege, steps, threads,
+    uplink,
 };
 use enroute_covering::{Budget, MergingConfig};
 use std::path::PathBuf;
@@ -40,6 +41,8 @@ enum Command {
     Paper(PaperOptions),
     /// Measure forwarding between processes over loopback, compared with other systems
     Forward(forward::Options),
+    /// Measure a leaf broker beside Mosquitto's bridge over throttled links, in about four minutes
+    Uplink(uplink::Options),
     /// Measure one broker with ten thousand idle clients, with and without abusive load
     Siege(siege::Options),
     /// Measure the time and memory that a broker's core needs to add many subscriptions
@@ -170,6 +173,7 @@ fn run(command: Command) -> Result<(), String> {
             ensure(differences.is_empty(), &format!("results differ:\n{}", differences.join("\n")))
         }
         Command::Forward(options) => forward::run(options),
+        Command::Uplink(options) => uplink::run(&options),
         Command::Siege(options) => siege::run(&options),
         Command::Formulas(options) => formulas::run(&options),
         Command::Arrays(options) => arrays::run(&options),

@@ -19,7 +19,7 @@ pub mod process;
 pub mod report;
 pub mod role;
 pub mod run;
-mod servers;
+pub(crate) mod servers;
 pub mod stream;
 
 pub use command::{Options, RoleOptions, play, run};

@@ -30,6 +30,13 @@ const DELAYS: [&str; 2] = ["dep_delay", "arr_delay"];
 const TAIL_BOUNDS: [&str; 4] = ["dep_delay", "arr_delay", "distance", "air_time"];
 const WEATHER: [&str; 4] = ["temp", "wind_gust", "visib", "pressure"];
 
+/// The month's records in their order, one on each line.
+pub(crate) fn json_lines() -> String {
+    let mut text = String::new();
+    flate2::read::GzDecoder::new(STREAM).read_to_string(&mut text).expect("the stream is compressed text");
+    text
+}
+
 /// Generator of the workload `flights`.
 pub struct Flights {
     events: Vec<Event>,
@@ -40,8 +47,7 @@ pub struct Flights {
 impl Flights {
     /// Decompresses the month's events, which are embedded in the program.
     pub fn read() -> Flights {
-        let mut text = String::new();
-        flate2::read::GzDecoder::new(STREAM).read_to_string(&mut text).expect("the stream is compressed text");
+        let text = json_lines();
         let reader = JsonReader { times: vec!["time_hour".to_owned()], ..JsonReader::default() };
         let read = |line| reader.read(line).expect("each line of the stream is an event").0;
         let events: Vec<Event> = text.lines().map(read).collect();

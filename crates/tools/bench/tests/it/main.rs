@@ -117,3 +117,21 @@ fn engines_are_right_after_all_subscriptions_were_replaced() {
         assert!(churn.turns.iter().all(|turn| turn.microseconds > 0.0), "{engine}");
     }
 }
+
+#[test]
+fn the_uplink_comparison_fills_every_cell() {
+    let programs = ["mosquitto_pub", "mosquitto_sub", "openssl"];
+    if !programs.iter().all(|program| enroute_testkit::find_program(&[program]).is_some()) {
+        return;
+    }
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_enroute-bench"));
+    let output = command.args(["uplink", "--quick"]).output().expect("the program starts");
+    let table = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{table}{}", String::from_utf8_lossy(&output.stderr));
+    let rows: Vec<Vec<&str>> =
+        table.lines().filter(|line| line.starts_with('|')).skip(2).map(|row| row.split(" | ").collect()).collect();
+    assert!(rows.len() == 6 && rows.iter().all(|row| row.len() == 4), "{table}");
+    let readings = rows.iter().find(|row| row[0].contains("57-byte")).expect("a row of bytes");
+    let bytes = |cell: &str| cell.trim_end_matches(" |").parse::<f64>().expect("a number");
+    assert!(bytes(readings[1]) > 0.0 && bytes(readings[3]) > 57.0, "{table}");
+}

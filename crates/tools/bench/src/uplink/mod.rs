@@ -1,0 +1,120 @@
+//! Measures a leaf broker beside Mosquitto's bridge, each over a throttled link with the same properties.
+//!
+//! A [site](site::Site) has an edge broker with a publisher, a hub with a subscriber, and a TCP proxy between the two
+//! brokers. Both systems encrypt the link with TLS and carry the same JSON records. Each [scenario](scenarios) starts
+//! its own sites. The scenarios mostly wait, so several run at a time.
+
+mod enroute;
+mod mosquitto;
+mod records;
+mod scenarios;
+mod site;
+
+use crate::Failure;
+use crate::forward::servers;
+use crate::machine::Circumstances;
+use clap::{Args, ValueEnum};
+use enroute_node::Compression;
+use futures::future::join_all;
+use scenarios::{Outcome, Scenario};
+use site::{Setup, System};
+use std::path::PathBuf;
+
+/// The options of `enroute-bench uplink`.
+#[derive(Args, Debug)]
+pub struct Options {
+    /// The scenarios, separated by commas [default: all]
+    #[arg(long, value_enum, value_delimiter = ',')]
+    scenarios: Vec<Scenario>,
+    /// The setting `compression` of Enroute's brokers
+    #[arg(long, value_enum, default_value = "auto")]
+    compression: CompressionOption,
+    /// Use few events and short times, which checks only that everything arrives
+    #[arg(long)]
+    quick: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum CompressionOption {
+    Auto,
+    On,
+    Off,
+}
+
+/// A directory that is removed on drop.
+struct Scratch(PathBuf);
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        // A failure cannot be handled here, and leaves only files behind.
+        let _ = std::fs::remove_dir_all(&self.0);
+    }
+}
+
+/// Runs the scenarios and prints their table.
+///
+/// # Errors
+/// If a program is missing, a system cannot be set up, or Enroute loses an event or a link.
+pub fn run(options: &Options) -> Result<(), String> {
+    for program in ["mosquitto", "mosquitto_pub", "mosquitto_sub", "openssl"] {
+        servers::find(program).ok_or_else(|| {
+            format!("{program} is not on PATH: on Debian, install mosquitto, mosquitto-clients and openssl")
+        })?;
+    }
+    println!("{}", Circumstances::now());
+    let rows = measure(options).map_err(|error| error.to_string())?;
+    println!("\n| | {} |\n| --- | --- | --- | --- |", System::ALL.map(System::name).join(" | "));
+    let mut failures = Vec::new();
+    for (scenario, outcomes) in rows {
+        let title = scenario.title(options.quick);
+        let mut cells = Vec::new();
+        for (system, outcome) in System::ALL.into_iter().zip(outcomes) {
+            let (text, is_failure) = match outcome {
+                Ok(Outcome { text, is_complete }) => (text, !is_complete && system == System::Enroute),
+                Err(error) => (format!("failed: {error}"), true),
+            };
+            if is_failure {
+                failures.push(format!("{title}: {}: {text}", system.name()));
+            }
+            cells.push(text);
+        }
+        println!("| {title} | {} |", cells.join(" | "));
+    }
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
+}
+
+/// A scenario, and its outcome for each of [`System::ALL`].
+type Row = (Scenario, Vec<Result<Outcome, Failure>>);
+
+fn measure(options: &Options) -> Result<Vec<Row>, Failure> {
+    // The system's temporary directory may be in memory, where a durable write costs nothing.
+    let scratch = Scratch(std::env::current_exe()?.with_file_name(format!("uplink-{}", std::process::id())));
+    std::fs::create_dir_all(&scratch.0)?;
+    servers::generate_certificate(&scratch.0)?;
+    let compression = match options.compression {
+        CompressionOption::Auto => Compression::Auto,
+        CompressionOption::On => Compression::On,
+        CompressionOption::Off => Compression::Off,
+    };
+    let (setup, is_quick) = (&Setup { directory: scratch.0.clone(), compression }, options.quick);
+    let row = async |scenario: Scenario| -> Row {
+        let runs = System::ALL.map(|system| tokio::spawn(scenario.run(system, setup.clone(), is_quick)));
+        (scenario, join_all(runs).await.into_iter().map(|outcome| outcome?).collect())
+    };
+    let all = Scenario::value_variants().iter().copied();
+    let chosen = all.filter(|scenario| options.scenarios.is_empty() || options.scenarios.contains(scenario));
+    let (concurrent, timed): (Vec<Scenario>, Vec<Scenario>) =
+        chosen.partition(|scenario| is_quick || !scenario.is_timed());
+    // The timed scenarios take turns, so that they do not compete for the CPU.
+    let in_turn = async {
+        let mut rows = Vec::new();
+        for scenario in timed {
+            rows.push(row(scenario).await);
+        }
+        rows
+    };
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let (mut rows, more) = runtime.block_on(futures::future::join(in_turn, join_all(concurrent.into_iter().map(row))));
+    rows.extend(more);
+    Ok(rows)
+}

@@ -1,0 +1,114 @@
+//! Two Mosquitto brokers with a bridge over TLS, and Mosquitto's own clients.
+//!
+//! The configuration favours Mosquitto: topics have one letter, queues are unlimited, the bridge sends no
+//! notifications and has the shortest retry delay, and messages are not synced to disk before they are acknowledged.
+
+use super::site::{Arrivals, Guarantee, Key};
+use crate::Failure;
+use crate::forward::network::free_port;
+use crate::forward::process::Process;
+use crate::forward::servers;
+use enroute_real::Proxy;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, Command};
+
+/// `mosquitto_pub` confuses its message ids if too many are queued, so a backlog is published in parts of this size.
+const MAX_QUEUED: usize = 10_000;
+const DEFAULT_KEEP_ALIVE: Duration = Duration::from_secs(60);
+
+pub(super) struct MosquittoSite {
+    edge_port: u16,
+    /// The connected publishers for QoS 1 and QoS 0.
+    publishers: [Child; 2],
+    _subscriber: Child,
+    _brokers: [Process; 2],
+}
+
+impl MosquittoSite {
+    /// The parent of `directory` has the certificate.
+    pub(super) fn start(
+        directory: &Path,
+        link: &Proxy,
+        in_flight: usize,
+        keep_alive: Option<Duration>,
+        arrivals: &Arrivals,
+    ) -> Result<MosquittoSite, Failure> {
+        let (edge_port, hub_port, tls_port) = (free_port()?, free_port()?, free_port()?);
+        let (path, link_port) = (directory.display(), link.address().port());
+        let broker = |name: &str, port: u16, more: String| -> Result<Process, Failure> {
+            // `user` keeps a broker that root has started from losing access to its files. Otherwise it is ignored.
+            let text = format!(
+                "user root\nallow_anonymous true\npersistence true\npersistence_location {path}/\n\
+                 persistence_file {name}.db\nmax_inflight_messages {in_flight}\nmax_queued_messages 0\n\
+                 set_tcp_nodelay true\nlistener {port} 127.0.0.1\n{more}"
+            );
+            let file = directory.join(format!("{name}.conf"));
+            std::fs::write(&file, text)?;
+            let mut command = std::process::Command::new(servers::find("mosquitto").ok_or("mosquitto is missing")?);
+            Ok(tokio::task::block_in_place(|| {
+                Process::start_server(name, command.arg("-c").arg(file), port, " running")
+            })?)
+        };
+        let tls =
+            format!("listener {tls_port} 127.0.0.1\ncertfile {path}/../certificate.pem\nkeyfile {path}/../key.pem\n");
+        let hub = broker("hub", hub_port, tls)?;
+        link.lead_to((Ipv4Addr::LOCALHOST, tls_port).into());
+        let keep_alive = keep_alive.unwrap_or(DEFAULT_KEEP_ALIVE).as_secs();
+        let bridge = format!(
+            "connection uplink\naddress 127.0.0.1:{link_port}\nbridge_cafile {path}/../certificate.pem\n\
+             cleansession false\nnotifications false\nrestart_timeout 1\nkeepalive_interval {keep_alive}\n\
+             topic r out 1\ntopic a out 0\n"
+        );
+        let edge = broker("edge", edge_port, bridge)?;
+        let mut subscriber = client("mosquitto_sub", hub_port);
+        let mut subscriber = subscriber.args(["-q", "1", "-t", "r", "-t", "a"]).stdout(Stdio::piped()).spawn()?;
+        let mut lines = BufReader::new(subscriber.stdout.take().ok_or("no output")?).lines();
+        let arrivals = arrivals.clone();
+        tokio::spawn(async move {
+            while let Ok(Some(line)) = lines.next_line().await {
+                arrivals.record(line.as_bytes());
+            }
+        });
+        let publishers = [publisher(edge_port, Guarantee::Durable)?, publisher(edge_port, Guarantee::BestEffort)?];
+        Ok(MosquittoSite { edge_port, publishers, _subscriber: subscriber, _brokers: [edge, hub] })
+    }
+
+    pub(super) async fn publish(&mut self, guarantee: Guarantee, records: &[String]) -> Result<Vec<Key>, Failure> {
+        if records.len() <= MAX_QUEUED {
+            write_lines(&mut self.publishers[guarantee as usize], records).await?;
+        } else {
+            for part in records.chunks(MAX_QUEUED) {
+                let mut publisher = publisher(self.edge_port, guarantee)?;
+                write_lines(&mut publisher, part).await?;
+                if !publisher.wait().await?.success() {
+                    return Err("mosquitto_pub has failed".into());
+                }
+            }
+        }
+        Ok(records.iter().map(|record| Key::of(record.as_bytes())).collect())
+    }
+}
+
+fn client(program: &str, port: u16) -> Command {
+    let mut command = Command::new(program);
+    command.args(["-h", "127.0.0.1", "-p", &port.to_string(), "--nodelay"]).kill_on_drop(true);
+    command
+}
+
+/// Starts a client that publishes each line of its input.
+fn publisher(port: u16, guarantee: Guarantee) -> std::io::Result<Child> {
+    let (qos, topic) = match guarantee {
+        Guarantee::Durable => ("1", "r"),
+        Guarantee::BestEffort => ("0", "a"),
+    };
+    client("mosquitto_pub", port).args(["-l", "-q", qos, "-t", topic]).stdin(Stdio::piped()).spawn()
+}
+
+async fn write_lines(publisher: &mut Child, records: &[String]) -> Result<(), Failure> {
+    let input = publisher.stdin.as_mut().ok_or("no input")?;
+    Ok(input.write_all((records.join("\n") + "\n").as_bytes()).await?)
+}
