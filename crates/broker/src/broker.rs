@@ -22,6 +22,7 @@ pub struct Broker {
     pub(crate) net: Network,
     pub(crate) local: Recipients,
     pub(crate) streams: Streams,
+    pub(crate) sessions: crate::sessions::Sessions,
     pub(crate) retained: Retained,
     /// Best-effort publications that wait for a complete view of the subscriptions of other brokers.
     pub(crate) waiting: PublicationQueue<Publisher>,
@@ -41,6 +42,7 @@ impl Broker {
             net: Network::new(Context::new(identity, config, now), filters),
             local: Recipients::default(),
             streams: Streams::default(),
+            sessions: Default::default(),
             retained: Retained::default(),
             waiting: PublicationQueue::default(),
             held_requests: PublicationQueue::default(),

@@ -9,6 +9,7 @@ use crate::envelope::is_control;
 use crate::interest::{DeferredAck, LeafUpdate, Network, Requester, Uplink};
 use crate::retained::Retained;
 use crate::routing::{ChannelEvent, RecordUpdate, RouteChange};
+use crate::sessions::{Layers, PeerKind, Sessions};
 use crate::{
     BrokerId, CloseReason, CommandExt, Detach, EventFrame, Input, InputExt, LeafMessage, LinkId, LinkState, MAX_PATH,
     Message, Neighbour, Payload, Purpose, Role, ScopeRecord,
@@ -45,6 +46,7 @@ impl Broker {
             Input::PublishAs { client, request, purpose, event } => self.on_publish(client, request, purpose, event),
             Input::Recovered(recovered) => {
                 self.streams.on_recovered(recovered, &mut self.local, &mut self.net);
+                self.sessions.on_recovered(&self.streams, &self.net);
                 if self.net.cx.config_ext.retained.is_kept_from_start {
                     self.retained.activate(&mut self.streams, &mut self.local, &mut self.net);
                 }
@@ -61,6 +63,7 @@ impl Broker {
                 self.net.interest.view_changed();
             }
             Input::Bound { broker, bound } => {
+                self.sessions.set_restricted(broker, PeerKind::Core, bound.is_some());
                 self.net.interest.on_bound(broker, bound, &mut self.net.router);
                 self.retained.on_bound(broker, &mut self.net);
             }
@@ -74,6 +77,7 @@ impl Broker {
             || !self.net.interest.is_settled()
             || self.streams.has_loopback()
             || self.streams.storage.has_backfills()
+            || self.sessions.may_have_work(&self.streams)
         {
             self.settle_all();
         }
@@ -150,7 +154,9 @@ impl Broker {
             | Timer::RetryRetainedPull(_)
             | Timer::StoreRetainedSources
             | Timer::StoreRetainedSourcesSoon => self.retained.on_timer(timer, streams, net),
+            Timer::Sessions => self.sessions.on_timer_due(),
             Timer::PathDeadline => {
+                self.sessions.on_network_changed();
                 if let Some(link) = self.net.interest.give_up_path() {
                     self.close(link, CloseReason::NoPath);
                 }
@@ -201,6 +207,17 @@ impl Broker {
                     Err(refusal) => net.cx.refuse(client, request, refusal),
                 }
             }
+            InputExt::Command { client, request, command, .. } if Sessions::handles(&command) => {
+                let done = local.clients.admit_client(client, &net.cx).and_then(|()| {
+                    self.sessions.on_command(client, request, command, &mut Layers { streams, local, net })
+                });
+                if let Err(refusal) = done {
+                    net.cx.refuse(client, request, refusal);
+                }
+            }
+            InputExt::LeafTrust { link, is_restricted } => {
+                self.sessions.set_restricted(net.cx.identity.id, PeerKind::Leaf(link), is_restricted)
+            }
             InputExt::Command { client, request, command, readable } => {
                 let admitted = local.clients.admit_client(client, &net.cx);
                 let done = admitted
@@ -228,6 +245,7 @@ impl Broker {
         self.settle();
         while self.streams.take_loopback(&mut self.local, &mut self.net)
             || self.streams.take_backfill_outputs(&mut self.net)
+            || self.sessions.run(&mut Layers { streams: &mut self.streams, local: &mut self.local, net: &mut self.net })
         {
             self.settle();
         }
@@ -298,6 +316,7 @@ impl Broker {
     }
 
     fn end_start(&mut self) {
+        self.sessions.on_network_changed();
         let Broker { net, streams, .. } = self;
         if net.router.leave_start_phase(&mut net.cx) {
             net.interest.view_changed();
@@ -308,6 +327,7 @@ impl Broker {
 
     #[cold]
     fn on_link_up(&mut self, link: LinkId, neighbour: Neighbour) {
+        self.sessions.on_link_up(&neighbour, &self.net);
         self.retained.on_link_up(&neighbour, &self.net);
         let Network { cx, interest, router } = &mut self.net;
         let broker = neighbour.broker;
@@ -458,6 +478,7 @@ impl Broker {
     }
 
     fn on_routes_changed(&mut self, change: &RouteChange) {
+        self.sessions.on_network_changed();
         for &broker in change.vanished.iter().chain(&change.appeared) {
             self.on_peer_changed(broker);
         }
@@ -489,6 +510,7 @@ impl Broker {
 
     /// Forgets all state that was shared with a broker which has restarted or was purged.
     fn drop_peer_state(&mut self, broker: BrokerId) {
+        self.sessions.on_network_changed();
         self.net.router.drop_channel(broker, &mut self.net.cx);
         self.net.interest.on_channel_dropped(broker);
         self.net.interest.drop_remote_interest(broker);
@@ -506,6 +528,7 @@ impl Broker {
 
     /// Starts an incarnation above that of an impersonator, and announces everything again.
     fn restart_above(&mut self, incarnation: u64) {
+        self.sessions.on_network_changed();
         let Broker { net, streams, .. } = self;
         for broker in net.router.jump_above(incarnation, &mut net.cx) {
             net.interest.on_channel_dropped(broker);
@@ -572,6 +595,7 @@ impl Broker {
         match message {
             LeafMessage::Path(path) => {
                 let change = interest.on_path(path, cx)?;
+                self.sessions.on_network_changed();
                 if change.has_attached {
                     self.end_start();
                     self.schedule_publish_deadline();
@@ -622,6 +646,7 @@ impl Broker {
     fn on_leaf_gone(&mut self, link: LinkId) {
         let Some(leaf) = self.net.interest.remove_leaf(link, &mut self.net.cx) else { return };
         self.retained.on_leaf_gone(leaf.id, link);
+        self.sessions.set_restricted(leaf.id, PeerKind::Leaf(link), false);
         self.streams.end_leaf_streams(link, &mut self.net);
         self.streams.resync_streams(leaf.id, &mut self.net);
         self.collect_garbage();
@@ -629,6 +654,7 @@ impl Broker {
     }
 
     fn on_parent_gone(&mut self) {
+        self.sessions.on_network_changed();
         self.retained.on_parent_gone();
         if let Some(parent) = self.net.interest.remove_parent(&mut self.net.cx) {
             self.streams.resync_streams(parent, &mut self.net);

@@ -78,6 +78,14 @@ pub enum InputExt {
         /// The filters that an event must all match. An empty list lifts the restriction.
         readable: Vec<Filter>,
     },
+    /// Whether a rule or an invitation restricts a leaf broker. Such a leaf keeps its stored sessions apart from those
+    /// of the network. The driver sends this together with [`InputExt::LeafRights`].
+    LeafTrust {
+        /// The link to the leaf broker.
+        link: LinkId,
+        /// Whether there is any event that the leaf may not read or may not publish.
+        is_restricted: bool,
+    },
     /// The oldest part of the log exceeds a retention limit. The driver deletes it when [`OutputExt::Release`] allows
     /// that, and repeats this input about once a second until then.
     RetentionDue {

@@ -104,6 +104,7 @@ mod recipients;
 mod requests;
 mod retained;
 mod routing;
+mod sessions;
 mod status;
 mod streams;
 mod subscribers;

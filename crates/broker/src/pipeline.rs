@@ -18,6 +18,7 @@ use crate::envelope::{Envelope, MAX_UPSTREAM_HOPS};
 use crate::interest::{Network, Uplink, answer_deadline};
 use crate::requests::Requester;
 use crate::routing::SentCopies;
+use crate::sessions::{Layers, PeerKind};
 use crate::subscribers::DeliveryCounts;
 use crate::{
     BrokerId, ClientId, CloseReason, EventFrame, EventId, LinkId, Mode, Notice, Output, Purpose, Receipt, Refusal,
@@ -255,6 +256,7 @@ impl Broker {
                 Envelope::Group(message) => {
                     local.groups.on_group_message(frame.id.origin, message, &mut local.requests, net)
                 }
+                Envelope::Session(packet) => self.on_session_packet(Some(frame.id.origin), PeerKind::Core, packet),
                 Envelope::Lookup(message) => streams.storage.on_lookup(frame.id.origin, message, net),
                 Envelope::Reply(reply) => local.requests.on_reply(reply, net),
                 Envelope::Retained(message) => self.retained.on_core_message(frame.id.origin, message, streams, net),
@@ -314,6 +316,10 @@ impl Broker {
                 }
             }
             Envelope::Retained(message) => self.retained.on_leaf_message(link, message, streams, local, net),
+            Envelope::Session(packet) => {
+                let leaf = net.interest.leaves.control_capable_leaf(link);
+                self.on_session_packet(leaf, PeerKind::Leaf(link), packet)
+            }
             Envelope::Malformed => {}
             Envelope::Lookup(_) | Envelope::Unknown => net.cx.report_unknown_message(frame.id.origin),
         }
@@ -363,6 +369,10 @@ impl Broker {
             }
             Envelope::Reply(reply) => return local.requests.on_reply(reply, net),
             Envelope::Retained(message) => return self.retained.on_parent_message(message, streams, net),
+            Envelope::Session(packet) => {
+                let parent = net.interest.uplink.as_ref().and_then(Uplink::parent);
+                return self.on_session_packet(parent, PeerKind::Parent, packet);
+            }
             Envelope::Malformed => return net.cx.counters.strays += 1,
             Envelope::Lookup(_) | Envelope::Unknown => return net.cx.report_unknown_message(frame.id.origin),
         }
@@ -378,6 +388,14 @@ impl Broker {
     fn decode_own_event(&self, frame: &EventFrame) -> Option<Event> {
         let event = Event::from_bytes(frame.event.clone(), &self.net.cx.config.limits).ok()?;
         (frame.destinations[..] == [self.net.cx.identity.id]).then_some(event)
+    }
+
+    #[cold]
+    fn on_session_packet(&mut self, from: Option<BrokerId>, kind: PeerKind, packet: crate::envelope::session::Packet) {
+        let Broker { net, local, streams, sessions, .. } = self;
+        if let Some(from) = from {
+            sessions.on_packet(from, kind, packet, &mut Layers { streams, local, net });
+        }
     }
 
     fn on_bad_event(&mut self, link: LinkId) {

@@ -12,8 +12,9 @@
 //!
 //! A notification is a [`ReplyExt`]. Clients skip those that they do not know, so a later broker may send more.
 //!
-//! The event that a change of a stored session publishes would not fit into a request. It precedes its command as a
-//! publication with request number 0 and the purpose [`ATTACHED_EVENT`], which gets no reply.
+//! The event and the long values in a change of a stored session may not fit into a request. Each precedes its command
+//! as an **attachment**: a numbered publication with request number 0, which gets no reply. Number 0 is the event, and
+//! number n the value of the nth entry that the change puts.
 
 use crate::codec::malformed;
 use crate::control::check_text;
@@ -21,7 +22,7 @@ use crate::frame::put_frame;
 use crate::layout::Reader;
 use crate::{Frame, Kind, ServerFrame, ShortText, WireError};
 use bytes::{BufMut, BytesMut};
-use enroute_protocol::{CommandExt, Purpose, ReplyExt, RequestId, SessionCommand};
+use enroute_protocol::{CommandExt, Purpose, ReplyExt, RequestId};
 use std::time::Duration;
 
 const EXTENSION_MARKER: u8 = 0xff;
@@ -29,8 +30,8 @@ const EXTENSION_MARKER: u8 = 0xff;
 /// The request number of a frame that the broker sends unasked.
 pub const NOTIFICATION: RequestId = RequestId(0);
 
-/// The purpose of a publication that belongs to the next command.
-pub const ATTACHED_EVENT: Purpose = Purpose::Numbered(0);
+/// A longer value of a stored session travels as an attachment.
+const MAX_INLINE_VALUE_BYTES: usize = 1 << 10;
 
 /// A client's frame that [`ClientFrame`](crate::ClientFrame) cannot express.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,13 +90,28 @@ impl ClientFrameExt {
 /// A name or filter exceeds the limits. `out` is unchanged then.
 pub fn encode_command_ext(request: RequestId, command: &CommandExt, out: &mut BytesMut) -> Result<(), WireError> {
     let start = out.len();
-    if let CommandExt::Session { command, .. } = command
-        && let SessionCommand::Update(change) | SessionCommand::Release(change) | SessionCommand::Delete(change) =
-            &**command
-        && let Some(event) = &change.publish
+    let mut command = command.clone();
+    put_attachments(&mut command, out)
+        .and_then(|()| put_command(request, &command, out))
+        .inspect_err(|_| out.truncate(start))
+}
+
+/// Appends the attachments of a command, and removes them from it.
+fn put_attachments(command: &mut CommandExt, out: &mut BytesMut) -> Result<(), WireError> {
+    let CommandExt::Session { command, .. } = command else { return Ok(()) };
+    let Some(change) = command.change_mut() else { return Ok(()) };
+    let event = change.publish.take().map(|event| (0, event.as_bytes().clone()));
+    let long = (1..).zip(&mut change.put).filter(|(_, (_, entry))| entry.value.len() > MAX_INLINE_VALUE_BYTES);
+    for (number, bytes) in
+        event.into_iter().chain(long.map(|(number, (_, it))| (number, std::mem::take(&mut it.value))))
     {
-        crate::encode_publish_as(NOTIFICATION, ATTACHED_EVENT, event.as_bytes(), out)?;
+        crate::event::check_event(Kind::PublishAs, &bytes)?;
+        crate::encode_publish_as(NOTIFICATION, Purpose::Numbered(number), &bytes, out)?;
     }
+    Ok(())
+}
+
+fn put_command(request: RequestId, command: &CommandExt, out: &mut BytesMut) -> Result<(), WireError> {
     put_frame(out, Kind::Request, |out| {
         check_text(Kind::Request, "name", command.name())?;
         out.put_u8(EXTENSION_MARKER);
@@ -103,7 +119,6 @@ pub fn encode_command_ext(request: RequestId, command: &CommandExt, out: &mut By
         out.put_slice(&serde_json::to_vec(command).map_err(|error| malformed(Kind::Request, &error))?);
         Ok(())
     })
-    .inspect_err(|_| out.truncate(start))
 }
 
 /// Appends the frame of [`ClientFrameExt::KeepAlive`].
@@ -151,7 +166,7 @@ pub fn decode_reply_ext(json: &str) -> Result<ReplyExt, WireError> {
 mod tests {
     use super::*;
     use crate::{ClientFrame, FrameReader, Traffic};
-    use enroute_protocol::{Command, DurableCommand};
+    use enroute_protocol::{Command, DurableCommand, SessionCommand};
 
     fn read(bytes: &[u8]) -> Frame {
         let mut frames = FrameReader::new(Traffic::FromClient);

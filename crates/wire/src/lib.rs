@@ -63,8 +63,7 @@ pub use event::{
     DataFrame, MAX_DESTINATIONS, MAX_EVENT, MAX_EXTENSION, encode_event_frame, encode_event_header, event_frame_size,
 };
 pub use extension::{
-    ATTACHED_EVENT, ClientFrameExt, NOTIFICATION, ServerFrameExt, decode_reply_ext, encode_command_ext,
-    encode_keep_alive,
+    ClientFrameExt, NOTIFICATION, ServerFrameExt, decode_reply_ext, encode_command_ext, encode_keep_alive,
 };
 pub use frame::{Frame, FrameReader, Kind, Traffic, first_frame_size};
 pub use hello::{DataHello, Hello, HelloAck, HelloRefused, MAX_HELLO, RefusalCode, VersionRange};

@@ -67,6 +67,8 @@ pub(crate) enum Timer {
     StoreOffsets,
     /// A nacked event is due for redelivery, or a consumer's ack timeout expires.
     Redelivery,
+    /// The first of the timers of stored sessions expires.
+    Sessions,
     /// A lookup of a durable subscription times out.
     LookupDeadline,
     /// Events that wait for a group member may have timed out.

@@ -11,6 +11,7 @@ mod marker;
 mod reply;
 pub(crate) mod reserved;
 mod retained;
+pub(crate) mod session;
 mod stream;
 mod test_marks;
 
@@ -55,6 +56,7 @@ pub(crate) enum Envelope {
     Group(GroupMessage),
     Lookup(LookupMessage),
     Reply(ReplyMessage),
+    Session(session::Packet),
     Retained(RetainedMessage),
     /// A group message or lookup that cannot be decoded.
     Malformed,
@@ -74,6 +76,9 @@ impl Envelope {
 
     fn read_control(body: &Bytes, limits: &Limits) -> Envelope {
         match body[..] {
+            [CONTROL_MARKER, reserved::session_kind::SEGMENT | reserved::session_kind::DECLINED, ..] => {
+                session::Packet::read(body).map_or(Envelope::Malformed, Envelope::Session)
+            }
             [CONTROL_MARKER, group_kind::DELIVER..=group_kind::ABSENT, ..] => {
                 GroupMessage::read(body, limits).map_or(Envelope::Malformed, Envelope::Group)
             }

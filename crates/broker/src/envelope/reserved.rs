@@ -14,6 +14,7 @@
 //! | 80, 81 | [lookups](lookup_kind) |
 //! | 192 to 196 | [retained messages](retained_kind), only to brokers of release 0.1.2 or later |
 //! | 88 to 93, 120 to 125 | feeds and relays: the stream kinds 72 to 77, which always have the durable flag |
+//! | 190, 191 | [stored sessions](session_kind) |
 //!
 //! # Numbers that no event or client has
 //!
@@ -27,6 +28,7 @@
 //! | lookup numbers with [`HOME_BIT`] or [`DELETED_BIT`] | an announcement, not a query |
 //! | client ids counting down from [`LAST_BACKFILL_CLIENT`] | the replay of a backfill |
 //! | client id [`RETAINED_CLIENT`] | the intake of retained messages |
+//! | client id [`SESSIONS_CLIENT`] | the subscriber of all stored sessions |
 //! | a leaf's broker id as a client id | the feed and the relays of that leaf |
 //! | lease request numbers with bits from [`LEASE_SECONDS_SHIFT`] | a request for a longer lease |
 //! | broker id [`PARENT`] | at a leaf broker, the rest of the network |
@@ -94,6 +96,12 @@ pub(super) mod retained_kind {
     pub(crate) const OFFER: u8 = 196;
 }
 
+/// Kinds of packet about stored sessions.
+pub(super) mod session_kind {
+    pub(crate) const SEGMENT: u8 = 190;
+    pub(crate) const DECLINED: u8 = 191;
+}
+
 /// Kinds of reply, as the distance of the frame's sequence from that of the request.
 pub(super) mod reply_kind {
     pub(crate) const ANSWER: u64 = 1;
@@ -117,6 +125,10 @@ pub(crate) const DELETED_BIT: u64 = 1 << 62;
 pub(crate) const LAST_BACKFILL_CLIENT: u64 = u64::MAX;
 /// The client that receives retained messages for the map. Neither drivers nor backfills count this far.
 pub(crate) const RETAINED_CLIENT: ClientId = ClientId(0x7e7a << 48);
+/// Stored sessions wait for the confirmation of their filters under this client id, which no driver reaches.
+pub(crate) const SESSIONS_CLIENT: u64 = 0xe5 << 56;
+/// Marks the name of a stored session where the log lists durable subscriptions.
+pub(crate) const SESSION_NAME_PREFIX: &str = "\u{1}session\u{1}";
 /// A leaf broker stores the subscriptions of the rest of the network under this id, which no broker has.
 pub(crate) const PARENT: BrokerId = BrokerId(0);
 
@@ -137,6 +149,8 @@ pub(crate) mod attribute {
     pub(crate) const MQTT_RETAIN: &str = "mqtt.retain";
     /// The time at which a retained message was published, in microseconds since 1970.
     pub(crate) const MQTT_AT: &str = "mqtt.at";
+    /// The MQTT QoS of an event, if it is above 0. A stored session queues such an event even if it is not durable.
+    pub(crate) const QOS: &str = "mqtt.qos";
     /// The subscription in which a dead letter failed.
     pub(crate) const FAILED: &str = "enroute.failed";
     /// The reason that the last consumer of a dead letter gave.

@@ -49,7 +49,7 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::routing::ScopeView;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, ReliableStatus, RequestId, Time};
-use durable::Storage;
+pub(crate) use durable::{Session, Step, Storage};
 use feed::{Feed, HeldRequest};
 use leaf_proxy::LeafProxy;
 use reader::Cursor;

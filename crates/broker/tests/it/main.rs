@@ -7,6 +7,7 @@ mod leaves;
 mod requests;
 mod retained;
 mod routing;
+mod sessions;
 mod status;
 mod streams;
 mod support;

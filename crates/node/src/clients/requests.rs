@@ -9,10 +9,10 @@ use crate::event_loop::{ClientRequest, Traffic};
 use crate::links::frames::{FramedReader, ReadError};
 use crate::security::access::{Authorized, ClientAuthorizer};
 use bytes::Bytes;
-use enroute_broker::{ClientId, CommandExt, Purpose, RejectionKind, RequestId};
+use enroute_broker::{ClientId, CommandExt, Purpose, Refusal, RejectionKind, RequestId};
 use enroute_filter::Event;
 use enroute_session::{IdleTimeout, KEEP_ALIVE_RANGE};
-use enroute_wire::{ClientFrame, ClientFrameExt, Frame, FrameReader, Kind, supports_extensions};
+use enroute_wire::{ClientFrame, ClientFrameExt, Frame, FrameReader, Kind, NOTIFICATION, supports_extensions};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +23,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 const WINDOW_RESERVATION: usize = 128;
 /// The cost of a command for the core, relative to an event of the same size.
 const COMMAND_WEIGHT: usize = 8;
+/// The most attachments of one command, and their bytes. Both exceed what a stored session can hold.
+const MAX_ATTACHMENTS: usize = 4_096;
+const MAX_ATTACHED_BYTES: usize = 5 << 20;
 
 /// The flow-control window for a client's unanswered requests. Only the reader takes slots, so it reserves many at
 /// once.
@@ -83,6 +86,9 @@ pub(super) struct RequestReader<'a> {
     permits: &'a Arc<Semaphore>,
     /// The heartbeat interval that the client has requested.
     interval: &'a watch::Sender<Duration>,
+    /// The attachments for the next extension command, by number, and the size of all that were sent.
+    attachments: Vec<(u64, Bytes)>,
+    attached_bytes: usize,
 }
 
 impl<'a> RequestReader<'a> {
@@ -94,7 +100,16 @@ impl<'a> RequestReader<'a> {
         permits: &'a Arc<Semaphore>,
         interval: &'a watch::Sender<Duration>,
     ) -> RequestReader<'a> {
-        RequestReader { context, entry, authorizer, window: Window { open: window, reserved: 0 }, permits, interval }
+        RequestReader {
+            context,
+            entry,
+            authorizer,
+            window: Window { open: window, reserved: 0 },
+            permits,
+            interval,
+            attachments: Vec::new(),
+            attached_bytes: 0,
+        }
     }
 
     /// Reads requests until the connection ends, and returns the reason.
@@ -220,6 +235,15 @@ impl<'a> RequestReader<'a> {
     async fn on_frame(&mut self, frame: Frame) -> Result<Option<Authorized>, SessionEnd> {
         let frame = ClientFrame::decode(frame).map_err(unreadable)?;
         match frame {
+            ClientFrame::PublishAs { request: NOTIFICATION, purpose: Purpose::Numbered(number), event }
+                if supports_extensions(self.authorizer.version) =>
+            {
+                self.attached_bytes += event.len().max(MAX_ATTACHED_BYTES / MAX_ATTACHMENTS);
+                if self.attached_bytes <= MAX_ATTACHED_BYTES {
+                    self.attachments.push((number, Bytes::copy_from_slice(&event)));
+                }
+                return Ok(None);
+            }
             ClientFrame::Hello(_) | ClientFrame::Credit { .. } | ClientFrame::KeepAlive | ClientFrame::Goodbye(_) => {}
             _ => self.window.take().await?,
         }
@@ -249,7 +273,13 @@ impl<'a> RequestReader<'a> {
             return Ok(None);
         }
         self.window.take().await?;
+        let (attachments, bytes) = (std::mem::take(&mut self.attachments), std::mem::take(&mut self.attached_bytes));
         match frame {
+            ClientFrameExt::Command { request, .. } if bytes > MAX_ATTACHED_BYTES => {
+                let (what, limit) = ("bytes of one change of a session".into(), MAX_ATTACHED_BYTES as u64);
+                self.authorizer.refuse(request, Refusal::Limit { what, limit });
+                Ok(None)
+            }
             ClientFrameExt::Command {
                 request,
                 command: command @ (CommandExt::ListDevices { .. } | CommandExt::Status),
@@ -261,7 +291,12 @@ impl<'a> RequestReader<'a> {
                 }
                 Ok(None)
             }
-            ClientFrameExt::Command { request, command } => Ok(self.authorizer.command_ext(request, command)),
+            ClientFrameExt::Command { request, mut command } => {
+                for (number, bytes) in attachments {
+                    self.attach(&mut command, number, bytes)?;
+                }
+                Ok(self.authorizer.command_ext(request, command))
+            }
             ClientFrameExt::Unsupported { request, reason } => {
                 let message = format!("this broker does not support the request, and may need an upgrade: {reason}");
                 self.authorizer.refuse(request, RejectionKind::Unsupported.refusal(message));
@@ -269,6 +304,18 @@ impl<'a> RequestReader<'a> {
             }
             _ => Err(unreadable("an unknown extension frame")),
         }
+    }
+
+    /// Puts an attachment into its place in a command.
+    fn attach(&self, command: &mut CommandExt, number: u64, bytes: Bytes) -> Result<(), SessionEnd> {
+        let misplaced = || unreadable("an attachment that its command has no place for");
+        let CommandExt::Session { command, .. } = command else { return Err(misplaced()) };
+        let change = command.change_mut().ok_or_else(misplaced)?;
+        match usize::try_from(number).unwrap_or(usize::MAX).checked_sub(1) {
+            None => change.publish = Some(self.decode_event(bytes)?),
+            Some(index) => change.put.get_mut(index).ok_or_else(misplaced)?.1.value = bytes,
+        }
+        Ok(())
     }
 
     /// Spawns the reply to a status request, or to a trace request if there is an event.

@@ -242,12 +242,12 @@ impl EventLoop {
                 let rights = link.leaf_rights();
                 self.links.insert(link.id, link);
                 self.handle(input);
-                if let Some(rights) = rights {
+                for rights in rights {
                     self.handle_ext(rights);
                 }
             }
             ControlInput::RulesChanged => {
-                for rights in self.links.values().filter_map(|link| link.leaf_rights()).collect::<Vec<_>>() {
+                for rights in self.links.values().flat_map(|link| link.leaf_rights()).collect::<Vec<_>>() {
                     self.handle_ext(rights);
                 }
             }

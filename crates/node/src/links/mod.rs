@@ -154,11 +154,13 @@ impl Link {
         authorizer.filter_outbound(frame).map_or(Queued::NOTHING, |frame| self.events.push(&frame))
     }
 
-    /// The read rights of the neighbour for the core, if it is a leaf broker.
-    pub(crate) fn leaf_rights(&self) -> Option<enroute_broker::InputExt> {
-        self.authorizer
-            .as_ref()
-            .map(|authorizer| enroute_broker::InputExt::LeafRights { link: self.id, readable: authorizer.readable() })
+    /// The rights of the neighbour for the core, if it is a leaf broker.
+    pub(crate) fn leaf_rights(&self) -> Vec<enroute_broker::InputExt> {
+        let Some(authorizer) = &self.authorizer else { return Vec::new() };
+        vec![
+            enroute_broker::InputExt::LeafTrust { link: self.id, is_restricted: authorizer.is_restricted() },
+            enroute_broker::InputExt::LeafRights { link: self.id, readable: authorizer.readable() },
+        ]
     }
 
     /// Closes the link after its queues have been written.

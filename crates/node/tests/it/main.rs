@@ -21,5 +21,6 @@ mod restricted_groups;
 mod sessions;
 mod slow_subscribers;
 mod storage;
+mod stored_sessions;
 mod support;
 mod throttled;

@@ -84,6 +84,9 @@ pub enum OpenMode {
     /// Opens a session at its home if it has no holder and no later claim exists. Nothing is delivered, and the
     /// session's idle time keeps running.
     Maintain,
+    /// Opens or creates the session at this broker if it has no holder, without asking the network. A session that is
+    /// created loses against any other of its name. Nothing is delivered.
+    Import,
 }
 
 /// An atomic change of a session.

@@ -295,6 +295,7 @@ impl Storage {
 
     /// Stores a gap for all durable subscriptions. If the log has failed, only the current consumers are notified.
     pub(crate) fn store_gap(&mut self, gap: Gap, cx: &mut Context) {
+        self.note_session_gap(gap, cx);
         if self.failed.is_some() {
             let clients = self.consumers.values().flat_map(|consumer| consumer.clients());
             cx.out.extend(clients.map(|client| Output::Gap { client, gap }));

@@ -80,6 +80,8 @@ pub(crate) enum LogRecord {
     SourceSeen { source: BrokerId, at: Time },
     /// The map of retained messages has changed.
     Retained(RetainedRecord),
+    /// A stored session has changed. With an event, the entry also counts as [`LogRecord::Published`].
+    Session(super::sessions::SessionRecord),
 }
 
 /// The delivery options of a subscription. See [`DurableOptions`](crate::DurableOptions).

@@ -22,6 +22,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const HASH_BITS: u64 = DELETED_BIT - 1;
 
+/// The name under which a broker announces that its stored sessions have subscriptions.
+pub(super) const SESSIONS_NAME: &str = crate::envelope::reserved::SESSION_NAME_PREFIX;
+
 /// The most names that are remembered of all other brokers together.
 const MAX_KNOWN: usize = 1 << 20;
 /// Names are announced in batches of this size, with this pause before each.
@@ -83,7 +86,7 @@ impl Homes {
 impl Storage {
     /// Starts to announce all names to a broker that has become reachable.
     pub(crate) fn announce_homes_to(&mut self, broker: BrokerId, cx: &mut Context) {
-        if self.ledger.subscriptions.is_empty() {
+        if !self.has_durable_subscriptions() {
             return;
         }
         if self.homes.progress.is_empty() {
@@ -96,6 +99,9 @@ impl Storage {
         for (broker, last) in std::mem::take(&mut self.homes.progress) {
             if net.router.topology().route(broker).is_none() || !net.router.supports_streams(broker) {
                 continue;
+            }
+            if last.is_none() && self.sessions.has_filters() {
+                send_query(HOME_BIT | hash_of(SESSIONS_NAME), SESSIONS_NAME, &[broker].into(), net);
             }
             let rest = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
             let names = self.ledger.subscriptions.range::<Arc<str>, _>(rest).map(|(name, _)| name.clone());

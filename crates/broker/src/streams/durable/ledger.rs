@@ -19,6 +19,7 @@ use std::time::Duration;
 const EXTENSION_FORMAT: u8 = 1;
 /// The tags of the optional sections.
 const RETAINED_SECTION: u8 = 1;
+const SESSIONS_SECTION: u8 = 2;
 
 /// The most gaps that wait for a subscription's next consumer. Further ones are only counted.
 pub(super) const MAX_PENDING_GAPS: usize = 64;
@@ -212,6 +213,9 @@ pub(crate) struct Ledger {
     pub(super) sources: BTreeMap<BrokerId, Time>,
     #[serde(skip)]
     pub(super) retained: RetainedMap,
+    /// [`Storage::apply_session`](super::Storage::apply_session) changes it, because that needs the matcher.
+    #[serde(skip)]
+    pub(super) sessions: super::sessions::SessionTable,
 }
 
 impl Ledger {
@@ -232,6 +236,7 @@ impl Ledger {
         while let Some((&tag, section)) = rest.split_first() {
             match tag {
                 RETAINED_SECTION => (ledger.retained, rest) = decode(section)?,
+                SESSIONS_SECTION => (ledger.sessions, rest) = decode(section)?,
                 _ => return None,
             }
         }
@@ -247,6 +252,9 @@ impl Ledger {
         encode(&(&self.sources, details), &mut bytes);
         if !self.retained.is_unused() {
             encode(&(RETAINED_SECTION, &self.retained), &mut bytes);
+        }
+        if !self.sessions.is_empty() {
+            encode(&(SESSIONS_SECTION, &self.sessions), &mut bytes);
         }
         bytes.into()
     }
@@ -327,6 +335,7 @@ impl Ledger {
             LogRecord::RemoteHome(broker) => _ = self.remote_homes.insert(*broker, at),
             LogRecord::SourceSeen { source, at } => _ = self.sources.insert(*source, *at),
             LogRecord::Retained(record) => self.retained.apply(record, event),
+            LogRecord::Session(_) => self.publishes |= event.is_some(),
             LogRecord::Started { downtime } => self.downtime = *downtime,
             LogRecord::Lost { after, until } => {
                 self.history.note_gap(*after, *until);

@@ -6,7 +6,7 @@
 //! same time, the one with the lower id wins.
 
 use super::Storage;
-use super::homes::{is_announcement, is_claim};
+use super::homes::{SESSIONS_NAME, is_announcement, is_claim};
 use crate::context::{Context, Timer};
 use crate::envelope::{Location, LookupMessage};
 use crate::interest::Network;
@@ -16,8 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Brokers that have not answered after this long are asked once more.
+/// Brokers that have not answered after this long, or longer on slow links, are asked once more.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+fn lookup_timeout(net: &Network) -> Duration {
+    LOOKUP_TIMEOUT.max(3 * net.longest_round_trip())
+}
 
 /// The lookups of this broker's clients.
 #[derive(Debug, Default)]
@@ -51,8 +55,9 @@ impl Storage {
     /// Starts a client's lookup of the home of a durable subscription. The subscriptions of leaf brokers are not looked
     /// up.
     pub(crate) fn on_find_durable(&mut self, client: ClientId, request: RequestId, name: Arc<str>, net: &mut Network) {
+        let timeout = lookup_timeout(net);
         let starting = if net.router.is_starting() { net.cx.config.starting } else { Duration::ZERO };
-        let until = net.cx.now + starting + LOOKUP_TIMEOUT;
+        let until = net.cx.now + starting + timeout;
         let lookup =
             Lookup { client, request, name, pending: None, found: Default::default(), until, is_last_try: false };
         // Numbers start above the incarnation, so that answers to an earlier incarnation match no lookup.
@@ -141,7 +146,7 @@ impl Storage {
         };
         if !self.has_log {
             Location::No
-        } else if self.ledger.subscriptions.contains_key(name) {
+        } else if self.ledger.subscriptions.contains_key(name) || name == SESSIONS_NAME && self.sessions.has_filters() {
             Location::Here
         } else if self.lookups.expects(name, cx.now)
             || open.values().any(|lookup| *lookup.name == *name && goes_first(lookup))
@@ -153,6 +158,7 @@ impl Storage {
     }
 
     pub(crate) fn on_lookup_due(&mut self, net: &mut Network) {
+        let timeout = lookup_timeout(net);
         let due = self.lookups.open.iter().filter(|(_, lookup)| lookup.until <= net.cx.now);
         let due: Vec<u64> = due.map(|(number, _)| *number).collect();
         for number in due {
@@ -162,7 +168,7 @@ impl Storage {
             if is_last_try || pending.is_empty() || !lookup.found[0].is_empty() {
                 self.end_lookup(number, net);
             } else {
-                lookup.until = net.cx.now + LOOKUP_TIMEOUT;
+                lookup.until = net.cx.now + timeout;
                 self.query(number, pending, net);
             }
         }
@@ -194,10 +200,11 @@ impl Storage {
                 Reply::Refused(Refusal::SeveralHomes { name: name.clone(), brokers })
             }
         };
+        let timeout = lookup_timeout(net);
         let (now, expected) = (net.cx.now, &mut self.lookups.expected);
         expected.retain(|_, until| *until > now);
         if reply == Reply::Home(None) && self.has_log {
-            expected.insert(name, now + LOOKUP_TIMEOUT);
+            expected.insert(name, now + timeout);
         }
         net.cx.reply(client, request, reply);
     }

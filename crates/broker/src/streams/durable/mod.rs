@@ -25,12 +25,14 @@ mod redelivery;
 pub(super) mod retained;
 mod retention;
 mod scan;
+mod sessions;
 mod sources;
 mod status;
 mod subscriptions;
 
 pub(crate) use entry::{Entry, LogRecord};
 pub(crate) use history::History;
+pub(crate) use sessions::{Session, Step};
 
 use crate::common::FilterIndex;
 use crate::context::{Context, Timer};
@@ -105,6 +107,7 @@ pub(crate) struct Storage {
     counting: Counting,
     retention: Retention,
     backfills: Backfills,
+    sessions: sessions::SessionIndex,
     retained: retained::RetainedState,
     /// The client that currently holds each producer id.
     producers: BTreeMap<Arc<str>, ClientId>,
@@ -133,7 +136,7 @@ struct ClientState {
 enum OnCommit {
     /// Publishes a local event and sends its receipt.
     Publish(ClientId, RequestId, Event, Vec<Arc<str>>),
-    /// Publishes a dead letter.
+    /// Publishes a dead letter, or the event of a stored session, which have no receipts.
     DeadLetter(Event, Vec<Arc<str>>),
     /// Sends the receipt for a duplicate of an event that was published before.
     Receipt(ClientId, RequestId),
@@ -165,6 +168,8 @@ pub(crate) enum ReadPurpose {
     Response(Response),
     /// The next entries of a durable subscription, or its open event at this position.
     Subscription(Arc<str>, Option<Position>),
+    /// The queued event at this position, for a stored session.
+    Session(Arc<str>, Position),
     Scan(Box<Scan>),
 }
 
@@ -187,8 +192,14 @@ impl Storage {
         event: Option<&Event>,
         net: &mut Network,
     ) {
+        if let LogRecord::Session(record) = record {
+            self.apply_session(record, Time(0), net);
+        }
+        if let Some(event) = event {
+            self.recover_queued(at, record, event);
+        }
         match (record, event) {
-            (LogRecord::Published { .. }, Some(event)) => {
+            (LogRecord::Published { .. } | LogRecord::Session(_), Some(event)) => {
                 let names = self.subscriptions.matches(event);
                 self.count_waiting(&names, Some(stored), &net.cx);
             }
@@ -216,7 +227,8 @@ impl Storage {
             self.append(&LogRecord::Started { downtime: self.ledger.downtime }, None, OnCommit::Nothing, cx);
         }
         // The map's entry goes first, so that no crash can leave an acknowledged message without it.
-        if let (LogRecord::Published { .. }, Some(event)) = (record, event) {
+        let published = event.filter(|_| matches!(record, LogRecord::Published { .. } | LogRecord::Session(_)));
+        if let Some(event) = published {
             self.retain_local(event, cx);
         }
         let at = Position::from(cx.next_event_id());
@@ -226,8 +238,16 @@ impl Storage {
             return;
         }
         self.unstored_bytes += action.bytes();
+        self.collect_appended(at, &action);
         self.unstored.push_back((at, action));
         cx.out.push(Output::Append { at, entry: entry::to_bytes(record, event) });
+        if let Some(event) = published {
+            self.offer_published(at, event, cx);
+        }
+    }
+
+    fn is_logging(&self) -> bool {
+        self.has_log && self.failed.is_none()
     }
 
     /// Checks that there is a log and that it has not failed.
@@ -261,10 +281,11 @@ impl Storage {
         self.stored
     }
 
-    /// The union of the filters of all durable subscriptions.
+    /// The union of the filters of all durable subscriptions and stored sessions.
     pub(crate) fn durable_filter(&self, cx: &Context) -> Filter {
-        let subscriptions = self.ledger.subscriptions.values();
-        let wanted = subscriptions.flat_map(|it| it.filter.conjunctions().iter().cloned());
+        let Some(of_sessions) = self.session_filters() else { return Filter::always() };
+        let filters = self.ledger.subscriptions.values().map(|it| &it.filter).chain(of_sessions);
+        let wanted = filters.flat_map(|filter| filter.conjunctions().iter().cloned());
         Filter::any_of(wanted, &cx.config.limits).unwrap_or_else(|_| Filter::always())
     }
 
@@ -277,6 +298,7 @@ impl Storage {
     pub(crate) fn on_storage_failed(&mut self, reason: String, cx: &mut Context) {
         self.failed = Some(reason.as_str().into());
         self.unstored_bytes = 0;
+        self.wake_unstored_sessions();
         let unstored = std::mem::take(&mut self.unstored).into_iter().map(|(_, action)| action);
         for action in unstored.chain(self.counting.take_replies()) {
             match action {
@@ -311,8 +333,8 @@ impl Storage {
     /// Stores the first position in a stream that the log does not know yet. Without it, a crash would make the durable
     /// subscriptions receive that stream's whole history.
     pub(crate) fn store_new_stream(&mut self, origin: Origin, offset: Position, cx: &mut Context) {
-        let is_new = !self.subscriptions.is_empty() && !self.ledger.offsets.contains_key(&origin);
-        if is_new && self.failed.is_none() {
+        let is_new = self.has_durable_subscriptions() && !self.ledger.offsets.contains_key(&origin);
+        if is_new && self.is_logging() {
             self.append(&LogRecord::Cursors(vec![(origin, offset)]), None, OnCommit::Nothing, cx);
         }
     }
@@ -341,12 +363,14 @@ impl Storage {
         self.subscriptions.matches(event).iter().map(ToString::to_string).collect()
     }
 
+    /// Whether a durable subscription or a stored session wants any events.
     pub(crate) fn has_durable_subscriptions(&self) -> bool {
-        !self.subscriptions.is_empty()
+        !self.subscriptions.is_empty() || self.sessions.has_filters()
     }
 
-    /// Stores an incoming event for the matching durable subscriptions, and returns their number. Subscriptions created
-    /// after `latest`, the latest possible time of publication, do not get it. `age` counts towards its time to live.
+    /// Stores an incoming event for the matching durable subscriptions and sessions, and returns their number.
+    /// Subscriptions created after `latest`, the latest possible time of publication, do not get it. `age` counts
+    /// towards its time to live.
     pub(crate) fn store_for_durable(
         &mut self,
         id: EventId,
@@ -356,33 +380,47 @@ impl Storage {
         age: Duration,
         cx: &mut Context,
     ) -> usize {
+        let is_durable = stream == Some(Stream::Durable);
+        let mut sessions = self.audience(event, is_durable, latest);
+        let body = sessions::Body { id, event: event.clone(), stored: cx.uptime(), age, is_durable };
+        self.pass(&sessions.passing, Position::default(), &body, cx);
+        let mut in_memory = sessions.passing.len();
+        if !self.is_logging() {
+            in_memory += sessions.queued.len();
+            self.enqueue(&std::mem::take(&mut sessions.queued), None, &body, cx);
+        }
         let matching = self.subscriptions.matches(event);
         let is_excluded = |name: &Arc<str>| {
             let subscription = self.ledger.subscriptions.get(name);
             self.created.get(name).is_some_and(|created| *created > latest)
                 || stream == Some(Stream::Durable) && subscription.is_some_and(|it| it.is_backfilled(id))
         };
-        let (excluded, names): (Vec<_>, Vec<_>) = matching.into_iter().partition(is_excluded);
-        if names.is_empty() {
-            return 0;
+        let (mut excluded, names): (Vec<_>, Vec<_>) = matching.into_iter().partition(is_excluded);
+        if names.is_empty() && sessions.queued.is_empty() {
+            return in_memory;
         }
+        excluded.append(&mut sessions.excluded);
         // A durable event is fetched from its source again after a restart, and is not accepted before there is room.
         let has_room = self.check_storage(event.as_bytes().len(), cx).is_ok() && !self.retention.holds_back_sources();
         if !has_room && stream != Some(Stream::Durable) {
             cx.counters.lost_overflow += 1;
             self.note_dropped(id, cx);
-            return 0;
+            if let Some(name) = sessions.queued.first() {
+                self.note_session_loss(name, sessions.queued.len() as u64, "the log has no room", cx);
+            }
+            return in_memory;
         }
         if self.failed.is_some() {
-            return 0;
+            return in_memory;
         }
         self.report_dropped(cx);
         let record = match age {
             Duration::ZERO => LogRecord::Received { id, stream, excluded },
             _ => LogRecord::ReceivedLate { id, stream, excluded, age },
         };
-        let count = names.len();
+        let count = in_memory + names.len() + sessions.queued.len();
         self.append_for(names, &record, id, age, event, cx);
+        self.enqueue(&sessions.queued, Some(self.appended()), &body, cx);
         count
     }
 
@@ -432,6 +470,7 @@ impl Streams {
         net.cx.earlier_uptime = ran;
         self.storage = Storage { has_log: true, ledger, stored, recovered: stored, ..Storage::default() };
         self.storage.register_recovered(net);
+        self.storage.index_sessions(net);
         for entry in entries {
             match entry::read(&entry.bytes) {
                 Some((record, event)) => {
@@ -441,10 +480,11 @@ impl Streams {
             }
         }
         self.storage.ledger.downtime += downtime;
+        self.storage.orphan_sessions(downtime, net);
         for (origin, offset) in self.storage.ledger.offsets.clone() {
             self.set_cursor(origin, offset);
         }
-        if !self.storage.subscriptions.is_empty() {
+        if self.storage.has_durable_subscriptions() {
             self.storage.has_old_subscriptions = true;
             net.cx.timers.set(Timer::StoreOffsets, Some(net.cx.now + CURSOR_STORE_INTERVAL));
         }
@@ -463,6 +503,7 @@ impl Streams {
     /// Handles the report that the log is stored up to a position. `is_full` asks for a checkpoint.
     pub(crate) fn on_stored(&mut self, upto: Position, is_full: bool, local: &mut Recipients, net: &mut Network) {
         self.commit_upto(upto, local, net);
+        self.storage.wake_unstored_sessions();
         self.acknowledge_feed(1, net);
         self.acknowledge_backfills(net);
         self.storage.record_sources(&mut net.cx);
@@ -520,6 +561,12 @@ impl Streams {
         for entry in fetched.entries.into_iter().take_while(|entry| entry.at <= last) {
             let stored = Time(0) + entry.ran;
             match entry::read(&entry.bytes) {
+                Some((LogRecord::Session(_), event @ Some(_))) => entries.push(Entry {
+                    at: entry.at,
+                    stored,
+                    record: LogRecord::Published { publisher: None },
+                    event,
+                }),
                 Some((record, event)) => entries.push(Entry { at: entry.at, stored, record, event }),
                 None => {
                     report_unreadable_entry(entry.at, &mut net.cx);
@@ -542,6 +589,7 @@ impl Streams {
             ReadPurpose::Subscription(name, needed) => {
                 self.storage.on_read_for_subscription(&name, read, needed, found, net)
             }
+            ReadPurpose::Session(name, needed) => self.storage.on_read_for_session(&name, needed, found, &mut net.cx),
             ReadPurpose::Scan(scan) => self.on_read_for_scan(scan, found, local, net),
         }
     }
@@ -550,14 +598,14 @@ impl Streams {
     pub(crate) fn store_cursors(&mut self, cx: &mut Context) {
         let stored = &self.storage.ledger.offsets;
         let offsets: Vec<_> = self.offsets().filter(|(origin, at)| stored.get(origin) != Some(at)).collect();
-        if !offsets.is_empty() && self.storage.failed.is_none() {
+        if !offsets.is_empty() && self.storage.is_logging() {
             self.storage.append(&LogRecord::Cursors(offsets), None, OnCommit::Nothing, cx);
         }
         cx.timers.set(Timer::StoreOffsets, Some(cx.now + CURSOR_STORE_INTERVAL));
     }
 
     pub(crate) fn on_store_cursors_due(&mut self, cx: &mut Context) {
-        if !self.storage.subscriptions.is_empty() {
+        if self.storage.has_durable_subscriptions() {
             self.store_cursors(cx);
         }
     }

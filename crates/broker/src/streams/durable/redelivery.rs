@@ -30,6 +30,8 @@ pub(super) enum ScheduledTask {
     AckTimeout(ClientId),
     /// A failed read is repeated.
     Read,
+    /// A failed read for the stored session of this name is repeated.
+    SessionRead,
     /// Keys may move away from a consumer that holds them up.
     Handover,
     /// A backfill resumes after a restart.
@@ -130,6 +132,7 @@ impl Streams {
                 (ScheduledTask::Retry(at), Some(consumer)) => consumer.end_backoff(at),
                 (ScheduledTask::Handover, Some(consumer)) => consumer.hand_over_keys(net.cx.now),
                 (ScheduledTask::AckTimeout(client), _) => self.storage.check_ack_timeout(client, &name, &mut net.cx),
+                (ScheduledTask::SessionRead, _) => self.storage.end_session_read(&name),
                 (ScheduledTask::Backfill, _) => self.resume_backfill(&name, false, net),
                 (ScheduledTask::Dropped, _) => self.storage.report_dropped(&mut net.cx),
                 (ScheduledTask::Count, _) => self.count_backlogs(local, net),

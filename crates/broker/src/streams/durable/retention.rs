@@ -57,7 +57,9 @@ impl Retention {
     pub(super) fn describe_blocker(&self) -> String {
         match self.blockers.as_ref().and_then(|(blockers, _)| blockers.first()) {
             Some((name, _)) => format!("the durable subscription '{name}' has not acknowledged its oldest events"),
-            None => "another broker, which may be down, has not received its oldest events".to_owned(),
+            None => {
+                "an MQTT session or another broker, which may be down, has not received its oldest events".to_owned()
+            }
         }
     }
 }
@@ -238,12 +240,12 @@ impl Streams {
         }
     }
 
-    /// Whether another broker may still need this broker's events up to a position.
+    /// Whether a stored session or another broker may still need events up to a position.
     fn is_needed_elsewhere(&mut self, upto: Position, net: &Network) -> bool {
         self.update_remote_homes(net);
         let ledger = &self.storage.ledger;
         let has_absent_home = ledger.remote_homes.values().any(|needs_after| *needs_after < upto);
-        ledger.publishes && (has_absent_home || self.has_reader_before(upto, net))
+        self.storage.has_queued_upto(upto) || ledger.publishes && (has_absent_home || self.has_reader_before(upto, net))
     }
 
     /// Records the deletion and allows it. That does not wait for the disk, which may need the room.
@@ -263,6 +265,7 @@ impl Streams {
                 )));
             }
         }
+        self.storage.evict_queued(upto, &mut net.cx);
         for consumer in self.storage.consumers.values_mut() {
             consumer.discard_upto(upto, net.cx.now);
         }

@@ -31,6 +31,7 @@ pub(super) enum Task {
     Peek(Peek),
     Locate(Locate),
     Redeliver(Redeliver),
+    Adopt(super::sessions::AdoptionScan),
 }
 
 /// The way a scan ended.
@@ -47,6 +48,7 @@ impl Storage {
         match task {
             Task::Count(count) => self.visit_for_count(count, entry, cx),
             Task::Sweep(sweep) => self.visit_for_sweep(sweep, entry, cx),
+            Task::Adopt(scan) => self.visit_for_adoption(scan, entry, cx),
             Task::Peek(peek) => return self.visit_for_peek(peek, entry, cx),
             Task::Locate(locate) => return self.visit_for_locate(locate, entry, cx),
             Task::Redeliver(redeliver) => return self.visit_for_redelivery(redeliver, entry, cx),
@@ -101,7 +103,7 @@ impl Streams {
                 Task::Count(count) => count.lost = Some(lost),
                 Task::Sweep(sweep) => sweep.has_unreadable = true,
                 Task::Locate(locate) => locate.lost = Some(lost),
-                Task::Peek(_) | Task::Redeliver(_) => {}
+                Task::Peek(_) | Task::Redeliver(_) | Task::Adopt(_) => {}
             }
         }
         scan.after = After::Position(last);
@@ -117,6 +119,7 @@ impl Streams {
         match task {
             Task::Count(count) => self.finish_count(count, outcome, local, net),
             Task::Sweep(sweep) => self.finish_sweep(sweep, outcome, net),
+            Task::Adopt(scan) => self.finish_adoption_scan(scan, outcome, local, net),
             Task::Peek(peek) => finish_peek(peek, outcome, &mut net.cx),
             Task::Locate(locate) => self.finish_locate(locate, outcome, local, net),
             Task::Redeliver(redeliver) => self.finish_redelivery(redeliver, outcome, local, net),

@@ -120,6 +120,7 @@ impl Storage {
         status.problems.extend(self.retention_problems(&net.cx));
         status.problems.extend(self.stall_problem(&net.cx));
         status.problems.extend(self.home_problem(net));
+        self.add_session_status(status, &net.cx);
     }
 
     fn retention_problems(&self, cx: &Context) -> impl Iterator<Item = Problem> {

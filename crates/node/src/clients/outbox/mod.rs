@@ -135,7 +135,16 @@ impl Outbox {
             events.retain(|peeked| permit.can_read(&peeked.event));
             frame = ServerFrameExt::Reply { request: *request, reply: ReplyExt::Events(events) }.into();
         }
-        if let (Some(permit), ServerFrame::DurableDelivery { delivery, .. }) = (&state.permit, &frame)
+        // A stored session may hold events from before a change of the rule. Its client skips those.
+        if let (Some(permit), ServerFrame::DurableDelivery { delivery, tries, .. }) = (&state.permit, &mut frame)
+            && delivery.subscriptions.is_empty()
+        {
+            if !permit.can_read(&delivery.event) {
+                let empty = enroute_filter::Event::builder().build().expect("an empty event is within all limits");
+                (delivery.event, *tries) = (empty.as_bytes().clone(), enroute_broker::session_delivery::WITHHELD);
+                state.deliveries.dropped += 1;
+            }
+        } else if let (Some(permit), ServerFrame::DurableDelivery { delivery, .. }) = (&state.permit, &frame)
             && !permit.can_read(&delivery.event)
         {
             drop(state);

@@ -67,7 +67,8 @@ impl ReplyQueue {
                 ServerFrame::Receipts { count, .. } => batch.answered += *count as usize,
                 ServerFrame::Answer { event, .. } => self.event_bytes -= event.len(),
                 ServerFrame::DurableDelivery { .. } => deliveries += 1,
-                ServerFrame::Lost { .. }
+                ServerFrame::Status { request: enroute_wire::NOTIFICATION, .. }
+                | ServerFrame::Lost { .. }
                 | ServerFrame::Gap(_)
                 | ServerFrame::TakenOver(_)
                 | ServerFrame::CaughtUp(_)

@@ -80,6 +80,13 @@ impl LeafAuthorizer {
         by_invitation.chain([by_rule]).filter(|filter| *filter != Filter::always()).collect()
     }
 
+    /// Whether there is any event that the leaf may not read or may not publish.
+    pub(crate) fn is_restricted(&self) -> bool {
+        let by_rule = self.current().permit.may(Right::Publish);
+        let by_invitation = self.bound.iter().map(|bound| bound.publish.clone());
+        !self.readable().is_empty() || by_invitation.chain([by_rule]).any(|filter| filter != Filter::always())
+    }
+
     /// Whether a frame from the leaf may pass. `link` identifies the leaf in the audit log.
     pub(crate) fn filter_inbound(&self, frame: &mut EventFrame, link: u64) -> bool {
         let Some((denial, event)) = self.authorize(frame, Right::Publish) else { return true };

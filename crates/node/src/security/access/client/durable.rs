@@ -17,6 +17,11 @@ const REVOCATIONS_PER_PAGE: usize = 200;
 impl ClientAuthorizer {
     /// Authorizes an extension command, or refuses it.
     pub(crate) fn command_ext(&mut self, request: RequestId, mut command: CommandExt) -> Option<Authorized> {
+        if let CommandExt::Session { command, .. } = &mut command
+            && !self.may_publish_in_session(request, command)
+        {
+            return None;
+        }
         let result = if self.is_guarded() { self.authorize_ext(&mut command) } else { Ok(None) };
         let readable = result.map_err(|refusal| self.refuse(request, refusal)).ok()?;
         if let CommandExt::ListRevocations { after } = &command {
@@ -71,6 +76,7 @@ impl ClientAuthorizer {
                 self.require(Right::Subscribe)?;
                 return Ok(Some(self.permit.guarded_or_readable()));
             }
+            CommandExt::Session { command, .. } => self.authorize_session(command)?,
             CommandExt::AllowSequenceGaps => self.require(Right::Publish)?,
             // Lists, and any command that is added later, need the admin right.
             _ => self.require(Right::Operate)?,
@@ -125,7 +131,7 @@ impl ClientAuthorizer {
         Ok(())
     }
 
-    fn require_owner(&self, name: &str) -> Result<(), Refusal> {
+    pub(super) fn require_owner(&self, name: &str) -> Result<(), Refusal> {
         self.check_name(name)?;
         if self.permit.owns(name) { Ok(()) } else { self.require(Right::Operate) }
     }

@@ -4,6 +4,7 @@
 //! Subscriptions that are no longer permitted are withdrawn through the same ordered channel that created them.
 
 mod durable;
+mod sessions;
 
 use super::rate_limit::RateLimiter;
 use super::subscriptions::{Kind, Subscription, SubscriptionTable};

@@ -1,0 +1,481 @@
+//! The side of a session's home: admitting holders, applying their changes, and delivering to them.
+//!
+//! A change is applied in the order of its arrival. Its response waits until the log has stored it, unless the session
+//! would not survive a crash anyway, and until its filters have propagated.
+
+use super::{Layers, RECONNECT_GRACE, SessionTimer, Sessions};
+use crate::envelope::reserved::SESSIONS_CLIENT;
+use crate::envelope::session::{Access, Change, CircuitId, Edit, Opening, Request, Response, Then};
+use crate::interest::Requester;
+use crate::streams::{Session, Step, Storage};
+use crate::{BrokerId, ClientId, Output, Position, Refusal, RejectionKind, RequestId, SessionCommand};
+use enroute_filter::{Event, Filter};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time that a claim waits for the old holders to release the session, on fast links.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that a response waits for filters to propagate, on fast links. Some MQTT clients give up after 10 s.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time that opening a session which is not persistent waits for the log. A full disk must not lock clients out.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most events that a holder of a shared session may leave unacknowledged.
+const MAX_SHARED_UNACKNOWLEDGED: usize = 32;
+
+#[derive(Debug, Default)]
+pub(super) struct Home {
+    /// The sessions that have holders or claimants.
+    occupied: BTreeMap<Arc<str>, Occupied>,
+    names: BTreeMap<CircuitId, Arc<str>>,
+    /// The responses that wait for the log, by position and in order.
+    commits: BTreeMap<(Position, u64), Pending>,
+    /// The responses that wait for filters to propagate.
+    propagating: BTreeMap<u64, Pending>,
+    /// The number of confirmations that the interest layer still owes.
+    confirmations: usize,
+    last_pending: u64,
+    /// The edits that wait for the backlogs of durable subscriptions.
+    adoptions: Vec<(CircuitId, u64, Box<Edit>)>,
+}
+
+#[derive(Debug, Default)]
+struct Occupied {
+    holders: VecDeque<Attachment>,
+    claimants: VecDeque<(CircuitId, Opening)>,
+    /// Whether the holders have been told of the first claimant.
+    is_handing_over: bool,
+    /// The last position that a response about this name has waited for.
+    awaited: Position,
+}
+
+/// A holder, as its home sees it.
+#[derive(Debug)]
+struct Attachment {
+    circuit: CircuitId,
+    access: Access,
+    /// Whether it has been sent the response to its opening.
+    is_open: bool,
+    /// The sizes of the deliveries that its application has not taken, and their sum.
+    untaken: VecDeque<usize>,
+    untaken_bytes: usize,
+    /// The unacknowledged deliveries to a holder of a shared session.
+    unacknowledged: BTreeSet<u64>,
+}
+
+#[derive(Debug)]
+struct Pending {
+    circuit: CircuitId,
+    response: Response,
+    /// A filter that covers the new subscriptions, if there are any.
+    filter: Option<Arc<Filter>>,
+}
+
+fn is_shared(access: Access) -> bool {
+    matches!(access, Access::Create { is_shared: true } | Access::Resume { is_shared: true })
+}
+
+/// Whether a holder with this access evicts nobody and gets no deliveries.
+fn is_housekeeping(access: Access) -> bool {
+    matches!(access, Access::Maintain | Access::Import)
+}
+
+fn new_filters(change: &Change) -> Option<Arc<Filter>> {
+    let mut filters = change.put.iter().filter_map(|(_, value)| value.filter.as_ref());
+    let first = filters.next()?;
+    Some(filters.next().map_or_else(|| first.clone(), |_| Arc::new(Filter::always())))
+}
+
+impl Attachment {
+    fn has_room(&self) -> bool {
+        let window = if is_shared(self.access) { SessionCommand::SHARED_WINDOW } else { SessionCommand::WINDOW };
+        self.is_open
+            && !is_housekeeping(self.access)
+            && self.unacknowledged.len() < MAX_SHARED_UNACKNOWLEDGED
+            && self.untaken.len() < window as usize
+            && self.untaken_bytes < SessionCommand::WINDOW_BYTES
+    }
+}
+
+impl Home {
+    pub(super) fn holder_of(&self, name: &str) -> Option<BrokerId> {
+        let holder = self.occupied.get(name)?.holders.iter().find(|holder| !is_housekeeping(holder.access))?;
+        Some(holder.circuit.opener)
+    }
+
+    pub(super) fn awaits_confirmations(&self) -> bool {
+        self.confirmations > 0
+    }
+
+    pub(super) fn has_commits(&self, storage: &Storage) -> bool {
+        let is_over = |at: Position| at <= storage.last_stored() || storage.log_failure().is_some();
+        self.commits.first_key_value().is_some_and(|((at, _), _)| is_over(*at))
+    }
+
+    fn attachment(&mut self, circuit: CircuitId) -> Option<(Arc<str>, &mut Attachment)> {
+        let name = self.names.get(&circuit)?;
+        let holder = self.occupied.get_mut(name)?.holders.iter_mut().find(|holder| holder.circuit == circuit)?;
+        Some((name.clone(), holder))
+    }
+}
+
+/// Admitting and removing holders.
+impl Sessions {
+    pub(super) fn on_opening(&mut self, circuit: CircuitId, opening: Opening, lower: &mut Layers) {
+        let name = opening.name.clone();
+        self.home.names.insert(circuit, name.clone());
+        self.home.occupied.entry(name.clone()).or_default().claimants.push_back((circuit, opening));
+        self.admit_claimants(&name, lower);
+    }
+
+    /// Admits the claimants that need not wait for holders, and asks the holders to leave for the next one.
+    fn admit_claimants(&mut self, name: &Arc<str>, lower: &mut Layers) {
+        while let Some(occupied) = self.home.occupied.get_mut(name) {
+            let Some(&(circuit, Opening { access, .. })) = occupied.claimants.front() else {
+                if occupied.holders.is_empty() {
+                    self.home.occupied.remove(name);
+                }
+                return;
+            };
+            let joins = |holder: &Attachment| is_shared(holder.access) && access == Access::Resume { is_shared: true };
+            let is_free = occupied.holders.iter().all(joins);
+            if !is_free && !is_housekeeping(access) {
+                if !std::mem::replace(&mut occupied.is_handing_over, true) {
+                    let is_clean = !matches!(access, Access::Resume { .. });
+                    for holder in occupied.holders.iter().map(|holder| holder.circuit).collect::<Vec<_>>() {
+                        self.respond(holder, Response::TakenOver { is_clean }, lower.net);
+                    }
+                    let timeout = HANDOVER_TIMEOUT + 2 * lower.net.longest_round_trip();
+                    self.timers.set(SessionTimer::Handover(circuit), Some(lower.net.cx.now + timeout));
+                }
+                return;
+            }
+            occupied.is_handing_over = false;
+            let Some((_, opening)) = occupied.claimants.pop_front() else { return };
+            self.timers.set(SessionTimer::Handover(circuit), None);
+            let in_use = || RejectionKind::InUse.refusal(format_args!("the session '{name}' has a holder"));
+            if let Err(refusal) = if is_free { self.admit(circuit, opening, lower) } else { Err(in_use()) } {
+                self.home.names.remove(&circuit);
+                self.close(circuit, refusal, lower.net);
+            }
+        }
+    }
+
+    fn admit(&mut self, circuit: CircuitId, opening: Opening, lower: &mut Layers) -> Result<(), Refusal> {
+        let Opening { name, access, stamp, edit, .. } = opening;
+        let (storage, cx) = (&mut lower.streams.storage, &mut lower.net.cx);
+        let (session, snapshot) = (storage.session(&name), storage.session_snapshot(&name, cx));
+        let standing = session.map(|session| session.standing);
+        let is_expected = match access {
+            Access::Create { .. } => standing.is_none(),
+            Access::Resume { is_shared } => standing.is_some_and(|it| is_shared || it.is_persistent),
+            Access::Maintain => standing.is_some(),
+            Access::Import | Access::End => true,
+        };
+        if !is_expected {
+            self.announce(&name, lower);
+            return Err(Refusal::UnknownName { name });
+        }
+        let is_kept = Session::is_kept_after(session, &edit.change);
+        if access != Access::End {
+            storage.check_edit(&name, &edit, cx)?;
+        }
+        let needs_log = edit.change.is_persistent.or(standing.map(|it| it.is_persistent)) == Some(true);
+        if let Some(failure) = storage.log_failure().filter(|_| needs_log && access != Access::End) {
+            return Err(failure);
+        }
+        let step = match access {
+            Access::End if standing.is_none() => None,
+            Access::End => Some(Step::Delete),
+            Access::Maintain => Some(Step::Update),
+            Access::Import => Some(Step::Claim { stamp: standing.map_or(0, |it| it.stamp) }),
+            _ => Some(Step::Claim { stamp: stamp.max(standing.map_or(0, |it| it.stamp.saturating_add(1))) }),
+        };
+        let filter = new_filters(&edit.change);
+        if access == Access::End {
+            self.home.names.remove(&circuit);
+        } else if let Some(occupied) = self.home.occupied.get_mut(&name) {
+            let (untaken, unacknowledged) = Default::default();
+            let holder = Attachment { circuit, access, is_open: false, untaken, untaken_bytes: 0, unacknowledged };
+            occupied.holders.push_back(holder);
+        }
+        if let Some(step) = step {
+            self.apply(&name, step, edit.change, None, lower);
+        }
+        if access != Access::End && !is_housekeeping(access) {
+            lower.streams.storage.start_delivering(&name);
+        }
+        self.respond_later(&name, Pending { circuit, response: Response::Opened(snapshot), filter }, is_kept, lower);
+        if !needs_log || access == Access::End {
+            self.limit_wait_for_log(&name, lower);
+        }
+        Ok(())
+    }
+
+    /// Lets the latest response about a name go after [`COMMIT_TIMEOUT`], even if the log has not caught up.
+    fn limit_wait_for_log(&mut self, name: &str, lower: &Layers) {
+        let awaited = self.home.occupied.get(name).map(|occupied| occupied.awaited);
+        if let Some(at) = awaited.filter(|at| *at > lower.streams.storage.last_stored()) {
+            self.timers.set(SessionTimer::Commit(at, self.home.last_pending), Some(lower.net.cx.now + COMMIT_TIMEOUT));
+        }
+    }
+
+    pub(super) fn on_commit_due(&mut self, at: Position, number: u64) {
+        if let Some(pending) = self.home.commits.remove(&(at, number)) {
+            self.home.commits.insert((Position::default(), number), pending);
+        }
+    }
+
+    /// Changes a session, and announces that if other brokers have to know.
+    fn apply(&mut self, name: &Arc<str>, step: Step, change: Change, event: Option<Event>, lower: &mut Layers) {
+        if step == Step::Update && change == Change::default() && event.is_none() {
+            return;
+        }
+        let before = lower.streams.storage.session(name).map(|session| session.standing);
+        lower.streams.change_session(name, step, change, event, lower.local, lower.net);
+        if before != lower.streams.storage.session(name).map(|session| session.standing) {
+            self.announce(name, lower);
+        }
+    }
+
+    /// Removes a holder, and returns the step that records it. The holder has passed on the events up to `sent`.
+    fn detach(&mut self, name: &Arc<str>, circuit: CircuitId, sent: Option<u64>, lower: &mut Layers) -> Step {
+        self.home.names.remove(&circuit);
+        let Some(Occupied { holders, .. }) = self.home.occupied.get_mut(name) else { return Step::Update };
+        let index = holders.iter().position(|holder| holder.circuit == circuit);
+        let holder = index.and_then(|index| holders.remove(index)).filter(|it| it.access != Access::Maintain);
+        let (Some(holder), storage) = (holder, &mut lower.streams.storage) else { return Step::Update };
+        if !holders.is_empty() {
+            storage.return_deliveries(name, holder.unacknowledged);
+            return Step::Update;
+        }
+        let delivered = storage.stop_delivering(name);
+        let sent = sent.filter(|_| !is_shared(holder.access)).map_or(delivered, |sent| sent.min(delivered));
+        Step::Release { at: storage.session_clock(&lower.net.cx), sent }
+    }
+
+    /// Removes a holder that has not released the session.
+    fn lose_holder(&mut self, name: &Arc<str>, circuit: CircuitId, lower: &mut Layers) {
+        let step = self.detach(name, circuit, None, lower);
+        if step != Step::Update {
+            self.apply(name, step, Change::default(), None, lower);
+            lower.streams.storage.postpone_alarm(name, RECONNECT_GRACE, &lower.net.cx);
+        }
+    }
+
+    /// Takes a session from all its holders.
+    fn evict_holders(&mut self, name: &Arc<str>, lower: &mut Layers) {
+        while let Some(holder) = self.home.occupied.get(name).and_then(|occupied| occupied.holders.front()) {
+            let circuit = holder.circuit;
+            self.lose_holder(name, circuit, lower);
+            self.close(circuit, Refusal::TakenOver { name: name.clone() }, lower.net);
+        }
+    }
+
+    pub(super) fn on_handover_due(&mut self, claimant: CircuitId, lower: &mut Layers) {
+        if let Some(name) = self.home.names.get(&claimant).cloned() {
+            self.evict_holders(&name, lower);
+            self.admit_claimants(&name, lower);
+        }
+    }
+
+    /// Handles the end of the circuit of a holder or claimant.
+    pub(super) fn on_holder_gone(&mut self, circuit: CircuitId, lower: &mut Layers) {
+        let Some(name) = self.home.names.get(&circuit).cloned() else { return };
+        if let Some(occupied) = self.home.occupied.get_mut(&name) {
+            occupied.is_handing_over &= occupied.claimants.front().is_some_and(|(first, _)| *first != circuit);
+            occupied.claimants.retain(|(claimant, _)| *claimant != circuit);
+        }
+        self.timers.set(SessionTimer::Handover(circuit), None);
+        self.lose_holder(&name, circuit, lower);
+        self.admit_claimants(&name, lower);
+    }
+
+    /// Deletes a session whose stamp is below `floor`. Its holder gets no time to publish a will, because the client
+    /// has connected elsewhere since.
+    pub(super) fn end_superseded(&mut self, name: &Arc<str>, floor: u64, lower: &mut Layers) {
+        let storage = &mut lower.streams.storage;
+        let Some(session) = storage.session(name).filter(|session| session.standing.stamp < floor) else { return };
+        let (backlog, cause) =
+            (session.backlog(), "its client has started another session while this one was unreachable");
+        storage.note_session_loss(name, backlog, cause, &mut lower.net.cx);
+        self.apply(name, Step::Delete, Change::default(), None, lower);
+        self.evict_holders(name, lower);
+        // Claimants that waited for the holders find the session gone, and start again.
+        for (circuit, _) in self.home.occupied.remove(name).unwrap_or_default().claimants {
+            self.home.names.remove(&circuit);
+            self.close(circuit, Refusal::UnknownName { name: name.clone() }, lower.net);
+        }
+    }
+}
+
+/// Changes and deliveries.
+impl Sessions {
+    pub(super) fn on_holder_request(&mut self, circuit: CircuitId, request: Request, lower: &mut Layers) {
+        match request {
+            Request::Credit(count) => {
+                let Some((name, holder)) = self.home.attachment(circuit) else { return };
+                let taken = holder.untaken.drain(..holder.untaken.len().min(count as usize));
+                holder.untaken_bytes -= taken.sum::<usize>();
+                lower.streams.storage.wake_session(&name);
+            }
+            Request::Edit { number, then, edit } => {
+                let adopted = edit.adopt.clone();
+                if let Err(refusal) = self.edit(circuit, number, then, edit, lower) {
+                    lower.streams.storage.abandon_adoption(&adopted);
+                    self.respond(circuit, Response::Edited { number, refusal: Some(Box::new(refusal)) }, lower.net);
+                }
+            }
+        }
+    }
+
+    fn edit(
+        &mut self,
+        circuit: CircuitId,
+        number: u64,
+        then: Then,
+        edit: Box<Edit>,
+        lower: &mut Layers,
+    ) -> Result<(), Refusal> {
+        let (name, _) = self.home.attachment(circuit).ok_or(Refusal::TakenOver { name: Arc::default() })?;
+        let storage = &mut lower.streams.storage;
+        storage.check_edit(&name, &edit, &mut lower.net.cx)?;
+        let session = storage.session(&name);
+        let is_kept = session.is_some_and(Session::is_kept) || Session::is_kept_after(session, &edit.change);
+        if let Some(failure) = storage.log_failure().filter(|_| !edit.adopt.is_empty()) {
+            return Err(failure);
+        }
+        let step = match then {
+            Then::Keep if edit.adopt.is_empty() => Step::Update,
+            Then::Keep if lower.streams.collect_backlogs(&edit.adopt, lower.local, lower.net) => {
+                lower.streams.adopt(&edit.adopt, lower.net)?
+            }
+            Then::Keep => {
+                self.home.adoptions.push((circuit, number, edit));
+                return Ok(());
+            }
+            _ if !edit.adopt.is_empty() => {
+                return Err(RejectionKind::InvalidArgument.refusal("only an update can adopt"));
+            }
+            Then::Release => self.detach(&name, circuit, edit.sent, lower),
+            Then::Delete => {
+                self.detach(&name, circuit, None, lower);
+                Step::Delete
+            }
+        };
+        let Edit { change, publish, .. } = *edit;
+        for holder in self.home.occupied.get_mut(&name).into_iter().flat_map(|occupied| &mut occupied.holders) {
+            for sequence in &change.ack {
+                if holder.unacknowledged.remove(sequence) {
+                    lower.streams.storage.wake_session(&name);
+                }
+            }
+        }
+        let (filter, needs_log) = (new_filters(&change), is_kept || publish.is_some());
+        self.apply(&name, step, change, publish, lower);
+        let response = Response::Edited { number, refusal: None };
+        self.respond_later(&name, Pending { circuit, response, filter }, needs_log, lower);
+        if then == Then::Delete {
+            self.evict_holders(&name, lower);
+        }
+        if then != Then::Keep {
+            self.admit_claimants(&name, lower);
+        }
+        Ok(())
+    }
+
+    /// Sends a response after the earlier ones about the name, and if `needs_log` after all entries so far are stored.
+    fn respond_later(&mut self, name: &str, pending: Pending, needs_log: bool, lower: &Layers) {
+        let Some(occupied) = self.home.occupied.get_mut(name) else { return };
+        if needs_log {
+            occupied.awaited = lower.streams.storage.last_appended();
+        }
+        self.home.last_pending += 1;
+        self.home.commits.insert((occupied.awaited, self.home.last_pending), pending);
+    }
+
+    /// Sends the responses whose entries are stored, continues adoptions, and delivers events.
+    pub(super) fn serve_holders(&mut self, lower: &mut Layers) {
+        while self.home.has_commits(&lower.streams.storage)
+            && let Some(((at, number), mut pending)) = self.home.commits.pop_first()
+        {
+            self.timers.set(SessionTimer::Commit(at, number), None);
+            let (storage, net) = (&lower.streams.storage, &mut *lower.net);
+            if let Some(failure) = storage.log_failure().filter(|_| at > storage.last_stored()) {
+                self.close(pending.circuit, failure, net);
+                self.on_holder_gone(pending.circuit, lower);
+            } else if let Some(filter) = pending.filter.take() {
+                let timeout = PROPAGATION_TIMEOUT + 2 * net.longest_round_trip();
+                self.timers.set(SessionTimer::Propagation(number), Some(net.cx.now + timeout));
+                self.home.propagating.insert(number, pending);
+                self.home.confirmations += 1;
+                let requester = Requester::Client(ClientId(SESSIONS_CLIENT), RequestId(number));
+                net.interest.await_propagation(requester, filter, &net.router, &mut net.cx);
+            } else {
+                self.send_pending(pending, lower);
+            }
+        }
+        if lower.streams.storage.take_adoption_news() {
+            for (circuit, number, edit) in std::mem::take(&mut self.home.adoptions) {
+                self.on_holder_request(circuit, Request::Edit { number, then: Then::Keep, edit }, lower);
+            }
+        }
+        while let Some(name) = lower.streams.storage.take_ready_session() {
+            self.deliver(&name, lower);
+        }
+    }
+
+    /// Takes the interest layer's confirmations out of the outputs.
+    pub(super) fn take_confirmations(&mut self, lower: &mut Layers) {
+        if !self.home.awaits_confirmations() {
+            return;
+        }
+        let mut confirmed = Vec::new();
+        lower.net.cx.out.retain(|output| match output {
+            Output::Reply { client: ClientId(SESSIONS_CLIENT), request, .. } => {
+                confirmed.push(request.0);
+                false
+            }
+            _ => true,
+        });
+        self.home.confirmations = self.home.confirmations.saturating_sub(confirmed.len());
+        for number in confirmed {
+            self.end_propagation(number, lower);
+        }
+    }
+
+    pub(super) fn end_propagation(&mut self, number: u64, lower: &mut Layers) {
+        self.timers.set(SessionTimer::Propagation(number), None);
+        if let Some(pending) = self.home.propagating.remove(&number) {
+            self.send_pending(pending, lower);
+        }
+    }
+
+    fn send_pending(&mut self, Pending { circuit, response, .. }: Pending, lower: &mut Layers) {
+        if matches!(response, Response::Opened(_))
+            && let Some((name, holder)) = self.home.attachment(circuit)
+        {
+            holder.is_open = true;
+            lower.streams.storage.wake_session(&name);
+        }
+        self.respond(circuit, response, lower.net);
+    }
+
+    /// Delivers a session's events while a holder has room. The holders of a shared session take turns.
+    fn deliver(&mut self, name: &Arc<str>, lower: &mut Layers) {
+        while let Some(Occupied { holders, is_handing_over: false, .. }) = self.home.occupied.get_mut(name)
+            && let Some(index) = holders.iter().position(Attachment::has_room)
+            && let Some(delivery) = lower.streams.storage.next_delivery(name, &mut lower.net.cx)
+        {
+            let (holder, bytes) = (&mut holders[index], delivery.event.as_bytes().len());
+            holder.untaken.push_back(bytes);
+            holder.untaken_bytes += bytes;
+            if is_shared(holder.access) && delivery.sequence > 0 {
+                holder.unacknowledged.insert(delivery.sequence);
+            }
+            let circuit = holder.circuit;
+            holders.rotate_left(index + 1);
+            self.respond(circuit, Response::Deliver(delivery), lower.net);
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Announcements of sessions, the routes to their homes, and conflicts between sessions of one name.
+//!
+//! A broker that knows two sessions of a name marks the one with the lower stamp as superseded, and tells its home. The
+//! mark stays until that home has deleted the session, so an old session ends even if its successor has ended first.
+
+use super::{Layers, PeerKind, Sessions};
+use crate::BrokerId;
+use crate::envelope::session::{Place, SessionMessage, Standing};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+impl Sessions {
+    /// The peer through which a home at or below a peer is reachable.
+    pub(super) fn route_to(&self, home: BrokerId) -> Option<BrokerId> {
+        self.routes.get(&home)?.last().copied()
+    }
+
+    /// The peer to which a message for a home goes. A leaf leaves unknown homes to its parent.
+    pub(super) fn next_hop(&self, home: BrokerId) -> Option<BrokerId> {
+        self.route_to(home).or_else(|| self.peers.responsive(PeerKind::Parent).next())
+    }
+
+    /// Announces the sessions of this broker and of the leaves below it to a new peer.
+    pub(super) fn send_listings(&mut self, peer: BrokerId, lower: &Layers) {
+        let (storage, own) = (&lower.streams.storage, lower.net.cx.identity.id);
+        self.peers.send(peer, &SessionMessage::Listing { home: own, sessions: storage.session_standings() });
+        for (&home, peers) in &self.routes {
+            if peers.iter().any(|peer| self.peers.is_leaf(*peer)) {
+                let standing = |name: &Arc<str>| Some((name.clone(), storage.directory().place(name, home)?.standing));
+                let sessions = storage.directory().names_at(home).filter_map(standing).collect();
+                self.peers.send(peer, &SessionMessage::Listing { home, sessions });
+            }
+        }
+    }
+
+    pub(super) fn on_listing(
+        &mut self,
+        from: BrokerId,
+        home: BrokerId,
+        sessions: Vec<(Arc<str>, Standing)>,
+        lower: &mut Layers,
+    ) {
+        if home == lower.net.cx.identity.id {
+            return;
+        }
+        let peers = self.routes.entry(home).or_default();
+        peers.retain(|peer| *peer != from);
+        peers.push(from);
+        if self.peers.is_leaf(from) {
+            self.peers.send_upwards(&SessionMessage::Listing { home, sessions: sessions.clone() });
+        }
+        let (storage, listed) = (&mut lower.streams.storage, sessions.iter().map(|it| &it.0).collect::<BTreeSet<_>>());
+        let gone: Vec<_> = storage.directory().names_at(home).filter(|name| !listed.contains(name)).cloned().collect();
+        for name in gone {
+            storage.set_place(&name, home, None, &mut lower.net.cx);
+        }
+        for (name, standing) in &sessions {
+            self.learn(home, name, *standing, lower);
+        }
+    }
+
+    pub(super) fn on_announce(
+        &mut self,
+        from: BrokerId,
+        home: BrokerId,
+        name: &Arc<str>,
+        standing: Option<Standing>,
+        lower: &mut Layers,
+    ) {
+        if !self.routes.get(&home).is_some_and(|peers| peers.contains(&from)) {
+            return;
+        }
+        if self.peers.is_leaf(from) {
+            self.peers.send_upwards(&SessionMessage::Announce { home, name: name.clone(), standing });
+        }
+        match standing {
+            Some(standing) => self.learn(home, name, standing, lower),
+            None => lower.streams.storage.set_place(name, home, None, &mut lower.net.cx),
+        }
+    }
+
+    pub(super) fn on_home_gone(&mut self, from: BrokerId, home: BrokerId) {
+        let Some(peers) = self.routes.get_mut(&home).filter(|peers| peers.contains(&from)) else { return };
+        peers.retain(|peer| *peer != from);
+        if self.peers.is_leaf(from) && !peers.iter().any(|peer| self.peers.is_leaf(*peer)) {
+            self.peers.send_upwards(&SessionMessage::HomeGone { home });
+        }
+        if peers.is_empty() {
+            self.routes.remove(&home);
+        }
+    }
+
+    pub(super) fn drop_routes_through(&mut self, peer: BrokerId) {
+        let homes = self.routes.iter().filter(|(_, peers)| peers.contains(&peer));
+        for home in homes.map(|(home, _)| *home).collect::<Vec<_>>() {
+            self.on_home_gone(peer, home);
+        }
+    }
+
+    /// Announces the current state of one of this broker's sessions.
+    pub(super) fn announce(&mut self, name: &Arc<str>, lower: &mut Layers) {
+        let standing = lower.streams.storage.session(name).map(|session| session.standing);
+        let home = lower.net.cx.identity.id;
+        self.peers.send_upwards(&SessionMessage::Announce { home, name: name.clone(), standing });
+        self.resolve_conflict(name, lower);
+    }
+
+    /// Records that another broker has a session.
+    fn learn(&mut self, home: BrokerId, name: &Arc<str>, standing: Standing, lower: &mut Layers) {
+        let storage = &mut lower.streams.storage;
+        let floor = storage.directory().place(name, home).map(|old| old.floor).filter(|floor| standing.stamp < *floor);
+        storage.set_place(name, home, Some(Place { home, standing, floor: floor.unwrap_or(0) }), &mut lower.net.cx);
+        match floor {
+            Some(floor) => self.supersede(home, name, floor, lower),
+            None => self.resolve_conflict(name, lower),
+        }
+    }
+
+    /// The sessions of a name that this broker knows, including its own.
+    pub(super) fn known_places(name: &str, lower: &Layers) -> Vec<Place> {
+        let (storage, home) = (&lower.streams.storage, lower.net.cx.identity.id);
+        let own = storage.session(name).map(|session| Place { home, standing: session.standing, floor: 0 });
+        storage.directory().places(name).iter().copied().chain(own).collect()
+    }
+
+    /// Supersedes all sessions of a name but the one that was claimed last.
+    fn resolve_conflict(&mut self, name: &Arc<str>, lower: &mut Layers) {
+        let mut places = Sessions::known_places(name, lower);
+        places.retain(|place| !place.is_superseded());
+        places.sort_unstable_by_key(Place::rank);
+        let Some(winner) = places.pop() else { return };
+        for loser in places {
+            let floor = winner.standing.stamp.max(loser.standing.stamp.saturating_add(1));
+            if loser.home != lower.net.cx.identity.id {
+                lower.streams.storage.set_place(name, loser.home, Some(Place { floor, ..loser }), &mut lower.net.cx);
+            }
+            self.supersede(loser.home, name, floor, lower);
+        }
+    }
+
+    /// Ends a session unless its stamp has reached `floor`, or passes that request on towards its home.
+    pub(super) fn supersede(&mut self, home: BrokerId, name: &Arc<str>, floor: u64, lower: &mut Layers) {
+        if home == lower.net.cx.identity.id {
+            self.end_superseded(name, floor, lower);
+        } else if let Some(peer) = self.route_to(home) {
+            self.peers.send(peer, &SessionMessage::Supersede { home, name: name.clone(), floor });
+        }
+    }
+}

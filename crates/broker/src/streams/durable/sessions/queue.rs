@@ -1,0 +1,495 @@
+//! The queues of sessions.
+//!
+//! A queue lists positions in the log, so an event is stored once however many sessions want it, and an idle session
+//! costs nothing. Recovery rebuilds the queues by matching the log's events again, in order with the changes of the
+//! filters. Recent events are cached, and older ones are read from the log when a holder is ready for them.
+//!
+//! An event that a session wants but does not queue **passes**: it waits in memory at its place in the order, and only
+//! while the session has a holder.
+
+use super::table::{Session, SessionRecord, Step};
+use crate::common::is_expired;
+use crate::context::Context;
+use crate::envelope::Stream;
+use crate::envelope::reserved::SESSION_NAME_PREFIX;
+use crate::envelope::reserved::attribute::QOS;
+use crate::envelope::session::{Change, SessionDelivery};
+use crate::streams::durable::acked::before;
+use crate::streams::durable::redelivery::{DISK_RETRY_DELAY, ScheduledTask};
+use crate::streams::durable::{Entry, LogRecord, ReadPurpose, ReadResult, Storage};
+use crate::{After, EventId, OutputExt, Position, Problem, Time};
+use enroute_filter::Event;
+use std::collections::btree_map::Entry as MapEntry;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The most events in all queues together. An event counts once for each session.
+const MAX_TOTAL_QUEUED: usize = 10_000_000;
+/// The size of the cache at a broker with a log.
+const CACHE_BYTES: usize = 16 << 20;
+/// The size of the cache at a broker without a log, where it holds the only copy of each event.
+const MEMORY_BYTES: usize = 256 << 20;
+/// The size of one read from the log.
+const READ_BYTES: usize = 64 << 10;
+/// The most bytes of passing events for one session, and for all. Beyond the latter, each session keeps a few.
+const MAX_PASSING_BYTES: usize = 16 << 20;
+const MAX_TOTAL_PASSING_BYTES: usize = 192 << 20;
+const GUARANTEED_PASSING_BYTES: usize = 64 << 10;
+/// Losses are logged at most this often, and make the broker degraded for the second span.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const ALERT_TIME: Duration = Duration::from_secs(3_600);
+
+/// An event with what its delivery needs.
+#[derive(Clone, Debug)]
+pub(crate) struct Body {
+    pub(crate) id: EventId,
+    pub(crate) event: Event,
+    /// The broker's running time when the event arrived, and its age then.
+    pub(crate) stored: Time,
+    pub(crate) age: Duration,
+    pub(crate) is_durable: bool,
+}
+
+impl Body {
+    fn size(&self) -> usize {
+        self.event.as_bytes().len() + size_of::<Passing>()
+    }
+
+    fn of_entry(entry: &Entry, cx: &Context) -> Option<Body> {
+        let durable = Some(Stream::Durable);
+        let (id, age, is_durable) = match &entry.record {
+            LogRecord::Published { .. } => (cx.own_id(entry.at), Duration::ZERO, true),
+            LogRecord::Received { id, stream, .. } => (*id, Duration::ZERO, *stream == durable),
+            LogRecord::ReceivedLate { id, stream, age, .. } => (*id, *age, *stream == durable),
+            LogRecord::Backfilled { id, age, .. } | LogRecord::Redelivered { id, age, .. } => (*id, *age, true),
+            _ => return None,
+        };
+        Some(Body { id, event: entry.event.as_ref()?.unshared(), stored: entry.stored, age, is_durable })
+    }
+}
+
+/// The sessions that an event matches.
+#[derive(Debug, Default)]
+pub(crate) struct Audience {
+    pub(crate) queued: Vec<Arc<str>>,
+    pub(crate) passing: Vec<Arc<str>>,
+    /// The sessions that would queue it but have subscribed later, each named with [`SESSION_NAME_PREFIX`].
+    pub(crate) excluded: Vec<Arc<str>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Queues {
+    /// The number of queues that list each position.
+    references: BTreeMap<Position, u32>,
+    total: usize,
+    cache: BTreeMap<Position, Body>,
+    cached_bytes: usize,
+    /// The sessions whose events are being delivered.
+    readers: BTreeMap<Arc<str>, Reader>,
+    passing_bytes: usize,
+    /// Those that may have an event to deliver, and those whose next event is not stored yet.
+    ready: BTreeSet<Arc<str>>,
+    unstored: BTreeSet<Arc<str>>,
+    /// The time of the last loss that was logged, and its description.
+    last_loss: Option<(Time, String)>,
+}
+
+/// The progress of delivery for one session.
+#[derive(Debug, Default)]
+struct Reader {
+    /// The highest sequence number that has been delivered.
+    cursor: u64,
+    /// The events that a holder has left unacknowledged while others stay.
+    returned: BTreeSet<u64>,
+    passing: VecDeque<Passing>,
+    passing_bytes: usize,
+    is_reading: bool,
+}
+
+#[derive(Debug)]
+struct Passing {
+    /// The sequence number of the queued event before it.
+    after: u64,
+    /// The position that has to be stored before it may leave.
+    at: Position,
+    body: Body,
+}
+
+impl Queues {
+    pub(super) fn total(&self) -> usize {
+        self.total
+    }
+
+    pub(super) fn retain(&mut self, at: Position) {
+        *self.references.entry(at).or_default() += 1;
+        self.total += 1;
+    }
+
+    pub(super) fn release(&mut self, at: Position) {
+        let MapEntry::Occupied(mut references) = self.references.entry(at) else { return };
+        *references.get_mut() -= 1;
+        self.total -= 1;
+        if *references.get() == 0 {
+            references.remove();
+            self.cached_bytes -= self.cache.remove(&at).map_or(0, |body| body.size());
+        }
+    }
+
+    pub(super) fn push(&mut self, name: &Arc<str>, session: &mut Session, at: Position) {
+        session.last_sequence += 1;
+        session.queue.push_back((session.last_sequence, at));
+        self.retain(at);
+        self.wake(name);
+    }
+
+    fn wake(&mut self, name: &Arc<str>) {
+        if self.readers.contains_key(name) {
+            self.ready.insert(name.clone());
+        }
+    }
+
+    fn cache(&mut self, at: Position, body: Body) {
+        if self.references.contains_key(&at)
+            && let MapEntry::Vacant(vacant) = self.cache.entry(at)
+        {
+            self.cached_bytes += vacant.insert(body).size();
+        }
+    }
+
+    /// Shrinks the cache to its limit. The log has all its events.
+    fn trim_cache(&mut self) {
+        while self.cached_bytes > CACHE_BYTES
+            && let Some((_, body)) = self.cache.pop_first()
+        {
+            self.cached_bytes -= body.size();
+        }
+    }
+
+    pub(super) fn problem(&self, cx: &Context) -> Option<Problem> {
+        let (_, cause) = self.last_loss.as_ref().filter(|(at, _)| cx.now < *at + ALERT_TIME)?;
+        let remedy = "reconnect the client, end its session with a clean start, or raise the limit";
+        Some(Problem::new("session_messages_dropped", cause, remedy))
+    }
+}
+
+/// Filling queues.
+impl Storage {
+    /// The sessions that want an event which was published no later than `latest`.
+    pub(crate) fn audience(&mut self, event: &Event, is_durable: bool, latest: Time) -> Audience {
+        let mut audience = Audience::default();
+        if !self.sessions.has_filters() {
+            return audience;
+        }
+        let mut matches = self.sessions.filters.matches(event);
+        matches.sort_unstable();
+        let may_queue = is_durable || event.get(QOS).is_some();
+        for same in matches.chunk_by(|a, b| a.0 == b.0) {
+            let name = &same[0].0;
+            let Some(session) = self.session(name) else { continue };
+            let subscriptions = || same.iter().filter_map(|(_, key)| session.get(key));
+            let older = || subscriptions().filter(|it| it.subscribed_at <= latest);
+            if may_queue && older().any(|it| it.value.is_queued) {
+                audience.queued.push(name.clone());
+                continue;
+            }
+            if may_queue && subscriptions().any(|it| it.value.is_queued) {
+                audience.excluded.push(format!("{SESSION_NAME_PREFIX}{name}").into());
+            }
+            if older().next().is_some() && self.sessions.queues.readers.contains_key(name) {
+                audience.passing.push(name.clone());
+            }
+        }
+        audience
+    }
+
+    /// Adds the event at a position to queues that have room. Returns the last session that has none, and their number.
+    fn push_to_queues(&mut self, names: &[Arc<str>], at: Position, has_room: bool) -> Option<(Arc<str>, u64)> {
+        let (queues, mut full) = (&mut self.sessions.queues, None);
+        for name in names {
+            let Some(session) = self.ledger.sessions.sessions.get_mut(name) else { continue };
+            if has_room && session.queue.len() < session.max_queued as usize && queues.total < MAX_TOTAL_QUEUED {
+                queues.push(name, session, at);
+            } else {
+                session.lost += 1;
+                full = Some((name.clone(), full.map_or(1, |(_, count)| count + 1)));
+            }
+        }
+        full
+    }
+
+    /// Queues an event that has just been appended at a position, or without one an event that stays in memory.
+    pub(crate) fn enqueue(&mut self, names: &[Arc<str>], at: Option<Position>, body: &Body, cx: &mut Context) {
+        if names.is_empty() {
+            return;
+        }
+        let has_room = at.is_some() || self.sessions.queues.cached_bytes + body.size() <= MEMORY_BYTES;
+        if at.is_some() {
+            self.sessions.queues.trim_cache();
+        }
+        let at = at.unwrap_or_else(|| cx.next_event_id().into());
+        if let Some((name, count)) = self.push_to_queues(names, at, has_room) {
+            self.note_session_loss(&name, count, "its queue is full", cx);
+        }
+        self.sessions.queues.cache(at, Body { event: body.event.unshared(), ..*body });
+    }
+
+    /// Passes an event to sessions with holders, once the log is stored up to `at`. A full buffer drops its oldest.
+    pub(crate) fn pass(&mut self, names: &[Arc<str>], at: Position, body: &Body, cx: &mut Context) {
+        if names.is_empty() {
+            return;
+        }
+        let (body, queues) = (Body { event: body.event.unshared(), ..*body }, &mut self.sessions.queues);
+        for name in names {
+            let session = self.ledger.sessions.sessions.get(name);
+            let Some((reader, session)) = queues.readers.get_mut(name).zip(session) else { continue };
+            let is_crowded = queues.passing_bytes > MAX_TOTAL_PASSING_BYTES;
+            while reader.passing_bytes > if is_crowded { GUARANTEED_PASSING_BYTES } else { MAX_PASSING_BYTES }
+                && let Some(oldest) = reader.passing.pop_front()
+            {
+                reader.passing_bytes -= oldest.body.size();
+                queues.passing_bytes -= oldest.body.size();
+                cx.counters.lost_overflow += 1;
+            }
+            reader.passing_bytes += body.size();
+            queues.passing_bytes += body.size();
+            reader.passing.push_back(Passing { after: session.last_sequence, at, body: body.clone() });
+            queues.ready.insert(name.clone());
+        }
+    }
+
+    /// Offers the sessions a durable event of this broker that has just been appended.
+    pub(crate) fn offer_published(&mut self, at: Position, event: &Event, cx: &mut Context) {
+        let Audience { queued, passing, .. } = self.audience(event, true, Time(u64::MAX));
+        if !queued.is_empty() || !passing.is_empty() {
+            let (id, event) = (cx.own_id(at), event.clone());
+            let body = Body { id, event, stored: cx.uptime(), age: Duration::ZERO, is_durable: true };
+            self.enqueue(&queued, Some(at), &body, cx);
+            self.pass(&passing, at, &body, cx);
+        }
+    }
+
+    /// Repeats the queueing of an entry's event during recovery.
+    pub(crate) fn recover_queued(&mut self, at: Position, record: &LogRecord, event: &Event) {
+        let (is_durable, excluded) = match record {
+            LogRecord::Received { stream, excluded, .. } | LogRecord::ReceivedLate { stream, excluded, .. } => {
+                (*stream == Some(Stream::Durable), &excluded[..])
+            }
+            LogRecord::Published { .. } | LogRecord::Session(_) => (true, &[][..]),
+            _ => return,
+        };
+        let excluded: BTreeSet<&str> = excluded.iter().filter_map(|it| it.strip_prefix(SESSION_NAME_PREFIX)).collect();
+        let mut names = self.audience(event, is_durable, Time(u64::MAX)).queued;
+        names.retain(|name| !excluded.contains(&**name));
+        self.push_to_queues(&names, at, true);
+    }
+
+    /// Counts events that sessions have lost, and warns the operator. `name` is one of the sessions.
+    pub(crate) fn note_session_loss(&mut self, name: &str, count: u64, cause: &str, cx: &mut Context) {
+        cx.counters_ext.session_dropped += count;
+        if count > 0 {
+            self.warn_of_loss(format!("the session {name:?} has lost messages, because {cause}"), cx);
+        }
+    }
+
+    /// Warns the operator of lost events that sessions may have wanted. MQTT has no way to tell the clients.
+    pub(crate) fn note_session_gap(&mut self, gap: crate::Gap, cx: &mut Context) {
+        if self.sessions.has_filters() && gap != crate::Gap::unreachable(gap.after) {
+            let origin = gap.after.origin;
+            self.warn_of_loss(format!("sessions may lack messages, because events of broker {origin} are lost"), cx);
+        }
+    }
+
+    fn warn_of_loss(&mut self, warning: String, cx: &mut Context) {
+        let last_loss = &mut self.sessions.queues.last_loss;
+        if last_loss.as_ref().is_none_or(|(at, _)| *at + WARNING_INTERVAL <= cx.now) {
+            *last_loss = Some((cx.now, warning.clone()));
+            cx.emit(OutputExt::Warning(warning));
+        }
+    }
+
+    /// Whether a queue lists an event up to this position.
+    pub(crate) fn has_queued_upto(&self, upto: Position) -> bool {
+        self.sessions.queues.references.first_key_value().is_some_and(|(first, _)| *first <= upto)
+    }
+
+    /// Removes the events that retention is about to delete from all queues.
+    pub(crate) fn evict_queued(&mut self, upto: Position, cx: &mut Context) {
+        if self.has_queued_upto(upto) {
+            self.drop_queued(None, Position::default(), upto, "retention has deleted them", cx);
+        }
+    }
+
+    fn drop_queued(&mut self, name: Option<&Arc<str>>, after: Position, upto: Position, cause: &str, cx: &mut Context) {
+        if let Some((loser, count)) = self.apply_drop(name, after, upto) {
+            self.note_session_loss(&loser, count, cause, cx);
+            self.append_session(SessionRecord::Dropped { name: name.cloned(), after, upto }, cx);
+        }
+    }
+
+    /// Returns one of the sessions that lose events, and the number of those events in all of them.
+    pub(super) fn apply_drop(
+        &mut self,
+        name: Option<&Arc<str>>,
+        after: Position,
+        upto: Position,
+    ) -> Option<(Arc<str>, u64)> {
+        let (queues, mut loss) = (&mut self.sessions.queues, None);
+        let sessions = self.ledger.sessions.sessions.range_mut(name.cloned().unwrap_or_default()..);
+        for (name, session) in sessions.take_while(|(it, _)| name.is_none_or(|name| name == *it)) {
+            let length = session.queue.len();
+            session.queue.retain(|(_, at)| {
+                let is_gone = after < *at && *at <= upto;
+                if is_gone {
+                    queues.release(*at);
+                }
+                !is_gone
+            });
+            let count = (length - session.queue.len()) as u64;
+            if count > 0 {
+                session.lost += count;
+                queues.wake(name);
+                loss = Some((name.clone(), loss.map_or(count, |(_, others)| others + count)));
+            }
+        }
+        loss
+    }
+}
+
+/// Delivering from queues.
+impl Storage {
+    /// Starts to deliver a session's events from the oldest, unless that is under way.
+    pub(crate) fn start_delivering(&mut self, name: &Arc<str>) {
+        self.sessions.queues.readers.entry(name.clone()).or_default();
+        self.sessions.queues.wake(name);
+    }
+
+    /// Stops delivering, and returns the highest sequence number that was delivered.
+    pub(crate) fn stop_delivering(&mut self, name: &str) -> u64 {
+        let reader = self.sessions.queues.readers.remove(name).unwrap_or_default();
+        self.sessions.queues.passing_bytes -= reader.passing_bytes;
+        reader.cursor
+    }
+
+    /// Delivers again the events that a departed holder has not acknowledged.
+    pub(crate) fn return_deliveries(&mut self, name: &Arc<str>, sequences: BTreeSet<u64>) {
+        if let Some(reader) = self.sessions.queues.readers.get_mut(name) {
+            reader.returned.extend(sequences);
+        }
+        self.wake_session(name);
+    }
+
+    /// Reports a session by [`Storage::take_ready_session`], because its holders have room again.
+    pub(crate) fn wake_session(&mut self, name: &Arc<str>) {
+        self.sessions.queues.wake(name);
+    }
+
+    /// Whether a session has an event to deliver or an adoption to finish.
+    #[inline]
+    pub(crate) fn has_session_work(&self) -> bool {
+        !self.sessions.queues.ready.is_empty() || self.sessions.adoptions.has_news
+    }
+
+    pub(crate) fn take_ready_session(&mut self) -> Option<Arc<str>> {
+        self.sessions.queues.ready.pop_first()
+    }
+
+    /// Wakes the sessions whose next event waited for the log.
+    pub(crate) fn wake_unstored_sessions(&mut self) {
+        let queues = &mut self.sessions.queues;
+        queues.ready.extend(std::mem::take(&mut queues.unstored));
+    }
+
+    /// The next event for a session's holders. After `None`, the session is reported as ready when it has another.
+    pub(crate) fn next_delivery(&mut self, name: &Arc<str>, cx: &mut Context) -> Option<SessionDelivery> {
+        let mut expired = Vec::new();
+        let mut next = self.take_next(name, cx);
+        while let Some(delivery) = next.take_if(|it| is_expired(&it.event, it.age)) {
+            expired.extend(Some(delivery.sequence).filter(|sequence| *sequence > 0));
+            next = self.take_next(name, cx);
+        }
+        if !expired.is_empty() {
+            cx.counters_ext.expired += expired.len() as u64;
+            let session = self.ledger.sessions.sessions.get_mut(name)?;
+            for at in expired.iter().filter_map(|sequence| session.acknowledge(*sequence)) {
+                self.sessions.queues.release(at);
+            }
+            let change = Change { ack: expired, ..Change::default() };
+            self.append_session(SessionRecord::Changed { name: name.clone(), step: Step::Update, change }, cx);
+        }
+        next
+    }
+
+    fn take_next(&mut self, name: &Arc<str>, cx: &mut Context) -> Option<SessionDelivery> {
+        let stored = if self.is_logging() { self.stored } else { Position { incarnation: u64::MAX, number: 0 } };
+        let (queues, session) = (&mut self.sessions.queues, self.ledger.sessions.sessions.get(name)?);
+        let reader = queues.readers.get_mut(name)?;
+        while let Some(&first) = reader.returned.first()
+            && session.first_from(first).is_none_or(|(sequence, _)| sequence != first)
+        {
+            reader.returned.pop_first();
+        }
+        let queued = session.first_from(reader.returned.first().copied().unwrap_or(reader.cursor + 1));
+        let passing = reader.passing.front().filter(|it| queued.is_none_or(|(sequence, _)| it.after < sequence));
+        let (sequence, at) = passing.map(|it| (0, it.at)).or(queued)?;
+        if at > stored {
+            queues.unstored.insert(name.clone());
+            return None;
+        }
+        if sequence == 0 {
+            let body = reader.passing.pop_front()?.body;
+            reader.passing_bytes -= body.size();
+            queues.passing_bytes -= body.size();
+            let (Body { id, event, is_durable, .. }, age) = (body.clone(), body.age + cx.uptime().since(body.stored));
+            return Some(SessionDelivery { sequence, id, event, age, is_durable, is_redelivery: false });
+        }
+        let Some(Body { id, event, stored, age, is_durable }) = queues.cache.get(&at).cloned() else {
+            if !std::mem::replace(&mut reader.is_reading, true) {
+                self.fetch_bytes(ReadPurpose::Session(name.clone(), at), After::Position(before(at)), READ_BYTES, cx);
+            }
+            return None;
+        };
+        let is_redelivery = reader.returned.remove(&sequence) || sequence <= session.sent;
+        reader.cursor = reader.cursor.max(sequence);
+        let age = age + self.age_with_downtime(at, stored, cx);
+        Some(SessionDelivery { sequence, id, event, age, is_durable, is_redelivery })
+    }
+
+    /// Caches the result of a read for the event at `needed`.
+    pub(crate) fn on_read_for_session(
+        &mut self,
+        name: &Arc<str>,
+        needed: Position,
+        found: ReadResult,
+        cx: &mut Context,
+    ) {
+        let lost = found.lost.map(|(lost, _)| lost);
+        if found.entries.is_empty() && lost.is_none() {
+            // The disk does not return the entries at the moment.
+            return self.schedule(cx.now + DISK_RETRY_DELAY, name, ScheduledTask::SessionRead, cx);
+        }
+        if self.is_logging() {
+            self.sessions.queues.trim_cache();
+        }
+        let queues = &mut self.sessions.queues;
+        for entry in &found.entries {
+            if queues.references.contains_key(&entry.at)
+                && let Some(body) = Body::of_entry(entry, cx)
+            {
+                queues.cache(entry.at, body);
+            }
+        }
+        if queues.references.contains_key(&needed) && !queues.cache.contains_key(&needed) {
+            let upto = lost.unwrap_or(needed).max(needed);
+            self.drop_queued(Some(name), before(needed), upto, "a part of the log is unreadable", cx);
+        }
+        self.end_session_read(name);
+    }
+
+    pub(crate) fn end_session_read(&mut self, name: &Arc<str>) {
+        if let Some(reader) = self.sessions.queues.readers.get_mut(name) {
+            reader.is_reading = false;
+        }
+        self.wake_session(name);
+    }
+}

@@ -1,0 +1,180 @@
+//! The stored state of sessions, as it is in the log and in checkpoints.
+
+use super::directory::Directory;
+use crate::envelope::session::{Change, Place, SessionValue, Standing};
+use crate::{BrokerId, Position, Time};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The most events in a queue, unless the session sets another limit.
+const DEFAULT_MAX_QUEUED: u32 = 1_000_000;
+/// The size that a value counts for besides its key and its bytes.
+const VALUE_OVERHEAD: usize = 16;
+
+/// An entry of the log about sessions. Times are on the [session clock](super::Storage::session_clock).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum SessionRecord {
+    /// A session has changed. If the entry has an event, that is a durable event of this broker.
+    Changed { name: Arc<str>, step: Step, change: Change },
+    /// The events after one position and up to another are gone from the log, for one session or for all.
+    Dropped { name: Option<Arc<str>>, after: Position, upto: Position },
+    /// The sessions that had a holder have lost it in a crash.
+    Orphaned { at: Duration },
+    /// Another broker has a session, or no longer has it.
+    Located { name: Arc<str>, home: BrokerId, place: Option<Place> },
+    /// The brokers with which this one shares sessions.
+    Peers(BTreeSet<BrokerId>),
+}
+
+/// The part of a change that concerns the session as a whole.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Step {
+    /// The session has a holder, and is created if necessary.
+    Claim {
+        stamp: u64,
+    },
+    Update,
+    /// Durable subscriptions are deleted, and the events at these positions join the queue.
+    Adopt {
+        subscriptions: Vec<Arc<str>>,
+        events: Vec<Position>,
+    },
+    /// The last holder has left, and may have passed on the events up to `sent`.
+    Release {
+        at: Duration,
+        sent: u64,
+    },
+    Delete,
+}
+
+/// The sessions whose home is this broker, and its knowledge of the others.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SessionTable {
+    pub(super) sessions: BTreeMap<Arc<str>, Box<Session>>,
+    pub(super) directory: Directory,
+    pub(super) peers: BTreeSet<BrokerId>,
+}
+
+impl SessionTable {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sessions.is_empty() && self.directory.is_empty() && self.peers.is_empty()
+    }
+}
+
+/// One session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Session {
+    pub(crate) standing: Standing,
+    pub(crate) alarm: Option<Duration>,
+    /// The time when its last holder left, or `None` while it has one.
+    pub(super) released_at: Option<Duration>,
+    /// Sorted by key. Most sessions have two or three, for which a tree would take ten times the memory.
+    pub(super) values: Vec<KeyedValue>,
+    pub(super) bytes: usize,
+    pub(super) subscriptions: u64,
+    /// The sequence numbers of the unacknowledged events in ascending order, with their positions in the log.
+    pub(super) queue: VecDeque<(u64, Position)>,
+    pub(super) max_queued: u32,
+    pub(super) last_sequence: u64,
+    /// The highest sequence number that an earlier holder may have passed on.
+    pub(super) sent: u64,
+    pub(super) lost: u64,
+    /// The time at which it is next reported as due.
+    #[serde(skip)]
+    pub(super) due_at: Option<Duration>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KeyedValue {
+    pub(super) key: Arc<str>,
+    pub(super) value: SessionValue,
+    /// The time when its filter was added, or 0 if an earlier incarnation did that.
+    #[serde(skip)]
+    pub(super) subscribed_at: Time,
+}
+
+/// The size of a value. A key counts twice, because JSON may have to escape it.
+pub(super) fn value_size(key: &str, value: &SessionValue) -> usize {
+    2 * key.len() + value.bytes.len() + VALUE_OVERHEAD
+}
+
+impl Session {
+    pub(super) fn new() -> Session {
+        Session {
+            standing: Standing { stamp: 0, is_persistent: false },
+            alarm: None,
+            released_at: None,
+            values: Vec::new(),
+            bytes: 0,
+            subscriptions: 0,
+            queue: VecDeque::new(),
+            max_queued: DEFAULT_MAX_QUEUED,
+            last_sequence: 0,
+            sent: 0,
+            lost: 0,
+            due_at: None,
+        }
+    }
+
+    /// Whether the session outlives its holder.
+    pub(crate) fn is_kept(&self) -> bool {
+        self.standing.is_persistent || self.alarm.is_some()
+    }
+
+    /// Whether the session would outlive its holder after a change.
+    pub(crate) fn is_kept_after(session: Option<&Session>, change: &Change) -> bool {
+        change.is_persistent.unwrap_or(session.is_some_and(|it| it.standing.is_persistent))
+            || change.alarm.unwrap_or(session.and_then(|it| it.alarm)).is_some()
+    }
+
+    pub(crate) fn backlog(&self) -> u64 {
+        self.queue.len() as u64
+    }
+
+    fn find(&self, key: &str) -> Result<usize, usize> {
+        self.values.binary_search_by(|it| (*it.key).cmp(key))
+    }
+
+    pub(super) fn get(&self, key: &str) -> Option<&KeyedValue> {
+        self.find(key).ok().map(|index| &self.values[index])
+    }
+
+    /// Sets or removes a value, and returns the previous one.
+    pub(super) fn set(&mut self, key: &Arc<str>, value: Option<&SessionValue>, now: Time) -> Option<SessionValue> {
+        let found = self.find(key);
+        let old = found.ok().map(|index| self.values.remove(index));
+        if let Some(old) = &old {
+            self.bytes -= value_size(key, &old.value);
+            self.subscriptions -= u64::from(old.value.filter.is_some());
+        }
+        if let Some(value) = value {
+            self.bytes += value_size(key, value);
+            self.subscriptions += u64::from(value.filter.is_some());
+            // A subscription that is renewed must still get the events that were on their way.
+            let subscribed_at = old.as_ref().filter(|it| it.value.filter.is_some()).map_or(now, |it| it.subscribed_at);
+            if self.values.len() < 4 {
+                self.values.reserve_exact(1);
+            }
+            let index = found.unwrap_or_else(|index| index);
+            self.values.insert(index, KeyedValue { key: key.clone(), value: value.clone(), subscribed_at });
+        }
+        old.map(|old| old.value)
+    }
+
+    /// The first event of the queue whose sequence number is at least this one.
+    pub(super) fn first_from(&self, sequence: u64) -> Option<(u64, Position)> {
+        self.queue.get(self.queue.partition_point(|(number, _)| *number < sequence)).copied()
+    }
+
+    /// Removes an event from the queue, and returns its position.
+    pub(super) fn acknowledge(&mut self, sequence: u64) -> Option<Position> {
+        let index = self.queue.binary_search_by_key(&sequence, |(number, _)| *number).ok()?;
+        let removed = self.queue.remove(index).map(|(_, at)| at);
+        if self.queue.is_empty() {
+            self.queue = VecDeque::new();
+        }
+        removed
+    }
+}

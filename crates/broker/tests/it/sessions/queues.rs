@@ -1,0 +1,188 @@
+//! One session at its home.
+
+use super::*;
+use crate::support::{HOUR, durable_subscription, event};
+
+fn publish_all(world: &mut World, broker: BrokerId, values: impl IntoIterator<Item = i64>) {
+    for x in values {
+        publish(world, broker, Mode::Durable, event("x", x));
+    }
+    world.advance(SECOND);
+}
+
+fn restart(world: &mut World, broker: BrokerId) {
+    world.kill(broker);
+    world.start_with_log("core0");
+}
+
+#[test]
+fn a_queue_keeps_its_order_and_numbers_through_filter_changes_and_restarts() {
+    // The second amount passes through checkpoints.
+    for padding in [0, 120] {
+        let mut world = new_world();
+        let [home] = cores(&mut world);
+        let holder = Holder::resume(&mut world, home, "s");
+        holder.update(&mut world, subscribe("low", "x < 10 AND x > 0"));
+        holder.update(&mut world, subscribe("one", "x = 1"));
+        publish_all(&mut world, home, [1, 2, 11]);
+        holder.update(&mut world, subscribe("high", "x > 10"));
+        holder.update(&mut world, change(|it| (it.remove, it.ack) = (vec!["low".into()], vec![2])));
+        publish_all(&mut world, home, [3, 12]);
+        assert_eq!(holder.take(&mut world), [(1, 1), (2, 2), (3, 12)]);
+        publish_all(&mut world, home, vec![0; padding]);
+        restart(&mut world, home);
+        publish_all(&mut world, home, [13]);
+        let holder = Holder::resume(&mut world, home, "s");
+        world.advance(SECOND);
+        assert_eq!(holder.state(&world).map(|it| (it.is_present, it.entries.len(), it.backlog)), Some((true, 2, 3)));
+        assert_eq!(world.inboxes[&(home, holder.client)].tries, [1, 1, 0], "only the last is certainly new");
+        assert_eq!(holder.take(&mut world), [(1, 1), (3, 12), (4, 13)]);
+    }
+}
+
+#[test]
+fn other_events_pass_in_order_only_while_there_is_a_holder() {
+    let mut world = new_world();
+    let [home] = cores(&mut world);
+    let holder = Holder::resume(&mut world, home, "s");
+    holder.update(&mut world, subscribe("all", "x > 0"));
+    for (x, mode) in [(1, Mode::Durable), (2, Mode::BestEffort), (3, Mode::Durable)] {
+        publish(&mut world, home, mode, event("x", x));
+    }
+    world.advance(SECOND);
+    assert_eq!(holder.take(&mut world), [(1, 1), (0, 2), (2, 3)]);
+    holder.update(&mut world, change(|it| it.ack = vec![1, 2]));
+    holder.release(&mut world);
+    publish(&mut world, home, Mode::BestEffort, event("x", 4));
+    assert_eq!(Holder::resume(&mut world, home, "s").take(&mut world), []);
+}
+
+#[test]
+fn a_broker_without_a_log_queues_in_memory_up_to_the_limit() {
+    let mut world = new_world();
+    let home = world.start("core0");
+    let holder = Holder::resume(&mut world, home, "s");
+    holder.update(&mut world, subscribe("all", "x > 0"));
+    holder.update(&mut world, change(|it| it.max_queued = Some(2)));
+    holder.release(&mut world);
+    for x in 1..=3 {
+        let event = Event::builder().attribute("x", x).attribute("mqtt.qos", 1).build().unwrap();
+        publish(&mut world, home, Mode::BestEffort, event);
+    }
+    let holder = Holder::resume(&mut world, home, "s");
+    assert_eq!((holder.take(&mut world), holder.state(&world).unwrap().lost), (vec![(1, 1), (2, 2)], 1));
+    assert_eq!(world.broker(home).status_ext().counters.session_dropped, 1);
+}
+
+#[test]
+fn a_new_subscription_gets_no_older_event_that_arrives_late() {
+    let mut world = new_world();
+    let [home, source] = cores(&mut world);
+    let holder = Holder::resume(&mut world, home, "s");
+    holder.update(&mut world, subscribe("low", "x = 1"));
+    publish_all(&mut world, source, [1]);
+    world.cut(home, source);
+    publish_all(&mut world, source, [2, 1]);
+    holder.send(&mut world, SessionCommand::Update(subscribe("high", "x = 2")));
+    world.advance(SECOND);
+    world.link(home, source);
+    world.advance(5 * SECOND);
+    publish_all(&mut world, source, [2]);
+    restart(&mut world, home);
+    let holder = Holder::resume(&mut world, home, "s");
+    world.advance(SECOND);
+    assert_eq!(holder.take(&mut world), [(1, 1), (2, 1), (3, 2)]);
+}
+
+#[test]
+fn retention_counts_what_it_takes_from_a_queue_or_keeps_it() {
+    for (policy, expected, lost) in
+        [(RetentionPolicy::Evict, &[(3, 3)][..], 2), (RetentionPolicy::Refuse, &[(1, 1), (2, 2), (3, 3)], 0)]
+    {
+        let mut world = new_world();
+        world.config_ext.retention = policy;
+        let [home] = cores(&mut world);
+        Holder::resume(&mut world, home, "s").update(&mut world, subscribe("all", "x > 0"));
+        publish_all(&mut world, home, [1, 2]);
+        let upto = world.disks[&home].end();
+        publish_all(&mut world, home, [3]);
+        world.input_ext(home, InputExt::RetentionDue { upto, is_over_size: true });
+        world.advance(SECOND);
+        restart(&mut world, home);
+        let holder = Holder::resume(&mut world, home, "s");
+        world.advance(SECOND);
+        assert_eq!((&holder.take(&mut world)[..], holder.state(&world).unwrap().lost), (expected, lost));
+    }
+}
+
+#[test]
+fn adoption_merges_backlogs_in_order_and_deletes_the_subscriptions() {
+    let mut world = new_world();
+    let [home] = cores(&mut world);
+    for (name, filter) in [("low", "x < 3"), ("high", "x > 1")] {
+        let command = durable_subscription(name, filter);
+        world.input(home, Input::Command { client: ClientId(1), request: RequestId(1), command });
+    }
+    world.input(home, Input::ClientDisconnected { client: ClientId(1) });
+    publish_all(&mut world, home, [3, 2, 1]);
+    let importer = Holder::open(&mut world, home, "s", OpenMode::Import, persistent());
+    let mut adopt = subscribe("all", "x > 0");
+    adopt.adopt = vec!["low".into(), "high".into(), "unknown".into()];
+    importer.send(&mut world, SessionCommand::Update(adopt));
+    // The first of these is appended during the scan.
+    publish_all(&mut world, home, [4]);
+    publish_all(&mut world, home, [5]);
+    restart(&mut world, home);
+    let holder = Holder::resume(&mut world, home, "s");
+    world.advance(SECOND);
+    assert_eq!(holder.take(&mut world), [(1, 3), (2, 2), (3, 1), (4, 4), (5, 5)]);
+    assert_eq!(world.broker(home).status_ext().durable_subscriptions, 0);
+}
+
+#[test]
+fn an_alarm_counts_downtime_and_repeats_until_it_is_handled() {
+    let mut world = new_world();
+    let [home] = cores(&mut world);
+    let holder = Holder::resume(&mut world, home, "s");
+    holder.update(&mut world, change(|it| it.alarm = Some(Some(HOUR))));
+    holder.release(&mut world);
+    world.kill(home);
+    world.advance(HOUR - 60 * SECOND);
+    world.start_with_log("core0");
+    for (wait, is_due) in [(50, false), (15, true), (1, false), (10, true)] {
+        let watcher = watch(&mut world, home);
+        world.advance(wait * SECOND);
+        assert_eq!(watcher.notice(&mut world), is_due.then(|| SessionNotice::Due(vec!["s".into()])));
+        world.input(home, Input::ClientDisconnected { client: watcher.client });
+    }
+    let keeper = Holder::open(&mut world, home, "s", OpenMode::Maintain, SessionChange::default());
+    assert!(keeper.state(&world).unwrap().idle > HOUR);
+    assert_eq!(keeper.call(&mut world, SessionCommand::Delete(SessionChange::default())), Some(Reply::Stored));
+    assert_eq!(world.broker(home).status_ext().sessions, 0);
+}
+
+#[test]
+fn a_refused_change_has_no_effect() {
+    let mut world = new_world();
+    let [home] = cores(&mut world);
+    let holder = Holder::resume(&mut world, home, "s");
+    let mut too_many = subscribe("a", "x = 1");
+    too_many.max_subscriptions = Some(0);
+    let too_large = change(|it| it.put.push(("a".into(), SessionEntry::value(vec![0; 4 << 20]))));
+    for change in [too_many, too_large] {
+        let reply = holder.call(&mut world, SessionCommand::Release(change));
+        assert!(matches!(reply, Some(Reply::Refused(Refusal::Limit { .. }))), "{reply:?}");
+    }
+    holder.release(&mut world);
+    assert_eq!(Holder::resume(&mut world, home, "s").state(&world).unwrap().entries, []);
+}
+
+#[test]
+fn a_full_disk_acknowledges_nothing_and_still_admits_clean_sessions() {
+    let mut world = new_world();
+    let [home] = cores(&mut world);
+    world.disks.get_mut(&home).unwrap().is_full = true;
+    let holder = Holder::open(&mut world, home, "s", OpenMode::Clean, with_will());
+    let publish = change(|it| it.publish = Some(event("x", 1)));
+    assert_eq!(holder.call(&mut world, SessionCommand::Update(publish)), None);
+}

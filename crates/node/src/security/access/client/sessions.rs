@@ -1,0 +1,39 @@
+//! Authorization of commands on stored sessions.
+//!
+//! The session's home trusts the holder's broker, so everything is checked here: the name, the filters, the published
+//! event and the adopted subscriptions. The outbox checks each delivery against the current rule.
+
+use super::ClientAuthorizer;
+use enroute_broker::{Purpose, Refusal, RequestId, SessionCommand};
+
+impl ClientAuthorizer {
+    /// Checks the event that a command publishes, and refuses the request if the client may not publish it.
+    pub(super) fn may_publish_in_session(&mut self, request: RequestId, command: &mut SessionCommand) -> bool {
+        let event = command.change_mut().and_then(|change| change.publish.as_ref());
+        event.is_none_or(|event| self.may_publish(request, Purpose::default(), event))
+    }
+
+    /// Narrows the command's filters to the client's rule, or refuses it.
+    pub(super) fn authorize_session(&mut self, command: &mut SessionCommand) -> Result<(), Refusal> {
+        if let SessionCommand::Open { name, .. } = command {
+            // A client without any right could otherwise end the sessions of others.
+            let may_publish = self.permit.require(enroute_broker::Right::Publish).is_ok();
+            if !may_publish && !self.permit.owns(name) {
+                self.require_or_admin(enroute_broker::Right::Subscribe)?;
+            }
+            self.check_name(name)?;
+            self.check_deliveries();
+        }
+        let Some(change) = command.change_mut() else { return Ok(()) };
+        for filter in change.put.iter_mut().filter_map(|(_, entry)| entry.filter.as_mut()) {
+            *filter = self.grant(filter)?.1;
+        }
+        for name in &change.adopt {
+            self.require_owner(name)?;
+        }
+        if let Some(limit) = self.permit.limits().subscriptions.map(|limit| limit as u64) {
+            change.max_subscriptions = Some(change.max_subscriptions.map_or(limit, |own| own.min(limit)));
+        }
+        Ok(())
+    }
+}
