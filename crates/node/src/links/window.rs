@@ -21,8 +21,8 @@ const MIN_BLOCK_BYTES: u64 = 2 << 10;
 const BLOCKS_PER_WINDOW: u64 = 8;
 const MIN_WINDOW: u64 = 2 * MIN_BLOCK_BYTES;
 const MAX_WINDOW: u64 = 32 << 20;
-/// The permitted queueing delay is three quarters of the base, and at least this.
-const MIN_QUEUE_DELAY: Duration = Duration::from_millis(75);
+/// The permitted queueing delay is half the base, and at least this.
+const MIN_QUEUE_DELAY: Duration = Duration::from_millis(60);
 /// The most that the window can be, as a multiple of the bytes that one probe has measured.
 const MAX_GAIN: f64 = 2.0 * BLOCKS_PER_WINDOW as f64;
 /// While probes meet no queue, the window grows by this factor in each round trip.
@@ -156,7 +156,7 @@ impl Window {
             None => return true,
         };
         self.base = Some(base);
-        let horizon = base + MIN_QUEUE_DELAY.max(base * 3 / 4);
+        let horizon = base + MIN_QUEUE_DELAY.max(base / 2);
         // Only the probe at the start of the link follows no events.
         let is_first = probe.block == 0;
         if is_first {

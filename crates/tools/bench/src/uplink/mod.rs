@@ -62,6 +62,7 @@ pub fn run(options: &Options) -> Result<(), String> {
         })?;
     }
     println!("{}", Circumstances::now());
+    println!("{}", mosquitto::version().unwrap_or_else(|| "unknown version of Mosquitto".into()));
     let rows = measure(options).map_err(|error| error.to_string())?;
     println!("\n| | {} |\n| --- | --- | --- | --- |", System::ALL.map(System::name).join(" | "));
     let mut failures = Vec::new();

@@ -1,5 +1,6 @@
 //! Two Mosquitto brokers with a bridge over TLS, and Mosquitto's own clients.
 //!
+//! Use a recent release: 2.0.11 ignores the limit on messages in flight, and its bridge can stall after a disconnect.
 //! The configuration favours Mosquitto: topics have one letter, queues are unlimited, the bridge sends no
 //! notifications and has the shortest retry delay, and messages are not synced to disk before they are acknowledged.
 
@@ -16,7 +17,7 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 
-/// `mosquitto_pub` confuses its message ids if too many are queued, so a backlog is published in parts of this size.
+/// MQTT has only 65,535 message ids, so a backlog is published in parts of this size.
 const MAX_QUEUED: usize = 10_000;
 const DEFAULT_KEEP_ALIVE: Duration = Duration::from_secs(60);
 
@@ -91,6 +92,12 @@ impl MosquittoSite {
         }
         Ok(records.iter().map(|record| Key::of(record.as_bytes())).collect())
     }
+}
+
+/// The first line of the broker's help, which names its version.
+pub(super) fn version() -> Option<String> {
+    let help = std::process::Command::new(servers::find("mosquitto")?).arg("-h").output().ok()?;
+    String::from_utf8_lossy(&help.stdout).lines().next().map(str::to_owned)
 }
 
 fn client(program: &str, port: u16) -> Command {
