@@ -19,7 +19,7 @@ pub struct ConfigExt {
     /// The map of retained messages.
     pub retained: RetainedConfig,
     /// The heartbeat interval of a leaf's uplink. If it exceeds half of [`Config::lease`](crate::Config::lease), the
-    /// leaf asks for leases of three intervals, and renews them just before every second heartbeat.
+    /// leaf asks for leases of five intervals, and renews them just before every fourth heartbeat.
     pub keep_alive: Duration,
 }
 

@@ -60,7 +60,7 @@ fn a_lease_follows_a_round_trip_that_the_driver_has_not_reported() {
 }
 
 #[test]
-fn an_idle_leaf_renews_its_lease_once_in_two_keep_alives() {
+fn an_idle_leaf_renews_its_lease_once_in_four_keep_alives() {
     for keep_alives in [&[60][..], &[1, 60]] {
         let (mut world, brokers) = chain(SECOND / 10, keep_alives);
         let mut messages = |wait| {
@@ -70,7 +70,7 @@ fn an_idle_leaf_renews_its_lease_once_in_two_keep_alives() {
         };
         let before = messages(Duration::ZERO);
         let in_an_hour = messages(60 * MINUTE) - before;
-        assert!((60..=64).contains(&in_an_hour), "{keep_alives:?}: {in_an_hour}");
+        assert!((30..=32).contains(&in_an_hour), "{keep_alives:?}: {in_an_hour}");
     }
 }
 

@@ -45,8 +45,8 @@ pub(crate) struct Established {
     pub(crate) hello: Hello,
     /// The incarnation that this broker sent in its own hello.
     own_incarnation: u64,
-    /// The faster round trip of the two hellos, if this broker dialled.
-    pub(crate) round_trip: Option<Duration>,
+    /// The round trip during the handshake. The neighbour's first heartbeat can take that much longer than later ones.
+    pub(crate) round_trip: Duration,
     /// The features that the neighbour announced on the data stream.
     pub(crate) features: LinkFeatures,
     pub(crate) control: FramedStream,
@@ -171,7 +171,7 @@ pub(crate) async fn dial(
     if or_protocol_error(DataFrame::decode(frame))? != DataFrame::Hello(hello) {
         return Err(HandshakeError::Protocol("its data stream does not begin with this link's id".into()));
     }
-    let round_trip = Some(round_trip.min(second));
+    let round_trip = round_trip.min(second);
     Ok(Established { peer, version, hello: answer, own_incarnation, round_trip, features, control, data })
 }
 
@@ -236,9 +236,12 @@ pub(crate) async fn accept(
     let version = or_protocol_error(BROKER_VERSIONS.highest_common(hello.versions))?;
     let data = awaited.expect(peer, &hello, context.settings.compression().features());
     send(control.get_mut(), &encode(&ControlFrame::HelloAck(HelloAck { version, hello: own }))?).await?;
+    let acknowledged_at = Instant::now();
     let data = tokio::time::timeout(STEP_TIMEOUT * 2, data).await.map_err(|_| HandshakeError::Timeout)?;
     let (data, features) = data.map_err(|_| HandshakeError::Ended)?;
-    Ok(Established { peer, version, hello, own_incarnation, round_trip: None, features, control, data })
+    // Negotiating the data stream's protocol has taken a second round trip.
+    let round_trip = acknowledged_at.elapsed() / 2;
+    Ok(Established { peer, version, hello, own_incarnation, round_trip, features, control, data })
 }
 
 /// Passes an inbound data stream to the handshake that waits for it.

@@ -80,7 +80,7 @@ struct State {
     /// The progress counter at the last check, and the length of the checks since it has last changed.
     progress: u64,
     silence: Duration,
-    round_trip: Option<Duration>,
+    round_trip: Duration,
     /// The sent bytes that are known to have arrived.
     confirmed: u64,
     /// The number of events sent until the last check, and the time of the last check at which it had grown.
@@ -97,6 +97,7 @@ struct State {
 impl Liveness {
     pub(super) fn new(
         keep_alive: KeepAlive,
+        round_trip: Duration,
         control: &FramedStream,
         data: &FramedStream,
         meter: Option<ConnectionMeter>,
@@ -110,7 +111,7 @@ impl Liveness {
             heard_at: now,
             progress: u64::MAX,
             silence: Duration::ZERO,
-            round_trip: None,
+            round_trip,
             confirmed: bytes[0],
             events_sent: (0, now),
             queued_since: None,
@@ -125,9 +126,9 @@ impl Liveness {
         self.state.lock().heard_at = Instant::now();
     }
 
-    /// The last measured round trip, for timeouts. It is zero before the first one.
+    /// The last measured round trip, for timeouts.
     pub(super) fn round_trip(&self) -> Duration {
-        self.state.lock().round_trip.unwrap_or_default().min(MAX_ROUND_TRIP)
+        self.state.lock().round_trip.min(MAX_ROUND_TRIP)
     }
 }
 
@@ -171,7 +172,7 @@ impl Link {
         let (state, mut traffic) = (self.liveness.state.lock(), LinkTraffic::default());
         [traffic.sent_bytes, traffic.received_bytes] = self.bytes();
         [traffic.sent_bytes_per_second, traffic.received_bytes_per_second] = state.rates;
-        traffic.round_trip_us = state.round_trip.map(|round_trip| round_trip.as_micros() as u64);
+        traffic.round_trip_us = Some(state.round_trip.as_micros() as u64);
         traffic.keep_alive_ms = self.liveness.keep_alive.heartbeat.as_millis() as u64;
         traffic.saturated_seconds = state.queued_since.map_or(0, |since| since.elapsed().as_secs());
         traffic.is_backlog_growing = state.is_growing;
@@ -221,14 +222,8 @@ impl Link {
         }
     }
 
-    /// Measures the round trip for as long as the link lasts, and reports it to the core. `first` is the handshake's.
-    pub(super) async fn measure_round_trips(
-        &self,
-        context: &Shared,
-        mut pinger: Pinger,
-        first: Option<Duration>,
-    ) -> Infallible {
-        self.liveness.state.lock().round_trip = first;
+    /// Measures the round trip for as long as the link lasts, and reports it to the core.
+    pub(super) async fn measure_round_trips(&self, context: &Shared, mut pinger: Pinger) -> Infallible {
         loop {
             let mut bytes = self.bytes();
             match pinger.open().await {
@@ -270,7 +265,7 @@ impl Link {
         let took = sent_at.elapsed();
         {
             let mut state = self.liveness.state.lock();
-            (state.round_trip, state.confirmed) = (Some(took), state.confirmed.max(bytes[0]));
+            (state.round_trip, state.confirmed) = (took, state.confirmed.max(bytes[0]));
         }
         report(took).await;
         bytes

@@ -229,7 +229,7 @@ pub(crate) async fn run(context: Shared, mut established: Established, target: O
         neighbour,
         software: hello.software.to_string(),
         dialled,
-        liveness: Liveness::new(keep_alive, &control, &data, meter),
+        liveness: Liveness::new(keep_alive, round_trip, &control, &data, meter),
         control: ControlQueue::new(version, config.link_control_bytes),
         events: EventQueue::new(version, config.full_link, config.link_queue_events, config.link_queue_bytes),
         window: features.contains(LinkFeatures::PROBES).then(|| Window::new().into()),
@@ -249,9 +249,7 @@ pub(crate) async fn run(context: Shared, mut established: Established, target: O
             return;
         }
         let (role, neighbour) = (link.neighbour.role, link.neighbour.broker);
-        if let Some(took) = round_trip {
-            let _ = context.control.send(ControlInput::RoundTrip { neighbour, took }).await;
-        }
+        let _ = context.control.send(ControlInput::RoundTrip { neighbour, took: round_trip }).await;
         let core_links = usize::from(role == Role::Core);
         context.core_links.fetch_add(core_links, Ordering::Relaxed);
         if role != Role::Leaf {
@@ -263,7 +261,7 @@ pub(crate) async fn run(context: Shared, mut established: Established, target: O
         let is_open = context.open_links.token();
         let (mut loss, reason) = tokio::select! {
             ended = serve(&context, &link, control, data) => ended,
-            never = link.measure_round_trips(&context, Pinger::new(streams, peer), round_trip) => match never {},
+            never = link.measure_round_trips(&context, Pinger::new(streams, peer)) => match never {},
             () = shutdown_deadline(&context) => (LinkLoss::Stable, "the shutdown timeout has expired".into()),
         };
         report_backlog(&context, &link, &reason);

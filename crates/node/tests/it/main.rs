@@ -11,6 +11,7 @@ mod hostile;
 mod in_process;
 mod interest;
 mod links;
+mod liveness;
 mod membership;
 mod neighbours;
 mod overload;

@@ -101,7 +101,11 @@ impl IdleTimeout {
 
     /// Changes the interval at which the peer sends heartbeats, if the detector is enabled.
     pub fn set_interval(&mut self, interval: Duration) {
-        self.checks = self.checks.take().map(|_| every(check_interval(interval)));
+        if let Some(checks) = &mut self.checks {
+            *checks = every(check_interval(interval));
+            // The peer's first heartbeat at a short interval comes up to a round trip late.
+            checks.reset_after(check_interval(interval.max(HEARTBEAT_INTERVAL)));
+        }
     }
 
     /// Counts the connection's progress like a successful read.

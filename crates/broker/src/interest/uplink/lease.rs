@@ -47,9 +47,9 @@ impl Lease {
     /// The interval between requests if the parent grants what is wanted, and the time that a lease must last beyond it.
     fn interval_and_reserve(&self, cx: &Context) -> (Duration, Duration) {
         let (keep_alive, round_trip) = (cx.config_ext.keep_alive, self.delay.max(cx.round_trips.across_core()));
-        // A request shortly before every second heartbeat replaces that heartbeat in both directions.
+        // A request shortly before every fourth heartbeat replaces that heartbeat.
         let (interval, reserve) = match keep_alive > cx.config.lease / 2 {
-            true => (keep_alive * 97 / 50, keep_alive * 53 / 50),
+            true => (keep_alive * 97 / 25, keep_alive * 28 / 25),
             false => (cx.config.lease / 4, Duration::ZERO),
         };
         (interval.max(round_trip), reserve.max(3 * round_trip))
