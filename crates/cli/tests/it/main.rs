@@ -17,6 +17,8 @@ mod logging;
 mod manual;
 mod mesh;
 mod network;
+#[cfg(feature = "websocket")]
+mod proxy;
 mod real;
 mod recovery;
 mod requests;

@@ -2,6 +2,7 @@
 
 mod acceptance;
 mod access;
+mod addresses;
 mod clients;
 mod compression;
 mod data_dir;

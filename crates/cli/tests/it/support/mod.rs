@@ -21,7 +21,7 @@ pub(crate) fn lines(numbers: impl IntoIterator<Item = u32>) -> String {
 }
 
 /// Polls until `condition` holds, and returns the last value.
-pub(crate) fn until<T: std::fmt::Debug>(what: &str, poll: impl Fn() -> T, condition: impl Fn(&T) -> bool) -> T {
+pub(crate) fn until<T: std::fmt::Debug>(what: &str, mut poll: impl FnMut() -> T, condition: impl Fn(&T) -> bool) -> T {
     let deadline = Instant::now() + DEADLINE;
     loop {
         let seen = poll();

@@ -41,7 +41,7 @@ impl Finished {
 pub(crate) fn enroute(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_enroute"));
     command.args(arguments);
-    for variable in ["ENROUTE_BROKER", "ENROUTE_IDENTITY", "ENROUTE_INVITATION", "ENROUTE_LOG"] {
+    for variable in ["ENROUTE_BROKER", "ENROUTE_CA_FILE", "ENROUTE_IDENTITY", "ENROUTE_INVITATION", "ENROUTE_LOG"] {
         command.env_remove(variable);
     }
     command
@@ -151,6 +151,11 @@ impl Running {
             let waited = waitpid(Some(Pid::from_child(&self.child)), WaitOptions::UNTRACED).unwrap();
             assert!(waited.is_some_and(|(_, status)| status.stopped()));
         }
+    }
+
+    #[cfg(feature = "websocket")]
+    pub(crate) fn has_exited(&mut self) -> bool {
+        self.child.try_wait().unwrap().is_some()
     }
 
     /// Sends SIGKILL.
