@@ -36,7 +36,7 @@ impl Client {
     /// let mut orders = client.durable("orders", "kind = 'order'".parse()?).await?;
     /// while let Some(delivery) = orders.next().await {
     ///     println!("{:?}", delivery.event);
-    ///     orders.ack(&delivery).await?;
+    ///     orders.ack_nowait(delivery.id);
     /// }
     /// # Ok(())
     /// # }
@@ -79,7 +79,8 @@ impl DurableSubscription {
     }
 
     /// Acknowledges an event and all earlier ones. Once this returns, none of them is redelivered. It waits for the
-    /// broker's disk, so acknowledge only the last event of a batch if throughput matters.
+    /// broker's disk and for the events in flight, which takes long on a slow link. To keep reading meanwhile, use
+    /// [`ack_pipelined`](DurableSubscription::ack_pipelined) or [`ack_nowait`](DurableSubscription::ack_nowait).
     ///
     /// # Errors
     /// [`ClientError::Disconnected`] if the connection was lost; call it again after the reconnect.

@@ -87,7 +87,7 @@ impl Client {
     /// let mut orders = client.consume_shared("orders", "kind = 'order'".parse()?, options).await?;
     /// while let Some(order) = orders.next().await {
     ///     if order.event.get("customer").is_some() {
-    ///         order.ack().await?;
+    ///         order.ack_nowait();
     ///     } else {
     ///         order.nack("the order has no customer"); // After 16 attempts it becomes a dead letter.
     ///     }
@@ -211,6 +211,13 @@ impl Message {
             drop(self);
             confirmed
         }
+    }
+
+    /// Acknowledges the event without a confirmation, which on a slow link would take a round trip behind the events in
+    /// flight. The event is redelivered if the connection or the broker fails at that moment.
+    pub fn ack_nowait(mut self) {
+        self.is_settled = true;
+        self.consumer.acknowledge_nowait(self.at);
     }
 
     /// Rejects the event. The broker redelivers it after a backoff. After the subscription's maximum number of

@@ -197,7 +197,7 @@ pub struct PeerStatus {
     pub peer_id: Option<String>,
     /// Whether there is a link to it, opened by either side.
     pub linked: bool,
-    /// Whether the address leads to this broker itself. Such an address is not dialled again.
+    /// Whether the address leads to this broker itself. It is still dialled from time to time.
     pub oneself: bool,
     /// The reason why the last attempt failed or the last link ended.
     pub last_error: Option<String>,

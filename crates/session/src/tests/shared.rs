@@ -32,6 +32,19 @@ async fn each_message_is_acked_or_nacked_separately() {
     assert_eq!(broker.confirm().await, Command::Unsubscribe { name: "all".into() });
 }
 
+#[tokio::test]
+async fn reading_continues_while_acks_are_unconfirmed() {
+    let (client, mut broker, _streams) = start(Options::default(), 8).await;
+    let mut all = begin(&client, &mut broker).await;
+    for number in 1..=3 {
+        broker.deliver_at((1, number), number).await;
+        all.next().await.unwrap().ack_nowait();
+        assert_eq!(broker.next_command().await.1, acknowledge(number));
+    }
+    drop(all);
+    assert_eq!(broker.next_command().await.1, Command::Unsubscribe { name: "all".into() });
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_message_in_flight_is_not_repeated_after_a_reconnect() {
     let (client, mut broker, mut streams) = start(reconnecting(), 8).await;

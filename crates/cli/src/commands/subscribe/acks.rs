@@ -3,13 +3,15 @@
 use crate::failure::Failure;
 use crate::output::tell;
 use crate::table::counted;
-use enroute_client::ClientError;
+use enroute_client::{Client, ClientError};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::sleep;
 
-/// The time without any progress after which acknowledgements count as stalled.
+/// The time that a broker has to store an acknowledgement.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time in which a confirmation that arrived just before a barrier is processed.
+const BARRIER_GRACE: Duration = Duration::from_millis(500);
 const HINT: &str = "the broker may be down, or its disk may be full; check `enroute status`";
 
 #[derive(Clone, Default)]
@@ -36,28 +38,31 @@ impl Acks {
         });
     }
 
-    /// Returns when an acknowledgement fails. If they stall, this returns too or only warns.
-    pub(super) async fn watch(&self, fail_on_stall: bool) -> Failure {
-        let mut changes = self.0.subscribe();
+    /// Returns when an acknowledgement fails. If they stall, this returns too or only warns. For `barrier`, see
+    /// [`stall`].
+    pub(super) async fn watch(&self, fail_on_stall: bool, barrier: impl AsyncFn()) -> Failure {
+        let (mut changes, mut has_warned) = (self.0.subscribe(), false);
         loop {
-            if let Some(error) = &changes.borrow_and_update().error {
-                return failed(error);
-            }
-            if timeout(STALL_TIMEOUT, changes.changed()).await.is_err() {
-                let unconfirmed = changes.borrow().unconfirmed;
-                if unconfirmed > 0 && fail_on_stall {
-                    return stalled(unconfirmed);
-                } else if unconfirmed > 0 {
+            let unconfirmed = match &*changes.borrow_and_update() {
+                State { error: Some(error), .. } => return failed(error),
+                State { unconfirmed, .. } => *unconfirmed,
+            };
+            tokio::select! {
+                biased;
+                _ = changes.changed() => has_warned = false,
+                () = stall(&barrier), if unconfirmed > 0 && !has_warned => {
+                    if fail_on_stall {
+                        return stalled(unconfirmed);
+                    }
                     tell(format_args!("warning: {}: {HINT}", describe(unconfirmed)));
+                    has_warned = true;
                 }
-                let _ = changes.changed().await;
             }
         }
     }
 
-    /// Waits for all confirmations, as long as there is progress. On a slow link they queue behind events, so a change
-    /// in the number of `buffered` events is progress too.
-    pub(super) async fn settle(&self, buffered: impl Fn() -> usize) -> Result<(), Failure> {
+    /// Waits for all confirmations, unless they [`stall`].
+    pub(super) async fn settle(&self, barrier: impl AsyncFn()) -> Result<(), Failure> {
         let mut changes = self.0.subscribe();
         loop {
             let unconfirmed = match &*changes.borrow_and_update() {
@@ -65,11 +70,31 @@ impl Acks {
                 State { unconfirmed: 0, .. } => return Ok(()),
                 State { unconfirmed, .. } => *unconfirmed,
             };
-            let before = buffered();
-            if timeout(STALL_TIMEOUT, changes.changed()).await.is_err() && buffered() == before {
-                return Err(stalled(unconfirmed));
+            tokio::select! {
+                biased;
+                _ = changes.changed() => {}
+                () = stall(&barrier) => return Err(stalled(unconfirmed)),
             }
         }
+    }
+}
+
+/// Returns when a confirmation is overdue. On a slow link it can queue behind events for minutes, so time alone proves
+/// nothing. It is overdue once the `barrier` has passed through the same queue.
+async fn stall(barrier: &impl AsyncFn()) {
+    sleep(STALL_TIMEOUT).await;
+    barrier().await;
+    sleep(BARRIER_GRACE).await;
+}
+
+/// Returns when everything that the broker has queued for this client has arrived, or when there is no connection.
+pub(super) async fn round_trip(client: &Client) {
+    let mut connection = client.connection();
+    tokio::select! {
+        biased;
+        _ = connection.wait_for(|status| !status.is_connected()) => {}
+        // A broker of any version refuses this immediately, because the client has no such subscription.
+        _ = client.unsubscribe("\0") => {}
     }
 }
 
@@ -90,15 +115,29 @@ fn failed(error: &ClientError) -> Failure {
 mod tests {
     use super::*;
     use std::future::{pending, ready};
+    use tokio::time::timeout;
 
     #[tokio::test(start_paused = true)]
     async fn an_unconfirmed_acknowledgement_is_a_failure_and_not_a_hang() {
         let acks = Acks::default();
         acks.track(ready(Ok(())));
-        assert!(acks.settle(|| 0).await.is_ok());
+        assert!(acks.settle(async || {}).await.is_ok());
         acks.track(pending());
-        assert!(acks.settle(|| 0).await.unwrap_err().text().contains("has not confirmed 1 acknowledgement"));
-        assert!(acks.watch(true).await.text().contains("has not confirmed 1 acknowledgement"));
-        assert!(timeout(10 * STALL_TIMEOUT, acks.watch(false)).await.is_err(), "a service keeps running");
+        assert!(acks.settle(async || {}).await.unwrap_err().text().contains("has not confirmed 1 acknowledgement"));
+        assert!(acks.watch(true, async || {}).await.text().contains("has not confirmed 1 acknowledgement"));
+        assert!(timeout(10 * STALL_TIMEOUT, acks.watch(false, async || {})).await.is_err(), "a service keeps running");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_confirmation_may_queue_behind_events_for_any_time() {
+        let (acks, behind_events) = (Acks::default(), async || sleep(30 * STALL_TIMEOUT).await);
+        acks.track(async move {
+            behind_events().await;
+            Ok(())
+        });
+        tokio::select! {
+            settled = acks.settle(behind_events) => assert!(settled.is_ok()),
+            failure = acks.watch(true, behind_events) => panic!("{}", failure.text()),
+        }
     }
 }

@@ -15,7 +15,7 @@ use crate::connection::{close_session, connect_before, report_notices_until_refu
 use crate::failure::Failure;
 use crate::output::{Printer, reader_gone, tell};
 use crate::runtime::{Interrupts, current_thread};
-use acks::Acks;
+use acks::{Acks, round_trip};
 use enroute_client::{Client, Delivery, DurableHandle, ResumeToken};
 use enroute_filter::{Filter, Limits};
 use losses::Losses;
@@ -82,7 +82,7 @@ async fn subscribe(options: &Options, plain: Vec<Filter>, combined: Option<Filte
         () = passed(until) => None,
         failure = losses.watch() => Some(Err(failure)),
         result = subscriber.work(handle.as_ref(), start, combined) => Some(result),
-        failure = acks.watch(options.exit_when_caught_up) => Some(Err(failure)),
+        failure = acks.watch(options.exit_when_caught_up, async || round_trip(&client).await) => Some(Err(failure)),
         // This also runs while the reader pauses. Events that arrived before the session ended are still printed.
         true = report_notices_until_refused(&client) => Some(Err(Failure::new("the broker has ended the subscription"))),
     };
@@ -206,7 +206,7 @@ impl Subscriber<'_> {
         }
         self.acknowledge().await?;
         self.save_position().await?;
-        handled.and(self.acks.settle(|| self.source.as_ref().map_or(0, Source::buffered)).await)
+        handled.and(self.acks.settle(async || round_trip(&self.client).await).await)
     }
 
     /// Acknowledges the printed events once their lines are written.

@@ -164,15 +164,6 @@ impl Source {
         }
     }
 
-    /// The number of unread events of a durable subscription.
-    pub(super) fn buffered(&self) -> usize {
-        match self {
-            Source::Durable(durable, _) => durable.buffered_len(),
-            Source::Shared(shared, _) => shared.buffered_len(),
-            Source::Plain(_) | Source::Group(..) | Source::Replay(_) => 0,
-        }
-    }
-
     /// The position after the last printed event. There is none until `--newest-by` has printed all its values.
     pub(super) fn resume_token(&self) -> Option<&ResumeToken> {
         let Source::Replay(History { replay, newest_by: None, newest, .. }) = self else { return None };
