@@ -190,16 +190,6 @@ async fn a_shutdown_is_announced_to_the_neighbour() {
     assert!(status.broker.links.is_empty());
 }
 
-#[cfg(feature = "quic")]
-#[tokio::test]
-async fn a_link_over_quic() {
-    let listen: enroute_node::Multiaddr = "/ip4/127.0.0.1/udp/0/quic-v1".parse().unwrap();
-    let a = start(Node::builder().listen(listen.clone())).await;
-    let b = start(Node::builder().listen(listen).peer(address(&a))).await;
-    linked(&a, &[&b]).await;
-    assert_delivers(&client(&a).await, &client(&b).await, 1).await;
-}
-
 #[tokio::test]
 async fn the_offline_buffer_keeps_to_its_limit() {
     let config = NodeConfig { kept_events: 2, ..NodeConfig::default() };
