@@ -231,11 +231,6 @@ impl Device {
         self.counters.sent.count_message(payload_bytes);
     }
 
-    /// Records the topic filters of a resumed session, each with its QoS.
-    pub(crate) fn set_subscriptions(&self, subscriptions: Vec<(String, u8)>) {
-        *self.entry.subscriptions.lock() = subscriptions.into_iter().collect();
-    }
-
     pub(crate) fn subscribed(&self, pattern: &str, qos: u8) {
         self.entry.subscriptions.lock().insert(pattern.to_owned(), qos);
     }

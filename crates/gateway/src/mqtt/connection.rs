@@ -1,29 +1,32 @@
 //! The packet loop of an established connection.
 
+use super::delivery::Aliases;
+use super::feed::Feed;
 use super::incoming::Incoming;
-use super::message;
-use super::outgoing::Origin;
-use super::packet::{Disconnect, Malformed, Packet, Publish, PublishProperties, QoS, Reason, ack_2};
-use super::registry::{Claim, Key};
+use super::outgoing::Outgoing;
+use super::packet::{Disconnect, Malformed, Packet, Reason};
 use super::service::Service;
-use super::session::{Cause, QueuedEvent, Session};
-use super::subscribe::SubscribeOutcome;
-use super::subscription::Subscription;
+use super::stored::ClientEntry;
+use super::subscribe::Outcome;
+use super::subscription::Subscriptions;
+use super::system::SystemFeed;
+use super::will::Will;
 use super::wire::Wire;
 use crate::access::{Caller, REVOKED, ended_by_rules};
+use crate::devices::Device;
+use enroute_session::{ClientError, SessionEvent, StoredSession};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::HashMap;
-use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// Maximum SUBSCRIBE and UNSUBSCRIBE packets awaiting their acknowledgement.
 const MAX_PENDING_SUBSCRIBES: usize = 64;
-/// Maximum topic aliases towards a client. The client may allow fewer.
-const MAX_OUTBOUND_ALIASES: u16 = 32;
+/// Maximum events that are delivered before the connection's other work gets a turn.
+const MAX_EVENTS_PER_TURN: usize = 4_096;
 /// The timeout used when keep-alive is disabled.
 const NO_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 
@@ -31,28 +34,33 @@ const NO_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 pub(super) struct Connection {
     /// The client's name in the broker's status and in logs.
     pub(super) software: String,
-    pub(super) key: Key,
-    /// Whether the session outlasts the connection.
-    pub(super) is_persistent: bool,
+    pub(super) owner: ClientEntry,
+    pub(super) will: Option<Will>,
     pub(super) wire: Wire,
     pub(super) service: Arc<Service>,
+    pub(super) device: Device,
     pub(super) caller: Caller,
-    pub(super) device: crate::devices::Device,
-    pub(super) system: super::system::SystemFeed,
-    pub(super) session: Session,
+    /// The claim on the client id, and the session's state.
+    pub(super) session: Arc<StoredSession>,
+    /// Whether the subscriptions and unacknowledged messages are in the stored session.
+    pub(super) is_stored: bool,
+    /// Whether the client has asked to discard any earlier session.
+    pub(super) is_clean_start: bool,
+    pub(super) subscriptions: Subscriptions,
+    /// The queues of which the stored session is a member, by topic filter.
+    pub(super) shares: HashMap<String, String>,
+    pub(super) feed: Feed,
+    pub(super) system: SystemFeed,
     pub(super) incoming: Incoming,
+    pub(super) outgoing: Outgoing,
     pub(super) aliases: Aliases,
     /// SUBSCRIBE and UNSUBSCRIBE requests that the broker has not answered yet.
-    pub(super) pending: FuturesUnordered<BoxFuture<'static, SubscribeOutcome>>,
-    /// One and a half times the keep-alive interval, if the client set one.
+    pub(super) pending: FuturesUnordered<BoxFuture<'static, Outcome>>,
+    /// One and a half times the keep-alive interval, if there is one.
     pub(super) idle_timeout: Option<Duration>,
-}
-
-/// The topic aliases assigned towards the client.
-#[derive(Debug, Default)]
-pub(super) struct Aliases {
-    numbers: HashMap<String, NonZeroU16>,
-    limit: u16,
+    /// The time of CONNECT, and an upper bound on the queued events from before it.
+    pub(super) since: Instant,
+    pub(super) offline_backlog: u64,
 }
 
 /// The reason why a connection ended.
@@ -62,8 +70,12 @@ pub(super) enum CloseReason {
     Disconnected(Disconnect),
     Lost(std::io::Error),
     Violation(Malformed),
-    /// Another connection claimed the same client id.
-    TakenOver,
+    /// Another connection claims the same client id, and waits for the session.
+    TakenOver {
+        is_clean: bool,
+    },
+    /// The stored session can no longer be used, for example because its home is unreachable.
+    SessionLost(ClientError),
     Stopping,
 }
 
@@ -73,71 +85,110 @@ impl From<Malformed> for CloseReason {
     }
 }
 
-impl Connection {
-    /// Exchanges packets until the connection ends.
-    pub(super) async fn run(&mut self, claim: &Claim) -> CloseReason {
-        let stopping = self.service.app.stopping();
-        let revoked = self.caller.revoked().clone();
-        let mut last_read = Instant::now();
-        let mut silence = std::pin::pin!(sleep_until(last_read + self.idle_timeout.unwrap_or(NO_TIMEOUT)));
-        loop {
-            // Checked first, because the branches below are biased towards traffic.
-            if revoked.is_cancelled() {
-                return Malformed::new(Reason::NotAuthorized, REVOKED).into();
-            }
-            if let Err(end) = self.process_ready().await {
-                return end;
-            }
-            let (reads, sends, client) = (self.can_read(), self.has_room(), self.session.client.clone());
-            tokio::select! {
-                biased;
-                result = self.wire.transfer(reads) => match result {
-                    Ok(is_read) => if is_read { last_read = Instant::now() },
-                    Err(error) => return CloseReason::Lost(error),
-                },
-                answer = self.incoming.acknowledgement() => match answer {
-                    Ok(packet) => self.put(packet),
-                    Err(error) => return Malformed::new(Reason::ServerBusy, error).into(),
-                },
-                Some(outcome) = self.pending.next(), if !self.pending.is_empty() => self.on_subscribe_outcome(outcome),
-                queued = self.session.next(), if sends => match queued {
-                    Some(queued) => self.send(queued),
-                    None => return CloseReason::Stopping,
-                },
-                publish = self.system.next(), if sends => self.put(publish.into()),
-                () = &mut silence => {
-                    let until = last_read + self.idle_timeout.unwrap_or(NO_TIMEOUT);
-                    if until <= Instant::now() {
-                        return Malformed::new(Reason::KeepAliveTimeout, "keep-alive timeout").into();
-                    }
-                    silence.as_mut().reset(until);
-                }
-                error = ended_by_rules(client) => return Malformed::new(Reason::NotAuthorized, error).into(),
-                () = revoked.cancelled() => {}
-                () = claim.is_claimed() => return CloseReason::TakenOver,
-                () = stopping.cancelled() => return CloseReason::Stopping,
-            }
+/// Converts an interruption of the stored session.
+impl From<SessionEvent> for CloseReason {
+    fn from(event: SessionEvent) -> CloseReason {
+        match event {
+            SessionEvent::TakenOver { is_clean } => CloseReason::TakenOver { is_clean },
+            SessionEvent::Ended(error) => CloseReason::SessionLost(error),
+            SessionEvent::Message(_) => CloseReason::Stopping,
         }
     }
+}
 
-    /// Returns whether a subscription with this QoS is backed by a durable subscription.
-    pub(super) fn is_durable(&self, qos: QoS) -> bool {
-        self.is_persistent && qos > QoS::AtMostOnce && self.service.supports_durable
+impl Connection {
+    /// Exchanges packets until the connection ends.
+    pub(super) async fn run(&mut self) -> CloseReason {
+        let Err(reason) = self.exchange().await;
+        // A client that reconnects at once may have sent DISCONNECT here, which discards its will.
+        if matches!(reason, CloseReason::TakenOver { .. } | CloseReason::Stopping) {
+            let _ = self.wire.transfer(true).now_or_never();
+            if let Err(CloseReason::Disconnected(disconnect)) = self.process_packets().await {
+                return CloseReason::Disconnected(disconnect);
+            }
+        }
+        reason
+    }
+
+    async fn exchange(&mut self) -> Result<std::convert::Infallible, CloseReason> {
+        let (stopping, revoked) = (self.service.app.stopping(), self.caller.revoked().clone());
+        let (mut last_read, idle_timeout) = (Instant::now(), self.idle_timeout.unwrap_or(NO_TIMEOUT));
+        let mut silence = std::pin::pin!(sleep_until(last_read + idle_timeout));
+        loop {
+            // These are checked first, because the branches below are biased towards traffic.
+            if revoked.is_cancelled() {
+                return Err(Malformed::new(Reason::NotAuthorized, REVOKED).into());
+            }
+            if stopping.is_cancelled() {
+                return Err(CloseReason::Stopping);
+            }
+            if let Some(interruption) = self.session.interrupted().now_or_never() {
+                return Err(interruption.into());
+            }
+            self.process_ready().await?;
+            let (reads, sends, client) = (self.can_read(), self.has_room(), self.feed.client.clone());
+            let is_wire_full = self.wire.is_full();
+            tokio::select! {
+                biased;
+                is_read = self.wire.transfer(reads) => if is_read.map_err(CloseReason::Lost)? {
+                    last_read = Instant::now();
+                },
+                answer = self.incoming.acknowledgement() => self.put(answer?),
+                release = self.outgoing.written() => self.on_written(release)?,
+                Some(outcome) = self.pending.next(), if !self.pending.is_empty() => self.on_outcome(outcome)?,
+                publish = self.system.next(), if !is_wire_full => self.send(publish),
+                arrival = self.feed.next(), if sends => self.deliver(arrival?),
+                () = &mut silence => {
+                    // The client is not silent if the gateway has stopped reading because it waits for the broker.
+                    if !reads && !self.wire.is_backlogged() {
+                        last_read = Instant::now();
+                    }
+                    if last_read + idle_timeout <= Instant::now() {
+                        return Err(Malformed::new(Reason::KeepAliveTimeout, "keep-alive timeout").into());
+                    }
+                    silence.as_mut().reset(last_read + idle_timeout);
+                }
+                error = ended_by_rules(client) => return Err(Malformed::new(Reason::NotAuthorized, error).into()),
+                interruption = self.session.interrupted() => return Err(interruption.into()),
+                () = revoked.cancelled() => {}
+                () = stopping.cancelled() => {}
+            }
+        }
     }
 
     /// Processes the packets, receipts and events that are already available.
     async fn process_ready(&mut self) -> Result<(), CloseReason> {
+        loop {
+            self.process_packets().await?;
+            let was_paused = !self.can_read();
+            while let Some(answer) = self.incoming.acknowledgement().now_or_never() {
+                self.put(answer?);
+            }
+            while let Some(Some(outcome)) = self.pending.next().now_or_never() {
+                self.on_outcome(outcome)?;
+            }
+            // Packets that were left in the buffer would otherwise wait for the next read.
+            if !was_paused || !self.can_read() {
+                break;
+            }
+        }
+        while let Some(release) = self.outgoing.written().now_or_never() {
+            self.on_written(release)?;
+        }
+        self.send_queued();
+        for _ in 0..MAX_EVENTS_PER_TURN {
+            let Some(arrival) = self.has_room().then(|| self.feed.try_next()).flatten() else { break };
+            self.deliver(arrival?);
+        }
+        self.outgoing.flush();
+        self.device.set_in_flight(self.outgoing.in_flight());
+        Ok(())
+    }
+
+    async fn process_packets(&mut self) -> Result<(), CloseReason> {
         while self.can_read() {
             let Some(packet) = self.wire.take()? else { break };
             self.on_packet(packet).await?;
-        }
-        while let Some(answer) = self.incoming.acknowledgement().now_or_never() {
-            let packet = answer.map_err(|error| Malformed::new(Reason::ServerBusy, error))?;
-            self.put(packet);
-        }
-        while self.has_room() {
-            let Some(queued) = self.session.try_next() else { break };
-            self.send(queued);
         }
         Ok(())
     }
@@ -148,119 +199,53 @@ impl Connection {
     }
 
     fn has_room(&self) -> bool {
-        !self.wire.is_full() && self.session.outgoing.has_room()
+        !self.wire.is_full() && self.outgoing.has_room()
     }
 
     async fn on_packet(&mut self, packet: Packet) -> Result<(), CloseReason> {
         match packet {
             Packet::Publish(publish) => {
                 self.device.count_received(publish.payload.len());
-                self.incoming.publish(*publish, &self.software, &self.caller, &self.service).await?
+                self.incoming.publish(*publish).await?;
             }
-            Packet::PublishAck(ack) => self.acknowledged(ack.packet_id),
-            Packet::PublishReceived(ack) if ack.reason_code as u8 >= 0x80 => self.acknowledged(ack.packet_id),
+            Packet::PublishAck(ack) => self.outgoing.on_acknowledged(ack.packet_id),
+            Packet::PublishReceived(ack) if ack.reason_code as u8 >= 0x80 => {
+                self.outgoing.on_acknowledged(ack.packet_id);
+            }
             Packet::PublishReceived(ack) => {
-                self.session.outgoing.received(ack.packet_id);
-                self.put(Packet::PublishRelease(ack_2(ack.packet_id)));
+                if let Some(release) = self.outgoing.on_received(ack.packet_id) {
+                    self.put(release);
+                }
             }
-            Packet::PublishRelease(ack) => {
-                self.incoming.received.remove(&ack.packet_id);
-                self.put(Packet::PublishComplete(ack_2(ack.packet_id)));
-            }
-            Packet::PublishComplete(ack) => self.acknowledged(ack.packet_id),
-            Packet::Subscribe(subscribe) => self.subscribe(subscribe).await?,
-            Packet::Unsubscribe(unsubscribe) => self.unsubscribe(unsubscribe),
+            Packet::PublishRelease(ack) => self.incoming.release(ack.packet_id),
+            Packet::PublishComplete(ack) => self.outgoing.on_acknowledged(ack.packet_id),
+            // These futures are boxed, because every connection would otherwise reserve their size.
+            Packet::Subscribe(subscribe) => Box::pin(self.subscribe(subscribe)).await?,
+            Packet::Unsubscribe(unsubscribe) => Box::pin(self.unsubscribe(unsubscribe)).await?,
             Packet::PingRequest => self.put(Packet::PingResponse),
-            Packet::Disconnect(disconnect) => return Err(CloseReason::Disconnected(disconnect)),
+            Packet::Disconnect(disconnect) => {
+                if self.owner.expiry == 0 && disconnect.session_expiry_interval_secs.is_some_and(|expiry| expiry > 0) {
+                    let detail = "DISCONNECT cannot set a session expiry if CONNECT had none";
+                    return Err(Malformed::new(Reason::ProtocolError, detail).into());
+                }
+                return Err(CloseReason::Disconnected(disconnect));
+            }
             _ => return Err(Malformed::new(Reason::ProtocolError, "unexpected packet type").into()),
         }
         Ok(())
     }
 
-    fn acknowledged(&mut self, id: NonZeroU16) {
-        let origin = self.session.outgoing.acknowledged(id);
-        self.session.acknowledged(origin);
+    fn on_written(&mut self, release: Result<Option<Packet>, ClientError>) -> Result<(), CloseReason> {
+        if let Some(release) = release.map_err(|error| Malformed::new(Reason::ServerBusy, error))? {
+            self.put(release);
+        }
+        Ok(())
     }
 
     /// Queues a control packet. One that exceeds the client's maximum packet size is dropped.
     pub(super) fn put(&mut self, packet: Packet) {
         if let Err(error) = self.wire.put(packet) {
             tracing::debug!(caller = %self.caller, ?error, "a packet exceeds the client's maximum packet size");
-        }
-    }
-
-    /// Sends an event, unless it no longer applies to this client.
-    fn send(&mut self, queued: QueuedEvent) {
-        let queued = self.session.split_by_subscription(queued);
-        let origin = match queued.cause {
-            Cause::Stored(origin) => Some(origin),
-            Cause::New(_) | Cause::Retained(_) => None,
-        };
-        if !self.try_send(&queued, origin) {
-            self.session.acknowledged(origin);
-        }
-    }
-
-    /// Returns whether the message now awaits an acknowledgement.
-    fn try_send(&mut self, queued: &QueuedEvent, origin: Option<Origin>) -> bool {
-        if !self.caller.may_read(&queued.event) {
-            return false;
-        }
-        let own = self.incoming.converter.client;
-        let is_wanted = |subscription: &&Subscription| {
-            !subscription.options.no_local || !own.is_some_and(|own| message::is_from(&queued.event, own))
-        };
-        let subscriptions = &self.session.subscriptions;
-        let mut matching = match &queued.cause {
-            Cause::New(names) => names.iter().filter_map(|name| subscriptions.named(name)).filter(is_wanted).collect(),
-            Cause::Retained(number) | Cause::Stored((number, _)) => {
-                subscriptions.get(*number).into_iter().filter(is_wanted).collect::<Vec<_>>()
-            }
-        };
-        matching.sort_by_key(|subscription| std::cmp::Reverse(subscription.options.qos));
-        let Some(first) = matching.first() else { return false };
-        let (topic, id) = first.delivery_key();
-        let Some(mut publish) = message::publish(&queued.event, topic) else { return false };
-        publish.qos = publish.qos.min(first.options.qos);
-        let is_as_published = matching.iter().any(|subscription| subscription.options.retain_as_published);
-        publish.retain = matches!(queued.cause, Cause::Retained(_)) || publish.retain && is_as_published;
-        if let Some(properties) = &mut publish.properties {
-            properties.subscription_ids = id.into_iter().collect();
-        }
-        self.session.outgoing.send(&mut publish, origin);
-        self.aliases.shorten(&mut publish);
-        self.device.count_sent(publish.payload.len());
-        let (qos, topic) = (publish.qos, publish.topic.clone());
-        if self.wire.put(publish.into()).is_ok() {
-            return qos > QoS::AtMostOnce;
-        }
-        // The message exceeds the client's maximum packet size, so MQTT requires treating it as delivered.
-        self.service.app.devices().count_dropped(1);
-        self.aliases.numbers.remove(&*topic);
-        if qos > QoS::AtMostOnce {
-            self.session.outgoing.unsend();
-        }
-        false
-    }
-}
-
-impl Aliases {
-    pub(super) fn new(limit: u16) -> Aliases {
-        Aliases { numbers: HashMap::new(), limit: limit.min(MAX_OUTBOUND_ALIASES) }
-    }
-
-    /// Replaces the topic with its alias, or assigns a new alias if one is free.
-    fn shorten(&mut self, publish: &mut Publish) {
-        if self.limit == 0 {
-            return;
-        }
-        let Some(PublishProperties { topic_alias, .. }) = &mut publish.properties else { return };
-        if let Some(number) = self.numbers.get(&*publish.topic) {
-            *topic_alias = Some(*number);
-            publish.topic = Default::default();
-        } else if self.numbers.len() < usize::from(self.limit) {
-            *topic_alias = NonZeroU16::new(self.numbers.len() as u16 + 1);
-            self.numbers.extend(topic_alias.map(|number| (publish.topic.to_string(), number)));
         }
     }
 }

@@ -1,105 +1,153 @@
 //! Messages from a client, tracked until they are acknowledged.
+//!
+//! In a persistent session, a QoS 2 message and its packet id are stored in one atomic change. A crash can therefore
+//! neither lose the message nor let its retransmission publish it again.
 
 use super::message::MessageConverter;
-use super::packet::{Malformed, Packet, Publish, PublishAckReason, QoS, Reason, ack};
+use super::packet::{MAX_PAYLOAD_BYTES, Malformed, Packet, Publish, PublishAckReason, QoS, Reason, ack, ack_2};
 use super::service::Service;
+use super::stored;
 use crate::access::Caller;
+use crate::config::MqttLimits;
 use crate::payload::Converted;
-use crate::problem::Problem;
-use enroute_protocol::{Receipt, Refusal};
-use enroute_session::{ClientError, Publication};
+use crate::topics;
+use enroute_filter::Event;
+use enroute_protocol::Refusal;
+use enroute_session::{Client, ClientError, Publication, SessionChange, StoredSession};
+use futures::future::BoxFuture;
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::num::NonZeroU16;
-
-/// Maximum unacknowledged QoS 1 and 2 messages from a client.
-pub(super) const RECEIVE_MAXIMUM: u16 = 1_024;
-/// Maximum topic aliases that a client may assign.
-pub(super) const MAX_INBOUND_ALIASES: u16 = 64;
+use std::sync::Arc;
 
 /// The inbound state of one connection.
-#[derive(Debug, Default)]
 pub(super) struct Incoming {
     pub(super) converter: MessageConverter,
+    sender: Sender,
+    limits: MqttLimits,
     /// Packet ids of QoS 2 messages that the client has not released.
-    pub(super) received: BTreeSet<NonZeroU16>,
+    received: BTreeSet<NonZeroU16>,
     aliases: HashMap<u16, String>,
-    /// Messages in order of arrival, which is also the order of their acknowledgements.
+    /// Requests in order of arrival, which is also the order of their acknowledgements.
     open: VecDeque<Pending>,
+    /// The latest QoS 0 message, which a will must not overtake.
+    last_unacknowledged: Option<Publication>,
 }
 
-#[derive(Debug)]
+/// The client whose messages these are.
+pub(super) struct Sender {
+    pub(super) service: Arc<Service>,
+    /// Its name in the log.
+    pub(super) name: String,
+    pub(super) caller: Caller,
+    /// The broker client that the connections of its user share.
+    pub(super) publisher: Client,
+    /// Its stored session, if that can be resumed.
+    pub(super) session: Option<Arc<StoredSession>>,
+    /// Whether its protocol version can refuse a message.
+    pub(super) has_reason_codes: bool,
+}
+
+/// A PUBLISH or PUBREL that has not been answered yet.
 struct Pending {
     id: NonZeroU16,
-    qos: QoS,
+    /// The message's QoS and topic, or `None` for PUBREL.
+    message: Option<(QoS, String)>,
     state: State,
+    /// A warning for the client.
+    warning: Option<String>,
 }
 
-#[derive(Debug)]
 enum State {
-    /// The publication, and a warning for the client.
-    Published(Publication, Option<String>),
+    Publishing(Publication),
+    Storing(BoxFuture<'static, Result<(), ClientError>>),
     Refused(PublishAckReason, String),
-    /// A retransmission of a message that is already published.
-    Duplicate,
+    Done,
 }
 
 impl Incoming {
     /// `received` carries the unreleased QoS 2 ids over from the previous connection.
-    pub(super) fn new(received: BTreeSet<NonZeroU16>) -> Incoming {
-        Incoming { received, ..Incoming::default() }
+    pub(super) fn new(sender: Sender, limits: MqttLimits, received: BTreeSet<NonZeroU16>) -> Incoming {
+        let (converter, aliases, open) = Default::default();
+        Incoming { converter, sender, limits, received, aliases, open, last_unacknowledged: None }
     }
 
     /// Returns whether the receive maximum is reached.
     pub(super) fn is_full(&self) -> bool {
-        self.open.len() >= usize::from(RECEIVE_MAXIMUM)
+        self.open.len() >= usize::from(self.limits.receive_maximum)
     }
 
-    /// Authorises and publishes a message. `client` names the sender in the log.
-    pub(super) async fn publish(
-        &mut self,
-        mut publish: Publish,
-        client: &str,
-        caller: &Caller,
-        service: &Service,
-    ) -> Result<(), Malformed> {
+    /// Authorises and publishes a message.
+    pub(super) async fn publish(&mut self, mut publish: Publish) -> Result<(), Malformed> {
         self.resolve_alias(&mut publish)?;
         check(&publish)?;
-        let (id, qos) = (publish.packet_id, publish.qos);
-        if let Some(id) = id.filter(|_| qos == QoS::ExactlyOnce) {
-            if self.received.contains(&id) {
-                self.open.push_back(Pending { id, qos, state: State::Duplicate });
-                return Ok(());
-            }
-            if self.received.len() >= usize::from(RECEIVE_MAXIMUM) {
+        if publish.payload.len() > MAX_PAYLOAD_BYTES {
+            let detail = format!("a payload of {} bytes, at most {MAX_PAYLOAD_BYTES} allowed", publish.payload.len());
+            self.sender.log_refusal(&publish.topic, &detail);
+            return Err(Malformed::new(Reason::PacketTooLarge, detail));
+        }
+        let exactly_once = publish.packet_id.filter(|_| publish.qos == QoS::ExactlyOnce);
+        let (state, warning) = match exactly_once {
+            Some(id) if self.received.contains(&id) => (State::Done, None),
+            // MQTT 3.1.1 does not announce the limit, and the range of packet ids bounds the set anyway.
+            Some(_) if self.sender.has_reason_codes && self.received.len() >= self.limits.receive_maximum.into() => {
                 return Err(Malformed::new(Reason::ReceiveMaximumExceeded, "too many unacknowledged messages"));
             }
-            self.received.insert(id);
-        }
-        let state = match self.event(&publish, caller) {
-            Err((reason, detail)) => {
-                service.refusals.add(client, &publish.topic, &detail);
-                State::Refused(reason, detail)
-            }
-            Ok(Converted { event, warning }) => {
-                if let Some(warning) = &warning {
-                    service.refusals.warn(client, &publish.topic, warning);
-                }
-                let sessions = service.app.sessions(caller).await.map_err(|error| broken(&error))?;
-                let publication = sessions.publisher.publish_as_nowait(service.mode(&publish), event).await;
-                State::Published(publication.map_err(|error| broken(&error))?, warning)
-            }
+            _ => match self.event(&publish) {
+                Ok(Converted { event, warning }) => (self.submit(&publish, event, exactly_once).await?, warning),
+                Err((reason, detail)) => (State::Refused(reason, detail), None),
+            },
         };
-        if let Some(id) = id {
-            self.open.push_back(Pending { id, qos, state });
+        if let Some(warning) = &warning {
+            self.sender.service.refusals.warn(&self.sender.name, &publish.topic, warning);
+        }
+        match (publish.packet_id, state) {
+            (Some(id), state) => {
+                let message = Some((publish.qos, publish.topic.to_string()));
+                self.open.push_back(Pending { id, message, state, warning });
+            }
+            (None, State::Publishing(publication)) => self.last_unacknowledged = Some(publication),
+            (None, State::Refused(_, detail)) => self.sender.log_refusal(&publish.topic, &detail),
+            (None, State::Storing(_) | State::Done) => {}
         }
         Ok(())
     }
 
-    fn event(&mut self, publish: &Publish, caller: &Caller) -> Result<Converted, (PublishAckReason, String)> {
-        let invalid = |problem: Problem| (PublishAckReason::TopicNameInvalid, problem.detail().to_owned());
-        let converted = self.converter.event(publish).map_err(invalid)?;
-        let denied = |problem: Problem| (PublishAckReason::NotAuthorized, problem.detail().to_owned());
-        caller.authorize_publish(&converted.event).map_err(denied)?;
+    /// Handles PUBREL. PUBCOMP waits for the write, because the client may then use the packet id for a new message.
+    pub(super) fn release(&mut self, id: NonZeroU16) {
+        let was_received = self.received.remove(&id);
+        let state = self.sender.session.as_ref().filter(|_| was_received).map_or(State::Done, |session| {
+            let mut change = SessionChange::default();
+            change.remove.push(stored::key(stored::INBOUND, id));
+            State::Storing(Box::pin(session.update(change)))
+        });
+        self.open.push_back(Pending { id, message: None, state, warning: None });
+    }
+
+    /// Passes an event to the broker.
+    async fn submit(&mut self, publish: &Publish, event: Event, once: Option<NonZeroU16>) -> Result<State, Malformed> {
+        self.received.extend(once);
+        if let Some((id, session)) = once.zip(self.sender.session.as_ref()) {
+            let mut change = SessionChange::default();
+            change.put.push(stored::marker(stored::INBOUND, id));
+            change.publish = Some(event);
+            return Ok(State::Storing(Box::pin(session.update(change))));
+        }
+        let publication = self.sender.publisher.publish_as_nowait(self.sender.service.mode(publish), event).await;
+        publication.map(State::Publishing).map_err(|error| Malformed::new(Reason::ServerShuttingDown, error))
+    }
+
+    fn event(&mut self, publish: &Publish) -> Result<Converted, (PublishAckReason, String)> {
+        if let Some(limit) = self.limits.max_payload_size.filter(|limit| publish.payload.len() > *limit) {
+            let detail = format!("a payload of {} bytes, but max_payload_size is {limit}", publish.payload.len());
+            return Err((PublishAckReason::QuotaExceeded, detail));
+        }
+        let converted = self.converter.event(publish).map_err(|problem| {
+            let is_topic = topics::attributes(&publish.topic).is_err();
+            let reason = if is_topic { PublishAckReason::TopicNameInvalid } else { PublishAckReason::QuotaExceeded };
+            (reason, problem.detail().to_owned())
+        })?;
+        let authorized = self.sender.caller.authorize_publish(&converted.event);
+        authorized.map_err(|problem| (PublishAckReason::NotAuthorized, problem.detail().to_owned()))?;
         Ok(converted)
     }
 
@@ -107,54 +155,84 @@ impl Incoming {
     fn resolve_alias(&mut self, publish: &mut Publish) -> Result<(), Malformed> {
         let alias = publish.properties.as_ref().and_then(|properties| properties.topic_alias).map(NonZeroU16::get);
         let invalid = |detail| Malformed::new(Reason::TopicAliasInvalid, detail);
+        let limit = self.limits.max_topic_aliases;
         match alias {
-            Some(alias) if alias > MAX_INBOUND_ALIASES => {
-                return Err(invalid(format!("topic alias {alias}, at most {MAX_INBOUND_ALIASES} allowed")));
+            Some(alias) if alias > limit => {
+                return Err(invalid(format!("topic alias {alias}, at most {limit} allowed")));
             }
             Some(alias) if publish.topic.is_empty() => {
                 let topic = self.aliases.get(&alias).ok_or_else(|| invalid(format!("unknown topic alias {alias}")))?;
                 publish.topic = topic.as_str().into();
             }
             Some(alias) => drop(self.aliases.insert(alias, publish.topic.to_string())),
-            None if publish.topic.is_empty() => {
-                return Err(Malformed::new(Reason::TopicNameInvalid, "the topic is empty"));
-            }
             None => {}
         }
         Ok(())
     }
 
-    /// Waits for the outcome of the oldest message and returns its acknowledgement. Pends forever if there is no
-    /// message. Cancel safe.
-    pub(super) async fn acknowledgement(&mut self) -> Result<Packet, ClientError> {
+    /// Waits for the outcome of the oldest request and returns its acknowledgement. Pends forever if there is none.
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// A transient error must close the connection, because MQTT clients retransmit only after reconnecting.
+    pub(super) async fn acknowledgement(&mut self) -> Result<Packet, Malformed> {
         let Some(oldest) = self.open.front_mut() else { return std::future::pending().await };
-        let answer = match &mut oldest.state {
-            State::Published(publication, warning) => published(publication.await, warning.take()),
-            State::Refused(reason, detail) => Ok((*reason, Some(std::mem::take(detail)))),
-            State::Duplicate => Ok((PublishAckReason::Success, None)),
+        let result = match &mut oldest.state {
+            State::Publishing(publication) => publication.await.map(drop),
+            State::Storing(stored) => stored.await,
+            State::Refused(..) | State::Done => Ok(()),
         };
-        let (id, qos) = (oldest.id, oldest.qos);
-        self.open.pop_front();
-        let (reason, detail) = answer?;
-        let mut acknowledgement = ack(id, reason);
-        acknowledgement.reason_string = detail.map(Into::into);
-        if qos == QoS::AtLeastOnce {
-            return Ok(Packet::PublishAck(acknowledgement));
+        let Pending { id, message, state, warning } = self.open.pop_front().expect("the oldest request exists");
+        let refused = match (result, state) {
+            (Err(error), _) => {
+                let reason = refusal(&error).ok_or_else(|| Malformed::new(Reason::ServerBusy, &error))?;
+                Some((reason, error.to_string()))
+            }
+            (Ok(()), State::Refused(reason, detail)) => Some((reason, detail)),
+            (Ok(()), _) => None,
+        };
+        let Some((qos, topic)) = message else { return Ok(Packet::PublishComplete(ack_2(id))) };
+        let mut answer = ack(id, PublishAckReason::Success);
+        answer.reason_string = warning.map(Into::into);
+        if let Some((reason, detail)) = refused {
+            self.sender.log_refusal(&topic, &detail);
+            // MQTT 3.1.1 allows acknowledging a forbidden message (section 3.3.5), but no other that is dropped.
+            if !self.sender.has_reason_codes && reason != PublishAckReason::NotAuthorized {
+                return Err(Malformed::new(Reason::QuotaExceeded, detail));
+            }
+            if qos == QoS::ExactlyOnce {
+                self.received.remove(&id);
+            }
+            (answer.reason_code, answer.reason_string) = (reason, Some(detail.into()));
         }
-        if reason as u8 >= 0x80 {
-            self.received.remove(&id);
+        Ok(if qos == QoS::AtLeastOnce { Packet::PublishAck(answer) } else { Packet::PublishReceived(answer) })
+    }
+
+    /// As [`Incoming::acknowledgement`], but returns `None` once the broker has processed all messages.
+    pub(super) async fn drain(&mut self) -> Option<Packet> {
+        if !self.open.is_empty() {
+            return self.acknowledgement().await.ok();
         }
-        Ok(Packet::PublishReceived(acknowledgement))
+        let _ = self.last_unacknowledged.take()?.await;
+        None
+    }
+}
+
+impl Sender {
+    fn log_refusal(&self, topic: &str, detail: &str) {
+        self.service.refusals.add(&self.name, topic, detail);
     }
 }
 
 /// Checks the protocol rules for a client's PUBLISH.
-fn check(publish: &Publish) -> Result<(), Malformed> {
+pub(super) fn check(publish: &Publish) -> Result<(), Malformed> {
     let is_pattern = |topic: &str| topic.contains(['+', '#', '\0']);
     let properties = publish.properties.as_ref();
     let answer_to = properties.and_then(|properties| properties.response_topic.as_ref());
     let (reason, detail) = if publish.dup && publish.qos == QoS::AtMostOnce {
         (Reason::MalformedPacket, "a QoS 0 message has the DUP flag")
+    } else if publish.topic.is_empty() {
+        (Reason::TopicNameInvalid, "the topic is empty")
     } else if is_pattern(&publish.topic) {
         (Reason::TopicNameInvalid, "the topic contains a wildcard or a NUL character")
     } else if answer_to.is_some_and(|topic| is_pattern(topic)) {
@@ -167,25 +245,14 @@ fn check(publish: &Publish) -> Result<(), Malformed> {
     Err(Malformed::new(reason, detail))
 }
 
-/// Maps the broker's answer to a reason code. A transient error closes the connection instead, because MQTT clients
-/// retransmit only after reconnecting.
-fn published(
-    answer: Result<Receipt, ClientError>,
-    warning: Option<String>,
-) -> Result<(PublishAckReason, Option<String>), ClientError> {
-    match answer {
-        Ok(_) => Ok((PublishAckReason::Success, warning)),
-        Err(error @ ClientError::Refused(Refusal::NotPermitted(_))) => {
-            Ok((PublishAckReason::NotAuthorized, Some(error.to_string())))
+/// Returns the reason code for an error of the broker, or `None` if sending the message again may succeed.
+pub(super) fn refusal(error: &ClientError) -> Option<PublishAckReason> {
+    match error {
+        ClientError::Refused(Refusal::NotPermitted(_)) => Some(PublishAckReason::NotAuthorized),
+        ClientError::Refused(Refusal::Limit { what, .. }) if what.contains("retained") => {
+            Some(PublishAckReason::QuotaExceeded)
         }
-        Err(error @ ClientError::Unsendable(_)) => Ok((PublishAckReason::QuotaExceeded, Some(error.to_string()))),
-        Err(error @ ClientError::Refused(Refusal::Limit { .. })) if error.to_string().contains("retained") => {
-            Ok((PublishAckReason::QuotaExceeded, Some(error.to_string())))
-        }
-        Err(error) => Err(error),
+        ClientError::Unsendable(_) => Some(PublishAckReason::QuotaExceeded),
+        _ => None,
     }
-}
-
-fn broken(error: &ClientError) -> Malformed {
-    Malformed::new(Reason::ServerShuttingDown, error)
 }

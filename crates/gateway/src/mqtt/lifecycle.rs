@@ -1,86 +1,120 @@
-//! The lifecycle of a connection: CONNECT, authentication, session takeover, the will and session expiry.
+//! The start of a connection: CONNECT, authentication, and the claim on the client id.
 
-use super::connection::{Aliases, CloseReason, Connection};
-use super::incoming::{Incoming, MAX_INBOUND_ALIASES, RECEIVE_MAXIMUM};
-use super::packet::{
-    Connect, ConnectAck, ConnectAckReason, Disconnect, MAX_PACKET_BYTES, Malformed, Packet, Publish, Reason,
-    will_to_publish,
-};
-use super::registry::{Claim, Key};
+use super::connection::Connection;
+use super::delivery::Aliases;
+use super::feed::Feed;
+use super::incoming::{Incoming, Sender};
+use super::outgoing::Outgoing;
+use super::packet::{Connect, ConnectAck, ConnectAckReason, MAX_SAFE_PACKET_BYTES, Malformed, Packet, Reason};
 use super::service::Service;
-use super::session::Session;
-use super::subscribe::place;
+use super::shared;
+use super::stored::{self, ClientEntry, Entries, seconds};
+use super::system::SystemFeed;
+use super::teardown::CLOSE_TIMEOUT;
+use super::will::Will;
 use super::wire::Wire;
-use crate::access::{Caller, Peer};
+use crate::access::Peer;
 use crate::auth::{Denied, Login};
+use crate::config::MqttLimits;
 use crate::devices::Device;
-use enroute_filter::Filter;
-use futures::future::join_all;
+use enroute_protocol::Refusal;
+use enroute_session::{Client, ClientError, OpenMode, OpenSession, SessionChange, SessionState, StoredSession};
 use futures::stream::FuturesUnordered;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 
-/// Time limits for receiving CONNECT, and for flushing the last packets on close.
+/// Time limit for receiving CONNECT.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum session expiry interval in seconds. It equals the broker's default retention.
-const MAX_SESSION_EXPIRY: u32 = 7 * 86_400;
+/// Time limit for opening the session. The broker gives up on an unreachable home sooner, but not on a full disk.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The CONNECT settings that take effect after the connection ends.
-struct Teardown {
-    will: Option<Publish>,
-    will_delay: u32,
-    /// The session expiry interval in seconds.
-    expiry: u32,
+/// The reason code and the explanation with which a CONNECT is refused.
+struct Refused(ConnectAckReason, String);
+
+/// An authenticated client.
+struct Applicant {
+    connect: Box<Connect>,
+    device: Device,
+    owner: ClientEntry,
+    software: String,
+    will: Option<Will>,
+    limits: MqttLimits,
+}
+
+/// A claimed session, with the broker clients that the connection uses.
+struct Claim {
+    session: StoredSession,
+    publisher: Client,
+    client: Option<Client>,
 }
 
 /// Serves one client.
-pub(super) async fn serve(service: Arc<Service>, mut wire: Wire, address: Peer) {
-    let connect = match timeout(CONNECT_TIMEOUT, read_connect(&mut wire)).await {
-        Ok(Ok(connect)) => connect,
-        Ok(Err(malformed)) => {
-            tracing::debug!(%address, %malformed, "refused an MQTT connection: invalid CONNECT");
-            return refuse(wire, malformed.refusal, &malformed.detail).await;
-        }
-        Err(_) => return,
+pub(super) async fn serve(service: Arc<Service>, wire: Wire, peer: Peer) {
+    // The first and the last step are boxed, so that an established connection does not keep their memory.
+    let Some(mut connection) = Box::pin(establish(service, wire, peer)).await else { return };
+    let reason = connection.run().await;
+    Box::pin(connection.close(reason)).await;
+}
+
+async fn establish(service: Arc<Service>, mut wire: Wire, peer: Peer) -> Option<Box<Connection>> {
+    let stopping = service.app.stopping();
+    let admit = async {
+        let applicant = authenticate(&service, &mut wire, &peer).await?;
+        Ok((claim(&service, &applicant).await?, applicant))
     };
+    let stopped = || Err(Refused(ConnectAckReason::ServerUnavailable, "the broker is shutting down".to_owned()));
+    match stopping.run_until_cancelled(admit).await.unwrap_or_else(stopped) {
+        Ok((claim, applicant)) => Some(start(service, wire, applicant, claim).await),
+        Err(refused) => {
+            refuse(wire, refused).await;
+            None
+        }
+    }
+}
+
+async fn authenticate(service: &Service, wire: &mut Wire, peer: &Peer) -> Result<Applicant, Refused> {
+    let late = |_| Err(Malformed::new(Reason::UnspecifiedError, "no CONNECT within the time limit"));
+    let mut connect = timeout(CONNECT_TIMEOUT, read_connect(wire)).await.unwrap_or_else(late).map_err(|malformed| {
+        tracing::debug!(%peer, %malformed, "refused an MQTT connection: invalid CONNECT");
+        Refused(malformed.refusal, malformed.detail)
+    })?;
     wire.codec.limit_output(connect.max_packet_size.map_or(0, |limit| limit.get()));
     if connect.auth_method.is_some() {
-        return refuse(wire, ConnectAckReason::BadAuthenticationMethod, "enhanced authentication is not supported")
-            .await;
+        let detail = "enhanced authentication is not supported".to_owned();
+        return Err(Refused(ConnectAckReason::BadAuthenticationMethod, detail));
     }
-    let id = if connect.client_id.is_empty() {
-        format!("{:016x}", rand::random::<u64>())
-    } else {
-        connect.client_id.to_string()
-    };
+    let will = connect.last_will.take().map(Will::new).transpose().map_err(|malformed| {
+        tracing::info!(%peer, client = ?connect.client_id, %malformed, "refused an MQTT connection: invalid will");
+        Refused(malformed.refusal, malformed.detail)
+    })?;
+    let limits = service.policy.get().limits;
+    let expiry = limit_expiry(connect.session_expiry_interval_secs, &limits);
+    let assigned = connect.client_id.is_empty().then(|| format!("{:016x}", rand::random::<u64>()));
     let login = Login {
-        client_id: &id,
+        client_id: assigned.as_deref().unwrap_or(&connect.client_id),
         user: connect.username.as_deref(),
         password: connect.password.as_deref(),
         version: if wire.codec.is_5() { 5 } else { 4 },
         keep_alive: connect.keep_alive,
-        is_persistent: connect.session_expiry_interval_secs > 0,
+        is_persistent: expiry > 0,
     };
-    let device = match service.app.devices().admit(&service.policy, &address, login).await {
-        Ok(device) => device,
-        Err(denied) => {
-            let reason = match denied {
-                Denied::BadCredentials(_) => ConnectAckReason::BadUserNameOrPassword,
-                Denied::NotAuthorized(_) => ConnectAckReason::NotAuthorized,
-                Denied::BadClientId(_) => ConnectAckReason::ClientIdentifierNotValid,
-                Denied::Busy(_) => ConnectAckReason::ServerBusy,
-            };
-            return refuse(wire, reason, denied.detail()).await;
-        }
-    };
-    let key: Key = (device.caller().name().map(str::to_owned), device.client_id().to_owned());
-    let Some(claim) = service.sessions.claim(key).await else {
-        return refuse(wire, ConnectAckReason::QuotaExceeded, "too many sessions").await;
-    };
-    run_session(service, wire, *connect, device, claim).await;
+    let device = service.app.devices().admit(&service.policy, peer, login).await.map_err(|denied| {
+        let reason = match denied {
+            Denied::BadCredentials(_) => ConnectAckReason::BadUserNameOrPassword,
+            Denied::NotAuthorized(_) => ConnectAckReason::NotAuthorized,
+            Denied::BadClientId(_) => ConnectAckReason::ClientIdentifierNotValid,
+            Denied::Busy(_) => ConnectAckReason::ServerBusy,
+        };
+        Refused(reason, denied.detail().to_owned())
+    })?;
+    let caller = device.caller();
+    // Whoever publishes a stored will knows only the user's name, so the rights are checked now.
+    let will = will.filter(|will| will.authorized_event(caller).is_some());
+    let owner = ClientEntry { user: caller.name().map(str::to_owned), id: device.client_id().to_owned(), expiry };
+    let software = format!("mqtt{} {} {caller}", if wire.codec.is_5() { "5" } else { "3" }, owner.id);
+    Ok(Applicant { connect, device, owner, software, will, limits })
 }
 
 /// Reads the first packet, which must be CONNECT.
@@ -94,7 +128,7 @@ async fn read_connect(wire: &mut Wire) -> Result<Box<Connect>, Malformed> {
     }
 }
 
-async fn refuse(mut wire: Wire, reason: ConnectAckReason, detail: &str) {
+async fn refuse(mut wire: Wire, Refused(reason, detail): Refused) {
     let plain = ConnectAck { reason_code: reason, ..ConnectAck::default() };
     if wire.put(ConnectAck { reason_string: Some(detail.into()), ..plain.clone() }.into()).is_err() {
         // The reason string exceeds the client's maximum packet size. If the bare CONNACK does too, just close.
@@ -103,176 +137,149 @@ async fn refuse(mut wire: Wire, reason: ConnectAckReason, detail: &str) {
     let _ = timeout(CLOSE_TIMEOUT, wire.finish()).await;
 }
 
-/// Serves an authenticated client, and then keeps its session until it expires.
-async fn run_session(service: Arc<Service>, wire: Wire, connect: Connect, device: Device, mut claim: Claim) {
-    let caller = device.caller().clone();
-    let (mut session, is_present) = match claim.take() {
-        Some(session) if !connect.clean_start => (session, true),
-        left => {
-            if let Some(left) = left {
-                end(&service, left, &caller).await;
-            }
-            (Session::default(), false)
+/// Limits a session expiry interval that a client requests.
+pub(super) fn limit_expiry(requested: u32, limits: &MqttLimits) -> u32 {
+    requested.min(u32::try_from(limits.max_session_expiry.as_secs()).unwrap_or(u32::MAX))
+}
+
+/// Claims the client id in the network, which ends any other connection that has it.
+async fn claim(service: &Service, applicant: &Applicant) -> Result<Claim, Refused> {
+    let (reason, detail) = match timeout(OPEN_TIMEOUT, open(service, applicant)).await {
+        Ok(Ok(claim)) => return Ok(claim),
+        Ok(Err(error)) => {
+            let reason = match &error {
+                ClientError::Refused(Refusal::NotPermitted(_)) => ConnectAckReason::NotAuthorized,
+                // A rejection, such as that for an unreachable home, has the form of a limit.
+                ClientError::Refused(refusal @ Refusal::Limit { .. }) if refusal.rejection().is_none() => {
+                    ConnectAckReason::QuotaExceeded
+                }
+                _ => ConnectAckReason::ServerUnavailable,
+            };
+            (reason, error.to_string())
         }
+        Err(_) => (ConnectAckReason::ServerUnavailable, "the broker has not stored the session in time".to_owned()),
     };
-    // The client reconnected within the will delay, which cancels the will.
-    session.will = None;
-    let mut teardown = Teardown {
-        expiry: connect.session_expiry_interval_secs.min(MAX_SESSION_EXPIRY),
-        will_delay: connect.last_will.as_ref().and_then(|will| will.will_delay_interval_sec).unwrap_or_default(),
-        will: connect.last_will.clone().map(will_to_publish),
+    tracing::info!(client = applicant.software, reason = detail, "refused an MQTT connection: no session");
+    Err(Refused(reason, detail))
+}
+
+async fn open(service: &Service, applicant: &Applicant) -> Result<Claim, ClientError> {
+    let Applicant { connect, device, owner, software, will, limits } = applicant;
+    let publisher = service.app.sessions(device.caller()).await?.publisher.clone();
+    // A session that has no queue needs no broker client of its own.
+    let may_have_queue = owner.expiry > 0 || !connect.clean_start;
+    let client = if may_have_queue { Some(service.client(device.caller(), software).await?) } else { None };
+
+    let mut options = OpenSession::default();
+    options.mode = if connect.clean_start { OpenMode::Clean } else { OpenMode::Resume };
+    options.fresh_if_unreachable = limits.fresh_session_if_home_unreachable;
+    let unstored = options.clone();
+    let change = &mut options.change;
+    let alarm = will.as_ref().map(|will| will.due_after(owner.expiry));
+    let alarm = alarm.or((owner.expiry > 0).then(|| seconds(owner.expiry)));
+    (change.is_persistent, change.alarm) = (Some(owner.expiry > 0), Some(alarm));
+    change.put.extend(alarm.map(|_| owner.entry()));
+    match will {
+        Some(will) => change.put.push(stored::will_entry(will)),
+        None => change.remove.push(stored::WILL.into()),
+    }
+    change.max_queued = limits.max_queued_messages.map(|limit| u32::try_from(limit).unwrap_or(u32::MAX));
+
+    let (opener, name) = (client.as_ref().unwrap_or(&publisher), owner.session_name());
+    let session = match opener.open_session(&name, options).await {
+        // A failed disk should not lock out a clean session only because it has a will.
+        Err(ClientError::Refused(Refusal::StorageFailed { .. })) if !may_have_queue => {
+            opener.open_session(&name, unstored).await?
+        }
+        result => result?,
     };
-    let mut connection = Connection {
-        software: format!("mqtt{} {} {caller}", if wire.codec.is_5() { "5" } else { "3" }, claim.key().1),
-        key: claim.key().clone(),
-        is_persistent: teardown.expiry > 0,
-        wire,
+    Ok(Claim { session, publisher, client })
+}
+
+/// Restores the session's state and sends CONNACK.
+async fn start(service: Arc<Service>, mut wire: Wire, applicant: Applicant, claim: Claim) -> Box<Connection> {
+    let Applicant { connect, device, owner, software, will, limits } = applicant;
+    let Claim { mut session, publisher, client } = claim;
+    let (state, caller) = (session.take_state(), device.caller().clone());
+    let mut entries = Entries::read(&state.entries);
+    // The previous connection has ended without its will, as in a crash. It must precede what this one publishes.
+    if let Some(will) = entries.will.take().filter(|will| !state.is_present || state.idle >= seconds(will.delay))
+        && let Some(event) = will.authorized_event(&caller)
+    {
+        let _ = timeout(CLOSE_TIMEOUT, service.publish_will(&publisher, &will, event)).await;
+    }
+    if !state.is_present {
+        for (_, queue) in std::mem::take(&mut entries).shares {
+            shared::leave(&service, queue, &owner.session_name());
+        }
+    }
+    log_lost(&session, &state, entries.lost, &software);
+
+    let (session, is_stored) = (Arc::new(session), state.is_present || owner.expiry > 0);
+    let stored = is_stored.then(|| Arc::clone(&session));
+    let keep_alive = match limits.max_keep_alive {
+        Some(limit) if connect.keep_alive == 0 || connect.keep_alive > limit => limit,
+        _ => connect.keep_alive,
+    };
+    let max_packet_size =
+        limits.max_packet_size.map_or(MAX_SAFE_PACKET_BYTES, |limit| limit.min(MAX_SAFE_PACKET_BYTES));
+    let connack = ConnectAck {
+        session_present: state.is_present,
+        session_expiry_interval_secs: Some(owner.expiry).filter(|it| *it != connect.session_expiry_interval_secs),
+        receive_max: NonZeroU16::new(limits.receive_maximum).unwrap_or(NonZeroU16::MIN),
+        max_packet_size: Some(max_packet_size as u32),
+        assigned_client_id: connect.client_id.is_empty().then(|| owner.id.as_str().into()),
+        topic_alias_max: limits.max_topic_aliases,
+        server_keepalive_sec: (keep_alive != connect.keep_alive).then_some(keep_alive),
+        ..ConnectAck::default()
+    };
+    wire.max_packet_size = limits.max_packet_size;
+    let sender = Sender {
         service: Arc::clone(&service),
+        name: software.clone(),
         caller: caller.clone(),
+        publisher,
+        session: stored.clone(),
+        has_reason_codes: wire.codec.is_5(),
+    };
+    let window = connect.receive_max.map_or(u16::MAX, NonZeroU16::get).min(limits.max_inflight);
+    let mut connection = Box::new(Connection {
+        system: SystemFeed::new(service.app.clone(), caller.clone()),
+        software,
+        owner,
+        will,
+        wire,
+        service,
         device,
-        system: super::system::SystemFeed::new(service.app.clone(), caller.clone()),
-        incoming: Incoming::new(std::mem::take(&mut session.received)),
+        caller,
         session,
+        is_stored,
+        is_clean_start: connect.clean_start,
+        subscriptions: Default::default(),
+        shares: entries.shares.into_iter().collect(),
+        feed: Feed::new(client, stored.clone()),
+        incoming: Incoming::new(sender, limits, entries.inbound),
+        outgoing: Outgoing::new(stored, window),
         aliases: Aliases::new(connect.topic_alias_max),
         pending: FuturesUnordered::new(),
-        idle_timeout: (connect.keep_alive > 0).then(|| Duration::from_secs(connect.keep_alive.into()) * 3 / 2),
-    };
-    connection.resume().await;
-    connection.send_connack(&connect, is_present, &teardown);
-    drop(connect);
-    let reason = connection.run(&claim).await;
-    let session = connection.finish(reason, &mut teardown).await;
-    suspend(&service, session, teardown, &caller, claim).await;
+        idle_timeout: (keep_alive > 0).then(|| seconds(keep_alive.into()) * 3 / 2),
+        since: Instant::now(),
+        offline_backlog: state.backlog,
+    });
+    connection.resume(entries.subscriptions, entries.retained).await;
+    connection.put(connack.into());
+    for release in connection.outgoing.resume(entries.outbound) {
+        connection.put(release);
+    }
+    connection
 }
 
-impl Connection {
-    /// Restores the subscriptions of a resumed session at the broker.
-    async fn resume(&mut self) {
-        if self.session.client.is_none() && !self.session.subscriptions.is_empty() {
-            self.session.client = self.service.client(&self.caller, &self.software).await.ok();
-        }
-        let patterns = self.session.subscriptions.iter().map(|(_, it)| (it.pattern.clone(), it.options.qos.value()));
-        self.device.set_subscriptions(patterns.collect());
-        let Some(client) = self.session.client.clone() else { return };
-        let pending = self.session.subscriptions.iter_mut().map(|(number, subscription)| {
-            // The user's rights may have been reloaded while the client was away.
-            let selection = &mut subscription.selection;
-            selection.filter =
-                self.caller.authorize_filter(selection.requested.clone()).unwrap_or_else(|_| Filter::never());
-            let (client, name) = (client.clone(), subscription.place());
-            async move { (place(client, number, &subscription.selection.filter, name).await, subscription) }
-        });
-        for (attachment, subscription) in join_all(pending).await {
-            match (attachment, &mut subscription.consumer) {
-                (Ok(attachment), Some(consumer)) => consumer.attachment = attachment,
-                (Ok(_), None) => {}
-                (Err(error), _) => {
-                    tracing::warn!(caller = %self.caller, %error, "cannot resume an MQTT subscription")
-                }
-            }
-        }
-    }
-
-    /// Sends CONNACK and retransmits the unacknowledged messages.
-    fn send_connack(&mut self, connect: &Connect, is_present: bool, teardown: &Teardown) {
-        let is_other = teardown.expiry != connect.session_expiry_interval_secs;
-        self.put(Packet::from(ConnectAck {
-            session_present: is_present,
-            session_expiry_interval_secs: is_other.then_some(teardown.expiry),
-            receive_max: NonZeroU16::new(RECEIVE_MAXIMUM).unwrap_or(NonZeroU16::MAX),
-            max_packet_size: Some(MAX_PACKET_BYTES as u32),
-            assigned_client_id: connect.client_id.is_empty().then(|| self.key.1.as_str().into()),
-            topic_alias_max: MAX_INBOUND_ALIASES,
-            ..ConnectAck::default()
-        }));
-        for packet in self.session.outgoing.begin(connect.receive_max) {
-            self.put(packet);
-        }
-    }
-
-    /// Closes the connection, with DISCONNECT if the server ends it. Updates `teardown` and returns the session.
-    async fn finish(mut self, reason: CloseReason, teardown: &mut Teardown) -> Session {
-        let reason = match reason {
-            CloseReason::Disconnected(Disconnect { reason_code, session_expiry_interval_secs, .. }) => {
-                if reason_code == Reason::NormalDisconnection {
-                    teardown.will = None;
-                }
-                if let Some(expiry) = session_expiry_interval_secs.filter(|_| teardown.expiry > 0) {
-                    teardown.expiry = expiry.min(MAX_SESSION_EXPIRY);
-                }
-                None
-            }
-            CloseReason::Lost(error) => {
-                tracing::debug!(caller = %self.caller, %error, "lost an MQTT connection");
-                None
-            }
-            CloseReason::Violation(malformed) => {
-                if malformed.reason == Reason::NotAuthorized {
-                    self.session.discard_retained();
-                }
-                tracing::debug!(caller = %self.caller, %malformed, "disconnecting an MQTT client");
-                Some((malformed.reason, Some(malformed.detail.into())))
-            }
-            CloseReason::TakenOver => Some((Reason::SessionTakenOver, None)),
-            CloseReason::Stopping => {
-                teardown.will = None;
-                Some((Reason::ServerShuttingDown, None))
-            }
-        };
-        if let Some((reason, reason_string)) = reason {
-            self.put(Packet::Disconnect(Disconnect { reason_string, ..Disconnect::new(reason) }));
-        }
-        let mut wire = self.wire;
-        // The timeout covers a client that has stopped reading.
-        let goodbye = async move { drop(timeout(CLOSE_TIMEOUT, wire.finish()).await) };
-        if self.service.app.stopping().is_cancelled() {
-            goodbye.await;
-        } else {
-            // The client may have reconnected already, and must not wait for its old connection to close.
-            tokio::spawn(goodbye);
-        }
-        self.session.received = self.incoming.received;
-        self.session
-    }
-}
-
-/// Keeps a disconnected session until the client returns or it expires, and publishes the will after its delay.
-async fn suspend(service: &Service, mut session: Session, teardown: Teardown, caller: &Caller, claim: Claim) {
-    let gone = Instant::now();
-    let after = |seconds: u32| gone + Duration::from_secs(seconds.into());
-    let stopping = service.app.stopping();
-    if teardown.expiry > 0 {
-        session.suspend(service.supports_durable).await;
-    }
-    session.will = teardown.will.map(Box::new);
-    if session.will.is_some() {
-        let is_time = sleep_until(after(teardown.will_delay.min(teardown.expiry)));
-        tokio::select! {
-            biased;
-            () = is_time => publish_will(service, &mut session, caller).await,
-            () = claim.is_claimed() => {}
-            () = stopping.cancelled() => return,
-        }
-    }
-    if teardown.expiry > 0 {
-        tokio::select! {
-            biased;
-            () = claim.is_claimed() => return claim.leave(session),
-            () = sleep_until(after(teardown.expiry)) => {}
-            () = stopping.cancelled() => return,
-        }
-    }
-    end(service, session, caller).await;
-}
-
-/// Ends a session permanently.
-async fn end(service: &Service, mut session: Session, caller: &Caller) {
-    publish_will(service, &mut session, caller).await;
-    service.delete(&session).await;
-}
-
-async fn publish_will(service: &Service, session: &mut Session, caller: &Caller) {
-    if let Some(will) = session.will.take() {
-        service.publish_will(&will, caller).await;
+/// Logs the messages that the session has lost since its last connection.
+fn log_lost(session: &StoredSession, state: &SessionState, logged: u64, client: &str) {
+    if state.is_present && state.lost > logged {
+        tracing::warn!(client, events = state.lost - logged, "dropped messages of a persistent MQTT session");
+        let mut change = SessionChange::default();
+        change.put.push(stored::lost_entry(state.lost));
+        drop(session.update(change));
     }
 }

@@ -24,7 +24,7 @@ use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub(super) const QOS: &str = "mqtt.qos";
+pub(crate) const QOS: &str = "mqtt.qos";
 pub(super) const RETAIN: &str = "mqtt.retain";
 pub(super) const AT: &str = "mqtt.at";
 const CLIENT: &str = "mqtt.client";
@@ -52,7 +52,7 @@ struct Properties {
 /// Converts one client's messages to events.
 #[derive(Debug, Default)]
 pub(super) struct MessageConverter {
-    /// The random id that marks the client's events, if it has a No Local subscription.
+    /// The number that marks the client's events, if it has a No Local subscription.
     pub(super) client: Option<i64>,
     /// The last message without properties or payload fields. The next one usually differs only in its payload, and can
     /// reuse the encoded attributes.
@@ -194,7 +194,7 @@ pub(super) fn is_from(event: &Event, client: i64) -> bool {
     event.get(CLIENT).and_then(ValueRef::as_i64) == Some(client)
 }
 
-fn qos(event: &Event) -> QoS {
+pub(super) fn qos(event: &Event) -> QoS {
     match event.get(QOS).and_then(ValueRef::as_i64) {
         Some(1) => QoS::AtLeastOnce,
         Some(2) => QoS::ExactlyOnce,

@@ -1,38 +1,47 @@
 //! An MQTT 3.1.1 and 5 server.
 //!
+//! The gateway keeps no session itself. Each connection claims a stored session of the broker network, which has the
+//! client's subscriptions, will and queue.
+//!
 //! | file | purpose |
 //! | --- | --- |
-//! | `lifecycle.rs` | CONNECT, authentication, the will and session expiry |
+//! | `lifecycle.rs`, `teardown.rs` | the start and the end of a connection |
 //! | `connection.rs`, `subscribe.rs` | the packet loop; SUBSCRIBE and UNSUBSCRIBE |
 //! | `wire.rs`, `packet.rs`, `websocket.rs` | buffered I/O, the codec, and the WebSocket transport |
 //! | `layout.rs` | corrections to valid packets that the codec would reject |
 //! | `incoming.rs`, `outgoing.rs` | unacknowledged messages in each direction |
-//! | `refusals.rs`, `losses.rs` | logs of rejected and missed messages |
+//! | `feed.rs`, `delivery.rs` | the sources of a client's events, and the packets that these become |
 //! | `message.rs` | conversion between messages and events |
-//! | `subscription.rs` | topic filters and views as filters |
-//! | `session.rs`, `consumer.rs` | session state, and its durable and shared subscriptions |
-//! | `registry.rs` | session takeover: one connection per client id |
-//! | `retained.rs` | the retained message of each topic |
+//! | `subscription.rs`, `shared.rs` | topic filters and views as filters; shared subscriptions |
+//! | `stored.rs`, `migration.rs` | the stored format of a session, and its conversion from release 0.1.1 |
+//! | `will.rs`, `expiry.rs` | wills, and the work that is due for disconnected sessions |
+//! | `retained.rs`, `system.rs` | retained messages; the `$SYS` topics |
+//! | `refusals.rs`, `losses.rs` | logs of rejected and missed messages |
 //! | `service.rs` | state shared by all connections |
 
 mod connection;
-mod consumer;
+mod delivery;
+mod expiry;
+mod feed;
 mod incoming;
 mod layout;
 mod lifecycle;
 mod losses;
 mod message;
+mod migration;
 mod outgoing;
 mod packet;
 mod refusals;
-mod registry;
 mod retained;
 mod service;
-mod session;
+mod shared;
+mod stored;
 mod subscribe;
 mod subscription;
 mod system;
+mod teardown;
 mod websocket;
+mod will;
 mod wire;
 
 use crate::access::Peer;
@@ -49,6 +58,8 @@ use wire::Wire;
 #[derive(Clone)]
 pub(crate) struct Mqtt(Arc<Service>);
 
+pub(crate) use message::QOS;
+pub(crate) use stored::describe_session;
 pub(crate) use websocket::upgrade;
 
 impl Mqtt {
@@ -61,22 +72,8 @@ impl Mqtt {
         self.0.refusals.count()
     }
 
-    /// Serves one client until its session ends. The permit is released when the connection closes.
+    /// Serves one client until its connection ends. The permit is released when the connection closes.
     pub(crate) async fn serve(&self, stream: Box<dyn Bytestream>, from: Peer, permit: OwnedSemaphorePermit) {
         lifecycle::serve(Arc::clone(&self.0), Wire::new(stream, permit), from).await;
     }
-}
-
-/// The parts of a stored session that the operator sees.
-pub(crate) struct SessionSummary {
-    pub(crate) user: Option<String>,
-    pub(crate) client_id: String,
-    /// The topic filters, each with its QoS.
-    pub(crate) subscriptions: Vec<(String, u8)>,
-}
-
-/// Describes a stored session, if it is that of an MQTT client.
-pub(crate) fn describe_session(session: &enroute_session::SessionInfo) -> Option<SessionSummary> {
-    let client_id = session.name.strip_prefix("mqtt ")?.to_owned();
-    Some(SessionSummary { user: None, client_id, subscriptions: Vec::new() })
 }

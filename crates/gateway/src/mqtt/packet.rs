@@ -3,6 +3,7 @@
 
 use super::layout::{level_offset, raise_zero_expiry};
 use bytes::BytesMut;
+use enroute_filter::Limit;
 use rmqtt_codec::error::DecodeError;
 use rmqtt_codec::v3;
 use rmqtt_codec::version::{ProtocolVersion, VersionCodec};
@@ -21,8 +22,12 @@ pub(super) use rmqtt_codec::v5::{
 const CONNECT: u8 = 0x10;
 /// Maximum size of the first packet. It is small because the client is not authenticated yet.
 const MAX_CONNECT_BYTES: usize = 64 << 10;
-/// Maximum size of later packets: a 1 MiB payload plus headers.
-pub(super) const MAX_PACKET_BYTES: usize = (1 << 20) + (64 << 10);
+/// Maximum size of a message's payload, which is that of an event.
+pub(super) const MAX_PAYLOAD_BYTES: usize = Limit::Payload.default_maximum();
+/// Maximum size of later packets: the largest payload plus headers.
+pub(super) const MAX_PACKET_BYTES: usize = MAX_PAYLOAD_BYTES + (64 << 10);
+/// The size that CONNACK announces. No packet of this size has too large a payload, because headers take 8 bytes or more.
+pub(super) const MAX_SAFE_PACKET_BYTES: usize = MAX_PAYLOAD_BYTES + 8;
 /// Mosquitto sets this bit in the protocol level of a bridge.
 const BRIDGE: u8 = 0x80;
 
@@ -59,8 +64,13 @@ impl Codec {
     }
 
     /// Removes and decodes the next packet, if it is complete. It never allocates based on the length in a header.
-    pub(super) fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Packet>, Malformed> {
+    pub(super) fn decode(
+        &mut self,
+        input: &mut BytesMut,
+        configured: Option<usize>,
+    ) -> Result<Option<Packet>, Malformed> {
         let limit = if matches!(self, Codec::New) { MAX_CONNECT_BYTES } else { MAX_PACKET_BYTES };
+        let limit = configured.map_or(limit, |configured| configured.min(limit));
         let Some(length) = length(input, limit)? else { return Ok(None) };
         if input.len() < length {
             return Ok(None);
@@ -157,11 +167,12 @@ fn length(input: &[u8], limit: usize) -> Result<Option<usize>, Malformed> {
         let Some(byte) = input.get(place + 1) else { return Ok(None) };
         length |= usize::from(byte & 0x7f) << (7 * place);
         if byte & 0x80 == 0 {
+            length += place + 2;
             if length > limit {
                 let detail = format!("a packet of {length} bytes, at most {limit} allowed");
                 return Err(Malformed::new(Reason::PacketTooLarge, detail));
             }
-            return Ok(Some(length + place + 2));
+            return Ok(Some(length));
         }
     }
     Err(Malformed::new(Reason::MalformedPacket, "invalid remaining length"))
@@ -241,6 +252,12 @@ fn connect_to_5(connect: v3::Connect) -> Connect {
 /// Translates an MQTT 5 packet to 3.1.1. Returns `None` if a 3.1.1 server never sends it.
 fn to_3(packet: Packet) -> Option<v3::Packet> {
     Some(match packet {
+        // MQTT 3.1.1 has no code for an invalid will, and requires closing the connection instead.
+        Packet::ConnectAck(ack)
+            if matches!(ack.reason_code, ConnectAckReason::TopicNameInvalid | ConnectAckReason::ProtocolError) =>
+        {
+            return None;
+        }
         Packet::ConnectAck(ack) => v3::Packet::ConnectAck(v3::ConnectAck {
             session_present: ack.session_present,
             return_code: refusal_in_3(ack.reason_code),
@@ -273,6 +290,22 @@ fn refusal_in_3(reason: ConnectAckReason) -> v3::ConnectAckReason {
         ConnectAckReason::BadUserNameOrPassword => v3::ConnectAckReason::BadUserNameOrPassword,
         ConnectAckReason::NotAuthorized => v3::ConnectAckReason::NotAuthorized,
         _ => v3::ConnectAckReason::ServiceUnavailable,
+    }
+}
+
+/// Encodes a message for storage, as an MQTT 5 packet.
+pub(super) fn encode_publish(publish: &Publish) -> BytesMut {
+    let mut bytes = BytesMut::new();
+    // Only a message that could not be sent either fails to encode, and it is then stored as nothing.
+    let _ = Codec::V5(rmqtt_codec::v5::Codec::new(0, 0)).encode(publish.clone().into(), &mut bytes);
+    bytes
+}
+
+/// Decodes the result of [`encode_publish`].
+pub(super) fn decode_publish(bytes: &[u8]) -> Option<Publish> {
+    match rmqtt_codec::v5::Codec::new(0, 0).decode(&mut BytesMut::from(bytes)) {
+        Ok(Some((Packet::Publish(publish), _))) => Some(*publish),
+        _ => None,
     }
 }
 

@@ -101,15 +101,6 @@ impl Lookup {
         }
         Ok(None)
     }
-
-    /// Returns all remaining messages.
-    pub(super) async fn all(mut self) -> Result<Vec<Event>, ClientError> {
-        let mut all = Vec::new();
-        while let Some(events) = self.next_page().await? {
-            all.extend(events);
-        }
-        Ok(all)
-    }
 }
 
 /// Reads the latest retained message of each topic from the logs.

@@ -2,225 +2,317 @@
 //! Other packets are processed meanwhile.
 
 use super::connection::{CloseReason, Connection};
-use super::consumer::{Attachment, Consumer, ConsumerName};
+use super::outgoing::Source;
 use super::packet::{
     Malformed, Packet, QoS, Reason, RetainHandling, Subscribe, SubscribeAck, SubscribeAckReason, Unsubscribe,
     UnsubscribeAck, UnsubscribeAckReason,
 };
-use super::session::{with_qos, without_qos};
+use super::shared::{self, Member, Messages};
+use super::stored::{self, SubscriptionEntry};
 use super::subscription::{Refused, SHARED, Selection, Subscription, filters};
-use enroute_filter::{Event, Filter};
-use enroute_protocol::{Refusal, RejectionKind};
-use enroute_session::{Client, ClientError, DurableSubscription, MemberOptions};
-use futures::future::{join, join_all};
-use futures::{FutureExt, StreamExt};
+use enroute_filter::Filter;
+use enroute_protocol::Refusal;
+use enroute_session::{Client, ClientError, SessionChange, SessionEntry};
+use futures::future::{BoxFuture, join_all, try_join_all};
+use futures::{FutureExt, StreamExt, TryFutureExt};
 use std::num::NonZeroU16;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// Maximum wait for a subscription to propagate. Some clients give up after ten seconds.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum time that CONNACK waits for the groups of a resumed session.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The outcome of a SUBSCRIBE or UNSUBSCRIBE packet.
-#[derive(Debug)]
-pub(super) enum SubscribeOutcome {
+/// The broker's answer to a subscription. That for a shared one has the name of its queue, and its messages.
+type Placement = Result<Option<(String, Messages)>, ClientError>;
+
+/// The outcome of a request to the broker.
+pub(super) enum Outcome {
     Subscribed(NonZeroU16, Vec<Result<Attempt, Refused>>),
-    Unsubscribed(UnsubscribeAck),
+    /// Subscriptions of a resumed session, by number.
+    Resumed(Vec<(u32, Placement)>),
+    Unsubscribed(Result<UnsubscribeAck, ClientError>),
 }
 
-/// The broker's answer to one subscription.
-#[derive(Debug)]
+/// One topic filter of a SUBSCRIBE packet, with the broker's answer.
 pub(super) struct Attempt {
     number: u32,
-    /// The filters of the subscription that this one replaces.
-    previous: Option<Selection>,
-    result: Result<(Option<Attachment>, Vec<Event>), ClientError>,
+    /// The subscription that this one replaces.
+    previous: Option<Subscription>,
+    retain_handling: RetainHandling,
+    placement: Placement,
 }
 
 impl Connection {
     pub(super) async fn subscribe(&mut self, subscribe: Subscribe) -> Result<(), CloseReason> {
-        if self.session.client.is_none() {
-            let client = self.service.client(&self.caller, &self.software).await;
-            self.session.client = Some(client.map_err(|error| Malformed::new(Reason::ServerBusy, error))?);
-        }
-        let Some(client) = self.session.client.clone() else { return Ok(()) };
-        // Retained messages are selected by the filter that the broker has approved. A second request for a pattern
-        // must therefore not replace the filter before the first one is answered.
-        if subscribe.topic_filters.iter().any(|(pattern, _)| self.session.subscriptions.selection(pattern).is_some()) {
-            while let Some(outcome) = self.pending.next().await {
-                self.on_subscribe_outcome(outcome);
+        let client = match &self.feed.client {
+            Some(client) => client.clone(),
+            None => {
+                let client = self.service.client(&self.caller, &self.software).await;
+                self.feed.client.insert(client.map_err(|error| Malformed::new(Reason::ServerBusy, error))?).clone()
             }
-        }
-        let (own, policy) = (filters(&subscribe.user_properties), self.service.policy.get());
-        // Looked up beforehand, because a packet may name a pattern twice.
-        let patterns = subscribe.topic_filters.iter();
-        let previous: Vec<_> =
-            patterns.map(|(pattern, _)| self.session.subscriptions.selection(pattern).cloned()).collect();
-        let mut pending = Vec::new();
-        for ((pattern, options), previous) in subscribe.topic_filters.iter().zip(previous) {
-            let subscription = Selection::of(pattern, &own, &self.caller, &policy.views).map(|selection| {
-                let durable = || self.is_durable(options.qos).then(|| Consumer::new(&self.key, pattern));
-                let consumer = selection.group.clone().map(Consumer::shared).or_else(durable);
-                Subscription { pattern: pattern.to_string(), selection, options: *options, id: subscribe.id, consumer }
-            });
+        };
+        self.await_earlier(subscribe.topic_filters.iter().map(|(pattern, _)| &**pattern).collect()).await?;
+        let (conditions, policy) = (filters(&subscribe.user_properties), self.service.policy.get());
+        let mut attempts = Vec::new();
+        for (pattern, options) in subscribe.topic_filters {
             if options.no_local && pattern.starts_with(SHARED) {
                 return Err(Malformed::new(Reason::ProtocolError, "a shared subscription cannot set No Local").into());
             }
-            if options.no_local {
-                self.incoming.converter.client.get_or_insert_with(|| i64::from(rand::random::<u32>()));
-            }
-            let subscription = subscription.map(|subscription| {
-                let (filter, name) = (subscription.selection.filter.clone(), subscription.place());
-                let pattern = Some(&**pattern).filter(|_| !subscription.selection.is_view);
-                let retained = self.service.retained.lookup(&self.caller, pattern, &filter);
-                (self.session.subscriptions.put(subscription), filter, name, retained)
+            let attempt = Selection::of(&pattern, &conditions, &self.caller, &policy.views).map(|selection| {
+                let entry = SubscriptionEntry {
+                    qos: options.qos.value(),
+                    no_local: options.no_local,
+                    retain_as_published: options.retain_as_published,
+                    id: subscribe.id,
+                    conditions: conditions.clone(),
+                    digest: String::new(),
+                };
+                let subscription = Subscription::new(pattern.to_string(), entry, selection);
+                let (number, previous) = self.add(Subscription { is_pending: true, ..subscription.clone() });
+                if previous.as_ref().is_some_and(|previous| previous.options != subscription.options) {
+                    self.outgoing.pin_all(|source| matches!(source, Source::Queue(_)));
+                }
+                (number, previous, self.place(&client, number, subscription))
             });
-            let client = client.clone();
-            pending.push(async move {
-                let (number, filter, name, retained) = subscription?;
-                let result = async { Ok((place(client, number, &filter, name).await?, retained.all().await?)) };
-                Ok(Attempt { number, previous, result: result.await })
+            attempts.push(async move {
+                let (number, previous, placing) = attempt?;
+                Ok(Attempt { number, previous, retain_handling: options.retain_handling, placement: placing.await })
             });
         }
         let id = subscribe.packet_id;
-        self.pending.push(Box::pin(async move { SubscribeOutcome::Subscribed(id, join_all(pending).await) }));
+        self.pending.push(Box::pin(async move { Outcome::Subscribed(id, join_all(attempts).await) }));
         Ok(())
     }
 
-    pub(super) fn unsubscribe(&mut self, unsubscribe: Unsubscribe) {
-        let mut withdrawing = Vec::new();
+    pub(super) async fn unsubscribe(&mut self, unsubscribe: Unsubscribe) -> Result<(), CloseReason> {
+        self.await_earlier(unsubscribe.topic_filters.iter().map(|pattern| &**pattern).collect()).await?;
+        self.outgoing.pin_all(|source| matches!(source, Source::Queue(_)));
+        let (mut status, mut withdrawing) = (Vec::new(), Vec::new());
         for pattern in &unsubscribe.topic_filters {
-            self.device.unsubscribed(pattern);
-            self.system.unsubscribe(pattern);
-            let removed = self.session.subscriptions.remove(pattern);
-            let client = self.session.client.clone();
-            withdrawing.push(async move {
-                let (Some((number, subscription)), Some(client)) = (removed, client) else {
-                    return UnsubscribeAckReason::NoSubscriptionExisted;
-                };
-                // The subscription is gone locally, whatever the broker answers.
-                let _ = client.unsubscribe(&number.to_string()).await;
-                if let Some(consumer) = subscription.consumer {
-                    consumer.delete(&client).await;
-                }
-                UnsubscribeAckReason::Success
-            });
+            let Some(number) = self.subscriptions.number(pattern) else {
+                status.push(UnsubscribeAckReason::NoSubscriptionExisted);
+                continue;
+            };
+            status.push(UnsubscribeAckReason::Success);
+            withdrawing.push(self.withdraw(number, pattern));
         }
-        let packet_id = unsubscribe.packet_id;
-        self.pending.push(Box::pin(async move {
-            let status = join_all(withdrawing).await;
-            SubscribeOutcome::Unsubscribed(UnsubscribeAck {
-                packet_id,
-                properties: Vec::new(),
-                reason_string: None,
-                status,
-            })
-        }));
+        let (packet_id, properties) = (unsubscribe.packet_id, Vec::new());
+        let ack = UnsubscribeAck { packet_id, properties, reason_string: None, status };
+        self.pending.push(Box::pin(async move { Outcome::Unsubscribed(try_join_all(withdrawing).await.map(|_| ack)) }));
+        Ok(())
+    }
+
+    /// Restores the subscriptions of a resumed session. `retained` lists those that lack some retained messages.
+    pub(super) async fn resume(&mut self, entries: Vec<(String, SubscriptionEntry)>, retained: Vec<String>) {
+        let Some(client) = self.feed.client.clone() else { return };
+        let (policy, mut placing) = (self.service.policy.get(), Vec::new());
+        for (pattern, options) in entries {
+            // The user's rights or the views may have changed while the client was away.
+            let selection = Selection::of(&pattern, &options.conditions, &self.caller, &policy.views);
+            let digest = options.digest.clone();
+            let mut subscription =
+                Subscription::new(pattern, options, selection.unwrap_or_else(|_| Selection::nothing()));
+            subscription.is_pending = subscription.selection.group.is_some() || subscription.options.digest != digest;
+            let (number, _) = self.add(subscription.clone());
+            self.announce(number);
+            if subscription.is_pending {
+                placing.push((number, self.place(&client, number, subscription)));
+            }
+        }
+        for pattern in retained {
+            let mut change = SessionChange::default();
+            change.remove.push(stored::key(stored::RETAINED, &pattern));
+            drop(self.session.update(change));
+            if let Some(number) = self.subscriptions.number(&pattern) {
+                self.send_retained(number);
+            }
+        }
+        let mut placing = place_all(placing);
+        match timeout(RESUME_TIMEOUT, &mut placing).await {
+            Ok(Outcome::Resumed(placements)) => self.on_resumed(placements),
+            _ => self.pending.push(placing),
+        }
     }
 
     /// Sends the acknowledgement and queues the retained messages.
-    pub(super) fn on_subscribe_outcome(&mut self, outcome: SubscribeOutcome) {
-        let (packet_id, results) = match outcome {
-            SubscribeOutcome::Unsubscribed(ack) => return self.put(Packet::UnsubscribeAck(ack)),
-            SubscribeOutcome::Subscribed(packet_id, results) => (packet_id, results),
-        };
-        let (mut status, mut reasons) = (Vec::new(), Vec::new());
-        for result in results {
-            status.push(match result.and_then(|attempt| self.conclude(attempt)) {
-                Ok(granted) => granted,
-                Err(Refused { reason, detail }) => {
-                    reasons.push(detail);
-                    reason
+    pub(super) fn on_outcome(&mut self, outcome: Outcome) -> Result<(), CloseReason> {
+        match outcome {
+            Outcome::Subscribed(packet_id, attempts) => {
+                let (mut status, mut reasons) = (Vec::new(), Vec::new());
+                for attempt in attempts {
+                    status.push(attempt.and_then(|attempt| self.conclude(attempt)).unwrap_or_else(|refused| {
+                        reasons.push(refused.detail);
+                        refused.reason
+                    }));
                 }
-            });
+                let reason_string = (!reasons.is_empty()).then(|| reasons.join("; ").into());
+                self.put(Packet::SubscribeAck(SubscribeAck {
+                    packet_id,
+                    properties: Vec::new(),
+                    reason_string,
+                    status,
+                }));
+            }
+            Outcome::Resumed(placements) => self.on_resumed(placements),
+            Outcome::Unsubscribed(ack) => {
+                self.put(Packet::UnsubscribeAck(ack.map_err(|error| Malformed::new(Reason::ServerBusy, error))?));
+            }
         }
-        let reason_string = (!reasons.is_empty()).then(|| reasons.join("; ").into());
-        self.put(Packet::SubscribeAck(SubscribeAck { packet_id, properties: Vec::new(), reason_string, status }));
+        Ok(())
     }
 
-    fn conclude(&mut self, Attempt { number, previous, result }: Attempt) -> Result<SubscribeAckReason, Refused> {
-        match result {
-            Ok((attachment, retained)) => Ok(self.on_subscribed(number, previous.is_none(), attachment, retained)),
-            Err(error) => {
-                self.session.subscriptions.restore(number, previous);
-                Err(refused(&error))
+    /// Completes the earlier requests if one of them is about the same topic filter, so that the last request wins.
+    async fn await_earlier(&mut self, patterns: Vec<&str>) -> Result<(), CloseReason> {
+        let subscriptions = &self.subscriptions;
+        let mut existing = patterns.into_iter().filter_map(|pattern| subscriptions.get(subscriptions.number(pattern)?));
+        if existing.any(|subscription| subscription.is_pending) {
+            while let Some(outcome) = self.pending.next().await {
+                self.on_outcome(outcome)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, subscription: Subscription) -> (u32, Option<Subscription>) {
+        if subscription.options.no_local && self.incoming.converter.client.is_none() {
+            // The mark is the same for every connection of the session, and small enough for JSON.
+            self.incoming.converter.client = Some((stored::digest(&self.owner.session_name()) >> 16).cast_signed());
+        }
+        self.subscriptions.put(subscription)
+    }
+
+    /// Creates a subscription at the broker.
+    fn place(&self, client: &Client, number: u32, subscription: Subscription) -> BoxFuture<'static, Placement> {
+        let (client, mut change) = (client.clone(), SessionChange::default());
+        let session = self.is_stored.then(|| Arc::clone(&self.session));
+        change.put.extend(session.as_ref().map(|_| subscription.entry()));
+        let Some(group) = subscription.selection.group.clone() else {
+            let Some(session) = session else {
+                let filter = subscription.selection.filter;
+                return Box::pin(
+                    async move { subscribe_live(&client, &number.to_string(), filter).await.map(|()| None) },
+                );
+            };
+            match self.service.take_legacy(&self.owner, &subscription.pattern) {
+                Some(name) if self.is_clean_start || subscription.qos() == QoS::AtMostOnce => {
+                    drop(tokio::spawn(async move { client.delete_durable(&name).await }));
+                }
+                name => change.adopt.extend(name.map(Arc::from)),
+            }
+            return Box::pin(session.update(change).map_ok(|()| None));
+        };
+        let expiry = if subscription.qos() == QoS::AtMostOnce { 0 } else { self.owner.expiry };
+        let member = Member { client, session: self.owner.session_name(), expiry };
+        Box::pin(async move {
+            let (queue, messages) = shared::join(member, &group, &subscription.selection).await?;
+            if let Some(session) = session {
+                change.put.push((stored::key(stored::SHARE, subscription.pattern), SessionEntry::value(queue.clone())));
+                session.update(change).await?;
+            }
+            Ok(Some((queue, messages)))
+        })
+    }
+
+    /// Removes a subscription here and at the broker.
+    fn withdraw(&mut self, number: u32, pattern: &str) -> BoxFuture<'static, Result<(), ClientError>> {
+        self.subscriptions.remove(number);
+        self.feed.remove_retained(number);
+        self.feed.remove_share(number);
+        self.system.unsubscribe(pattern);
+        self.device.unsubscribed(pattern);
+        if let Some(queue) = self.shares.remove(pattern) {
+            shared::leave(&self.service, queue, &self.owner.session_name());
+        }
+        if self.is_stored {
+            let mut change = SessionChange::default();
+            change.remove = vec![stored::key(stored::SUBSCRIPTION, pattern), stored::key(stored::SHARE, pattern)];
+            return Box::pin(self.session.update(change));
+        }
+        let client = self.feed.client.clone();
+        Box::pin(async move {
+            if let Some(client) = client {
+                // The subscription is gone locally, whatever the broker answers.
+                let _ = client.unsubscribe(&number.to_string()).await;
+            }
+            Ok(())
+        })
+    }
+
+    fn conclude(&mut self, attempt: Attempt) -> Result<SubscribeAckReason, Refused> {
+        let Attempt { number, previous, retain_handling, placement } = attempt;
+        if let Err(error) = self.on_placed(number, placement) {
+            match previous {
+                // A packet may name a topic filter twice.
+                Some(previous) if previous.is_pending => {}
+                Some(previous) => drop(self.subscriptions.put(previous)),
+                None => drop(self.subscriptions.remove(number)),
+            }
+            return Err(refused(&error));
+        }
+        self.announce(number);
+        match retain_handling {
+            RetainHandling::AtSubscribe if previous.is_some() => {
+                self.feed.remove_retained(number);
+                self.send_retained(number);
+            }
+            RetainHandling::AtSubscribe | RetainHandling::AtSubscribeNew if previous.is_none() => {
+                self.send_retained(number);
+            }
+            _ => {}
+        }
+        Ok(match self.subscriptions.get(number).map(Subscription::qos) {
+            Some(QoS::AtMostOnce) | None => SubscribeAckReason::GrantedQos0,
+            Some(QoS::AtLeastOnce) => SubscribeAckReason::GrantedQos1,
+            Some(QoS::ExactlyOnce) => SubscribeAckReason::GrantedQos2,
+        })
+    }
+
+    fn on_resumed(&mut self, placements: Vec<(u32, Placement)>) {
+        for (number, placement) in placements {
+            if let Err(error) = self.on_placed(number, placement) {
+                tracing::warn!(caller = %self.caller, %error, "cannot resume an MQTT subscription");
             }
         }
     }
 
-    fn on_subscribed(
-        &mut self,
-        number: u32,
-        is_new: bool,
-        attachment: Option<Attachment>,
-        retained: Vec<Event>,
-    ) -> SubscribeAckReason {
-        // The client may have unsubscribed already.
-        let Some(subscription) = self.session.subscriptions.get_mut(number) else {
-            return SubscribeAckReason::GrantedQos0;
-        };
-        if let Some(consumer) = &mut subscription.consumer {
-            consumer.attachment = attachment;
+    fn on_placed(&mut self, number: u32, placement: Placement) -> Result<(), ClientError> {
+        let Some(subscription) = self.subscriptions.get_mut(number) else { return placement.map(drop) };
+        subscription.is_pending = false;
+        let Some((queue, messages)) = placement? else { return Ok(()) };
+        self.feed.add_share(number, messages);
+        if self.is_stored
+            && let Some(old) = self.shares.insert(subscription.pattern.clone(), queue.clone())
+            && old != queue
+        {
+            shared::leave(&self.service, old, &self.owner.session_name());
         }
-        self.device.subscribed(&subscription.pattern, subscription.options.qos.value());
-        self.system.subscribe(&subscription.pattern, subscription.selection.filter.clone(), subscription.id);
-        let granted = match subscription.options.qos {
-            QoS::AtMostOnce => SubscribeAckReason::GrantedQos0,
-            QoS::AtLeastOnce => SubscribeAckReason::GrantedQos1,
-            QoS::ExactlyOnce => SubscribeAckReason::GrantedQos2,
-        };
-        let is_retained_wanted = match subscription.options.retain_handling {
-            // Shared subscriptions receive no retained messages.
-            _ if subscription.selection.group.is_some() => false,
-            RetainHandling::AtSubscribe => true,
-            RetainHandling::AtSubscribeNew => is_new,
-            RetainHandling::NoAtSubscribe => false,
-        };
-        if is_retained_wanted {
-            self.session.send_retained(number, retained);
+        Ok(())
+    }
+
+    /// Shows a subscription in the list of devices, and starts its `$SYS` topics.
+    fn announce(&mut self, number: u32) {
+        let Some(Subscription { pattern, options, selection, .. }) = self.subscriptions.get(number) else { return };
+        self.device.subscribed(pattern, options.qos);
+        self.system.subscribe(pattern, selection.filter.clone(), options.id);
+    }
+
+    /// Queues the retained messages for a subscription. A shared one receives none.
+    fn send_retained(&mut self, number: u32) {
+        let Some(Subscription { pattern, selection, .. }) = self.subscriptions.get(number) else { return };
+        if selection.group.is_none() {
+            let pattern = Some(pattern.as_str()).filter(|_| !selection.is_view);
+            self.feed.add_retained(number, self.service.retained.lookup(&self.caller, pattern, &selection.filter));
         }
-        granted
     }
 }
 
-/// Subscribes at the broker, or joins a group. With a durable subscription, that takes the events with a QoS above 0
-/// and a live subscription takes the rest.
-pub(super) async fn place(
-    client: Client,
-    number: u32,
-    filter: &Filter,
-    consumer: Option<ConsumerName>,
-) -> Result<Option<Attachment>, ClientError> {
-    let name = number.to_string();
-    let consumer = match consumer {
-        Some(ConsumerName::Durable(consumer)) => consumer,
-        Some(ConsumerName::Group(group)) => {
-            let member = client.group(&group, filter.clone(), MemberOptions::default()).await?;
-            return Ok(Some(Attachment::Group(member, Vec::new())));
-        }
-        None => return subscribe_live(&client, &name, filter.clone()).await.map(|()| None),
-    };
-    let present = subscribe_live(&client, &name, without_qos(filter));
-    let (present, consumer) = join(present, attach(&client, &consumer, with_qos(filter))).await;
-    present?;
-    consumer.map(|durable| Some(Attachment::Durable(durable)))
-}
-
-/// Attaches to a session's durable subscription. In MQTT a subscription replaces the earlier one, and the client has
-/// no other way to ask for that, so a narrower filter is accepted even if stored messages no longer match it.
-async fn attach(client: &Client, name: &str, filter: Filter) -> Result<DurableSubscription, ClientError> {
-    let is_filter_change =
-        |refusal: &Refusal| refusal.rejection().is_some_and(|it| it.kind == RejectionKind::FilterChange);
-    match client.durable(name, filter.clone()).await {
-        Err(ClientError::Refused(refusal)) if is_filter_change(&refusal) => {
-            tracing::warn!(
-                subscription = name,
-                "an MQTT subscription is narrower now; discarding messages that no longer match"
-            );
-            client.durable_handle_here(name).await?.force(true).consume(Some(filter)).await
-        }
-        other => other,
-    }
+/// Waits for the subscriptions of a resumed session.
+fn place_all(placing: Vec<(u32, BoxFuture<'static, Placement>)>) -> BoxFuture<'static, Outcome> {
+    let (numbers, placing): (Vec<_>, Vec<_>) = placing.into_iter().unzip();
+    Box::pin(join_all(placing).map(|placements| Outcome::Resumed(numbers.into_iter().zip(placements).collect())))
 }
 
 /// Subscribes, and waits until the broker has approved the filter. Propagation to slow brokers continues afterwards.

@@ -1,12 +1,13 @@
 //! A client's subscriptions, translated to filters.
 
-use super::consumer::{Consumer, ConsumerName};
-use super::packet::{SubscribeAckReason, SubscriptionOptions};
+use super::packet::{QoS, SubscribeAckReason};
+use super::stored::{self, Put, SubscriptionEntry};
 use crate::access::Caller;
 use crate::config::View;
+use crate::problem::Problem;
 use crate::topics;
-use enroute_filter::{Filter, Limits};
-use std::collections::BTreeMap;
+use enroute_filter::{Conjunction, Event, Filter, Limits, ValueRef};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::num::NonZeroU32;
 
 /// The SUBSCRIBE user property that carries a filter.
@@ -16,49 +17,49 @@ const WHERE: &str = "$where";
 pub(super) const SHARED: &str = "$share/";
 
 /// One subscription of a client.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Subscription {
     /// The topic filter as the client wrote it.
     pub(super) pattern: String,
+    pub(super) options: SubscriptionEntry,
     pub(super) selection: Selection,
-    pub(super) options: SubscriptionOptions,
-    /// The client's subscription identifier.
-    pub(super) id: Option<NonZeroU32>,
-    /// The consumer, if the subscription is durable or shared.
-    pub(super) consumer: Option<Consumer>,
-}
-
-impl Subscription {
-    /// Returns what distinguishes this subscription's messages for the client: a view's topic, and the identifier.
-    pub(super) fn delivery_key(&self) -> (Option<&str>, Option<NonZeroU32>) {
-        (self.selection.is_view.then_some(&self.pattern), self.id)
-    }
-
-    /// Returns the underlying durable subscription or group, if any.
-    pub(super) fn place(&self) -> Option<ConsumerName> {
-        self.consumer.as_ref().map(|consumer| consumer.place().clone())
-    }
+    /// Whether the broker has yet to answer the request for it.
+    pub(super) is_pending: bool,
 }
 
 /// The events that a subscription selects.
 #[derive(Clone, Debug)]
 pub(super) struct Selection {
-    /// The part of `requested` that the user's permissions allow.
+    /// The events that the client has requested and the user's permissions allow.
     pub(super) filter: Filter,
-    pub(super) requested: Filter,
+    /// Whether `$where` or the permissions exclude events that the topic filter matches.
+    pub(super) is_narrowed: bool,
     /// Whether this is a view, whose events are delivered under the view's topic instead of their own.
     pub(super) is_view: bool,
     /// The group whose members share its events.
     pub(super) group: Option<String>,
 }
 
-/// A client's subscriptions by number. The number is also the subscription's name at the broker.
+/// A client's subscriptions by number. In a clean session, the number is also the subscription's name at the broker.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     all: BTreeMap<u32, Subscription>,
+    numbers: HashMap<String, u32>,
     last: u32,
-    /// Whether any subscription may have a consumer. If not, fetching an event skips the scan over all of them.
-    pub(super) has_consumers: bool,
+    /// The shapes of the topic filters so far. A topic matches at most one topic filter of each shape, and even a client
+    /// with thousands of subscriptions uses few shapes.
+    shapes: BTreeSet<Shape>,
+    views: BTreeSet<u32>,
+}
+
+/// The positions of the wildcards in a topic filter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Shape {
+    /// The number of levels before any `#`.
+    levels: usize,
+    /// One bit for each level that is `+`.
+    pluses: u64,
+    ends_with_hash: bool,
 }
 
 /// The reason why a subscription was refused.
@@ -74,9 +75,30 @@ impl Refused {
     }
 }
 
+impl Subscription {
+    pub(super) fn new(pattern: String, mut options: SubscriptionEntry, selection: Selection) -> Subscription {
+        options.digest = format!("{:x}", stored::digest(&selection.filter.to_string()));
+        Subscription { pattern, options, selection, is_pending: false }
+    }
+
+    pub(super) fn qos(&self) -> QoS {
+        QoS::try_from(self.options.qos).unwrap_or(QoS::AtMostOnce)
+    }
+
+    /// Returns what distinguishes this subscription's messages for the client: a view's topic, and the identifier.
+    pub(super) fn delivery_key(&self) -> (Option<&str>, Option<NonZeroU32>) {
+        (self.selection.is_view.then_some(&self.pattern), self.options.id)
+    }
+
+    /// Returns its entry in the stored session.
+    pub(super) fn entry(&self) -> Put {
+        self.options.entry(&self.pattern, Some(&self.selection.filter).filter(|_| self.selection.group.is_none()))
+    }
+}
+
 impl Selection {
     /// Combines a topic filter with the `$where` filters, and narrows the result to the caller's permissions.
-    pub(super) fn of(pattern: &str, filters: &[&str], caller: &Caller, views: &[View]) -> Result<Selection, Refused> {
+    pub(super) fn of(pattern: &str, filters: &[String], caller: &Caller, views: &[View]) -> Result<Selection, Refused> {
         let wrong = |detail: &str| Refused::new(SubscribeAckReason::TopicFilterInvalid, detail);
         let (pattern, group) = match pattern.strip_prefix(SHARED) {
             None => (pattern, None),
@@ -95,63 +117,60 @@ impl Selection {
         let limits = Limits::default();
         let view = views.iter().find(|view| view.topic == pattern);
         let filter = view.map_or_else(|| topics::filter(pattern), |view| Ok(view.filter.clone()));
-        let mut filter = filter.map_err(|problem| wrong(problem.detail()))?;
+        let whole = filter.map_err(|problem| wrong(problem.detail()))?;
+        let mut filter = whole.clone();
         let unclear = |detail: String| Refused::new(SubscribeAckReason::ImplementationSpecificError, detail);
         for text in filters {
             let own = Filter::parse(text).map_err(|error| unclear(format!("{WHERE}: {error}")))?;
             filter = filter.and(&own, &limits).map_err(|excess| unclear(excess.to_string()))?;
         }
-        let allowed =
-            caller.authorize_subscription(filter.clone()).map_err(|problem| match problem.is_forbidden() {
-                true => Refused::new(SubscribeAckReason::NotAuthorized, problem.detail()),
-                false => unclear(problem.detail().to_owned()),
-            })?;
-        Ok(Selection { filter: allowed, requested: filter, is_view: view.is_some(), group })
+        let denied = |problem: Problem| match problem.is_forbidden() {
+            true => Refused::new(SubscribeAckReason::NotAuthorized, problem.detail()),
+            false => unclear(problem.detail().to_owned()),
+        };
+        let filter = caller.authorize_subscription(filter).map_err(denied)?;
+        let is_covered = |part: &Conjunction| filter.conjunctions().iter().any(|allowed| allowed.covers(part));
+        let is_narrowed = !whole.conjunctions().iter().all(is_covered);
+        Ok(Selection { filter, is_narrowed, is_view: view.is_some(), group })
+    }
+
+    /// Returns the selection of a stored subscription that is no longer permitted. It stays in the session, because the
+    /// permission may return.
+    pub(super) fn nothing() -> Selection {
+        Selection { filter: Filter::never(), is_narrowed: true, is_view: false, group: None }
     }
 }
 
 /// Returns the `$where` filters among the user properties of SUBSCRIBE.
-pub(super) fn filters<T: AsRef<str>>(properties: &[(T, T)]) -> Vec<&str> {
+pub(super) fn filters<T: AsRef<str>>(properties: &[(T, T)]) -> Vec<String> {
     let filters = properties.iter().filter(|(name, _)| name.as_ref() == WHERE);
-    filters.map(|(_, filter)| filter.as_ref()).collect()
+    filters.map(|(_, filter)| filter.as_ref().to_owned()).collect()
 }
 
 impl Subscriptions {
-    /// Adds a subscription, or replaces the one with the same topic filter. Returns its number.
-    pub(super) fn put(&mut self, mut subscription: Subscription) -> u32 {
-        let number = self.number(&subscription.pattern);
-        if let Some(older) = number.and_then(|number| self.all.get_mut(&number)) {
-            subscription.consumer = subscription.consumer.map(|consumer| older.consumer.take().unwrap_or(consumer));
-        }
-        self.has_consumers |= subscription.consumer.is_some();
-        let number = number.unwrap_or_else(|| {
+    /// Adds a subscription, or replaces the one with the same topic filter. Returns its number and the replaced one.
+    pub(super) fn put(&mut self, subscription: Subscription) -> (u32, Option<Subscription>) {
+        let number = *self.numbers.entry(subscription.pattern.clone()).or_insert_with(|| {
             self.last += 1;
             self.last
         });
-        self.all.insert(number, subscription);
-        number
-    }
-
-    pub(super) fn remove(&mut self, pattern: &str) -> Option<(u32, Subscription)> {
-        let number = self.number(pattern)?;
-        self.all.remove_entry(&number)
-    }
-
-    /// The filters of the subscription to a pattern.
-    pub(super) fn selection(&self, pattern: &str) -> Option<&Selection> {
-        self.get(self.number(pattern)?).map(|subscription| &subscription.selection)
-    }
-
-    /// Undoes a subscription that the broker refused, restoring the one that it replaced.
-    pub(super) fn restore(&mut self, number: u32, previous: Option<Selection>) {
-        match (self.all.get_mut(&number), previous) {
-            (Some(subscription), Some(previous)) => subscription.selection = previous,
-            _ => drop(self.all.remove(&number)),
+        match subscription.selection {
+            Selection { group: Some(_), .. } => {}
+            Selection { is_view: true, .. } => drop(self.views.insert(number)),
+            Selection { .. } => drop(self.shapes.insert(Shape::of(&subscription.pattern))),
         }
+        (number, self.all.insert(number, subscription))
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.all.is_empty()
+    pub(super) fn remove(&mut self, number: u32) -> Option<Subscription> {
+        let subscription = self.all.remove(&number)?;
+        self.numbers.remove(&subscription.pattern);
+        self.views.remove(&number);
+        Some(subscription)
+    }
+
+    pub(super) fn number(&self, pattern: &str) -> Option<u32> {
+        self.numbers.get(pattern).copied()
     }
 
     pub(super) fn get(&self, number: u32) -> Option<&Subscription> {
@@ -164,18 +183,75 @@ impl Subscriptions {
 
     /// Looks up a subscription by its name at the broker.
     pub(super) fn named(&self, name: &str) -> Option<&Subscription> {
-        self.all.get(&name.parse().ok()?)
+        self.get(name.parse().ok()?)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &Subscription)> {
-        self.all.iter().map(|(number, subscription)| (*number, subscription))
+    /// Returns the subscriptions that match an event, except for shared ones.
+    pub(super) fn matching(&self, event: &Event) -> Vec<&Subscription> {
+        let mut matching: Vec<_> = self.views.iter().filter_map(|number| self.get(*number)).collect();
+        if let Some(topic) = event.get("topic").and_then(ValueRef::as_str) {
+            let mut pattern = String::with_capacity(topic.len() + 2);
+            for shape in &self.shapes {
+                if shape.write_pattern(topic, &mut pattern) {
+                    let number = self.number(&pattern).filter(|number| !self.views.contains(number));
+                    matching.extend(number.and_then(|number| self.get(number)));
+                }
+            }
+        }
+        matching.retain(|Subscription { selection, .. }| selection.group.is_none() && selection.filter.matches(event));
+        matching
+    }
+}
+
+impl Shape {
+    fn of(pattern: &str) -> Shape {
+        let mut shape = Shape::default();
+        for level in pattern.split('/').take(topics::MAX_LEVELS + 1) {
+            shape.ends_with_hash = level == "#";
+            shape.pluses |= u64::from(level == "+") << shape.levels;
+            shape.levels += usize::from(level != "#");
+        }
+        shape
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (u32, &mut Subscription)> {
-        self.all.iter_mut().map(|(number, subscription)| (*number, subscription))
+    /// Writes the only topic filter of this shape that can match a topic. Returns false if there is none.
+    fn write_pattern(self, topic: &str, pattern: &mut String) -> bool {
+        pattern.clear();
+        let mut levels = topic.split('/');
+        for index in 0..self.levels {
+            let Some(level) = levels.next() else { return false };
+            pattern.push_str(if self.pluses >> index & 1 == 1 { "+" } else { level });
+            pattern.push('/');
+        }
+        if self.ends_with_hash {
+            pattern.push('#');
+            return true;
+        }
+        pattern.pop();
+        levels.next().is_none()
     }
+}
 
-    fn number(&self, pattern: &str) -> Option<u32> {
-        self.iter().find(|(_, subscription)| subscription.pattern == pattern).map(|(number, _)| number)
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::payload;
+
+    #[test]
+    fn the_index_finds_what_the_filters_match() {
+        let (mut subscriptions, caller) = (Subscriptions::default(), Caller::default());
+        for pattern in ["#", "+", "a", "a/#", "a/+", "+/b", "+/+/#", "/", "/+", "a/b/c", "$a/#", "$share/g/a"] {
+            let selection = Selection::of(pattern, &[], &caller, &[]).unwrap();
+            subscriptions.put(Subscription::new(pattern.to_owned(), SubscriptionEntry::default(), selection));
+        }
+        for topic in ["a", "b", "a/", "a/b", "b/b", "a/b/c", "a/b/c/d", "/", "/b", "$a", "$a/b", "$share/g/a"] {
+            let event = payload::event(topics::attributes(topic).unwrap(), Default::default()).unwrap().event;
+            let matches = |it: &&Subscription| it.selection.group.is_none() && it.selection.filter.matches(&event);
+            let mut expected: Vec<_> = subscriptions.all.values().filter(matches).map(|it| &it.pattern).collect();
+            let mut found: Vec<_> = subscriptions.matching(&event).into_iter().map(|it| &it.pattern).collect();
+            expected.sort();
+            found.sort();
+            assert_eq!(found, expected, "{topic}");
+        }
     }
 }

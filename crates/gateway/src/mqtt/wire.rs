@@ -23,6 +23,8 @@ const READ_PAUSE_BYTES: usize = 256 << 10;
 pub(super) struct Wire {
     stream: Box<dyn Bytestream>,
     pub(super) codec: Codec,
+    /// The configured limit on the size of packets from the client.
+    pub(super) max_packet_size: Option<usize>,
     input: BytesMut,
     output: BytesMut,
     /// An upper bound on the bytes in `output` that are not messages.
@@ -35,12 +37,21 @@ pub(super) struct Wire {
 impl Wire {
     pub(super) fn new(stream: Box<dyn Bytestream>, permit: OwnedSemaphorePermit) -> Wire {
         let (input, output) = (BytesMut::new(), BytesMut::new());
-        Wire { stream, codec: Codec::New, input, output, response_bytes: 0, is_unflushed: false, _permit: permit }
+        Wire {
+            stream,
+            codec: Codec::New,
+            max_packet_size: None,
+            input,
+            output,
+            response_bytes: 0,
+            is_unflushed: false,
+            _permit: permit,
+        }
     }
 
     /// Returns the next packet, if it has been received completely.
     pub(super) fn take(&mut self) -> Result<Option<Packet>, Malformed> {
-        let packet = self.codec.decode(&mut self.input);
+        let packet = self.codec.decode(&mut self.input, self.max_packet_size);
         if self.input.is_empty() {
             self.input = BytesMut::new();
         }

@@ -73,8 +73,12 @@ pub(crate) async fn publish_to_topic(
     let Path(topic) = topic.map_err(|error| Problem::bad("topic", error.body_text()))?;
     parameters.only(&["reliable", "durable"])?;
     let sessions = app.sessions(&caller).await?;
-    let batch = Batch::new(&sessions.publisher, caller, mode(&parameters)?);
-    let attributes = topics::attributes(&topic)?;
+    let (mode, mut attributes) = (mode(&parameters)?, topics::attributes(&topic)?);
+    if mode == Mode::Durable {
+        // Plain subscriptions and queue groups cannot see that an event is durable, so MQTT clients need the QoS.
+        attributes.push((crate::mqtt::QOS.to_owned(), 1.into()));
+    }
+    let batch = Batch::new(&sessions.publisher, caller, mode);
     publish_one(batch, payload::event(attributes, read_body(body).await?)?).await
 }
 

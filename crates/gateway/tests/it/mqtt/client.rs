@@ -4,8 +4,8 @@ use crate::site::{Site, soon};
 use bytes::BytesMut;
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{
-    Codec, Connect, ConnectAck, Packet, PublishAck2, PublishAck2Reason, PublishProperties, Subscribe,
-    SubscriptionOptions,
+    Codec, Connect, ConnectAck, LastWill, Packet, PublishAck, PublishAck2, PublishAck2Reason, PublishAckReason,
+    PublishProperties, Subscribe, SubscriptionOptions,
 };
 use std::num::NonZeroU16;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -101,6 +101,28 @@ impl Client {
         }
     }
 
+    /// Returns the next message, and acknowledges it if it has QoS 1.
+    pub(super) async fn take(&mut self) -> Publish {
+        let publish = self.message().await;
+        if let (QoS::AtLeastOnce, Some(id)) = (publish.qos, publish.packet_id) {
+            self.send(Packet::PublishAck(ack(id))).await;
+        }
+        publish
+    }
+
+    /// Checks that the next packet is the answer to a ping, and so that the gateway has read all earlier packets.
+    pub(super) async fn ping(&mut self) {
+        self.send(Packet::PingRequest).await;
+        assert_eq!(self.next().await, Packet::PingResponse);
+    }
+
+    /// Checks that the server ends the connection, and returns its reason code.
+    pub(super) async fn disconnection(&mut self) -> u8 {
+        let Packet::Disconnect(disconnect) = self.next().await else { panic!("no DISCONNECT") };
+        assert_eq!(self.next_or_end().await, None);
+        disconnect.reason_code as u8
+    }
+
     /// Subscribes and returns the reason codes.
     pub(super) async fn subscribe(&mut self, pattern: &str, options: SubscriptionOptions) -> Vec<u8> {
         self.subscribe_where(pattern, options, &[]).await.0
@@ -113,9 +135,7 @@ impl Client {
         options: SubscriptionOptions,
         filters: &[&str],
     ) -> (Vec<u8>, String) {
-        let user_properties = filters.iter().map(|filter| ("$where".into(), (*filter).into())).collect();
-        let topic_filters = vec![(pattern.into(), options)];
-        self.send(Packet::Subscribe(Subscribe { packet_id: id(9), id: None, user_properties, topic_filters })).await;
+        self.send(subscription(pattern, options, filters)).await;
         match self.next().await {
             Packet::SubscribeAck(ack) => (
                 ack.status.into_iter().map(|status| status as u8).collect(),
@@ -126,7 +146,41 @@ impl Client {
     }
 }
 
-/// PUBREL.
+/// A SUBSCRIBE with `$where` filters.
+pub(super) fn subscription(pattern: &str, options: SubscriptionOptions, filters: &[&str]) -> Packet {
+    let user_properties = filters.iter().map(|filter| ("$where".into(), (*filter).into())).collect();
+    let topic_filters = vec![(pattern.into(), options)];
+    Packet::Subscribe(Subscribe { packet_id: id(9), id: None, user_properties, topic_filters })
+}
+
+/// A CONNECT that resumes a persistent session, or starts one.
+pub(super) fn persistent(client: &str) -> Connect {
+    Connect { session_expiry_interval_secs: 3_600, ..Connect::default() }.client_id(client.to_owned())
+}
+
+/// A retained QoS 1 will with the payload `offline`.
+pub(super) fn will(topic: &str, delay: u32) -> LastWill {
+    LastWill {
+        qos: QoS::AtLeastOnce,
+        retain: true,
+        topic: topic.into(),
+        message: "offline".into(),
+        will_delay_interval_sec: Some(delay),
+        correlation_data: None,
+        message_expiry_interval: None,
+        content_type: None,
+        user_properties: Vec::new(),
+        is_utf8_payload: None,
+        response_topic: None,
+    }
+}
+
+/// PUBACK or PUBREC.
+pub(super) fn ack(packet_id: NonZeroU16) -> PublishAck {
+    PublishAck { packet_id, reason_code: PublishAckReason::Success, properties: Vec::new(), reason_string: None }
+}
+
+/// PUBREL or PUBCOMP.
 pub(super) fn release(packet_id: NonZeroU16) -> PublishAck2 {
     let reason_code = PublishAck2Reason::Success;
     PublishAck2 { packet_id, reason_code, properties: Vec::new(), reason_string: None }

@@ -1,11 +1,13 @@
 //! Message conversion, QoS and retained messages.
 
 use super::client::{Client, message, with_qos};
-use crate::site::{Site, Stream};
+use crate::site::{Site, Stream, soon};
 use rmqtt_codec::types::{Publish, QoS};
-use rmqtt_codec::v5::{Packet, PublishProperties};
+use rmqtt_codec::v5::{Connect, Packet, PublishProperties};
 use serde_json::json;
 use std::num::NonZeroU32;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 #[tokio::test]
 async fn a_message_is_an_event_and_an_event_a_message() {
@@ -80,4 +82,46 @@ async fn retained_messages_wait_for_subscribers() {
     let live =
         packets.into_iter().find_map(|packet| if let Packet::Publish(publish) = packet { Some(publish) } else { None });
     assert!(live.is_some_and(|live| !live.retain && live.payload == "live"), "the cleared one does not come");
+}
+
+#[tokio::test]
+async fn a_packet_of_the_announced_size_is_delivered_and_a_larger_payload_disconnects() {
+    let site = Site::mqtt("").await;
+    let (mut client, ack) = Client::connect(&site, Connect::default()).await;
+    client.subscribe("a", with_qos(QoS::AtMostOnce)).await;
+    // The headers of this message take 8 bytes.
+    let largest = "x".repeat(ack.max_packet_size.unwrap() as usize - 8);
+    client.send(message("a", &largest, QoS::AtMostOnce)).await;
+    assert!(client.message().await.payload == largest);
+    client.send(message("a", &(largest + "x"), QoS::AtLeastOnce)).await;
+    assert_eq!(client.disconnection().await, 0x95);
+}
+
+#[tokio::test]
+async fn a_bridge_gets_the_retain_flag_and_none_of_its_own_messages() {
+    let site = Site::mqtt("").await;
+    let mut bridge = TcpStream::connect(site.gateway.mqtt_address().unwrap()).await.unwrap();
+    let mut exchange = async |request: &[u8], expected: &[u8]| {
+        bridge.write_all(request).await.unwrap();
+        let mut answer = vec![0; expected.len()];
+        soon(bridge.read_exact(&mut answer)).await.unwrap();
+        assert_eq!(answer, expected);
+    };
+    exchange(b"\x10\x0d\0\x04MQTT\x84\x02\0\0\0\x01b", b"\x20\x02\0\0").await;
+    exchange(b"\x82\x06\0\x01\0\x01a\0", b"\x90\x03\0\x01\0").await;
+    exchange(b"\x32\x08\0\x01a\0\x02own", b"\x40\x02\0\x02").await;
+    let mut other = Client::new(&site, "other").await;
+    other.publish(Publish { retain: true, ..message("a", "1", QoS::AtLeastOnce) }).await;
+    exchange(b"", b"\x31\x04\0\x01a1").await;
+}
+
+#[tokio::test]
+async fn mqtt_3_gets_no_acknowledgement_for_a_dropped_message() {
+    let site = Site::mqtt("").await;
+    let mut device = TcpStream::connect(site.gateway.mqtt_address().unwrap()).await.unwrap();
+    let too_deep = [&b"\x32\x2c\0\x28"[..], &[b'/'; 40], b"\0\x01"].concat();
+    device.write_all(&[&b"\x10\x0d\0\x04MQTT\x04\x02\0\0\0\x01d"[..], &too_deep].concat()).await.unwrap();
+    let mut answers = Vec::new();
+    soon(device.read_to_end(&mut answers)).await.unwrap();
+    assert_eq!(answers, b"\x20\x02\0\0");
 }

@@ -4,6 +4,7 @@ pub(crate) mod client;
 mod documents;
 mod hostile;
 mod messages;
+mod recovery;
 mod rights;
 mod sessions;
 mod subscriptions;

@@ -1,10 +1,10 @@
 //! Persistent sessions, wills and keep-alive.
 
-use super::client::{Client, message, with_qos};
-use crate::site::{Site, scratch};
-use enroute_node::Node;
+use super::client::{Client, ack, id, message, persistent, will, with_qos};
+use crate::site::{Site, scratch, soon};
+use enroute_node::{Node, NodeBuilder};
 use rmqtt_codec::types::{Publish, QoS};
-use rmqtt_codec::v5::{Connect, DisconnectReasonCode, LastWill, Packet};
+use rmqtt_codec::v5::{Connect, DisconnectReasonCode, LastWill, Packet, Unsubscribe};
 
 fn connect(client: &str, clean_start: bool, session_expiry_interval_secs: u32) -> Connect {
     Connect { clean_start, session_expiry_interval_secs, ..Connect::default() }.client_id(client.to_owned())
@@ -67,26 +67,14 @@ async fn will_is_published_only_without_disconnect() {
     let mut heir = Client::new(&site, "heir").await;
     heir.subscribe("wills/+", with_qos(QoS::AtMostOnce)).await;
     for (name, says_goodbye) in [("polite", true), ("lost", false)] {
-        let will = LastWill {
-            qos: QoS::AtMostOnce,
-            retain: false,
-            topic: format!("wills/{name}").into(),
-            message: "gone".into(),
-            will_delay_interval_sec: None,
-            correlation_data: None,
-            message_expiry_interval: None,
-            content_type: None,
-            user_properties: Vec::new(),
-            is_utf8_payload: None,
-            response_topic: None,
-        };
+        let will = LastWill { qos: QoS::AtMostOnce, retain: false, ..will(&format!("wills/{name}"), 0) };
         let connect = Connect { last_will: Some(will), ..connect(name, true, 0) };
         let (client, _) = Client::connect(&site, connect).await;
         if says_goodbye {
             client.disconnect().await;
         }
     }
-    assert_eq!(heir.message().await, message("wills/lost", "gone", QoS::AtMostOnce));
+    assert_eq!(heir.message().await, message("wills/lost", "offline", QoS::AtMostOnce));
 }
 
 #[tokio::test]
@@ -95,4 +83,121 @@ async fn keep_alive_timeout_disconnects() {
     let (mut client, _) = Client::connect(&site, Connect { keep_alive: 1, ..connect("a", true, 0) }).await;
     let over = client.next().await;
     assert!(matches!(over, Packet::Disconnect(over) if over.reason_code == DisconnectReasonCode::KeepAliveTimeout));
+}
+
+#[tokio::test]
+async fn a_will_that_cannot_be_published_is_refused() {
+    let site = Site::mqtt("").await;
+    for topic in ["state/#", "", &"/".repeat(40)] {
+        let (_, ack) = Client::connect(&site, Connect { last_will: Some(will(topic, 0)), ..persistent("a") }).await;
+        assert_eq!(ack.reason_code as u8, 0x90, "{topic}");
+    }
+}
+
+#[tokio::test]
+async fn a_delayed_will_is_cancelled_by_a_resume_and_due_when_the_session_ends() {
+    let site = Site::mqtt("").await;
+    let mut heir = Client::new(&site, "heir").await;
+    heir.subscribe("wills/+", with_qos(QoS::AtMostOnce)).await;
+    let with_will = |name| Connect { last_will: Some(will(&format!("wills/{name}"), 3_000)), ..persistent(name) };
+    drop(Client::connect(&site, with_will("resumed")).await);
+    Client::connect(&site, persistent("resumed")).await.0.disconnect().await;
+    Client::new(&site, "resumed").await;
+    drop(Client::connect(&site, with_will("cleaned")).await);
+    Client::new(&site, "cleaned").await;
+    assert_eq!(heir.message().await.topic, "wills/cleaned");
+    drop(Client::connect(&site, Connect { session_expiry_interval_secs: 1, ..with_will("expired") }).await);
+    assert_eq!(heir.message().await.topic, "wills/expired");
+    assert!(!Client::connect(&site, persistent("expired")).await.1.session_present);
+}
+
+#[tokio::test]
+async fn overlapping_subscriptions_share_one_ordered_queue() {
+    let site = Site::mqtt("").await;
+    let (mut reader, _) = Client::connect(&site, persistent("reader")).await;
+    for pattern in ["home/#", "home/+/set", "garden"] {
+        reader.subscribe(pattern, with_qos(QoS::AtLeastOnce)).await;
+    }
+    reader.disconnect().await;
+    let mut sender = Client::new(&site, "sender").await;
+    sender.send(message("garden", "missed", QoS::AtMostOnce)).await;
+    let topics = ["home/lamp/set", "garden", "home/door", "garden"];
+    for topic in topics {
+        sender.publish(message(topic, "stored", QoS::AtLeastOnce)).await;
+    }
+    let (mut reader, _) = Client::connect(&site, persistent("reader")).await;
+    for topic in topics {
+        let publish = reader.take().await;
+        assert_eq!((&*publish.topic, &publish.payload[..], publish.dup), (topic, &b"stored"[..], false));
+    }
+}
+
+#[tokio::test]
+async fn unacknowledged_messages_are_repeated_within_the_receive_maximum_even_after_unsubscribing() {
+    let site = Site::mqtt("").await;
+    let ((mut reader, _), mut sender) = (Client::connect(&site, persistent("a")).await, Client::new(&site, "b").await);
+    reader.subscribe("a", with_qos(QoS::AtLeastOnce)).await;
+    let mut sent = Vec::new();
+    for payload in ["1", "2", "3"] {
+        sender.publish(message("a", payload, QoS::AtLeastOnce)).await;
+        sent.push(Publish { dup: true, ..reader.message().await });
+    }
+    let unsubscribe = Unsubscribe { packet_id: id(9), user_properties: Vec::new(), topic_filters: vec!["a".into()] };
+    reader.send(Packet::Unsubscribe(unsubscribe)).await;
+    assert!(matches!(reader.next().await, Packet::UnsubscribeAck(_)));
+    let (mut reader, _) = Client::connect(&site, persistent("a").receive_max(1)).await;
+    for expected in sent {
+        assert_eq!(reader.message().await, expected);
+        reader.ping().await;
+        reader.send(Packet::PublishAck(ack(expected.packet_id.unwrap()))).await;
+    }
+}
+
+/// Starts two linked brokers without data directories.
+async fn pair() -> (Site, Site) {
+    let node = || -> NodeBuilder { Node::builder().listen("/memory/0".parse().unwrap()) };
+    let first = Site::of(node(), "mqtt = '127.0.0.1:0'").await;
+    let second = Site::of(node().peer(first.node.addresses()[0].clone()), "mqtt = '127.0.0.1:0'").await;
+    for site in [&first, &second] {
+        soon(site.node.joined(1)).await.unwrap();
+    }
+    (first, second)
+}
+
+#[tokio::test]
+async fn a_client_takes_its_session_to_another_broker_after_the_will() {
+    let (first, second) = pair().await;
+    let mut watcher = Client::new(&first, "watcher").await;
+    watcher.subscribe("state", with_qos(QoS::AtMostOnce)).await;
+    let device = || Connect { last_will: Some(will("state", 0)), ..persistent("plug") };
+    let (mut old, _) = Client::connect(&first, device()).await;
+    old.subscribe("set", with_qos(QoS::AtLeastOnce)).await;
+    watcher.publish(message("set", "on", QoS::AtLeastOnce)).await;
+    let unacknowledged = old.message().await;
+
+    let (mut new, ack) = Client::connect(&second, device()).await;
+    assert!(ack.session_present);
+    assert_eq!(old.disconnection().await, 0x8e);
+    assert_eq!(new.take().await, Publish { dup: true, ..unacknowledged });
+    new.publish(message("state", "online", QoS::AtLeastOnce)).await;
+    assert_eq!([watcher.message().await.payload, watcher.message().await.payload], ["offline", "online"]);
+}
+
+#[tokio::test]
+async fn a_group_across_brokers_stores_messages_and_passes_on_those_of_a_lost_member() {
+    let (first, second) = pair().await;
+    let (mut away, _) = Client::connect(&first, persistent("away")).await;
+    away.subscribe("$share/workers/jobs", with_qos(QoS::AtLeastOnce)).await;
+    away.disconnect().await;
+    let mut sender = Client::new(&second, "sender").await;
+    sender.publish(message("jobs", "1", QoS::AtLeastOnce)).await;
+    let (mut back, _) = Client::connect(&first, persistent("away")).await;
+    assert_eq!(back.message().await.payload, "1");
+
+    let mut other = Client::new(&second, "other").await;
+    other.subscribe("$share/workers/jobs", with_qos(QoS::AtLeastOnce)).await;
+    drop(back);
+    assert_eq!(other.take().await.payload, "1");
+    sender.publish(message("jobs", "2", QoS::AtLeastOnce)).await;
+    assert_eq!(other.take().await.payload, "2");
 }

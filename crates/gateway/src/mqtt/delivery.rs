@@ -1,0 +1,145 @@
+//! Turns the events for a client into PUBLISH packets.
+
+use super::connection::Connection;
+use super::feed::{Arrival, Cause};
+use super::message;
+use super::outgoing::Source;
+use super::packet::{Publish, PublishProperties, QoS};
+use super::subscription::Subscription;
+use enroute_filter::Event;
+use std::collections::HashMap;
+use std::num::NonZeroU16;
+use std::sync::Arc;
+
+/// Maximum topic aliases towards a client. The client may allow fewer.
+const MAX_OUTBOUND_ALIASES: u16 = 32;
+
+/// The topic aliases assigned towards the client.
+#[derive(Debug, Default)]
+pub(super) struct Aliases {
+    numbers: HashMap<String, NonZeroU16>,
+    limit: u16,
+}
+
+impl Connection {
+    /// Sends or queues an event, unless it no longer applies to this client.
+    pub(super) fn deliver(&mut self, Arrival { event, cause }: Arrival) {
+        let (first, others) = self.copies(&event, &cause);
+        let (source, is_redelivery) = match cause {
+            Cause::Queued { sequence: Some(sequence), is_redelivery, .. } => {
+                self.offline_backlog = self.offline_backlog.saturating_sub(1);
+                if !is_redelivery {
+                    self.outgoing.note_first_delivery(sequence);
+                }
+                (Source::Queue(Arc::new(sequence)), is_redelivery)
+            }
+            Cause::Shared(_, Some(ticket)) => (Source::Shared(ticket), false),
+            _ => (Source::Memory, false),
+        };
+        let Some(first) = first else { return self.outgoing.settle(source) };
+        if first.qos == QoS::AtMostOnce && others.is_empty() && self.outgoing.is_drained() {
+            self.outgoing.settle(source);
+            return self.send(first);
+        }
+        // The queue skips an expired message, and repeats all copies of a message or none.
+        let expires = first.properties.as_ref().is_some_and(|properties| properties.message_expiry_interval.is_some());
+        let needs_pin = first.qos == QoS::ExactlyOnce && (expires || !others.is_empty());
+        let sequence = if let Source::Queue(sequence) = &source { Some(sequence) } else { None };
+        let sources: Vec<_> = others.iter().map(|_| sequence.cloned().map_or(Source::Memory, Source::Queue)).collect();
+        for (publish, source) in [(first, source)].into_iter().chain(others.into_iter().zip(sources)) {
+            let dup = is_redelivery && publish.qos > QoS::AtMostOnce;
+            self.outgoing.push(Publish { dup, ..publish }, source, needs_pin);
+        }
+        self.send_queued();
+    }
+
+    /// Sends the queued messages that may go now.
+    pub(super) fn send_queued(&mut self) {
+        while let Some(publish) = self.outgoing.pop() {
+            self.send(publish);
+        }
+    }
+
+    /// Writes a message to the client.
+    pub(super) fn send(&mut self, mut publish: Publish) {
+        let (id, payload_bytes) = (publish.packet_id, publish.payload.len());
+        let new_alias = self.aliases.shorten(&mut publish);
+        if self.wire.put(publish.into()).is_ok() {
+            self.aliases.numbers.extend(new_alias);
+            return self.device.count_sent(payload_bytes);
+        }
+        // The message exceeds the client's maximum packet size, so MQTT requires treating it as delivered.
+        self.service.app.devices().count_dropped(1);
+        if let Some(id) = id {
+            self.outgoing.on_acknowledged(id);
+        }
+    }
+
+    /// Returns one message for each subscription identifier and view, starting with the highest QoS.
+    fn copies(&self, event: &Event, cause: &Cause) -> (Option<Publish>, Vec<Publish>) {
+        let mut matching = match cause {
+            _ if !self.caller.may_read(event) => Vec::new(),
+            // A retained message is durable even with QoS 0, but a client does not expect those that it has missed.
+            Cause::Queued { sequence: Some(_), age, .. }
+                if self.offline_backlog > 0 && qos(event, cause) == QoS::AtMostOnce && *age > self.since.elapsed() =>
+            {
+                Vec::new()
+            }
+            Cause::Live(names) => names.iter().filter_map(|name| self.subscriptions.named(name)).collect(),
+            Cause::Queued { .. } => self.subscriptions.matching(event),
+            Cause::Retained(number) | Cause::Shared(number, _) => self.subscriptions.get(*number).into_iter().collect(),
+        };
+        let is_own = self.incoming.converter.client.is_some_and(|own| message::is_from(event, own));
+        if is_own && !matches!(cause, Cause::Retained(_)) {
+            matching.retain(|subscription| !subscription.options.no_local);
+        }
+        if matching.len() < 2 {
+            return (copy(event, cause, &matching), Vec::new());
+        }
+        matching.sort_by_key(|subscription| subscription.delivery_key());
+        let alike = matching.chunk_by(|one, other| one.delivery_key() == other.delivery_key());
+        let mut copies: Vec<_> = alike.filter_map(|alike| copy(event, cause, alike)).collect();
+        copies.sort_by_key(|publish| std::cmp::Reverse(publish.qos));
+        let mut copies = copies.into_iter();
+        (copies.next(), copies.collect())
+    }
+}
+
+/// Returns the message for subscriptions that the client cannot tell apart.
+fn copy(event: &Event, cause: &Cause, subscriptions: &[&Subscription]) -> Option<Publish> {
+    let (topic, id) = subscriptions.first()?.delivery_key();
+    let mut publish = message::publish(event, topic)?;
+    let granted = subscriptions.iter().map(|subscription| subscription.qos()).max()?;
+    publish.qos = if granted == QoS::AtMostOnce { granted } else { qos(event, cause).min(granted) };
+    let is_as_published = subscriptions.iter().any(|subscription| subscription.options.retain_as_published);
+    publish.retain = matches!(cause, Cause::Retained(_)) || publish.retain && is_as_published;
+    if let Some(properties) = &mut publish.properties {
+        properties.subscription_ids = id.into_iter().collect();
+    }
+    Some(publish)
+}
+
+/// Returns the QoS with which an event was published. A durable event of another protocol has QoS 1.
+fn qos(event: &Event, cause: &Cause) -> QoS {
+    match (message::qos(event), cause) {
+        (QoS::AtMostOnce, Cause::Queued { is_durable: true, .. }) if !message::is_retained(event) => QoS::AtLeastOnce,
+        (qos, _) => qos,
+    }
+}
+
+impl Aliases {
+    pub(super) fn new(limit: u16) -> Aliases {
+        Aliases { numbers: HashMap::new(), limit: limit.min(MAX_OUTBOUND_ALIASES) }
+    }
+
+    /// Replaces the topic with its alias, or adds a free alias. Returns that one, to record once the message is sent.
+    fn shorten(&self, publish: &mut Publish) -> Option<(String, NonZeroU16)> {
+        let PublishProperties { topic_alias, .. } = publish.properties.as_mut().filter(|_| self.limit > 0)?;
+        if let Some(number) = self.numbers.get(&*publish.topic) {
+            (*topic_alias, publish.topic) = (Some(*number), Default::default());
+            return None;
+        }
+        *topic_alias = NonZeroU16::new(self.numbers.len() as u16 + 1).filter(|number| number.get() <= self.limit);
+        topic_alias.map(|number| (publish.topic.to_string(), number))
+    }
+}

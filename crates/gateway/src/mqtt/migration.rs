@@ -1,0 +1,142 @@
+//! Converts the persistent sessions of release 0.1.1, which stored one durable subscription for each topic filter.
+//!
+//! The name of such a subscription has the user, the client id and the topic filter, and its filter has the `$where`
+//! conditions. The release stored no options, so a converted subscription has QoS 1, which every client that has one
+//! supports. The broker moves the backlogs and deletes the subscriptions in one step, so an interrupted conversion is
+//! completed at the next start.
+
+use super::message;
+use super::shared::with_qos;
+use super::stored::{ClientEntry, Entries, SubscriptionEntry, seconds};
+use super::subscription::{Selection, Subscription};
+use crate::access::Caller;
+use crate::config::View;
+use crate::policy::Policy;
+use enroute_filter::Filter;
+use enroute_session::{Client, ClientError, DurableInfo, OpenMode, OpenSession, SessionChange};
+use futures::{StreamExt, stream};
+use std::collections::{BTreeMap, HashSet};
+
+/// Maximum sessions that are converted at a time. They share one scan of the log.
+const MAX_CONCURRENT: usize = 4_096;
+/// Maximum subscriptions in one request to the broker.
+const MAX_PER_REQUEST: usize = 128;
+
+/// Converts the sessions at this broker. Returns the names of the subscriptions that remain because their names are
+/// digests. Each of those is converted when its client subscribes again.
+pub(super) async fn migrate(client: &Client, policy: &Policy) -> Result<HashSet<String>, ClientError> {
+    let listing = client.list_durable().await;
+    if let Some(error) = listing.error {
+        return Err(error);
+    }
+    let (mut sessions, mut remaining) = (BTreeMap::<_, Vec<_>>::new(), HashSet::new());
+    for durable in listing.subscriptions.into_iter().filter(|durable| durable.name.starts_with("mqtt ")) {
+        match parse_name(&durable.name) {
+            Some([user, id, pattern]) => sessions.entry((user, id)).or_default().push((pattern, durable)),
+            None => drop(remaining.insert(durable.name)),
+        }
+    }
+    if !sessions.is_empty() {
+        tracing::info!(sessions = sessions.len(), "converting the persistent MQTT sessions of an earlier release");
+    }
+    let expiry = u32::try_from(policy.limits.max_session_expiry.as_secs()).unwrap_or(u32::MAX);
+    let conversions = stream::iter(sessions).map(|((user, id), subscriptions)| async move {
+        let owner = ClientEntry { user: Some(user).filter(|user| !user.is_empty()), id, expiry };
+        if let Err(error) = convert(client, &owner, subscriptions, &policy.views).await {
+            tracing::warn!(client = owner.id, %error, "cannot convert an MQTT session; the next start tries again");
+        }
+    });
+    conversions.buffer_unordered(MAX_CONCURRENT).collect::<()>().await;
+    Ok(remaining)
+}
+
+async fn convert(
+    client: &Client,
+    owner: &ClientEntry,
+    subscriptions: Vec<(String, DurableInfo)>,
+    views: &[View],
+) -> Result<(), ClientError> {
+    let mut options = OpenSession::default();
+    options.mode = OpenMode::Import;
+    let session = client.open_session(&owner.session_name(), options).await?;
+    let existing = Entries::read(&session.state().entries);
+    for subscriptions in subscriptions.chunks(MAX_PER_REQUEST) {
+        let mut change = SessionChange::default();
+        if existing.client.is_none() {
+            change.put.push(owner.entry());
+            (change.is_persistent, change.alarm) = (Some(true), Some(Some(seconds(owner.expiry))));
+        }
+        for (pattern, durable) in subscriptions {
+            let Some(subscription) = subscription(pattern, &durable.filter, views) else {
+                tracing::warn!(subscription = durable.name, "cannot convert an MQTT subscription: invalid filter");
+                continue;
+            };
+            if !existing.subscriptions.iter().any(|(known, _)| known == pattern) {
+                change.put.push(subscription.entry());
+            }
+            change.adopt.push(durable.name.as_str().into());
+        }
+        session.update(change).await?;
+    }
+    session.release(SessionChange::default()).await
+}
+
+/// Reconstructs a subscription from the filter of its durable subscription.
+fn subscription(pattern: &str, filter: &str, views: &[View]) -> Option<Subscription> {
+    let anybody = Caller::default();
+    let plain = Selection::of(pattern, &[], &anybody, views).ok()?;
+    let mut options = SubscriptionEntry { qos: 1, ..SubscriptionEntry::default() };
+    let has_qos = format!("{} IS NOT NULL", message::QOS);
+    if with_qos(&plain.filter, "IS NOT NULL") != Filter::parse(filter).ok()? {
+        // The old filter excluded QoS 0 messages, which came through a second subscription.
+        options.conditions.push(filter.replace(&has_qos, "TRUE"));
+    }
+    let selection = Selection::of(pattern, &options.conditions, &anybody, views).ok()?;
+    Some(Subscription::new(pattern.to_owned(), options, selection))
+}
+
+/// Splits `mqtt "USER" "CLIENT" "FILTER"`, whose parts are quoted as by `{:?}`.
+fn parse_name(name: &str) -> Option<[String; 3]> {
+    let mut rest = name.strip_prefix("mqtt")?;
+    let parts = [unquote(&mut rest)?, unquote(&mut rest)?, unquote(&mut rest)?];
+    rest.is_empty().then_some(parts)
+}
+
+/// Removes a space and a quoted string from the start of `rest`.
+fn unquote(rest: &mut &str) -> Option<String> {
+    let (mut characters, mut text) = (rest.strip_prefix(" \"")?.chars(), String::new());
+    loop {
+        text.push(match characters.next()? {
+            '"' => break,
+            '\\' => match characters.next()? {
+                'n' => '\n',
+                'r' => '\r',
+                't' => '\t',
+                '0' => '\0',
+                'u' => {
+                    let digits: String = characters.by_ref().skip(1).take_while(|digit| *digit != '}').collect();
+                    char::from_u32(u32::from_str_radix(&digits, 16).ok()?)?
+                }
+                escaped => escaped,
+            },
+            plain => plain,
+        });
+    }
+    *rest = characters.as_str();
+    Some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_read_as_they_were_written() {
+        for text in ["", "plain", "a\" \"b", "back\\slash\\", "\n\r\t\0'", "Zürich \u{7f}\u{301}\u{200b}"] {
+            let owner = ClientEntry { user: Some(text.to_owned()), id: text.to_owned(), expiry: 0 };
+            assert_eq!(parse_name(&owner.legacy_name(text)), Some([text; 3].map(str::to_owned)), "{text:?}");
+            assert_eq!(parse_name(&owner.session_name()), None);
+        }
+        assert_eq!(parse_name(&ClientEntry::default().legacy_name(&"x".repeat(300))), None);
+    }
+}

@@ -1,0 +1,225 @@
+//! The format of an MQTT session in the broker's stored session: its name and its entries.
+//!
+//! | key | value |
+//! | --- | --- |
+//! | `client` | the user, the client id and the session expiry, as JSON |
+//! | `will` | the will delay, then the will as an MQTT 5 PUBLISH |
+//! | `sub/FILTER` | the options of a subscription, as JSON |
+//! | `share/FILTER` | the name of the queue behind a shared subscription |
+//! | `retained/FILTER` | nothing; the subscription has not received all its retained messages |
+//! | `in/ID` | nothing; the client has not released this QoS 2 message |
+//! | `out/ID` | a number that orders these entries, then the unacknowledged PUBLISH, or nothing after PUBREC |
+//! | `lost` | the number of lost messages that have been logged |
+//!
+//! Numbers are big-endian in binary values, and decimal in keys. These entries are in the log, so readers must keep
+//! accepting them.
+
+use super::packet::{self, Publish};
+use super::will::Will;
+use bytes::Bytes;
+use data_encoding::HEXLOWER;
+use enroute_filter::Filter;
+use enroute_session::{SessionEntry, SessionInfo};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::num::{NonZeroU16, NonZeroU32};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Maximum length of the name of a stored session or a durable subscription.
+const MAX_NAME_BYTES: usize = 256;
+
+const CLIENT: &str = "client";
+const LOST: &str = "lost";
+pub(super) const WILL: &str = "will";
+pub(super) const SUBSCRIPTION: &str = "sub";
+pub(super) const SHARE: &str = "share";
+pub(super) const RETAINED: &str = "retained";
+pub(super) const INBOUND: &str = "in";
+pub(super) const OUTBOUND: &str = "out";
+
+/// An entry with its key.
+pub(super) type Put = (Arc<str>, SessionEntry);
+
+/// The owner and lifetime of a session.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ClientEntry {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) user: Option<String>,
+    pub(super) id: String,
+    /// The session expiry interval in seconds.
+    pub(super) expiry: u32,
+}
+
+/// A subscription as the client has requested it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct SubscriptionEntry {
+    pub(super) qos: u8,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) no_local: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) retain_as_published: bool,
+    /// The client's subscription identifier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) id: Option<NonZeroU32>,
+    /// The `$where` filters.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) conditions: Vec<String>,
+    /// The digest of the filter at the broker. It shows whether rights or views have changed since.
+    pub(super) digest: String,
+}
+
+/// An unfinished delivery to the client.
+#[derive(Debug)]
+pub(super) struct OutboundEntry {
+    pub(super) order: u64,
+    pub(super) id: NonZeroU16,
+    /// `None` if the client has sent PUBREC.
+    pub(super) publish: Option<Publish>,
+}
+
+/// The decoded entries of a session.
+#[derive(Debug, Default)]
+pub(super) struct Entries {
+    pub(super) client: Option<ClientEntry>,
+    pub(super) will: Option<Will>,
+    pub(super) subscriptions: Vec<(String, SubscriptionEntry)>,
+    /// Topic filters, each with the name of its shared queue.
+    pub(super) shares: Vec<(String, String)>,
+    pub(super) retained: Vec<String>,
+    pub(super) inbound: BTreeSet<NonZeroU16>,
+    pub(super) outbound: Vec<OutboundEntry>,
+    pub(super) lost: u64,
+}
+
+/// A stored session in the list of devices.
+#[derive(Debug)]
+pub(crate) struct SessionSummary {
+    pub(crate) user: Option<String>,
+    pub(crate) client_id: String,
+    /// Topic filters, each with its QoS.
+    pub(crate) subscriptions: Vec<(String, u8)>,
+}
+
+/// Describes a listed session. Returns `None` if it is not that of an MQTT client.
+pub(crate) fn describe_session(info: &SessionInfo) -> Option<SessionSummary> {
+    let Entries { client, subscriptions, .. } = Entries::read(&info.entries);
+    let ClientEntry { user, id, .. } = client?;
+    Some(SessionSummary {
+        user,
+        // A listing omits long values.
+        client_id: if id.is_empty() { info.name.to_string() } else { id },
+        subscriptions: subscriptions.into_iter().map(|(pattern, entry)| (pattern, entry.qos)).collect(),
+    })
+}
+
+impl Entries {
+    /// Decodes the entries that this release knows.
+    pub(super) fn read(entries: &[(Arc<str>, Bytes)]) -> Entries {
+        let mut all = Entries::default();
+        for (key, value) in entries {
+            let (kind, name) = key.split_once('/').unwrap_or((key, ""));
+            match kind {
+                CLIENT => all.client = Some(serde_json::from_slice(value).unwrap_or_default()),
+                WILL => all.will = read_will(value),
+                SUBSCRIPTION => {
+                    all.subscriptions.push((name.to_owned(), serde_json::from_slice(value).unwrap_or_default()));
+                }
+                SHARE => all.shares.push((name.to_owned(), String::from_utf8_lossy(value).into_owned())),
+                RETAINED => all.retained.push(name.to_owned()),
+                INBOUND => all.inbound.extend(name.parse::<NonZeroU16>()),
+                OUTBOUND => all.outbound.extend(read_outbound(name, value)),
+                LOST => all.lost = value.first_chunk().copied().map_or(0, u64::from_be_bytes),
+                _ => {}
+            }
+        }
+        all.outbound.sort_by_key(|entry| entry.order);
+        all
+    }
+}
+
+fn read_will(value: &[u8]) -> Option<Will> {
+    let (delay, publish) = value.split_first_chunk()?;
+    Some(Will { delay: u32::from_be_bytes(*delay), publish: packet::decode_publish(publish)? })
+}
+
+fn read_outbound(id: &str, value: &[u8]) -> Option<OutboundEntry> {
+    let (order, publish) = value.split_first_chunk()?;
+    Some(OutboundEntry {
+        order: u64::from_be_bytes(*order),
+        id: id.parse().ok()?,
+        publish: packet::decode_publish(publish),
+    })
+}
+
+impl ClientEntry {
+    /// Returns the name of the stored session. The broker reserves the names that start like this for the user.
+    pub(super) fn session_name(&self) -> String {
+        // Quoting keeps one client from forging the name of another.
+        shorten(format!("mqtt {:?} {:?}", self.user.as_deref().unwrap_or_default(), self.id))
+    }
+
+    /// Returns the name of the durable subscription in which release 0.1.1 stored the messages for a topic filter.
+    pub(super) fn legacy_name(&self, pattern: &str) -> String {
+        shorten(format!("mqtt {:?} {:?} {pattern:?}", self.user.as_deref().unwrap_or_default(), self.id))
+    }
+
+    pub(super) fn entry(&self) -> Put {
+        (CLIENT.into(), SessionEntry::value(json(self)))
+    }
+}
+
+impl SubscriptionEntry {
+    /// Returns the entry. A shared subscription has no filter in it, because its messages are in the group's queue.
+    pub(super) fn entry(&self, pattern: &str, filter: Option<&Filter>) -> Put {
+        let entry = match filter {
+            Some(filter) => SessionEntry::subscription(json(self), filter.clone(), self.qos > 0),
+            None => SessionEntry::value(json(self)),
+        };
+        (key(SUBSCRIPTION, pattern), entry)
+    }
+}
+
+pub(super) fn will_entry(will: &Will) -> Put {
+    let value = [&will.delay.to_be_bytes()[..], &packet::encode_publish(&will.publish)].concat();
+    (WILL.into(), SessionEntry::value(value))
+}
+
+pub(super) fn outbound_entry(id: NonZeroU16, order: u64, publish: Option<&Publish>) -> Put {
+    let value = [&order.to_be_bytes()[..], &publish.map(packet::encode_publish).unwrap_or_default()].concat();
+    (key(OUTBOUND, id), SessionEntry::value(value))
+}
+
+pub(super) fn lost_entry(lost: u64) -> Put {
+    (LOST.into(), SessionEntry::value(lost.to_be_bytes().to_vec()))
+}
+
+/// Returns an entry whose key is all that matters.
+pub(super) fn marker(kind: &str, name: impl Display) -> Put {
+    (key(kind, name), SessionEntry::default())
+}
+
+pub(super) fn key(kind: &str, name: impl Display) -> Arc<str> {
+    format!("{kind}/{name}").into()
+}
+
+/// Returns a 64-bit digest of a text.
+pub(super) fn digest(text: &str) -> u64 {
+    Sha256::digest(text.as_bytes()).first_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
+pub(super) fn seconds(seconds: u32) -> Duration {
+    Duration::from_secs(seconds.into())
+}
+
+fn shorten(name: String) -> String {
+    if name.len() > MAX_NAME_BYTES { format!("mqtt {}", HEXLOWER.encode(&Sha256::digest(name))) } else { name }
+}
+
+fn json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).unwrap_or_default()
+}

@@ -1,0 +1,62 @@
+//! Wills. A will is an entry of the stored session, so it survives a crash. The gateway that loses the connection
+//! publishes it. If the will has a delay, or that gateway fails, the session's home does; see [`super::expiry`].
+
+use super::incoming::check;
+use super::message::MessageConverter;
+use super::packet::{ConnectAckReason, LastWill, Malformed, Publish, QoS, Reason, will_to_publish};
+use super::stored::seconds;
+use crate::access::Caller;
+use enroute_filter::Event;
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+/// A message to publish when a connection ends without DISCONNECT.
+#[derive(Clone, Debug)]
+pub(super) struct Will {
+    pub(super) publish: Publish,
+    /// The will delay interval in seconds.
+    pub(super) delay: u32,
+}
+
+impl Will {
+    /// Checks that the will of a CONNECT can be published.
+    pub(super) fn new(will: LastWill) -> Result<Will, Malformed> {
+        let delay = will.will_delay_interval_sec.unwrap_or_default();
+        // The packet id is needed only to encode the will.
+        let packet_id = (will.qos > QoS::AtMostOnce).then_some(NonZeroU16::MIN);
+        let publish = Publish { packet_id, ..will_to_publish(will) };
+        let converts = |()| match MessageConverter::default().event(&publish) {
+            Ok(_) => Ok(()),
+            Err(problem) => Err(Malformed::new(Reason::TopicNameInvalid, problem.detail())),
+        };
+        match check(&publish).and_then(converts) {
+            Ok(()) => Ok(Will { publish, delay }),
+            Err(Malformed { reason, detail, .. }) => {
+                let is_topic = reason == Reason::TopicNameInvalid;
+                let refusal =
+                    if is_topic { ConnectAckReason::TopicNameInvalid } else { ConnectAckReason::ProtocolError };
+                Err(Malformed { reason, refusal, detail: format!("invalid will: {detail}") })
+            }
+        }
+    }
+
+    /// Converts the will to an event, whose retain time and expiry count from now.
+    pub(super) fn event(&self) -> Option<Event> {
+        MessageConverter::default().event(&self.publish).ok().map(|converted| converted.event)
+    }
+
+    /// Returns the event if the caller may publish it, and logs the reason otherwise.
+    pub(super) fn authorized_event(&self, caller: &Caller) -> Option<Event> {
+        let event = self.event()?;
+        let denied = caller.authorize_publish(&event).err();
+        if let Some(problem) = &denied {
+            tracing::warn!(%caller, reason = problem.detail(), "cannot publish an MQTT will");
+        }
+        denied.is_none().then_some(event)
+    }
+
+    /// Returns the time after a disconnect at which the will is due. The end of the session makes it due earlier.
+    pub(super) fn due_after(&self, expiry: u32) -> Duration {
+        seconds(self.delay.min(expiry))
+    }
+}
