@@ -138,8 +138,11 @@ impl Broker {
             Timer::AnnounceUp => net.interest.announce_up(&mut net.cx),
             Timer::EvictEvents(origin) => streams.on_eviction_due(origin, net),
             Timer::StreamBufferDeadline => streams.publish_queued(local, net),
-            Timer::RetryFetch(broker, stream) => streams.fetch((broker, stream), net),
-            Timer::SendAck(broker, stream) => streams.send_ack((broker, stream), net),
+            Timer::RetryFetch(broker, stream) => streams.on_fetch_due((broker, stream), net),
+            Timer::Probe(broker, stream) => streams.on_probe_due(broker, stream, net),
+            Timer::Resume(broker, stream) => streams.on_resume_due(broker, stream, net),
+            Timer::AuditDeadline(fetch) => streams.on_audit_due(fetch, net),
+            Timer::SendAck(broker, stream) => streams.on_ack_due((broker, stream), net),
             Timer::RetryReplay(fetch) => streams.on_replay_due(fetch, net),
             Timer::CheckReplays => streams.on_replays_due(net),
             Timer::SourceUnreachable(origin) => streams.on_give_up_due(origin, local, net),
@@ -482,6 +485,9 @@ impl Broker {
         for &broker in change.vanished.iter().chain(&change.appeared) {
             self.on_peer_changed(broker);
         }
+        for &broker in change.vanished.iter().chain(&change.moved) {
+            self.streams.on_route_changed(broker, &mut self.net);
+        }
         for &broker in &change.vanished {
             self.net.interest.pause_deadlines(broker, &self.net.cx);
             self.streams.resync_streams(broker, &mut self.net);
@@ -603,14 +609,18 @@ impl Broker {
                 if change.has_path {
                     self.streams.on_new_path(&mut self.net);
                     self.retained.on_new_path(&mut self.streams, &mut self.local, &mut self.net);
+                    self.streams.request_audits(&self.local, &mut self.net);
                     // Requests may have waited for the path.
                     self.net.interest.view_changed();
+                } else {
+                    self.streams.on_path_lost(&self.net);
                 }
             }
             LeafMessage::Interest(part) => interest.on_interest_from_parent(link, part, router, cx)?,
             LeafMessage::Held { step, brokers, missing } => {
                 interest.on_parent_ack(step, brokers, missing, router, cx);
                 self.streams.release_feed_requests(&mut self.net);
+                self.streams.request_audits(&self.local, &mut self.net);
             }
             LeafMessage::Lease { number, lasts_us } => {
                 if interest.on_lease(number, lasts_us, router, cx) {
@@ -658,6 +668,7 @@ impl Broker {
         self.retained.on_parent_gone();
         if let Some(parent) = self.net.interest.remove_parent(&mut self.net.cx) {
             self.streams.resync_streams(parent, &mut self.net);
+            self.streams.on_path_lost(&self.net);
         }
     }
 }

@@ -18,6 +18,9 @@ pub struct ConfigExt {
     pub retention: RetentionPolicy,
     /// The map of retained messages.
     pub retained: RetainedConfig,
+    /// Whether a leaf broker keeps the durable events that no other broker wants in its log, instead of sending them
+    /// upstream. Replays and durable subscriptions still fetch them from there.
+    pub keep_unwanted_local: bool,
     /// The heartbeat interval of a leaf's uplink. If it exceeds half of [`Config::lease`](crate::Config::lease), the
     /// leaf asks for leases of five intervals, and renews them just before every fourth heartbeat.
     pub keep_alive: Duration,

@@ -197,6 +197,11 @@ impl NodeBuilder {
         config.check()?;
         let transport_options = settings.transport_options()?;
         core.leaf = !config.leaf.is_empty();
+        if settings.keep_unwanted_local && !(core.leaf && config.data_dir.is_some()) {
+            let reason =
+                "keep_unwanted_local applies only to a leaf broker with a log: set `leaf` and `data_dir`, or remove it";
+            return Err(NodeError::Config(reason.into()));
+        }
         core.merging = config.merging();
         (core.kept_events, core.kept_bytes) = (config.kept_events, config.kept_bytes);
         let data_dir = if FULL_FEATURED { config.data_dir.as_ref().map(DataDir::open).transpose()? } else { None };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Delay before the first retry.
 pub(crate) const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(500);
-pub(crate) const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The delay before the next retry. It doubles with each retry, up to [`MAX_RETRY_DELAY`].
 #[derive(Clone, Copy, Debug)]

@@ -8,7 +8,7 @@ mod consumer;
 mod peer_tests;
 mod publications;
 
-pub(crate) use backoff::{Backoff, INITIAL_RETRY_DELAY, MAX_RETRY_DELAY};
+pub(crate) use backoff::{Backoff, INITIAL_RETRY_DELAY};
 pub(crate) use batch_match::{EVENTS_PER_THREAD, MatchCache, PREFETCH_BATCH};
 pub use bound::{Bound, is_revocation};
 pub use cleanup::CleanupBudget;

@@ -61,6 +61,12 @@ impl DuplicateWindow {
         is_new
     }
 
+    /// Whether an id is still recorded.
+    pub(super) fn contains(&self, id: EventId) -> bool {
+        let origin = self.origins.get(&(id.origin.0, id.incarnation));
+        origin.and_then(|it| it.words.get(&(id.sequence / 64))).is_some_and(|bits| bits >> (id.sequence % 64) & 1 == 1)
+    }
+
     fn expire_idle(&mut self, now: Time, retention: Duration) {
         while let Some(&(last, key)) = self.by_age.first()
             && last + retention < now

@@ -157,6 +157,11 @@ impl Context {
         self.duplicates.is_new(id, self.now, self.config.seen)
     }
 
+    /// Whether [`Context::is_new_event`] has recently recorded an id.
+    pub(crate) fn has_seen_event(&self, id: EventId) -> bool {
+        self.duplicates.contains(id)
+    }
+
     /// Allocates an id that no event has, for a frame without a new event.
     pub(crate) fn next_control_id(&mut self) -> EventId {
         self.ids.control_frames += 1;

@@ -53,6 +53,12 @@ pub(crate) enum Timer {
     StreamBufferDeadline,
     /// A fetch from a source has no response.
     RetryFetch(BrokerId, Stream),
+    /// A probe to a broker has no echo.
+    Probe(BrokerId, Stream),
+    /// Stream messages to a broker that were put off are due.
+    Resume(BrokerId, Stream),
+    /// A fetch of an audit has no response.
+    AuditDeadline(u64),
     /// A reader acknowledges its offset in a stream.
     SendAck(BrokerId, Stream),
     /// A fetch of a replay has no response.

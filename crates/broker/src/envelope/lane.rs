@@ -2,7 +2,7 @@
 
 use super::reply;
 use super::reserved::CONTROL_MARKER;
-use super::reserved::stream_kind::DURABLE_FLAG;
+use super::reserved::stream_kind::{DURABLE_FLAG, PACKED_RELIABLE};
 use crate::EventFrame;
 
 /// A class of event frames whose order on a link matters. A frame may overtake those of other lanes, so a driver can
@@ -26,6 +26,7 @@ impl Lane {
     pub fn of(frame: &EventFrame) -> Lane {
         match frame.event[..] {
             _ if reply::read_id(frame.id).is_some() => Lane::Live,
+            [CONTROL_MARKER, PACKED_RELIABLE, ..] => Lane::Reliable,
             [CONTROL_MARKER, kind @ 0..64, ..] if kind & DURABLE_FLAG == 0 => Lane::Reliable,
             [CONTROL_MARKER, 0..64 | 88..=95 | 120..=143 | 192..=207, ..] => Lane::Durable,
             _ => Lane::Live,
@@ -52,6 +53,8 @@ mod tests {
             let live = StreamMessage::Live { previous: at, event: Bytes::new() };
             assert_eq!(lane(live.to_bytes(Stream::Reliable, named)), Lane::Reliable);
             assert_eq!(lane(live.to_bytes(Stream::Durable, named)), Lane::Durable);
+            assert_eq!(lane(live.encode(Stream::Reliable, named, true)), Lane::Reliable);
+            assert_eq!(lane(live.encode(Stream::Durable, named, true)), Lane::Durable);
             let gap = StreamMessage::FeedGap { feed: at, number: 1, after: at };
             assert_eq!(lane(gap.to_bytes(Stream::Durable, named)), Lane::Durable);
         }

@@ -12,6 +12,7 @@ mod reply;
 pub(crate) mod reserved;
 mod retained;
 pub(crate) mod session;
+mod signal;
 mod stream;
 mod test_marks;
 
@@ -29,9 +30,10 @@ pub use reply::is_about_request;
 pub(crate) use reply::{ReplyKind, ReplyMessage, ResponderCount};
 pub use retained::without_retained;
 pub(crate) use retained::{ChangeCursor, MapSummary, Offer, RetainedMessage};
+pub(crate) use signal::{Missed, Request, Signal};
 pub(crate) use stream::{
     Age, FeedRequest, FetchResponse, FetchStatus, Origin, Stream, StreamEnvelope, StreamMessage, encode_durable_event,
-    max_event_bytes,
+    is_durable_copy, is_packed, max_event_bytes,
 };
 pub use stream::{invites_to, is_control, is_parcel};
 pub use test_marks::restore_tests;

@@ -13,8 +13,9 @@
 //! | 64 to 72 | [groups](group_kind) |
 //! | 80, 81 | [lookups](lookup_kind) |
 //! | 192 to 196 | [retained messages](retained_kind), only to brokers of release 0.1.2 or later |
-//! | 88 to 93, 120 to 125 | feeds and relays: the stream kinds 72 to 77, which always have the durable flag |
 //! | 190, 191 | [stored sessions](session_kind) |
+//! | 88 to 94, 120 to 126 | feeds and relays: the stream kinds 72 to 78, which always have the durable flag |
+//! | 128, 129 | a [packed](super::stream) message of the reliable or the durable stream |
 //!
 //! # Numbers that no event or client has
 //!
@@ -22,6 +23,9 @@
 //! | --- | --- |
 //! | the sequence of a request's id, plus 1 to 3 | a [reply](reply_kind) to that request |
 //! | sequences counting down from [`LAST_CONTROL_SEQUENCE`] | the id of a frame that carries no new event |
+//! | sequences above that | the same in release 0.1.1, which knows no [signals](super::signal) |
+//! | invitation 0.0 | a [signal](signal_kind) |
+//! | invitation numbers with [`PARTIAL_STREAM_BIT`] | a leaf broker that skips unwanted events |
 //! | position 0.0 | downtime, or an unreachable source; see the [stream messages](super::stream) |
 //! | incarnation [`BARRIER_INCARNATION`] | a replay's barrier at a leaf broker |
 //! | feed numbers from [`FIRST_RELAY_NUMBER`] | a relay, not a feed |
@@ -38,7 +42,7 @@
 //! Clients and drivers need these too: the capability bits in the [start nonce](crate::start_nonce), the
 //! [ids of requests](crate::EventId::of_request), and the end of a [gap without an end](crate::Gap::unreachable).
 
-use crate::{BrokerId, ClientId};
+use crate::{BrokerId, ClientId, EventId};
 
 /// First byte of a control message. No encoded event starts with it.
 pub(crate) const CONTROL_MARKER: u8 = 0xe5;
@@ -62,10 +66,28 @@ pub(super) mod stream_kind {
     pub(crate) const RELAY: u8 = 75;
     pub(crate) const RELAY_ACK: u8 = 76;
     pub(crate) const RELAY_STATUS: u8 = 77;
+    pub(crate) const SHARED_FEED_EVENT: u8 = 78;
+    /// Precedes the kind of a message of the reliable stream whose numbers are packed.
+    pub(crate) const PACKED_RELIABLE: u8 = 128;
+    pub(crate) const PACKED_DURABLE: u8 = 129;
     /// Added to the kind of a message about the durable stream.
     pub(crate) const DURABLE_FLAG: u8 = 16;
     /// Added to the kind if a broker id follows.
     pub(crate) const NAMED_FLAG: u8 = 32;
+}
+
+/// Kinds of signal.
+pub(super) mod signal_kind {
+    pub(crate) const PROBE: u64 = 1;
+    pub(crate) const ECHO: u64 = 2;
+    pub(crate) const QUERY: u64 = 3;
+    pub(crate) const ENDED: u64 = 4;
+    pub(crate) const CANCEL: u64 = 5;
+    pub(crate) const CREDIT: u64 = 6;
+    pub(crate) const HOLD: u64 = 7;
+    pub(crate) const AUDIT: u64 = 8;
+    pub(crate) const MISSED: u64 = 9;
+    pub(crate) const AUDITED: u64 = 10;
 }
 
 /// Kinds of group message.
@@ -110,7 +132,9 @@ pub(super) mod reply_kind {
 }
 
 /// Control frames count their sequences down from here, while events count up from 1.
-pub(crate) const LAST_CONTROL_SEQUENCE: u64 = u64::MAX;
+pub(crate) const LAST_CONTROL_SEQUENCE: u64 = u64::MAX - (1 << 60);
+/// Marks the offer of a stream whose unwanted events the leaf broker keeps to itself.
+pub(crate) const PARTIAL_STREAM_BIT: u64 = 1 << 31;
 /// The incarnation of a barrier's position. No stream has it.
 pub(crate) const BARRIER_INCARNATION: u64 = u64::MAX;
 /// Relays are numbered from here, and feeds from 1.
@@ -131,6 +155,11 @@ pub(crate) const SESSIONS_CLIENT: u64 = 0xe5 << 56;
 pub(crate) const SESSION_NAME_PREFIX: &str = "\u{1}session\u{1}";
 /// A leaf broker stores the subscriptions of the rest of the network under this id, which no broker has.
 pub(crate) const PARENT: BrokerId = BrokerId(0);
+
+/// Whether the sender of a control frame knows signals. `None` for the id of an event.
+pub(crate) fn is_from_pacing_release(id: EventId) -> Option<bool> {
+    (id.sequence >= 3 << 62).then_some(id.sequence <= LAST_CONTROL_SEQUENCE)
+}
 
 /// Reserved attribute names.
 pub(crate) mod attribute {

@@ -15,13 +15,17 @@
 //! | replay fetch | fetch id, after, microseconds; then the filter |
 //! | offer | invitation, head |
 //! | feed, relay | feed, microseconds, number of sources; the id and position of each; then the filter |
-//! | feed event | feed, number, microseconds |
+//! | feed event, shared feed event | feed, number, microseconds |
 //! | feed gap | feed, after, number |
 //! | relay ack | feed, number |
 //! | relay status | feed, number, 1 if the relay has caught up |
 //!
 //! These kinds refer to the reliable stream. Adding 16 selects the durable stream. Adding 32 means that a broker id of
 //! eight bytes follows the kind: the leaf broker that owns the stream or, in a message from a leaf, the recipient.
+//!
+//! Between brokers that know [signals](super::signal), messages are **packed**. Another byte then precedes the kind, all
+//! numbers except the broker id are LEB128 varints, and `at` is given as its distance from `previous`. A leaf broker
+//! unpacks a message that it forwards to a neighbour of an older release.
 //!
 //! A response message that a leaf sends upstream unasked says how long its next events, up to that message's position,
 //! have waited at the leaf.
@@ -35,11 +39,11 @@
 //! | feed event, from the leaf itself | The leaf has been sent a position for every reachable source. |
 //! | feed gap | The source is unreachable. |
 
-use super::for_request;
 use super::reserved::CONTROL_MARKER;
 use super::reserved::stream_kind::*;
+use super::{Signal, for_request};
 use crate::{BrokerId, EventFrame, Position};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use enroute_filter::{Event, Filter, Limit};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -60,9 +64,19 @@ pub(crate) fn encode_durable_event(event: &Event) -> Bytes {
         .to_bytes(Stream::Durable, None)
 }
 
+/// Whether a body on a link to a leaf broker comes from [`encode_durable_event`].
+pub(crate) fn is_durable_copy(body: &[u8]) -> bool {
+    body.starts_with(&[CONTROL_MARKER, LIVE + DURABLE_FLAG])
+}
+
 /// Whether the body of an event frame is a control message between two brokers, and not a plain event.
 pub fn is_control(body: &[u8]) -> bool {
     body.first() == Some(&CONTROL_MARKER)
+}
+
+/// Whether a control message is packed, so that a broker of an older release cannot read it.
+pub(crate) fn is_packed(body: &[u8]) -> bool {
+    matches!(body, [_, PACKED_RELIABLE | PACKED_DURABLE, ..])
 }
 
 /// Old name of [`is_control`].
@@ -84,12 +98,7 @@ pub fn invites_to(frame: &EventFrame) -> Option<(BrokerId, u64)> {
 /// event.
 pub(crate) fn split_event(body: &Bytes) -> Option<(Bytes, Bytes)> {
     let StreamEnvelope { stream, named, mut message } = StreamMessage::read(body)?;
-    let event = match &mut message {
-        StreamMessage::Live { event, .. } | StreamMessage::FeedEvent { event, .. } => event,
-        StreamMessage::FetchResponse(part) | StreamMessage::ReplayResponse(part) => &mut part.event,
-        _ => return None,
-    };
-    let event = std::mem::take(event);
+    let event = std::mem::take(message.event_mut()?);
     Some((event, message.to_bytes(stream, named)))
 }
 
@@ -147,6 +156,25 @@ pub(crate) struct FeedRequest {
     pub(crate) since: Duration,
     pub(crate) after: Vec<(BrokerId, Position)>,
     pub(crate) filter: Filter,
+}
+
+impl FeedRequest {
+    /// The numbers that precede the filter.
+    pub(super) fn numbers(&self) -> impl Iterator<Item = u64> {
+        let FeedRequest { feed, since, after, .. } = self;
+        let positions = after.iter().flat_map(|(source, at)| [source.0, at.incarnation, at.number]);
+        [feed.incarnation, feed.number, micros(*since), after.len() as u64].into_iter().chain(positions)
+    }
+
+    pub(super) fn read(mut numbers: Numbers) -> Option<FeedRequest> {
+        let (feed, since, count) = (numbers.position()?, numbers.duration()?, numbers.number()?);
+        // The length of the body limits this allocation.
+        let mut after = Vec::new();
+        for _ in 0..count {
+            after.push((BrokerId(numbers.number()?), numbers.position()?));
+        }
+        Some(FeedRequest { feed, since, after, filter: Filter::from_bytes(&numbers.rest).ok()? })
+    }
 }
 
 /// The state of a response after one of its messages.
@@ -209,42 +237,118 @@ impl FetchResponse {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StreamMessage {
     /// The source has a stream that the reader has not fetched from yet.
-    Invite { invitation: Position },
+    Invite {
+        invitation: Position,
+    },
     /// The reader requests its events after a position. A first fetch has no position and reaches back by `since`.
-    Fetch { invitation: Position, fetch_id: Position, after: Position, since: Duration },
+    Fetch {
+        invitation: Position,
+        fetch_id: Position,
+        after: Position,
+        since: Duration,
+    },
     /// A new event. The frame carries its id.
-    Live { previous: Position, event: Bytes },
+    Live {
+        previous: Position,
+        event: Bytes,
+    },
     /// One message of a response, or a reminder.
     FetchResponse(FetchResponse),
     /// The reader has all its events up to a position.
-    Ack { upto: Position },
+    Ack {
+        upto: Position,
+    },
     /// A replay requests the events that match its filter, after a position or reaching back by `since`.
-    ReplayFetch { fetch_id: Position, after: Position, since: Duration, filter: Arc<Filter> },
+    ReplayFetch {
+        fetch_id: Position,
+        after: Position,
+        since: Duration,
+        filter: Arc<Filter>,
+    },
     /// One message of the response to a replay's fetch.
     ReplayResponse(FetchResponse),
     /// A leaf broker has a stream with events up to `head`. Its proxy numbers invitations starting from `invitation`.
-    Offer { invitation: Position, head: Position },
+    Offer {
+        invitation: Position,
+        head: Position,
+    },
     /// The sender of this invitation is no longer the leaf broker's proxy.
-    ProxyEnded { invitation: Position },
+    ProxyEnded {
+        invitation: Position,
+    },
     /// A leaf broker requests a feed for its durable subscriptions.
     Feed(FeedRequest),
     /// A numbered event of a feed or relay. The frame carries the event's id.
-    FeedEvent { feed: Position, number: u64, age: Duration, event: Bytes },
+    FeedEvent {
+        feed: Position,
+        number: u64,
+        age: Duration,
+        event: Bytes,
+    },
+    /// A feed event that is also the copy for the plain subscriptions of the leaf and of those below it.
+    SharedFeedEvent {
+        feed: Position,
+        number: u64,
+        age: Duration,
+        event: Bytes,
+    },
     /// A numbered gap in a feed or relay. The frame carries the id of the last lost event.
-    FeedGap { feed: Position, number: u64, after: Position },
+    FeedGap {
+        feed: Position,
+        number: u64,
+        after: Position,
+    },
     /// A leaf broker requests a relay, which is served like a feed. A filter that matches nothing ends
     /// it.
     Relay(FeedRequest),
     /// The leaf has room for more than the messages of a relay up to this number.
-    RelayAck { feed: Position, number: u64 },
+    RelayAck {
+        feed: Position,
+        number: u64,
+    },
     /// A relay has started, or has caught up.
-    RelayStatus { feed: Position, number: u64, is_caught_up: bool },
+    RelayStatus {
+        feed: Position,
+        number: u64,
+        is_caught_up: bool,
+    },
+    Signal(Signal),
 }
 
 impl StreamMessage {
+    /// The event of a message that can have one. It is empty if this one has none.
+    pub(crate) fn event_mut(&mut self) -> Option<&mut Bytes> {
+        match self {
+            StreamMessage::Live { event, .. }
+            | StreamMessage::FeedEvent { event, .. }
+            | StreamMessage::SharedFeedEvent { event, .. } => Some(event),
+            StreamMessage::FetchResponse(part) | StreamMessage::ReplayResponse(part) => Some(&mut part.event),
+            _ => None,
+        }
+    }
+
+    /// Adds the time that a message has waited to the age of its event or gap.
+    pub(crate) fn add_age(&mut self, waited: Duration) {
+        let age = match self {
+            StreamMessage::FeedEvent { age, event, .. } if !event.is_empty() => age,
+            StreamMessage::FetchResponse(part) | StreamMessage::ReplayResponse(part)
+                if !part.event.is_empty() || part.status == FetchStatus::Gap =>
+            {
+                &mut part.age
+            }
+            _ => return,
+        };
+        *age = age.saturating_add(waited);
+    }
+
     /// Encodes the message. It refers to the stream of the `named` broker, or else to that of the sender or recipient.
     pub(crate) fn to_bytes(&self, stream: Stream, named: Option<BrokerId>) -> Bytes {
-        let head = Header { named, stream_flag: if stream == Stream::Durable { DURABLE_FLAG } else { 0 } };
+        self.encode(stream, named, false)
+    }
+
+    /// As [`StreamMessage::to_bytes`], with a choice of the packed form.
+    pub(crate) fn encode(&self, stream: Stream, named: Option<BrokerId>, is_packed: bool) -> Bytes {
+        let head = Header { named, stream, is_packed };
         match self {
             StreamMessage::Invite { invitation } => head.write(INVITE, &[*invitation], [], &[]),
             StreamMessage::Fetch { invitation, fetch_id, after, since } => {
@@ -268,128 +372,188 @@ impl StreamMessage {
             StreamMessage::FeedEvent { feed, number, age, event } => {
                 head.write(FEED_EVENT, &[*feed], [*number, micros(*age)], event)
             }
+            StreamMessage::SharedFeedEvent { feed, number, age, event } => {
+                head.write(SHARED_FEED_EVENT, &[*feed], [*number, micros(*age)], event)
+            }
             StreamMessage::FeedGap { feed, number, after } => head.write(FEED_GAP, &[*feed, *after], [*number], &[]),
+            StreamMessage::Signal(signal) => {
+                let (kind, numbers) = signal.numbers();
+                let filter = match signal {
+                    Signal::Audit(request) => for_request(&request.filter).to_bytes().to_vec(),
+                    _ => Vec::new(),
+                };
+                head.write(INVITE, &[Position::default()], [kind].into_iter().chain(numbers), &filter)
+            }
         }
     }
 
     /// Decodes a message. Returns `None` if its kind is unknown or it is truncated.
     pub(crate) fn read(body: &Bytes) -> Option<StreamEnvelope> {
-        let kind = *body.get(1)?;
+        let is_packed = is_packed(body);
+        let start = 2 + usize::from(is_packed);
+        let kind = *body.get(start - 1)?;
         let stream = if kind & DURABLE_FLAG == 0 { Stream::Reliable } else { Stream::Durable };
-        let mut rest = body.slice(2..);
-        let mut number = || {
-            let bytes = rest.first_chunk::<8>().copied()?;
-            rest = rest.slice(8..);
-            Some(u64::from_le_bytes(bytes))
-        };
-        let named = if kind & NAMED_FLAG == 0 { None } else { Some(BrokerId(number()?)) };
-        let mut position = || Some(Position { incarnation: number()?, number: number()? });
+        let mut numbers = Numbers { rest: body.slice(start..), is_packed };
+        let named = if kind & NAMED_FLAG == 0 { None } else { Some(BrokerId(numbers.fixed()?)) };
         let message = match kind & !(DURABLE_FLAG | NAMED_FLAG) {
-            INVITE => StreamMessage::Invite { invitation: position()? },
+            INVITE => match numbers.position()? {
+                invitation if invitation != Position::default() => StreamMessage::Invite { invitation },
+                _ => StreamMessage::Signal(Signal::read(numbers.number()?, numbers)?),
+            },
             FETCH => StreamMessage::Fetch {
-                invitation: position()?,
-                fetch_id: position()?,
-                after: position()?,
-                since: Duration::from_micros(number()?),
+                invitation: numbers.position()?,
+                fetch_id: numbers.position()?,
+                after: numbers.position()?,
+                since: numbers.duration()?,
             },
-            LIVE => StreamMessage::Live { previous: position()?, event: rest },
-            kind @ (FETCH_RESPONSE..ACK | REPLAY_RESPONSE..OFFER) => {
-                let first = if kind < REPLAY_RESPONSE { FETCH_RESPONSE } else { REPLAY_RESPONSE };
-                let part = FetchResponse {
-                    fetch_id: position()?,
-                    previous: position()?,
-                    at: position()?,
-                    age: Duration::from_micros(number()?),
-                    status: FetchStatus::ALL[usize::from(kind - first)],
-                    event: rest,
-                };
-                if first == FETCH_RESPONSE {
-                    StreamMessage::FetchResponse(part)
-                } else {
-                    StreamMessage::ReplayResponse(part)
-                }
-            }
-            ACK => StreamMessage::Ack { upto: position()? },
+            LIVE => StreamMessage::Live { previous: numbers.position()?, event: numbers.rest },
+            kind @ FETCH_RESPONSE..ACK => StreamMessage::FetchResponse(numbers.response(kind - FETCH_RESPONSE)?),
+            kind @ REPLAY_RESPONSE..OFFER => StreamMessage::ReplayResponse(numbers.response(kind - REPLAY_RESPONSE)?),
+            ACK => StreamMessage::Ack { upto: numbers.position()? },
             REPLAY => StreamMessage::ReplayFetch {
-                fetch_id: position()?,
-                after: position()?,
-                since: Duration::from_micros(number()?),
-                filter: Arc::new(Filter::from_bytes(&rest).ok()?),
+                fetch_id: numbers.position()?,
+                after: numbers.position()?,
+                since: numbers.duration()?,
+                filter: Arc::new(Filter::from_bytes(&numbers.rest).ok()?),
             },
-            OFFER => StreamMessage::Offer { invitation: position()?, head: position()? },
-            PROXY_ENDED => StreamMessage::ProxyEnded { invitation: position()? },
-            kind @ (FEED | RELAY) => {
-                let (feed, since) = (position()?, Duration::from_micros(number()?));
-                let count = number()?;
-                // Each source takes 24 bytes, so the length of the body limits this allocation.
-                let mut after = Vec::new();
-                for _ in 0..count {
-                    let (source, incarnation) = (BrokerId(number()?), number()?);
-                    after.push((source, Position { incarnation, number: number()? }));
-                }
-                let request = FeedRequest { feed, since, after, filter: Filter::from_bytes(&rest).ok()? };
-                if kind == FEED { StreamMessage::Feed(request) } else { StreamMessage::Relay(request) }
-            }
+            OFFER => StreamMessage::Offer { invitation: numbers.position()?, head: numbers.position()? },
+            PROXY_ENDED => StreamMessage::ProxyEnded { invitation: numbers.position()? },
+            FEED => StreamMessage::Feed(FeedRequest::read(numbers)?),
+            RELAY => StreamMessage::Relay(FeedRequest::read(numbers)?),
             FEED_EVENT => StreamMessage::FeedEvent {
-                feed: position()?,
-                number: number()?,
-                age: Duration::from_micros(number()?),
-                event: rest,
+                feed: numbers.position()?,
+                number: numbers.number()?,
+                age: numbers.duration()?,
+                event: numbers.rest,
+            },
+            SHARED_FEED_EVENT => StreamMessage::SharedFeedEvent {
+                feed: numbers.position()?,
+                number: numbers.number()?,
+                age: numbers.duration()?,
+                event: numbers.rest,
             },
             FEED_GAP => {
-                let (feed, after) = (position()?, position()?);
-                StreamMessage::FeedGap { feed, number: number()?, after }
+                let (feed, after) = (numbers.position()?, numbers.position()?);
+                StreamMessage::FeedGap { feed, number: numbers.number()?, after }
             }
-            RELAY_ACK => StreamMessage::RelayAck { feed: position()?, number: number()? },
-            RELAY_STATUS => {
-                StreamMessage::RelayStatus { feed: position()?, number: number()?, is_caught_up: number()? != 0 }
-            }
+            RELAY_ACK => StreamMessage::RelayAck { feed: numbers.position()?, number: numbers.number()? },
+            RELAY_STATUS => StreamMessage::RelayStatus {
+                feed: numbers.position()?,
+                number: numbers.number()?,
+                is_caught_up: numbers.number()? != 0,
+            },
             _ => return None,
         };
         Some(StreamEnvelope { stream, named, message })
     }
 }
 
+/// Reads the numbers of a message.
+pub(super) struct Numbers {
+    rest: Bytes,
+    is_packed: bool,
+}
+
+impl Numbers {
+    fn fixed(&mut self) -> Option<u64> {
+        self.rest.try_get_u64_le().ok()
+    }
+
+    pub(super) fn number(&mut self) -> Option<u64> {
+        if !self.is_packed {
+            return self.fixed();
+        }
+        let length = 1 + self.rest.iter().take(10).position(|byte| *byte < 0x80)?;
+        let number = self.rest[..length].iter().rfold(0, |number, byte| number << 7 | u64::from(byte & 0x7f));
+        self.rest.advance(length);
+        Some(number)
+    }
+
+    pub(super) fn position(&mut self) -> Option<Position> {
+        Some(Position { incarnation: self.number()?, number: self.number()? })
+    }
+
+    pub(super) fn duration(&mut self) -> Option<Duration> {
+        self.number().map(Duration::from_micros)
+    }
+
+    fn response(mut self, status: u8) -> Option<FetchResponse> {
+        let (fetch_id, previous, mut at, age) =
+            (self.position()?, self.position()?, self.position()?, self.duration()?);
+        if self.is_packed {
+            at.incarnation = at.incarnation.wrapping_add(previous.incarnation);
+            at.number = at.number.wrapping_add(previous.number);
+        }
+        Some(FetchResponse {
+            fetch_id,
+            previous,
+            at,
+            age,
+            status: FetchStatus::ALL[usize::from(status)],
+            event: self.rest,
+        })
+    }
+}
+
 /// The part of the header that all kinds share.
 struct Header {
     named: Option<BrokerId>,
-    stream_flag: u8,
+    stream: Stream,
+    is_packed: bool,
 }
 
 impl Header {
     /// Encodes a message from its positions, further numbers and trailing bytes.
     fn write(&self, kind: u8, positions: &[Position], more: impl IntoIterator<Item = u64>, rest: &[u8]) -> Bytes {
+        let (packed, stream_flag) = match self.stream {
+            Stream::Reliable => (PACKED_RELIABLE, 0),
+            Stream::Durable => (PACKED_DURABLE, DURABLE_FLAG),
+        };
         let mut bytes = Vec::with_capacity(MAX_HEADER_BYTES + rest.len());
-        bytes.extend([CONTROL_MARKER, kind + self.stream_flag + if self.named.is_some() { NAMED_FLAG } else { 0 }]);
+        bytes.push(CONTROL_MARKER);
+        bytes.extend(self.is_packed.then_some(packed));
+        bytes.push(kind + stream_flag + if self.named.is_some() { NAMED_FLAG } else { 0 });
+        if let Some(broker) = self.named {
+            bytes.extend(broker.0.to_le_bytes());
+        }
         let numbers = positions.iter().flat_map(|position| [position.incarnation, position.number]);
-        let named = self.named.map(|broker| broker.0).into_iter();
-        for number in named.chain(numbers).chain(more) {
-            bytes.extend(number.to_le_bytes());
+        for mut number in numbers.chain(more) {
+            if !self.is_packed {
+                bytes.extend(number.to_le_bytes());
+                continue;
+            }
+            while number >= 0x80 {
+                bytes.push(number as u8 | 0x80);
+                number >>= 7;
+            }
+            bytes.push(number as u8);
         }
         bytes.extend(rest);
         bytes.into()
     }
 
     fn write_request(&self, kind: u8, request: &FeedRequest) -> Bytes {
-        let FeedRequest { feed, since, after, filter } = request;
-        let count = after.len() as u64;
-        let after = after.iter().flat_map(|(source, at)| [source.0, at.incarnation, at.number]);
-        self.write(kind, &[*feed], [micros(*since), count].into_iter().chain(after), &for_request(filter).to_bytes())
+        self.write(kind, &[], request.numbers(), &for_request(&request.filter).to_bytes())
     }
 
     fn write_response(&self, kind: u8, part: &FetchResponse) -> Bytes {
-        let FetchResponse { fetch_id, previous, at, age, status, event } = part;
-        self.write(kind + *status as u8, &[*fetch_id, *previous, *at], [micros(*age)], event)
+        let FetchResponse { fetch_id, previous, mut at, age, status, ref event } = *part;
+        if self.is_packed {
+            at.incarnation = at.incarnation.wrapping_sub(previous.incarnation);
+            at.number = at.number.wrapping_sub(previous.number);
+        }
+        self.write(kind + status as u8, &[fetch_id, previous, at], [micros(age)], event)
     }
 }
 
-fn micros(span: Duration) -> u64 {
+pub(super) fn micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::envelope::{Missed, Request};
 
     #[test]
     fn messages_round_trip_and_truncated_ones_are_rejected() {
@@ -420,22 +584,42 @@ mod tests {
         messages.push(StreamMessage::Offer { invitation: a, head: b });
         messages.push(StreamMessage::ProxyEnded { invitation: a });
         messages.push(StreamMessage::FeedEvent { feed: a, number: 5, age: span, event: Bytes::from_static(b"event") });
+        messages.push(StreamMessage::SharedFeedEvent {
+            feed: a,
+            number: 5,
+            age: span,
+            event: Bytes::from_static(b"event"),
+        });
         messages.push(StreamMessage::FeedGap { feed: a, number: 5, after: b });
         let after = vec![(BrokerId(1), a), (BrokerId(2), b)];
         let request = FeedRequest { feed: a, since: span, after, filter: Filter::always() };
-        messages.extend([StreamMessage::Feed(request.clone()), StreamMessage::Relay(request)]);
+        messages.extend([StreamMessage::Feed(request.clone()), StreamMessage::Relay(request.clone())]);
+        let signals = [
+            Signal::Probe(u64::MAX),
+            Signal::Echo(128),
+            Signal::Query(Request::Fetch(a)),
+            Signal::Ended(Request::Relay(a)),
+            Signal::Cancel(Request::Replay(a)),
+            Signal::Credit(Request::Replay(a), 7),
+            Signal::Hold(true),
+            Signal::Audit(request),
+            Signal::Missed(Missed { source: BrokerId(1), after: a, until: c, first: b, age: span }),
+            Signal::Audited(a),
+        ];
+        messages.extend(signals.map(StreamMessage::Signal));
+        messages.push(StreamMessage::FetchResponse(FetchResponse::empty(a, c, b, FetchStatus::Gap)));
         messages.push(StreamMessage::RelayAck { feed: a, number: 5 });
         messages.push(StreamMessage::RelayStatus { feed: a, number: 5, is_caught_up: true });
         for (stream, message) in Stream::ALL.into_iter().flat_map(|stream| messages.iter().map(move |it| (stream, it)))
         {
-            for named in [None, Some(BrokerId(7))] {
-                let bytes = message.to_bytes(stream, named);
+            for (named, is_packed) in [None, Some(BrokerId(7))].into_iter().flat_map(|it| [(it, false), (it, true)]) {
+                let bytes = message.encode(stream, named, is_packed);
                 assert!(is_control(&bytes));
                 assert_eq!(
                     StreamMessage::read(&bytes),
                     Some(StreamEnvelope { stream, named, message: message.clone() })
                 );
-                for length in 0..18 {
+                for length in 0..if is_packed { 7 } else { 18 } {
                     assert_eq!(StreamMessage::read(&bytes.slice(..length)), None);
                 }
             }

@@ -8,22 +8,28 @@
 //! filter, but travels on the control stream. Each leaf on the path therefore holds a request back until its parent has
 //! acknowledged the interest.
 //!
-//! Durable events for the leaf's other subscriptions arrive separately, and count only for those.
+//! Durable events for the leaf's other subscriptions arrive separately, and count only for those. While the feed of a
+//! directly attached leaf is live, one message serves both purposes.
 
+use super::pacing::Outgoing;
 use super::replay::Target;
 use super::{FOREVER, Streams, event_id, gap_between};
 use crate::context::{Context, Timer};
-use crate::envelope::{FeedRequest, MAX_UPSTREAM_HOPS, Origin, Stream, StreamMessage};
+use crate::envelope::reserved::is_from_pacing_release;
+use crate::envelope::{FeedRequest, MAX_UPSTREAM_HOPS, Origin, Stream, StreamMessage, is_durable_copy};
 use crate::interest::Network;
-use crate::{BrokerId, ClientId, EventFrame, EventId, Gap, Position, Time};
+use crate::{BrokerId, ClientId, EventFrame, EventId, Gap, LinkId, Output, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use smallvec::SmallVec;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Feed messages are acknowledged in batches of this size, and whenever the log reports progress.
-const ACK_BATCH: u64 = 256;
+/// The messages of a feed or relay are acknowledged in batches of this number or this size. The window of a replay
+/// holds 16 batches.
+pub(super) const ACK_BATCH: u64 = 256;
+pub(super) const ACK_BATCH_BYTES: usize = 1 << 20;
 
 /// The shortest time between two feed requests for changed subscriptions. Each request joins all their filters.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
@@ -40,6 +46,8 @@ pub(super) struct Feed {
     /// The number of messages received in it.
     received: u64,
     acknowledged: u64,
+    /// The size of the events since that acknowledgement.
+    bytes: usize,
     /// The source's downtime for the following events.
     downtime: Duration,
     /// Whether its filter matches all events.
@@ -148,6 +156,7 @@ impl Streams {
         if !self.is_next(feed, number, net) {
             return;
         }
+        self.feed.bytes += event.len();
         let (origin, at) = ((id.origin, Stream::Durable), Position::from(id));
         if id.origin == net.cx.identity.id {
             self.advance(origin, at);
@@ -162,7 +171,7 @@ impl Streams {
             }
             self.storage.store_new_stream(origin, at, &mut net.cx);
         }
-        self.acknowledge_feed(ACK_BATCH, net);
+        self.acknowledge_feed(net);
     }
 
     /// Whether a message is the next one of the current feed. If an earlier one is missing, a new feed is requested.
@@ -206,14 +215,14 @@ impl Streams {
             net.cx.counters.gaps += 1;
             self.store_gap_and_cursors(gap, &mut net.cx);
         }
-        self.acknowledge_feed(ACK_BATCH, net);
+        self.acknowledge_feed(net);
     }
 
-    /// Lets the proxy send more, if the disk keeps up and at least this many messages are unacknowledged.
-    pub(crate) fn acknowledge_feed(&mut self, least: u64, net: &mut Network) {
-        let Feed { received, acknowledged, .. } = self.feed;
-        if received >= acknowledged + least && !self.storage.is_disk_behind(&net.cx) {
-            self.feed.acknowledged = received;
+    /// Lets the proxy send more, if the disk keeps up and a batch is complete.
+    pub(crate) fn acknowledge_feed(&mut self, net: &mut Network) {
+        let Feed { received, acknowledged, bytes, .. } = self.feed;
+        if (received >= acknowledged + ACK_BATCH || bytes >= ACK_BATCH_BYTES) && !self.storage.is_disk_behind(&net.cx) {
+            (self.feed.acknowledged, self.feed.bytes) = (received, 0);
             let upto = Position { number: received, ..self.feed(&net.cx) };
             net.interest
                 .send_stream_message_up(StreamMessage::Ack { upto }.to_bytes(Stream::Durable, None), &mut net.cx);
@@ -240,6 +249,37 @@ impl Streams {
         if !filter.conjunctions().is_empty() {
             self.begin_replay(&key, Target::Feed(leaf, feed), filter, since, after, net);
             self.resume_replay(&key, net);
+        }
+    }
+
+    /// Sends the unsent feed messages. One with the event `id` replaces the plain copy that has just been output for
+    /// the same leaf, if no earlier message of its feed would then be overtaken.
+    pub(super) fn share_plain_copies(&mut self, id: EventId, net: &mut Network) {
+        let mut copies: BTreeMap<LinkId, usize> = BTreeMap::new();
+        for (index, output) in net.cx.out.iter().enumerate().rev() {
+            match output {
+                Output::Forward { link, frame } if frame.id == id && is_durable_copy(&frame.event) => {
+                    copies.insert(*link, index);
+                }
+                Output::Forward { frame, .. } if frame.id != id && is_from_pacing_release(frame.id).is_none() => break,
+                _ => {}
+            }
+        }
+        for outgoing in std::mem::take(&mut self.replays.unsent) {
+            let Outgoing { to, flow, .. } = outgoing;
+            let link = net.interest.leaves.link_to(to);
+            let is_next = self.pacer.outbox((to, Stream::Durable)).is_some_and(|outbox| !outbox.has_queued(flow));
+            match (outgoing.message, link.and_then(|link| copies.remove(&link))) {
+                (StreamMessage::FeedEvent { feed, number, age, event }, Some(index))
+                    if is_next && outgoing.id == id =>
+                {
+                    let message = StreamMessage::SharedFeedEvent { feed, number, age, event };
+                    if let Output::Forward { frame, .. } = &mut net.cx.out[index] {
+                        frame.event = message.encode(Stream::Durable, Some(to), true);
+                    }
+                }
+                (message, _) => self.send_in_order(Outgoing { message, ..outgoing }, net),
+            }
         }
     }
 

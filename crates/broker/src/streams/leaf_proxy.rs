@@ -2,8 +2,8 @@
 //!
 //! A leaf stores its own events and remains their source, whichever parent it connects to. Events that it publishes
 //! while offline therefore arrive later, and a change of parent causes no duplicates. The core broker at the end of the
-//! leaf's path is its **proxy**: it invites readers, matches events, and forwards the fetches that its cache of recent
-//! events cannot serve. A proxy holds no state that must survive.
+//! leaf's path is its **proxy**: it invites readers, matches events, and [forwards](super::leaf_fetch) the fetches that
+//! its cache of recent events cannot serve. A proxy holds no state that must survive.
 //!
 //! 1. A leaf offers its streams on every new path, once its parent has answered its scope. Offers are numbered, and so
 //!    are the invitations that follow from them, so readers recognise stale messages of a former proxy. No reader gets
@@ -11,32 +11,23 @@
 //! 2. A live event names its predecessor. If the proxy has not received that one, all readers fall behind and fetch.
 //! 3. A proxy invites itself, and reads the leaf's streams like any other reader.
 //! 4. Leaves on the path deliver a live event to their matching subscribers, like any event. They forward all other
-//!    messages unchanged.
+//!    messages.
 
 use super::relay::{Relayed, is_relay};
-use super::response::Page;
-use super::source::{Retained, Source};
+use super::source::Source;
+use super::upstream::core_of;
 use super::{Response, Streams};
 use crate::common::{INITIAL_RETRY_DELAY, is_expired};
 use crate::context::Timer;
 use crate::envelope::reserved::BARRIER_INCARNATION;
-use crate::envelope::{
-    Age, FetchResponse, FetchStatus, MAX_UPSTREAM_HOPS, Origin, Stream, StreamEnvelope, StreamMessage,
-};
+use crate::envelope::{Origin, Signal, Stream, StreamEnvelope, StreamMessage, is_packed};
 use crate::interest::Network;
 use crate::recipients::Recipients;
-use crate::{BrokerId, ClientId, EventFrame, EventId, LinkId, Position, Time};
+use crate::{BrokerId, ClientId, EventFrame, EventId, LinkId, Position};
 use bytes::Bytes;
-use enroute_filter::{Event, Filter};
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use enroute_filter::Event;
+use std::collections::VecDeque;
 use std::time::Duration;
-
-/// The most fetches from leaf brokers that are remembered. The reader of a discarded one retries.
-const MAX_PENDING_FETCHES: usize = 4_096;
-/// A fetch from a leaf counts as lost after this long without a message. Until then, a reader's retries wait for the
-/// same response. Otherwise a slow link would carry the response once for each retry.
-const LEAF_FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The position that turns a replay's fetch into a **barrier**, which a leaf broker answers only when it has sent all
 /// its events upstream. Without it, the leaf's proxy would respond from memory and omit acknowledged events that are in
@@ -51,101 +42,14 @@ pub(super) fn barrier(number: u64) -> Position {
 /// The state for the streams of leaf brokers, at a leaf and at its proxy.
 #[derive(Debug, Default)]
 pub(super) struct LeafProxy {
-    /// The pending fetches from leaf brokers, by number.
-    fetches: BTreeMap<u64, PendingFetch>,
-    last_fetch: u64,
     /// Messages that this broker has sent to itself.
     pub(super) loopback: VecDeque<(EventId, Bytes)>,
     /// The number of offers that this leaf broker has made.
-    offers: u64,
-    /// Whether each of this leaf's streams has been offered on the current path.
-    are_offered: [bool; 2],
+    pub(super) offers: u64,
 }
 
-/// A pending fetch from a leaf broker.
-#[derive(Debug)]
-struct PendingFetch {
-    /// The time of the request, or of the last message of its response.
-    last_message_at: Time,
-    /// The response to the reader that waits for the result.
-    response: Response,
-    /// The part of the result that has arrived.
-    page: Page,
-    /// The downtime that the leaf has last announced in its response.
-    downtime: Duration,
-}
-
-/// The leaf broker's side.
+/// The leaf broker's side. [`upstream`](super::upstream) has the part that sends.
 impl Streams {
-    /// Offers the streams and requests the feed and the relays on a new path to the core.
-    pub(crate) fn on_new_path(&mut self, net: &mut Network) {
-        self.leaf_proxy.are_offered = [false; 2];
-        // Lower leaves learn of the new path too, and repeat their requests.
-        self.held_feed_requests.clear();
-        self.send_streams_upstream(net);
-        self.restart_feed(net);
-        self.request_relays(net);
-    }
-
-    pub(crate) fn send_streams_upstream(&mut self, net: &mut Network) {
-        for stream in Stream::ALL {
-            self.send_stream_upstream(stream, net);
-        }
-    }
-
-    /// Offers a stream if the path is new, and sends the unsent events that are still in memory. Waits until the parent
-    /// has answered the current scope, because the proxy would not know the interested readers before that. Returns 1
-    /// if it sent any event, and otherwise 0.
-    pub(super) fn send_stream_upstream(&mut self, stream: Stream, net: &mut Network) -> usize {
-        self.move_past_log_gaps(&net.cx);
-        let (own, is_old) = (net.cx.own_stream(stream), net.interest.has_old_parent());
-        let is_known = is_old
-            || net.interest.has_path_to_core() && net.interest.is_leased(&net.cx) && !net.interest.scope().is_pending();
-        let source = &mut self.sources[own];
-        if source.evicted.is_none() || !is_known {
-            return 0;
-        }
-        let (mut previous, unsent) = source.unsent(net.cx.config.kept_events, net.cx.config.kept_bytes);
-        if !std::mem::replace(&mut self.leaf_proxy.are_offered[stream as usize], true) {
-            if source.sent_up < previous {
-                source.note_backlog(source.sent_up, net.cx.now);
-            }
-            source.sent_up = previous;
-            self.offer_stream(stream, previous, net);
-        }
-        let count = usize::from(!unsent.is_empty());
-        let (running, mut announced) = (net.cx.uptime(), Position::default());
-        let waited = |kept: &Retained| Duration::from_secs(running.since(kept.published).as_secs());
-        for (index, kept) in unsent.iter().enumerate() {
-            let (at, event, delay) = (kept.at, &kept.event, waited(kept));
-            if at > announced && !delay.is_zero() {
-                let same_delay = unsent[index..].iter().take_while(|next| waited(next) == delay);
-                announced = same_delay.last().map_or(at, |last| last.at);
-                let part = FetchResponse { at: announced, ..FetchResponse::of_downtime(Position::default(), delay) };
-                net.interest
-                    .send_stream_message_up(StreamMessage::FetchResponse(part).to_bytes(stream, None), &mut net.cx);
-            }
-            let id = net.cx.own_id(at);
-            if is_old {
-                net.interest.send_event_up(id, MAX_UPSTREAM_HOPS, event, &mut net.cx);
-            } else {
-                let message = StreamMessage::Live { previous, event: event.as_bytes().clone() };
-                net.interest.send_stream_frame_up(id, message.to_bytes(stream, None), &mut net.cx);
-            }
-            previous = at;
-        }
-        self.sources[own].sent_up = previous;
-        count
-    }
-
-    fn offer_stream(&mut self, stream: Stream, head: Position, net: &mut Network) {
-        self.leaf_proxy.offers += 1;
-        let number = self.leaf_proxy.offers << 32;
-        let invitation = net.cx.own_position(number);
-        net.interest
-            .send_stream_message_up(StreamMessage::Offer { invitation, head }.to_bytes(stream, None), &mut net.cx);
-    }
-
     /// Handles a stream message from the parent. It is addressed to this leaf or to one below it, or is a live event.
     pub(crate) fn on_message_from_parent(
         &mut self,
@@ -157,8 +61,23 @@ impl Streams {
         let from = frame.id.origin;
         let StreamEnvelope { stream, named, message } = envelope;
         if let Some(leaf) = named.filter(|leaf| *leaf != net.cx.identity.id) {
-            return net.interest.leaves.send_down(leaf, frame.id, frame.event, &mut net.cx);
+            let leaves = &net.interest.leaves;
+            let is_readable =
+                !is_packed(&frame.event) || leaves.link_to_source(leaf).is_none_or(|it| leaves.is_extended(it));
+            let body = if is_readable { frame.event } else { message.to_bytes(stream, named) };
+            return leaves.send_down(leaf, frame.id, body, &mut net.cx);
         }
+        if from == core_of(net) {
+            self.note_release_of_sender(frame.id, net);
+        }
+        let own = net.cx.own_stream(stream);
+        let message = match message {
+            StreamMessage::SharedFeedEvent { feed, number, age, event } => {
+                self.on_durable_from_parent(stream, frame.id, event.clone(), local, net);
+                StreamMessage::FeedEvent { feed, number, age, event }
+            }
+            other => other,
+        };
         match message {
             StreamMessage::Live { event, .. } if named.is_none() => {
                 self.on_durable_from_parent(stream, frame.id, event, local, net)
@@ -176,19 +95,13 @@ impl Streams {
                 self.on_feed_event(frame.id, feed, number, age, event, net);
             }
             StreamMessage::FeedGap { feed, number, after } => self.on_feed_gap(feed, number, after, frame.id, net),
-            StreamMessage::ReplayFetch { fetch_id, after, .. } if after == barrier(after.number) => {
-                let own = net.cx.own_stream(stream);
-                // The replay repeats a barrier that gets no response.
-                if self.sources[own].sent_up >= self.sources[own].head() {
-                    let part = FetchResponse::empty(fetch_id, after, after, FetchStatus::CaughtUp);
-                    self.send_message(from, own, &StreamMessage::ReplayResponse(part), net);
-                }
-            }
             StreamMessage::ReplayFetch { fetch_id, after, since, filter } => {
-                let own = net.cx.own_stream(stream);
-                self.sources[own].note_backlog(after, net.cx.now);
-                self.begin_response(Response::new(from, own, fetch_id, Some(filter), after), since, net);
+                self.on_fetch_from_proxy(Response::new(from, own, fetch_id, Some(filter), after), since, net);
             }
+            StreamMessage::Signal(Signal::Missed(missed)) if named.is_none() => {
+                self.on_gap_from_parent(stream, missed, local, net);
+            }
+            StreamMessage::Signal(signal) => self.on_signal(from, [own; 2], signal, local, net),
             _ => net.cx.counters.strays += 1,
         }
     }
@@ -200,7 +113,7 @@ impl Streams {
     pub(crate) fn on_message_from_leaf(
         &mut self,
         link: LinkId,
-        frame: EventFrame,
+        mut frame: EventFrame,
         envelope: StreamEnvelope,
         local: &mut Recipients,
         net: &mut Network,
@@ -226,22 +139,37 @@ impl Streams {
             _ => _ = net.interest.leaves.sources.insert(leaf, link),
         }
         if net.interest.uplink.is_some() {
+            if is_packed(&frame.event) && !net.interest.has_extended_parent() {
+                frame.event = message.to_bytes(stream, named);
+            }
             return self.forward_upstream(link, frame, stream, &message, local, net);
         }
         let origin = (leaf, stream);
+        if !matches!(message, StreamMessage::ProxyEnded { .. }) {
+            self.note_release_of_sender(frame.id, net);
+        }
+        if let Some(source) = self.sources.streams.get_mut(&origin)
+            && matches!(message, StreamMessage::Live { .. } | StreamMessage::ReplayResponse(_))
+        {
+            source.heard_at = net.cx.now;
+        }
         match message {
             StreamMessage::Offer { invitation, head } => self.start_proxy(origin, invitation, head, net),
+            StreamMessage::Live { previous, event } if event.is_empty() && self.sources[origin].evicted.is_some() => {
+                self.on_leaf_position(origin, previous, frame.id.into(), net)
+            }
             StreamMessage::Live { previous, event } => {
                 self.on_leaf_event(origin, frame.id, previous, event, local, net)
             }
             StreamMessage::FetchResponse(part) => self.sources[origin].delay = (part.at, part.age),
             StreamMessage::ReplayResponse(part) if named == Some(net.cx.identity.id) => {
-                self.on_leaf_response(leaf, part, net)
+                self.on_leaf_response(origin, part, net)
             }
             StreamMessage::Feed(request) => self.feed_leaf(leaf, request, net),
             StreamMessage::Relay(request) => self.relay_to_leaf(leaf, request, net),
             StreamMessage::RelayAck { feed, number } => self.on_relay_ack(leaf, feed, number, net),
             StreamMessage::Ack { upto } => self.on_feed_ack(leaf, upto, net),
+            StreamMessage::Signal(signal) => self.on_signal(leaf, [origin; 2], signal, local, net),
             _ => {}
         }
     }
@@ -272,6 +200,7 @@ impl Streams {
 
     /// Becomes the proxy for a stream that a leaf broker offers.
     fn start_proxy(&mut self, origin: Origin, invitation: Position, head: Position, net: &mut Network) {
+        self.end_leaf_fetches(origin, net);
         self.remove_readers_of(origin);
         let head = (head, net.cx.uptime());
         self.sources[origin] = Source::of_leaf(invitation, head);
@@ -298,10 +227,7 @@ impl Streams {
         }
         // A live event has no age, so readers must fetch a delayed one that can expire.
         if is_missing || (!delay.is_zero() && is_expired(&event, Duration::MAX)) {
-            for (&broker, reader) in &mut source.readers {
-                reader.fall_behind();
-                self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
-            }
+            self.make_readers_fetch(origin, net);
         }
         self.retain(origin, id, &event, net);
         self.send_live(origin, id, &event, net);
@@ -310,59 +236,20 @@ impl Streams {
         }
     }
 
-    /// Fetches the next page of a response from a leaf broker. `since` applies if the response has no position yet.
-    pub(super) fn fetch_from_leaf(&mut self, response: Response, since: Duration, net: &mut Network) {
-        let ((leaf, stream), after) = (response.origin, response.at);
-        let filter = response.filter.as_ref().map_or_else(|| Arc::new(Filter::always()), |it| it.requested.clone());
-        let (now, leaf_proxy) = (net.cx.now, &mut self.leaf_proxy);
-        leaf_proxy.fetches.retain(|_, fetch_id| now < fetch_id.last_message_at + LEAF_FETCH_TIMEOUT);
-        if let Some(same) =
-            leaf_proxy.fetches.values_mut().find(|fetch_id| fetch_id.response.needs_same_page(&response))
-        {
-            same.response = response;
-            return;
+    /// Handles the report that a leaf's stream has reached a position without an event for the proxy.
+    fn on_leaf_position(&mut self, origin: Origin, previous: Position, at: Position, net: &mut Network) {
+        if previous != self.sources[origin].head() {
+            self.sources[origin].miss(at, net.cx.uptime());
+            return self.make_readers_fetch(origin, net);
         }
-        leaf_proxy.last_fetch += 1;
-        let fetch_id = net.cx.own_position(leaf_proxy.last_fetch);
-        leaf_proxy.fetches.insert(
-            leaf_proxy.last_fetch,
-            PendingFetch { last_message_at: now, response, page: Page::default(), downtime: Duration::ZERO },
-        );
-        if leaf_proxy.fetches.len() > MAX_PENDING_FETCHES {
-            leaf_proxy.fetches.pop_first();
-        }
-        let message = StreamMessage::ReplayFetch { fetch_id, after, since, filter };
-        let id = net.cx.next_control_id();
-        net.interest.leaves.send_down(leaf, id, message.to_bytes(stream, Some(leaf)), &mut net.cx);
+        self.sources[origin].evict_up_to(at);
+        self.advance_idle_readers(origin, net);
     }
 
-    /// Collects a message of a leaf broker's response. When the page is complete, the reader's response continues with
-    /// it.
-    fn on_leaf_response(&mut self, leaf: BrokerId, part: FetchResponse, net: &mut Network) {
-        let Position { incarnation, number } = part.fetch_id;
-        let fetches = &mut self.leaf_proxy.fetches;
-        let last_fetch = fetches.get_mut(&number).filter(|fetch_id| fetch_id.response.origin.0 == leaf);
-        let Some(PendingFetch { last_message_at, page, downtime, .. }) =
-            last_fetch.filter(|_| incarnation == net.cx.identity.incarnation)
-        else {
-            return;
-        };
-        *last_message_at = net.cx.now;
-        if let Some(announced) = part.downtime() {
-            *downtime = announced;
-            return;
-        }
-        let age = Age { running: part.age, downtime: *downtime };
-        if part.status == FetchStatus::Gap {
-            page.lost = Some((part.at, age));
-        }
-        let event = Event::from_bytes(part.event, &net.cx.config.limits).ok();
-        page.items.push((part.at, event.map(|event| (event, age))));
-        page.is_end = part.status == FetchStatus::CaughtUp;
-        if matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp)
-            && let Some(PendingFetch { response, page, .. }) = fetches.remove(&number)
-        {
-            self.continue_response(response, &page, net);
+    fn make_readers_fetch(&mut self, origin: Origin, net: &Network) {
+        for (&broker, reader) in &mut self.sources[origin].readers {
+            reader.fall_behind();
+            self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
         }
     }
 
@@ -381,13 +268,17 @@ impl Streams {
         net.interest.leaves.sources.remove(&leaf);
         self.held_feed_requests.remove(&leaf);
         self.end_replays(ClientId(leaf.0), net);
-        self.leaf_proxy.fetches.retain(|_, fetch_id| fetch_id.response.origin.0 != leaf);
+        self.pacer.forget(leaf);
         for origin in Stream::ALL.map(|stream| (leaf, stream)) {
+            self.end_audit(leaf, origin.1, net);
+            self.end_leaf_fetches(origin, net);
+            // Readers at the same position share their next fetch from the leaf.
+            self.advance_idle_readers(origin, net);
             // Readers must learn that the leaf is gone, so that they can report it if it never returns.
             let readers = self.sources[origin].readers.iter();
             let readers: Vec<_> = readers.map(|(broker, reader)| (*broker, reader.invitation)).collect();
             for (broker, invitation) in readers {
-                self.send_message(broker, origin, &StreamMessage::ProxyEnded { invitation }, net);
+                self.send_to_reader(broker, origin, StreamMessage::ProxyEnded { invitation }, net);
             }
             self.remove_readers_of(origin);
             net.cx.timers.set(Timer::EvictEvents(origin), None);
@@ -395,17 +286,21 @@ impl Streams {
         }
     }
 
-    /// Whether this broker has messages to itself waiting.
+    /// Whether this broker has messages to itself, or to its leaves, waiting for the end of the current input.
     #[inline]
     pub(crate) fn has_loopback(&self) -> bool {
-        !self.leaf_proxy.loopback.is_empty()
+        !self.leaf_proxy.loopback.is_empty() || !self.replays.unsent.is_empty() || !self.audits.gaps.is_empty()
     }
 
-    /// Handles the messages that this broker has sent to itself. Returns whether there were any.
+    /// Handles or sends those messages. Returns whether there were any.
     pub(crate) fn take_loopback(&mut self, local: &mut Recipients, net: &mut Network) -> bool {
         if !self.has_loopback() {
             return false;
         }
+        for outgoing in std::mem::take(&mut self.replays.unsent) {
+            self.send_in_order(outgoing, net);
+        }
+        self.send_gaps_to_leaves(net);
         for (id, body) in std::mem::take(&mut self.leaf_proxy.loopback) {
             if let Some(message) = StreamMessage::read(&body) {
                 self.on_message(id, message, local, net);
@@ -425,20 +320,6 @@ mod tests {
 
     fn at(number: u64) -> Position {
         Position { incarnation: 1, number }
-    }
-
-    /// Otherwise a slow link would carry nothing but copies of the same response.
-    #[test]
-    fn a_retried_fetch_waits_for_the_pending_response_of_the_leaf() {
-        let (mut streams, mut net) = (Streams::default(), Network::for_test("proxy", Config::default()));
-        let mut fetches_after = |seconds: u64, number: u64, after: u64| {
-            net.cx.now = Time(0) + Duration::from_secs(seconds);
-            let response = Response::new(BrokerId(8), (LEAF, Stream::Durable), at(number), None, at(after));
-            streams.fetch_from_leaf(response, Duration::ZERO, &mut net);
-            streams.leaf_proxy.last_fetch
-        };
-        assert_eq!([fetches_after(0, 1, 7), fetches_after(1, 2, 7), fetches_after(2, 3, 8)], [1, 1, 2]);
-        assert_eq!(fetches_after(LEAF_FETCH_TIMEOUT.as_secs(), 4, 7), 3);
     }
 
     #[test]

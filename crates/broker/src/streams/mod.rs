@@ -26,18 +26,25 @@
 //! 8. A source that stays [unreachable] is reported as a gap without an end. The reader keeps its position.
 //! 9. No wall clock decides what a durable subscription gets. After a restart, a reader fetches everything from a
 //!    source that it has never read, and a source's downtime counts only towards an event's age.
+//!
+//! On slow links, [pacing] keeps a backlog at its source, and [signals] ensure that no timeout sends an event twice.
 
+mod audit;
 mod durable;
 mod feed;
+mod leaf_fetch;
 mod leaf_proxy;
+mod pacing;
 mod positions;
 mod publish;
 mod reader;
 mod relay;
 mod replay;
 mod response;
+mod signals;
 mod source;
 mod unreachable;
+mod upstream;
 
 pub(crate) use durable::retained::{RetainedMap, RetainedRecord, SourcePositions, Urgency, retained_filter};
 pub(crate) use response::Response;
@@ -49,9 +56,12 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::routing::ScopeView;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, ReliableStatus, RequestId, Time};
+use audit::Audits;
 pub(crate) use durable::{Session, Step, Storage};
 use feed::{Feed, HeldRequest};
+use leaf_fetch::LeafFetches;
 use leaf_proxy::LeafProxy;
+use pacing::Pacer;
 use reader::Cursor;
 use relay::Relays;
 use replay::Replays;
@@ -60,6 +70,7 @@ use source::Source;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
+use upstream::Upstream;
 
 /// A time span that reaches back before every event. Brokers of all releases can add to it without overflow.
 const FOREVER: Duration = Duration::from_secs(1 << 32);
@@ -115,7 +126,12 @@ pub(crate) struct Streams {
     /// The log and the durable subscriptions.
     pub(crate) storage: Storage,
     sources: Sources,
+    pacer: Pacer,
     leaf_proxy: LeafProxy,
+    leaf_fetches: LeafFetches,
+    /// At a leaf broker: the state of each of its streams on the current path.
+    upstreams: [Upstream; 2],
+    audits: Audits,
     feed: Feed,
     /// The feed requests that have not been sent upstream yet, by the leaf that made them.
     held_feed_requests: BTreeMap<BrokerId, HeldRequest>,
@@ -172,6 +188,9 @@ impl Streams {
         net: &mut Network,
     ) {
         let from = id.origin;
+        if from != net.cx.identity.id && net.router.topology().route(from).is_some() {
+            self.note_release_of_sender(id, net);
+        }
         let theirs = (named.unwrap_or(from), stream);
         let requested = (named.unwrap_or(net.cx.identity.id), stream);
         let is_request = matches!(
@@ -201,10 +220,12 @@ impl Streams {
             }
             StreamMessage::ReplayResponse(part) => self.on_replay_response(part, net),
             StreamMessage::ProxyEnded { invitation } => self.on_proxy_ended(theirs, invitation, net),
+            StreamMessage::Signal(signal) => self.on_signal(from, [requested, theirs], signal, local, net),
             // These travel only between leaf brokers and their parents.
             StreamMessage::Offer { .. }
             | StreamMessage::Feed(_)
             | StreamMessage::FeedEvent { .. }
+            | StreamMessage::SharedFeedEvent { .. }
             | StreamMessage::FeedGap { .. }
             | StreamMessage::Relay(_)
             | StreamMessage::RelayAck { .. }
@@ -232,6 +253,7 @@ impl Streams {
         self.send_to_one(to, id, origin, message, net);
     }
 
+    /// Sends a message to a core broker, or to a leaf broker below. Returns the size of its encoding.
     fn send_to_one(
         &mut self,
         to: BrokerId,
@@ -239,17 +261,27 @@ impl Streams {
         (source, stream): Origin,
         message: &StreamMessage,
         net: &mut Network,
-    ) {
+    ) -> usize {
+        let (own, is_paced) = (net.cx.identity.id, self.pacer.is_paced(to));
         if net.interest.uplink.is_some() {
-            net.interest.send_stream_frame_up(id, message.to_bytes(stream, Some(to)), &mut net.cx);
-            return;
+            let body = message.encode(stream, Some(to), is_paced && net.interest.has_extended_parent());
+            let bytes = body.len();
+            net.interest.send_stream_frame_up(id, body, &mut net.cx);
+            return bytes;
         }
-        let leaf = (source != net.cx.identity.id && source != to).then_some(source);
-        let body = message.to_bytes(stream, leaf);
-        if to == net.cx.identity.id {
-            self.leaf_proxy.loopback.push_back((id, body));
-        } else if net.router.topology().route(to).is_some() {
-            net.router.send_to(smallvec![to], id, body, &mut net.cx);
+        let (leaves, has_route) = (&net.interest.leaves, net.router.topology().route(to).is_some());
+        let link = if has_route { None } else { leaves.link_to_source(to) };
+        let body = match link {
+            Some(link) => message.encode(stream, Some(to), is_paced && leaves.is_extended(link)),
+            None => message.encode(stream, (source != own && source != to).then_some(source), is_paced),
+        };
+        let bytes = body.len();
+        match link {
+            _ if to == own => self.leaf_proxy.loopback.push_back((id, body)),
+            Some(link) => leaves.send_to_child(link, id, body, &mut net.cx),
+            None if has_route => _ = net.router.send_to(smallvec![to], id, body, &mut net.cx),
+            None => {}
         }
+        bytes
     }
 }

@@ -119,6 +119,7 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
+        self.note_from_parent(id, true, &net.cx);
         let event = Event::from_bytes(event, &net.cx.config.limits).ok();
         if let Some(event) = event.filter(|_| net.cx.is_new_event(id)) {
             let mut reached = local.clients.deliver_published_by(id, Some(stream), &event, None, ANY_TIME, net);

@@ -1,9 +1,11 @@
 //! The reader's side: a cursor in each stream of another broker, and the fetches that bring it up to date.
 
+use super::pacing::PACED_ACK_DELAY;
+use super::signals::Incoming;
 use super::{FOREVER, Streams, event_id, gap_between};
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
-use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Stream, StreamMessage};
+use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::{BrokerId, EventId, Notice, Output, Position, Time};
@@ -15,6 +17,8 @@ use std::time::Duration;
 const ACK_DELAY: Duration = Duration::from_millis(200);
 /// An acknowledgement is sent immediately when this many bytes have arrived.
 const ACK_THRESHOLD_BYTES: usize = 1 << 20;
+/// With fewer bytes than this, an acknowledgement waits longer while the source sends probes.
+const MIN_PACED_ACK_BYTES: usize = 16 << 10;
 
 /// A reader's progress in one stream.
 #[derive(Debug, Default)]
@@ -31,12 +35,15 @@ pub(super) struct Cursor {
     needs_catch_up: bool,
     /// The number of the last fetch.
     last_fetch: u64,
+    /// The response to that fetch, until it has ended or is known to be lost.
+    incoming: Option<Incoming>,
     /// Responses to fetches with a lower number are ignored.
     first_valid_fetch: u64,
     /// The delay before the next retry of a fetch.
     retry: Backoff,
     /// The bytes received since the last acknowledgement.
     bytes: usize,
+    acked_at: Time,
     /// The source's downtime for the following events, and the fetch whose response announced it.
     downtime: (Position, Duration),
     /// An invitation from a lower incarnation than the known one, and when it first arrived.
@@ -85,7 +92,7 @@ impl Cursor {
     }
 
     fn resync(&mut self) {
-        self.needs_catch_up = true;
+        (self.needs_catch_up, self.incoming) = (true, None);
         self.first_valid_fetch = self.last_fetch + 1;
         self.retry = Backoff::INITIAL;
     }
@@ -254,7 +261,7 @@ impl Streams {
     }
 
     /// Sends a fetch if the cursor has to catch up. If the source has not acknowledged all local filters yet, the fetch
-    /// follows when it does.
+    /// follows when it does. While a fetch is pending, a source that knows signals is only asked about it.
     pub(crate) fn fetch(&mut self, origin: Origin, net: &mut Network) {
         let (source, stream) = origin;
         let proxy = self.cursors.get(&origin).filter(|it| it.needs_fetch()).and_then(Cursor::proxy);
@@ -263,11 +270,35 @@ impl Streams {
         let (Some(proxy), Some(cursor)) = (proxy, self.cursors.get_mut(&origin)) else {
             return net.cx.timers.set(Timer::RetryFetch(source, stream), None);
         };
-        cursor.last_fetch += 1;
-        let fetch_id = net.cx.own_position(cursor.last_fetch);
-        let (invitation, after, retry) = (cursor.invitation, cursor.offset, cursor.retry.advance());
+        let retry = net.retry_delay(proxy, cursor.retry.advance());
         net.cx.timers.set(Timer::RetryFetch(source, stream), Some(net.cx.now + retry));
+        if cursor.incoming.is_some() && self.pacer.is_paced(proxy) {
+            let request = Request::Fetch(net.cx.own_position(cursor.last_fetch));
+            return self.send_signal(proxy, origin, Signal::Query(request), net);
+        } else if !self.storage.may_store(&net.cx) {
+            // The response would be discarded.
+            return;
+        }
+        (cursor.last_fetch, cursor.incoming) = (cursor.last_fetch + 1, Some(Incoming::default()));
+        let (invitation, fetch_id, after) = (cursor.invitation, net.cx.own_position(cursor.last_fetch), cursor.offset);
         self.send_message(proxy, origin, &StreamMessage::Fetch { invitation, fetch_id, after, since }, net);
+    }
+
+    /// Handles the timeout of a fetch, which is postponed while its response progresses.
+    pub(crate) fn on_fetch_due(&mut self, origin: Origin, net: &mut Network) {
+        let incoming = self.cursors.get(&origin).and_then(|cursor| cursor.incoming);
+        match incoming.and_then(|incoming| incoming.progresses_until(self.proxy_or_source(origin), net)) {
+            Some(until) => net.cx.timers.set(Timer::RetryFetch(origin.0, origin.1), Some(until)),
+            None => self.fetch(origin, net),
+        }
+    }
+
+    /// Handles the source's answer that no further message belongs to a fetch.
+    pub(super) fn on_fetch_ended(&mut self, origin: Origin, id: Position, net: &mut Network) {
+        let cursor = self.cursors.get(&origin);
+        if cursor.is_some_and(|cursor| cursor.incoming.is_some() && id == net.cx.own_position(cursor.last_fetch)) {
+            self.fetch_more(origin, net);
+        }
     }
 
     /// Handles a live event. It is accepted only if the cursor has caught up and no earlier event is missing.
@@ -320,6 +351,12 @@ impl Streams {
         if let Some(downtime) = part.downtime() {
             cursor.downtime = (part.fetch_id, downtime);
         }
+        // The end of an earlier response is no reason to fetch while a later one is pending.
+        let is_latest = cursor.incoming.is_none() || part.fetch_id.number == cursor.last_fetch;
+        let credit = cursor.incoming.as_mut().filter(|_| is_latest).and_then(|incoming| {
+            incoming.note(&part, net.cx.now);
+            incoming.take_credit()
+        });
         let before = cursor.offset;
         let is_next = part.follows(before);
         if is_next {
@@ -342,9 +379,16 @@ impl Streams {
         match part.status {
             FetchStatus::CaughtUp if is_here => self.on_caught_up(origin, net),
             FetchStatus::Continues if reminds && is_here => self.send_ack(origin, net),
-            FetchStatus::HasMore | FetchStatus::CaughtUp => self.fetch_more(origin, net),
-            FetchStatus::Continues if reminds => self.fetch_more(origin, net),
-            FetchStatus::Continues | FetchStatus::Gap => {}
+            _ if !is_latest => {}
+            FetchStatus::Continues | FetchStatus::Gap if is_here => {
+                if let Some(size) = credit {
+                    let credit = Signal::Credit(Request::Fetch(part.fetch_id), size);
+                    self.send_signal(self.proxy_or_source(origin), origin, credit, net);
+                    self.send_ack(origin, net);
+                }
+            }
+            // The response has ended, or an earlier message is missing.
+            _ => self.fetch_more(origin, net),
         }
     }
 
@@ -352,6 +396,7 @@ impl Streams {
     fn on_caught_up(&mut self, origin: Origin, net: &mut Network) {
         if let Some(cursor) = self.cursors.get_mut(&origin) {
             (cursor.needs_catch_up, cursor.is_given_up, cursor.is_outage_counted) = (false, false, false);
+            cursor.incoming = None;
             let is_first = !std::mem::replace(&mut cursor.has_been_live, true);
             if is_first && self.storage.has_durable_subscriptions() {
                 // Without a stored position, a crash would make this broker fetch all events of the source.
@@ -366,17 +411,27 @@ impl Streams {
     /// Fetches the next part of a stream.
     fn fetch_more(&mut self, origin: Origin, net: &mut Network) {
         if let Some(cursor) = self.cursors.get_mut(&origin) {
-            cursor.needs_catch_up = true;
+            (cursor.needs_catch_up, cursor.incoming) = (true, None);
             self.fetch(origin, net);
         }
     }
 
+    /// Sends a delayed acknowledgement, or delays it further if it would be a large share of a slow link's traffic.
+    pub(crate) fn on_ack_due(&mut self, origin: Origin, net: &mut Network) {
+        let is_probed = self.pacer.is_probed_by(self.proxy_or_source(origin), net.cx.now);
+        let cursor = self.cursors.get(&origin).filter(|cursor| is_probed && cursor.bytes < MIN_PACED_ACK_BYTES);
+        match cursor.map(|cursor| cursor.acked_at + PACED_ACK_DELAY).filter(|later| *later > net.cx.now) {
+            Some(later) => net.cx.timers.set(Timer::SendAck(origin.0, origin.1), Some(later)),
+            None => self.send_ack(origin, net),
+        }
+    }
+
     /// Acknowledges the cursor's position, so that the source need not retain earlier events for this broker.
-    pub(crate) fn send_ack(&mut self, origin: Origin, net: &mut Network) {
+    fn send_ack(&mut self, origin: Origin, net: &mut Network) {
         let (source, stream) = origin;
         net.cx.timers.set(Timer::SendAck(source, stream), None);
         if let Some(cursor) = self.cursors.get_mut(&origin) {
-            cursor.bytes = 0;
+            (cursor.bytes, cursor.acked_at) = (0, net.cx.now);
             let (upto, proxy) = (cursor.offset, cursor.proxy);
             if let Some(proxy) = proxy {
                 self.send_message(proxy, origin, &StreamMessage::Ack { upto }, net);
@@ -443,6 +498,7 @@ impl Streams {
         if stream == Stream::Reliable {
             self.replays.report_reliable_gap(gap, latest, cx);
         }
+        self.audits.gaps.push((stream, gap, latest));
         self.store_gap_and_cursors(gap, cx);
     }
 }

@@ -7,10 +7,12 @@
 //! If there is no path, or the core broker is too old to answer, the relay reports the sources as unreachable.
 //! It then gets new durable events as they pass, and a later relay skips those.
 
+use super::feed::{ACK_BATCH, ACK_BATCH_BYTES};
 use super::replay::{Key, Target};
+use super::upstream::core_of;
 use super::{Streams, event_id, gap_between};
 use crate::envelope::reserved::FIRST_RELAY_NUMBER;
-use crate::envelope::{Age, FeedRequest, Stream, StreamMessage, has_reserved_constraint};
+use crate::envelope::{Age, FeedRequest, Request, Signal, Stream, StreamMessage, has_reserved_constraint};
 use crate::interest::Network;
 use crate::{BrokerId, ClientId, EventId, Gap, Output, Position, Time};
 use bytes::Bytes;
@@ -20,10 +22,8 @@ use std::time::Duration;
 
 /// The most relays that a core broker runs for one leaf.
 const MAX_RELAYS: usize = 1_024;
-/// A relay that has not caught up is requested again after this long without a message.
+/// A relay that has not caught up is queried after this long without a message.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Messages are acknowledged in batches of this size, and whenever the client acknowledges.
-const ACK_BATCH: u64 = 256;
 /// The most bytes of new events that are buffered while a request has no answer.
 const MAX_HELD_BYTES: usize = 16 << 20;
 /// The most ids of events that are remembered because a later relay must skip them.
@@ -44,6 +44,8 @@ pub(super) struct Relay {
     number: u64,
     received: u64,
     acknowledged: u64,
+    /// The size of the events since that acknowledgement.
+    bytes: usize,
     /// The time of the last request, message or acknowledgement.
     active_at: Time,
     /// The source's downtime for the following events.
@@ -102,6 +104,11 @@ pub(super) fn is_relay(feed: Position) -> bool {
     feed.number >= FIRST_RELAY_NUMBER
 }
 
+/// The time after which a request for a relay counts as unanswered. Other events may be queued before the answer.
+fn request_timeout(net: &Network) -> Duration {
+    net.cx.config.publish_wait + 4 * net.uplink_round_trip()
+}
+
 /// The key of a relay among the core broker's replays.
 fn key_of(leaf: BrokerId, feed: Position) -> Key {
     (ClientId(leaf.0), format!("{}.{}", feed.incarnation, feed.number).into())
@@ -131,7 +138,7 @@ impl Streams {
     pub(super) fn request_relay(&mut self, key: &Key, net: &mut Network) {
         let Some(replay) = self.replays.replays.get_mut(key) else { return };
         // The margin covers the request's way to the core. Events that it adds are skipped here.
-        let since = replay.window_length(net.cx.now) + net.cx.config.publish_wait;
+        let since = replay.window_length(net.cx.now) + request_timeout(net);
         let filter = Filter::clone(&replay.filter);
         let Some(relay) = &mut replay.relay else { return };
         let number = FIRST_RELAY_NUMBER + self.relays.requests;
@@ -139,7 +146,7 @@ impl Streams {
         self.relays.keys.insert(number, key.clone());
         let previous = std::mem::replace(&mut relay.number, number);
         (relay.state, relay.active_at) = (State::Requested, net.cx.now);
-        (relay.received, relay.acknowledged, relay.downtime) = (0, 0, Duration::ZERO);
+        (relay.received, relay.acknowledged, relay.bytes, relay.downtime) = (0, 0, 0, Duration::ZERO);
         let after = relay.offset.iter().map(|(source, at)| (*source, *at)).collect();
         self.cancel_relay(previous, net);
         let request = FeedRequest { feed: net.cx.own_position(number), since, after, filter };
@@ -174,10 +181,10 @@ impl Streams {
         }
         (relay.state, relay.received, relay.active_at) = (State::Running, number, now);
         relay.held = Held::default();
-        let mut batch = ACK_BATCH;
         match message {
             Relayed::FeedEvent { id, age, .. } if Position::from(id) == Position::default() => relay.downtime = age,
             Relayed::FeedEvent { id, age, event } => {
+                relay.bytes += event.len();
                 relay.offset.insert(id.origin, id.into());
                 relay.answered.insert(id.origin);
                 let age = Age { running: age, downtime: relay.downtime };
@@ -190,9 +197,6 @@ impl Streams {
                     && self.replays.replays.get(&key).is_some_and(|replay| replay.accepts(&event))
                 {
                     self.replays.deliver(&key, id, &event, true, age, net);
-                } else {
-                    // The client never acknowledges a skipped event, so large ones would fill the window.
-                    batch = 1;
                 }
             }
             Relayed::FeedGap { until, .. } if Position::from(until) == Position::default() => {
@@ -210,19 +214,36 @@ impl Streams {
                 self.check_caught_up(&key, net);
             }
         }
-        self.acknowledge_relay(&key, batch, net);
+        self.acknowledge_relay(&key, net);
     }
 
-    /// Lets the core broker send more, if the client has room and at least this many messages are unacknowledged.
-    pub(super) fn acknowledge_relay(&mut self, key: &Key, at_least: u64, net: &mut Network) {
+    /// Lets the core broker send more, if the client has room and a batch is complete.
+    pub(super) fn acknowledge_relay(&mut self, key: &Key, net: &mut Network) {
         let replay = self.replays.replays.get_mut(key).filter(|replay| replay.window.has_room());
         let Some(relay) = replay.and_then(|replay| replay.relay.as_mut()) else { return };
-        if relay.received >= relay.acknowledged + at_least {
-            (relay.acknowledged, relay.active_at) = (relay.received, net.cx.now);
+        if relay.received >= relay.acknowledged + ACK_BATCH || relay.bytes >= ACK_BATCH_BYTES {
+            (relay.acknowledged, relay.bytes, relay.active_at) = (relay.received, 0, net.cx.now);
             let (feed, number) = (relay.number, relay.received);
             let ack = StreamMessage::RelayAck { feed: net.cx.own_position(feed), number };
             net.interest.send_stream_message_up(ack.to_bytes(Stream::Durable, None), &mut net.cx);
+        }
+        if !relay.is_done {
             self.replays.check_replay_soon(key, &mut net.cx);
+        }
+    }
+
+    /// Asks the core broker whether a silent relay still exists. A large event may only be taking long.
+    fn query_relay(&mut self, key: &Key, net: &mut Network) {
+        let Some(relay) = self.relay(key) else { return };
+        relay.active_at = net.cx.now;
+        let request = Request::Relay(net.cx.own_position(relay.number));
+        self.send_signal(core_of(net), net.cx.own_stream(Stream::Durable), Signal::Query(request), net);
+        self.replays.check_replay_soon(key, &mut net.cx);
+    }
+
+    pub(super) fn on_relay_ended(&mut self, feed: Position, net: &mut Network) {
+        if let Some(key) = self.relays.keys.get(&feed.number).cloned() {
+            self.request_relay(&key, net);
         }
     }
 
@@ -238,10 +259,8 @@ impl Streams {
             // A full window holds the relay up. The client's next acknowledgement resumes the checks.
             State::Running if relay.is_done || !replay.window.has_room() => {}
             _ if !has_path && !expects_path => self.on_relay_unavailable(key, net),
-            State::Requested if has_path && silence >= net.cx.config.publish_wait => {
-                self.on_relay_unavailable(key, net)
-            }
-            State::Running if has_path && silence >= STALL_TIMEOUT => self.request_relay(key, net),
+            State::Requested if has_path && silence >= request_timeout(net) => self.on_relay_unavailable(key, net),
+            State::Running if has_path && silence >= STALL_TIMEOUT => self.query_relay(key, net),
             State::Requested | State::Running => self.replays.check_replay_soon(key, &mut net.cx),
         }
     }
@@ -331,13 +350,16 @@ impl Streams {
 
     pub(super) fn send_relay_status(&mut self, key: &Key, is_caught_up: bool, net: &mut Network) {
         let id = net.cx.next_control_id();
-        self.replays.send_to_feed(
-            key,
-            id,
-            0,
-            |feed, number| StreamMessage::RelayStatus { feed, number, is_caught_up },
-            net,
-        );
+        self.replays.send_to_feed(key, id, 0, |feed, number| StreamMessage::RelayStatus { feed, number, is_caught_up });
+    }
+
+    /// Answers a query with a numbered message, which shows the leaf whether it has missed any.
+    pub(super) fn on_relay_query(&mut self, leaf: BrokerId, feed: Position, net: &mut Network) {
+        let key = key_of(leaf, feed);
+        match self.replays.replays.get(&key) {
+            Some(replay) => self.send_relay_status(&key, replay.is_caught_up, net),
+            None => self.send_signal(leaf, (leaf, Stream::Durable), Signal::Ended(Request::Relay(feed)), net),
+        }
     }
 
     pub(super) fn on_relay_ack(&mut self, leaf: BrokerId, feed: Position, number: u64, net: &mut Network) {

@@ -1,12 +1,20 @@
 //! A source's responses to fetches. Recent events come from memory, and older ones from the log. A proxy gets the older
 //! events of a leaf broker's stream from that leaf.
+//!
+//! A response that has used up its [credit](super::signals) is **paused** while its messages wait in the outbox. It
+//! ends if they have all left before more credit arrives, and the reader then fetches again.
 
+use super::leaf_proxy::barrier;
+use super::pacing::{Flow, Outgoing};
 use super::positions::Probe;
+use super::signals::{MAX_RESPONSE_SIZE, size_of_event};
 use super::source::{ReaderState, Retained};
+use super::upstream::is_unwanted;
 use super::{FOREVER, Streams};
 use crate::common::PeerFilter;
-use crate::common::{Backoff, INITIAL_RETRY_DELAY, MAX_RETRY_DELAY, is_expired};
-use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Stream, StreamMessage};
+use crate::common::{Backoff, INITIAL_RETRY_DELAY, is_expired};
+use crate::context::Timer;
+use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::durable::{Entry, LogRecord, ReadPurpose, ReadResult};
 use crate::{After, BrokerId, Position, Time};
@@ -14,10 +22,8 @@ use enroute_filter::{Event, Filter};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most events that one response scans. The reader fetches again for the rest.
-const MAX_RESPONSE_EVENTS: usize = 4_096;
-/// A response ends when it has sent this many bytes of events.
-const MAX_RESPONSE_BYTES: usize = 1 << 20;
+/// The most events in memory that a response scans at a time.
+const MAX_SCANNED_EVENTS: usize = 4_096;
 /// A first fetch reaches back this much further than requested, to cover the transit time of the request.
 const TRANSIT_MARGIN: Duration = Duration::from_secs(60);
 
@@ -33,23 +39,29 @@ pub(crate) struct Response {
     previous: Position,
     /// The position up to which the stream has been scanned.
     pub(super) at: Position,
-    /// The number of events sent so far.
-    events: usize,
-    bytes: usize,
+    /// The size of the events sent so far, and how much of it the reader has granted credit for.
+    size: u64,
+    credited: u64,
     /// The downtime that was last announced to the reader.
     downtime: Duration,
     pub(super) probe: Option<Probe>,
+    /// At a leaf broker: the position at which the response ends.
+    pub(super) limit: Option<Position>,
+    /// At a leaf broker: whether events that no other broker wants are left out.
+    pub(super) skips_unwanted: bool,
+    /// At a proxy: whether the leaf has responded with all the events that it had.
+    pub(super) has_leaf_head: bool,
 }
 
-/// A part of a stream that was read from the log, or received from the leaf broker that has it.
+/// A part of a stream that was read from the log.
 #[derive(Debug, Default)]
-pub(super) struct Page {
+struct Page {
     /// The end of a lost range before the items, and the least age of its events.
-    pub(super) lost: Option<(Position, Age)>,
+    lost: Option<(Position, Age)>,
     /// Positions, each with its event if it has one.
-    pub(super) items: Vec<(Position, Option<(Event, Age)>)>,
+    items: Vec<(Position, Option<(Event, Age)>)>,
     /// Whether the stream ends with these items.
-    pub(super) is_end: bool,
+    is_end: bool,
 }
 
 impl Response {
@@ -61,13 +73,53 @@ impl Response {
         filter: Option<Arc<Filter>>,
         at: Position,
     ) -> Response {
-        let (events, bytes, downtime) = (0, 0, Duration::ZERO);
         let filter = filter.map(|filter| Arc::new(PeerFilter::new(filter)));
-        Response { to, origin, fetch_id, filter, previous: at, at, events, bytes, downtime, probe: None }
+        Response {
+            to,
+            origin,
+            fetch_id,
+            filter,
+            previous: at,
+            at,
+            size: 0,
+            credited: 0,
+            downtime: Duration::ZERO,
+            probe: None,
+            limit: None,
+            skips_unwanted: false,
+            has_leaf_head: false,
+        }
     }
 
-    fn is_full(&self) -> bool {
-        self.events >= MAX_RESPONSE_EVENTS || self.bytes >= MAX_RESPONSE_BYTES
+    pub(super) fn is_full(&self) -> bool {
+        self.size - self.credited >= MAX_RESPONSE_SIZE
+    }
+
+    /// Records credit, and returns whether the response may continue.
+    pub(super) fn grant(&mut self, size: u64) -> bool {
+        self.credited = size.clamp(self.credited, self.size);
+        !self.is_full()
+    }
+
+    pub(super) fn request(&self) -> Request {
+        if self.filter.is_some() { Request::Replay(self.fetch_id) } else { Request::Fetch(self.fetch_id) }
+    }
+
+    pub(super) fn answers(&self, to: BrokerId, origin: Origin, request: Request) -> bool {
+        (self.to, self.origin, self.request()) == (to, origin, request)
+    }
+
+    fn flow(&self) -> Flow {
+        if self.filter.is_some() { Flow::Replay(self.fetch_id) } else { Flow::Stream(self.origin.0) }
+    }
+
+    /// Whether this is for the map of retained messages, in which an expired one still replaces the one before it.
+    pub(super) fn wants_expired(&self) -> bool {
+        self.filter.as_ref().is_some_and(|it| *it.requested == *super::retained_filter())
+    }
+
+    pub(super) fn is_barrier(&self) -> bool {
+        self.at == barrier(self.at.number)
     }
 
     /// Whether both responses need the same page.
@@ -89,18 +141,33 @@ impl Streams {
         reader.retry = Backoff::INITIAL;
         reader.acknowledge(after);
         reader.fall_behind();
-        // The response may have to wait for a leaf or the log. A reminder in that time would make the reader fetch
-        // again, and that fetch would meet the next reminder, without end. The late reminder covers a lost response.
-        self.reminders.set((from, origin), Some(net.cx.now + MAX_RETRY_DELAY));
+        self.pacer.drop_flow((from, origin.1), response.flow());
+        self.reminders.set((from, origin), Some(net.cx.now + net.retry_delay(from, INITIAL_RETRY_DELAY)));
         self.begin_response(response, since + TRANSIT_MARGIN, net);
     }
 
     /// Sends one message of a response.
     fn send_response_message(&mut self, response: &Response, part: FetchResponse, net: &mut Network) {
-        match response.filter {
-            Some(_) if response.to == net.cx.identity.id => self.on_replay_response(part, net),
-            Some(_) => self.send_message(response.to, response.origin, &StreamMessage::ReplayResponse(part), net),
-            None => self.send_message(response.to, response.origin, &StreamMessage::FetchResponse(part), net),
+        let message = match response.filter {
+            Some(_) if response.to == net.cx.identity.id => return self.on_replay_response(part, net),
+            Some(_) => StreamMessage::ReplayResponse(part),
+            None => StreamMessage::FetchResponse(part),
+        };
+        let (to, origin, flow, id) = (response.to, response.origin, response.flow(), net.cx.next_control_id());
+        self.send_in_order(Outgoing { to, origin, flow, id, message }, net);
+    }
+
+    /// Sends the position of a response without an event.
+    pub(super) fn send_position(&mut self, response: &Response, status: FetchStatus, net: &mut Network) {
+        let part = FetchResponse::empty(response.fetch_id, response.previous, response.at, status);
+        self.send_response_message(response, part, net);
+    }
+
+    /// Moves the reader past the events that it does not want, so that a retry does not scan the same range again.
+    pub(super) fn send_progress(&mut self, response: &mut Response, net: &mut Network) {
+        if response.previous < response.at {
+            self.send_position(response, FetchStatus::Continues, net);
+            response.previous = response.at;
         }
     }
 
@@ -110,10 +177,15 @@ impl Streams {
         let since = (response.at == Position::default()).then_some(since);
         let (origin, is_own) = (response.origin, response.origin.0 == net.cx.identity.id);
         self.move_past_log_gaps(&net.cx);
-        if since.is_none() && is_own {
+        if self.sources[origin].is_partial {
+            return self.fetch_from_leaf(response, since.unwrap_or_default(), net);
+        } else if since.is_none() && is_own {
             self.skip_lost_positions(&mut response, net);
         } else if since.is_none() && !self.sources[origin].knows_position(response.at, origin.1) {
             return self.fetch_from_leaf(response, Duration::ZERO, net);
+        }
+        if is_own {
+            self.confirm_start(&response, net);
         }
         let begin = since.map(|since| Time(net.cx.uptime().0.saturating_sub(since.min(FOREVER).as_micros() as u64)));
         let source = &self.sources[response.origin];
@@ -140,6 +212,14 @@ impl Streams {
         self.respond_from_memory(response, start, net);
     }
 
+    /// Tells a replay that the start of its window has been determined. Its first event may take much longer to arrive,
+    /// and the replay would then have to assume that its fetch was delayed.
+    pub(super) fn confirm_start(&mut self, response: &Response, net: &mut Network) {
+        if response.filter.is_some() && response.at == Position::default() {
+            self.send_response_message(response, FetchResponse::of_downtime(response.fetch_id, response.downtime), net);
+        }
+    }
+
     /// Reports that the events up to a position are lost.
     pub(super) fn respond_with_gap(&mut self, response: &mut Response, at: Position, age: Age, net: &mut Network) {
         self.announce_downtime(response, age.downtime, net);
@@ -157,7 +237,7 @@ impl Streams {
     }
 
     /// Sends an event if the reader wants it and it has not expired.
-    fn respond_with_event(
+    pub(super) fn respond_with_event(
         &mut self,
         response: &mut Response,
         at: Position,
@@ -168,17 +248,15 @@ impl Streams {
         let (fetch_id, previous) = (response.fetch_id, response.previous);
         response.at = at;
         let is_wanted = match &response.filter {
+            Some(_) if response.skips_unwanted && is_unwanted(event, net) => false,
             Some(filter) => filter.may_match(event) && net.interest.bounds().may_get(response.to, event),
             None if response.to == net.cx.identity.id => true,
             None => net.interest.interested(event).iter().any(|owner| owner.0 == response.to.0),
         };
-        // An expired retained message still replaces the one before it.
-        let is_for_map = || response.filter.as_ref().is_some_and(|it| *it.requested == *super::retained_filter());
-        if is_wanted && (!is_expired(event, age.total()) || is_for_map()) {
+        if is_wanted && (!is_expired(event, age.total()) || response.wants_expired()) {
             self.announce_downtime(response, age.downtime, net);
             let event = event.as_bytes().clone();
-            response.events += 1;
-            response.bytes += event.len();
+            response.size += size_of_event(event.len());
             response.previous = at;
             let part =
                 FetchResponse { fetch_id, previous, at, age: age.running, status: FetchStatus::Continues, event };
@@ -188,10 +266,9 @@ impl Streams {
 
     /// Sends the matching events in memory from index `start`, up to the size limit of a response.
     fn respond_from_memory(&mut self, mut response: Response, start: usize, net: &mut Network) {
-        let source = &self.sources[response.origin];
-        let visible_head = source.visible_head(responds_to_proxy(&response, net));
+        let (source, visible_head) = (&self.sources[response.origin], self.visible_head(&response, net));
         let last = source.events.partition_point(|kept| kept.at <= visible_head);
-        let end = last.min(start + MAX_RESPONSE_EVENTS);
+        let end = last.min(start + MAX_SCANNED_EVENTS);
         let mut next = start;
         while next < end && !response.is_full() {
             let Retained { at, published, delay, event } = self.sources[response.origin].events[next].clone();
@@ -203,30 +280,113 @@ impl Streams {
         if is_all {
             response.at = response.at.max(visible_head);
         }
-        self.end_response(&response, if is_all { FetchStatus::CaughtUp } else { FetchStatus::HasMore }, net);
+        self.pause_or_end(response, if is_all { FetchStatus::CaughtUp } else { FetchStatus::HasMore }, net);
+    }
+
+    /// The last position that a response may reveal.
+    fn visible_head(&self, response: &Response, net: &Network) -> Position {
+        let head = self.sources[response.origin].visible_head(responds_to_proxy(response, net));
+        response.limit.map_or(head, |limit| limit.min(head))
+    }
+
+    /// Whether all later events of a response are in memory.
+    pub(super) fn continues_in_memory(&self, response: &Response) -> bool {
+        let source = &self.sources[response.origin];
+        source.evicted.is_none_or(|(evicted, _)| response.at >= evicted)
+            && (!source.is_partial || response.has_leaf_head)
+    }
+
+    /// Sends the matching events in memory after the position of a response.
+    pub(super) fn respond_after_position(&mut self, response: Response, net: &mut Network) {
+        let start = self.sources[response.origin].events.partition_point(|kept| kept.at <= response.at);
+        self.respond_from_memory(response, start, net);
+    }
+
+    /// Ends a response, unless it can continue later. Even one that has caught up waits for its queue, so that its end
+    /// is up to date when it leaves.
+    pub(super) fn pause_or_end(&mut self, response: Response, status: FetchStatus, net: &mut Network) {
+        let (to, origin, flow) = (response.to, response.origin, response.flow());
+        let has_more = status == FetchStatus::HasMore && !response.is_full();
+        let outbox = self.pacer.outbox_mut((to, origin.1)).filter(|_| response.at != Position::default());
+        let Some(outbox) = outbox.filter(|outbox| has_more || outbox.has_queued(flow)) else {
+            return self.end_response(&response, status, net);
+        };
+        if !outbox.has_queued(flow) {
+            // The delay ends the current input, so that a long scan does not hold up other work.
+            net.cx.timers.set(Timer::Resume(to, origin.1), Some(net.cx.now + Duration::from_micros(1)));
+        }
+        outbox.paused.insert(flow, response.clone());
+        self.note_response(&response, ReaderState::Behind, net);
+    }
+
+    /// Handles a paused response whose messages have all been sent.
+    pub(super) fn on_response_drained(&mut self, response: Response, net: &mut Network) {
+        if !response.is_full() {
+            self.resume_response(response, net);
+        } else if !self.is_superseded(&response) {
+            self.end_response(&response, FetchStatus::HasMore, net);
+        }
+    }
+
+    pub(super) fn resume_response(&mut self, response: Response, net: &mut Network) {
+        if !self.may_continue(&response, net) {
+        } else if response.origin.0 != net.cx.identity.id && self.continues_in_memory(&response) {
+            self.respond_after_position(response, net);
+        } else {
+            self.begin_response(response, Duration::ZERO, net);
+        }
     }
 
     pub(super) fn end_response(&mut self, response: &Response, status: FetchStatus, net: &mut Network) {
-        let Response { to, origin, fetch_id, previous, at, bytes, .. } = *response;
-        self.send_response_message(response, FetchResponse::empty(fetch_id, previous, at, status), net);
+        self.send_position(response, status, net);
         if response.filter.is_some() {
             return;
         }
-        if let Some(reader) = self.sources[origin].readers.get_mut(&to) {
-            let state = if status == FetchStatus::CaughtUp { ReaderState::Live } else { ReaderState::Behind };
-            reader.note_response(at, bytes, state);
+        let (to, origin, is_live) = (response.to, response.origin, status == FetchStatus::CaughtUp);
+        self.note_response(response, if is_live { ReaderState::Live } else { ReaderState::Behind }, net);
+        let delay = if is_live { INITIAL_RETRY_DELAY } else { net.retry_delay(to, INITIAL_RETRY_DELAY) };
+        self.reminders.set((to, origin), Some(net.cx.now + delay));
+        if is_live && std::mem::take(&mut self.sources[origin].is_held) {
+            self.send_signal(origin.0, origin, Signal::Hold(false), net);
         }
-        self.reminders.set((to, origin), Some(net.cx.now + INITIAL_RETRY_DELAY));
     }
 
-    fn is_superseded(&self, response: &Response) -> bool {
+    fn note_response(&mut self, response: &Response, state: ReaderState, net: &Network) {
+        if response.filter.is_none()
+            && let Some(reader) = self.sources[response.origin].readers.get_mut(&response.to)
+        {
+            reader.note_response(response.at, (response.size - response.credited) as usize, state, net.cx.now);
+        }
+    }
+
+    pub(super) fn is_superseded(&self, response: &Response) -> bool {
         let reader = self.sources[response.origin].readers.get(&response.to);
         response.filter.is_none() && reader.is_none_or(|reader| reader.fetch_id != response.fetch_id)
     }
 
+    /// Whether a response that has waited may continue. It ends if the scope has changed meanwhile, because the
+    /// reader's filters for the new part are not known yet.
+    pub(super) fn may_continue(&mut self, response: &Response, net: &mut Network) -> bool {
+        if response.to == net.cx.identity.id {
+            let is_open = |number| self.replays.has_fetch(number) || self.is_audit_fetch(number);
+            return if response.filter.is_some() {
+                is_open(response.fetch_id.number)
+            } else {
+                !self.is_superseded(response)
+            };
+        } else if self.is_superseded(response) {
+            return false;
+        }
+        let is_synced = response.filter.is_some() || net.interest.knows_interest_of(response.to, &net.router);
+        if !is_synced {
+            self.end_response(response, FetchStatus::HasMore, net);
+        }
+        is_synced
+    }
+
     /// Continues a response with entries that were read from the log.
     pub(crate) fn on_read_for_response(&mut self, response: Response, found: &ReadResult, net: &mut Network) {
-        if self.is_superseded(&response) {
+        if !self.may_continue(&response, net) {
             return;
         }
         let Some(response) = self.check_window_start(response, found, net) else { return };
@@ -246,13 +406,10 @@ impl Streams {
     }
 
     /// Continues a response with a page, and then from memory if that reaches back far enough.
-    pub(super) fn continue_response(&mut self, mut response: Response, page: &Page, net: &mut Network) {
-        if self.is_superseded(&response) {
-            return;
-        }
+    fn continue_response(&mut self, mut response: Response, page: &Page, net: &mut Network) {
         if let Some((until, age)) = page.lost {
-            // The leaf's proxy would put the loss before the events, and so skip them.
-            if responds_to_proxy(&response, net) && response.events > 0 {
+            // A proxy of release 0.1.1 would put the loss before the events, and so skip them.
+            if responds_to_proxy(&response, net) && response.size > 0 {
                 return self.end_response(&response, FetchStatus::HasMore, net);
             }
             self.respond_with_gap(&mut response, until, age, net);
@@ -260,7 +417,7 @@ impl Streams {
         // Entries without an event never move the position past the last event. A leaf hides the events that it has not
         // sent upstream yet.
         let (source, is_upwards) = (&self.sources[response.origin], responds_to_proxy(&response, net));
-        let (head, visible_head) = (source.head(), source.visible_head(is_upwards));
+        let (head, visible_head) = (source.head(), self.visible_head(&response, net));
         for (at, event) in page.items.iter().filter(|(at, _)| !is_upwards || *at <= visible_head) {
             if self.stops_at_log_gap(&mut response, *at, net) {
                 return;
@@ -274,26 +431,24 @@ impl Streams {
         if is_all && self.stops_at_log_gap(&mut response, head, net) {
             return;
         }
-        let source = &self.sources[response.origin];
-        if is_all || source.evicted.is_none_or(|(evicted, _)| response.at >= evicted) {
-            let start = source.events.partition_point(|kept| kept.at <= response.at);
-            self.respond_from_memory(response, start, net);
+        if is_upwards && page.items.last().is_some_and(|(at, _)| *at > visible_head) {
+            if !self.stops_at_log_gap(&mut response, visible_head, net) {
+                response.at = response.at.max(visible_head);
+                self.pause_or_end(response, FetchStatus::CaughtUp, net);
+            }
+        } else if is_all || self.continues_in_memory(&response) {
+            self.respond_after_position(response, net);
         } else if !response.is_full() {
             self.read_next_page(response, net);
         } else {
-            self.end_response(&response, FetchStatus::HasMore, net);
+            self.pause_or_end(response, FetchStatus::HasMore, net);
         }
     }
 
-    /// Reads the next page of a response. The reader first gets the current position, so that a retry does not scan the
-    /// same range again.
-    fn read_next_page(&mut self, mut response: Response, net: &mut Network) {
-        let (fetch_id, previous, at) = (response.fetch_id, response.previous, response.at);
-        if previous < at {
-            let progress = FetchResponse::empty(fetch_id, previous, at, FetchStatus::Continues);
-            self.send_response_message(&response, progress, net);
-            response.previous = at;
-        }
+    /// Reads the next page of a response, from the log or from a leaf broker.
+    pub(super) fn read_next_page(&mut self, mut response: Response, net: &mut Network) {
+        let at = response.at;
+        self.send_progress(&mut response, net);
         if response.origin.0 == net.cx.identity.id {
             self.storage.fetch(ReadPurpose::Response(response), After::Position(at), &mut net.cx);
         } else {

@@ -4,9 +4,12 @@
 //! module applies to it too.
 
 use super::Streams;
+use super::pacing::{Flow, Outgoing};
+use super::upstream::core_of;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY};
 use crate::context::{Context, Timer};
-use crate::envelope::{FetchResponse, FetchStatus, Origin, Stream, StreamMessage};
+use crate::envelope::reserved::PARTIAL_STREAM_BIT;
+use crate::envelope::{FetchResponse, FetchStatus, Origin, Request, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::{BrokerId, EventId, Position, ReliableStatus, Time};
@@ -55,6 +58,8 @@ pub(super) struct Reader {
     pub(super) fetch_id: Position,
     pub(super) state: ReaderState,
     sent: Position,
+    /// The time at which messages were last seen to be on their way to the reader.
+    sent_at: Time,
     acked: Position,
     /// The acknowledged position when the last reminder was due.
     reminded: Position,
@@ -77,16 +82,16 @@ impl Reader {
         self.state != ReaderState::Live || self.acked < self.sent
     }
 
-    fn sent(&mut self, at: Position, bytes: usize) {
-        self.sent = at;
+    fn sent(&mut self, at: Position, bytes: usize, now: Time) {
+        (self.sent, self.sent_at) = (at, now);
         self.unacked_bytes[1] += bytes;
     }
 
     /// Records a response of this size that ended at a position.
-    pub(super) fn note_response(&mut self, at: Position, bytes: usize, state: ReaderState) {
+    pub(super) fn note_response(&mut self, at: Position, bytes: usize, state: ReaderState, now: Time) {
         self.state = state;
         (self.unacked_bytes, self.mark) = ([0, 0], at);
-        self.sent(at, bytes);
+        self.sent(at, bytes, now);
     }
 
     pub(super) fn acknowledge(&mut self, upto: Position) {
@@ -112,6 +117,12 @@ pub(super) struct Source {
     pub(super) readers: BTreeMap<BrokerId, Reader>,
     /// The leaf broker's incarnation, if this broker is its proxy.
     leaf_incarnation: Option<u64>,
+    /// Whether that leaf [skips](super::upstream) unwanted events, so that `events` may lack some.
+    pub(super) is_partial: bool,
+    /// Whether that leaf has been asked to hold back its new events.
+    pub(super) is_held: bool,
+    /// The time of the last event or response from that leaf.
+    pub(super) heard_at: Time,
     invited: u64,
     /// At a leaf broker: the last event that was sent upstream.
     pub(super) sent_up: Position,
@@ -129,7 +140,14 @@ impl Source {
     /// A proxy's copy of a leaf broker's stream, which has events up to `head`.
     pub(super) fn of_leaf(invitation: Position, head: (Position, Time)) -> Source {
         let Position { incarnation, number } = invitation;
-        Source { evicted: Some(head), leaf_incarnation: Some(incarnation), invited: number, ..Source::default() }
+        let is_partial = number & PARTIAL_STREAM_BIT != 0;
+        Source {
+            evicted: Some(head),
+            leaf_incarnation: Some(incarnation),
+            is_partial,
+            invited: number,
+            ..Source::default()
+        }
     }
 
     /// Records that the proxy has missed events up to a position, so that all readers must fetch.
@@ -155,8 +173,17 @@ impl Source {
         self.events.back().map(|kept| kept.at).or(self.evicted.map(|(at, _)| at)).unwrap_or_default()
     }
 
-    /// The latest events that have not been sent upstream, within both limits, and the position before them.
-    pub(super) fn unsent(&self, events: usize, bytes: usize) -> (Position, Vec<Retained>) {
+    /// The index of the first event that has not been sent upstream.
+    pub(super) fn first_unsent(&self) -> usize {
+        // Usually that is the latest one.
+        match self.events.len().checked_sub(2) {
+            Some(index) if self.events[index].at == self.sent_up => index + 1,
+            _ => self.events.partition_point(|kept| kept.at <= self.sent_up),
+        }
+    }
+
+    /// The position before the latest events that have not been sent upstream and are within both limits.
+    pub(super) fn before_unsent(&self, events: usize, bytes: usize) -> Position {
         let mut left = bytes;
         let latest = self.events.iter().rev().take(events).take_while(|kept| {
             let fits = kept.event.as_bytes().len() <= left;
@@ -165,8 +192,7 @@ impl Source {
         });
         let first = self.events.len() - latest.count();
         let before = first.checked_sub(1).map(|before| self.events[before].at);
-        let before = before.or(self.evicted.map(|(at, _)| at)).unwrap_or_default();
-        (before, self.events.range(first..).cloned().collect())
+        before.or(self.evicted.map(|(at, _)| at)).unwrap_or_default()
     }
 
     /// Records at a leaf broker that some reader needs the events after a position.
@@ -235,7 +261,8 @@ impl Streams {
         let upto = upto.min(source.head());
         if net.interest.uplink.is_some() {
             let (needed, expires) = source.backlog;
-            return source.sent_up < upto || (needed < upto && net.cx.now < expires);
+            let is_responding = self.pacer.outbox((core_of(net), Stream::Durable)).is_some_and(|it| it.is_busy());
+            return source.sent_up < upto || (needed < upto && (net.cx.now < expires || is_responding));
         }
         source.readers.values().any(|reader| reader.is_due() && reader.acked < upto)
     }
@@ -270,6 +297,9 @@ impl Streams {
     /// The position up to which all reachable readers have acknowledged the reliable stream.
     fn acked_by_all(&self, net: &Network) -> Position {
         let source = &self.sources[net.cx.own_stream(Stream::Reliable)];
+        if net.interest.has_path_to_core() && self.upstreams[Stream::Reliable as usize].is_offered() {
+            return source.sent_up;
+        }
         let reachable = source.readers.iter().filter(|(broker, _)| net.router.topology().route(**broker).is_some());
         let acked = reachable.map(|(_, reader)| if reader.is_due() { reader.acked } else { source.head() });
         acked.min().unwrap_or(source.head())
@@ -357,12 +387,12 @@ impl Streams {
             };
             if reader.state == ReaderState::Live {
                 let previous = reader.sent;
-                reader.sent(id.into(), event.as_bytes().len());
+                reader.sent(id.into(), event.as_bytes().len(), net.cx.now);
                 if reader.unacked_bytes.iter().sum::<usize>() > MAX_UNACKNOWLEDGED_BYTES {
                     reader.fall_behind();
                 }
                 let message = StreamMessage::Live { previous, event: event.as_bytes().clone() };
-                self.send_to_one(broker, id, origin, &message, net);
+                self.send_in_order(Outgoing { to: broker, origin, flow: Flow::Stream(origin.0), id, message }, net);
                 self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
             }
         }
@@ -407,6 +437,7 @@ impl Streams {
             self.sources[origin].readers.remove(&broker);
             self.reminders.set((broker, origin), None);
         }
+        self.pacer.forget(broker);
     }
 
     /// Removes all readers, because this broker starts a new incarnation.
@@ -436,10 +467,17 @@ impl Streams {
     fn on_reminder_due(&mut self, broker: BrokerId, origin: Origin, net: &mut Network) {
         let readers = &mut self.sources[origin].readers;
         let Some(reader) = readers.get_mut(&broker).filter(|reader| reader.is_due()) else { return };
-        if reader.state == ReaderState::Live && reader.acked > reader.reminded {
+        if self.pacer.outbox((broker, origin.1)).is_some_and(|outbox| outbox.has_queued(Flow::Stream(origin.0))) {
+            reader.sent_at = net.cx.now;
+        }
+        let allowance = self.pacer.ack_allowance((broker, origin.1), reader.sent_at);
+        let ack_due = reader.sent_at + net.retry_delay(broker, INITIAL_RETRY_DELAY) + allowance;
+        if reader.state == ReaderState::Live && (reader.acked > reader.reminded || net.cx.now < ack_due) {
             reader.reminded = reader.acked;
             reader.retry = Backoff::INITIAL;
-            self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
+            // The check comes again soon in case the reader falls behind meanwhile.
+            let next = net.cx.now + INITIAL_RETRY_DELAY;
+            self.reminders.start((broker, origin), if net.cx.now < ack_due { next.min(ack_due) } else { next });
         } else {
             self.remind(origin, broker, net);
         }
@@ -455,9 +493,12 @@ impl Streams {
             ReaderState::Behind => part(FetchStatus::HasMore),
             ReaderState::Live => part(FetchStatus::Continues),
         };
-        let retry = reader.retry.advance();
+        let retry = net.retry_delay(broker, reader.retry.advance());
         self.reminders.set((broker, origin), Some(net.cx.now + retry));
-        self.send_message(broker, origin, &message, net);
+        // A reminder in the middle of a response would make the reader fetch again.
+        if self.find_response(broker, origin, Request::Fetch(fetch_id)).is_none() {
+            self.send_to_reader(broker, origin, message, net);
+        }
     }
 
     /// Handles a reader's acknowledgement.
@@ -479,8 +520,12 @@ impl Streams {
     pub(crate) fn on_eviction_due(&mut self, origin: Origin, net: &mut Network) {
         self.advance_idle_readers(origin, net);
         let (age, now) = (net.cx.config.stream_age, net.cx.uptime());
+        self.leaf_fetches.drop_ended(origin, 0);
+        let is_pushing = net.interest.has_path_to_core() && self.upstreams[origin.1 as usize].is_offered();
         let source = &mut self.sources[origin];
-        while source.events.front().is_some_and(|kept| now.since(kept.published) >= age) {
+        // An event that only waits for its turn on a slow uplink stays.
+        let upto = source.visible_head(is_pushing);
+        while source.events.front().is_some_and(|kept| kept.at <= upto && now.since(kept.published) >= age) {
             source.evict_oldest();
         }
         if !source.events.is_empty() {
@@ -490,7 +535,7 @@ impl Streams {
 
     /// Advances the live readers that wanted none of the latest events, so that they do not fetch that range after it
     /// is evicted.
-    fn advance_idle_readers(&mut self, origin: Origin, net: &mut Network) {
+    pub(super) fn advance_idle_readers(&mut self, origin: Origin, net: &mut Network) {
         let source = &mut self.sources[origin];
         let upto = source.head();
         source.announced = upto;
@@ -499,10 +544,10 @@ impl Streams {
         for broker in quiet {
             let Some(reader) = self.sources[origin].readers.get_mut(&broker) else { continue };
             let (fetch_id, previous) = (reader.fetch_id, reader.sent);
-            reader.sent(upto, 0);
+            reader.sent(upto, 0, net.cx.now);
             let part = FetchResponse::empty(fetch_id, previous, upto, FetchStatus::Continues);
             self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
-            self.send_message(broker, origin, &StreamMessage::FetchResponse(part), net);
+            self.send_to_reader(broker, origin, StreamMessage::FetchResponse(part), net);
         }
     }
 }

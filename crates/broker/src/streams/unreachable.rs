@@ -22,7 +22,7 @@ impl Streams {
     }
 
     /// Whether some broker can serve a stream.
-    fn is_source_reachable(&self, origin: Origin, net: &Network) -> bool {
+    pub(super) fn is_source_reachable(&self, origin: Origin, net: &Network) -> bool {
         let Some(cursor) = self.cursors.get(&origin) else { return false };
         let topology = net.router.topology();
         match cursor.proxy() {
@@ -52,6 +52,9 @@ impl Streams {
         }
         let gap = Gap::unreachable(event_id(origin.0, offset));
         let clients = if is_from_log { Vec::new() } else { local.clients.subscribed_by(net.cx.now) };
+        if !is_from_log {
+            self.audits.gaps.push((origin.1, gap, net.cx.now));
+        }
         let mut is_reported = !clients.is_empty();
         net.cx.out.extend(clients.into_iter().map(|client| Output::Gap { client, gap }));
         is_reported |= match origin.1 {

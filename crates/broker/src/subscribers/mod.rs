@@ -95,6 +95,11 @@ impl Clients {
         subscribed.map(|(&client, _)| client).collect()
     }
 
+    /// The plain subscriptions of all clients.
+    pub(crate) fn subscriptions(&self) -> impl Iterator<Item = &index::Subscription> {
+        self.clients.values().flat_map(|client| client.subscriptions.slots()).map(|slot| &self.index[slot])
+    }
+
     /// Delivers an event once to each client with a matching subscription that existed at `latest`. Returns the links
     /// of the matching leaves.
     pub(crate) fn deliver(&mut self, id: EventId, event: &Event, latest: Time, out: &mut Vec<Output>) -> Vec<LinkId> {

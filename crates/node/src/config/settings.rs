@@ -44,6 +44,9 @@ pub struct Settings {
     /// The treatment of unacknowledged events at a retention limit: `evict` deletes them and reports a gap, `refuse`
     /// keeps them and refuses publishers while the log is too large. Default: `evict`.
     pub retention_policy: RetentionPolicy,
+    /// Whether a leaf broker keeps the durable events that no subscriber wants in its own log, instead of sending them
+    /// to its parent. A later replay fetches them from there. Default: false.
+    pub keep_unwanted_local: bool,
     /// A PEM file with the certificates to trust for `wss://` addresses. Default: the system's certificates.
     pub ca_file: Option<PathBuf>,
     /// The most topics with a retained MQTT message or a tombstone. Default: 1,000,000.
@@ -91,6 +94,7 @@ impl Default for Settings {
             retention_age: None,
             log_days: 7,
             retention_policy: RetentionPolicy::Evict,
+            keep_unwanted_local: false,
             ca_file: None,
             max_retained_messages: RetainedConfig::default().max_messages,
             max_retained_size: RetainedConfig::default().max_bytes,
@@ -118,6 +122,7 @@ const NAMES: &[&str] = &[
     "retention_size",
     "retention_age",
     "retention_policy",
+    "keep_unwanted_local",
     "ca_file",
     "max_retained_messages",
     "max_retained_size",

@@ -115,6 +115,7 @@ impl EventLoop {
         let (log, recovered) = log.unzip();
         let mut config = ConfigExt::default();
         config.retention = context.settings.retention_policy;
+        config.keep_unwanted_local = context.settings.keep_unwanted_local;
         config.keep_alive = context.config.keep_alive();
         config.retained.max_messages = context.settings.max_retained_messages;
         config.retained.max_bytes = context.settings.max_retained_size;

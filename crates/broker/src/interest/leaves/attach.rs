@@ -31,6 +31,7 @@ impl Leaves {
                 peer_id: neighbour.peer_id,
                 incarnation: neighbour.incarnation,
                 supports_control: is_reliable(neighbour.start_nonce),
+                is_extended: crate::is_extended(neighbour.start_nonce),
                 epoch: None,
                 has_never_moved: false,
                 table: 0,

@@ -30,6 +30,8 @@ struct Leaf {
     incarnation: u64,
     /// Whether its release supports control messages in event frames, such as replies and stream messages.
     supports_control: bool,
+    /// Whether its release is 0.1.2 or later.
+    is_extended: bool,
     /// The number of its attachment, or `None` before it has attached.
     epoch: Option<u64>,
     /// Whether this is its first parent in its current incarnation.
@@ -154,6 +156,11 @@ impl Leaves {
     /// The leaf on a link, if it supports control messages.
     pub(crate) fn control_capable_leaf(&self, link: LinkId) -> Option<BrokerId> {
         self.by_link.get(&link).filter(|leaf| leaf.supports_control).map(|leaf| leaf.id)
+    }
+
+    /// Whether the leaf on a link is of release 0.1.2 or later.
+    pub(crate) fn is_extended(&self, link: LinkId) -> bool {
+        self.by_link.get(&link).is_some_and(|leaf| leaf.is_extended)
     }
 
     /// Whether events are accepted on this link: its leaf is attached or has just moved.

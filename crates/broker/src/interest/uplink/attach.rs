@@ -38,7 +38,9 @@ impl Interests {
         let attach = Attach { epoch: uplink.epoch, previous: uplink.previous.clone(), table };
         let (id, peer_id, supports_control) = (neighbour.broker, neighbour.peer_id, is_reliable(neighbour.start_nonce));
         let (path, counts) = (Vec::new(), LinkCounts::default());
-        uplink.parent = Some(Parent { link, id, peer_id, attached: false, supports_control, path, counts });
+        let is_extended = crate::is_extended(neighbour.start_nonce);
+        uplink.parent =
+            Some(Parent { link, id, peer_id, attached: false, supports_control, is_extended, path, counts });
         self.send_up(LeafMessage::Attach(attach), cx);
     }
 

@@ -25,6 +25,8 @@ struct Parent {
     attached: bool,
     /// Whether its release supports control messages in event frames, such as replies and stream messages.
     supports_control: bool,
+    /// Whether its release is 0.1.2 or later.
+    is_extended: bool,
     /// Its path to the core, starting with itself. It is empty while there is none.
     path: Vec<BrokerId>,
     counts: LinkCounts,

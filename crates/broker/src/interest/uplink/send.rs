@@ -45,6 +45,11 @@ impl Interests {
         self.uplink.as_ref().is_some_and(Uplink::is_old)
     }
 
+    /// Whether the parent is of release 0.1.2 or later.
+    pub(crate) fn has_extended_parent(&self) -> bool {
+        self.uplink.as_ref().and_then(Uplink::attached).is_some_and(|parent| parent.is_extended)
+    }
+
     /// Whether there is a path to the core through a parent that supports streams.
     pub(crate) fn has_path_to_core(&self) -> bool {
         self.uplink

@@ -322,6 +322,18 @@ impl Storage {
         self.fetch_bytes(purpose, after, READ_BYTES, cx)
     }
 
+    /// The responses that wait for a read.
+    pub(crate) fn responses_mut(&mut self) -> impl Iterator<Item = &mut Response> {
+        self.reads.values_mut().filter_map(|purpose| match purpose {
+            ReadPurpose::Response(response) => Some(response),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn cancel_responses(&mut self, is_cancelled: impl Fn(&Response) -> bool) {
+        self.reads.retain(|_, purpose| !matches!(purpose, ReadPurpose::Response(response) if is_cancelled(response)));
+    }
+
     fn fetch_bytes(&mut self, purpose: ReadPurpose, after: After, bytes: usize, cx: &mut Context) -> u64 {
         self.last_read += 1;
         let read = self.last_read;
@@ -504,7 +516,7 @@ impl Streams {
     pub(crate) fn on_stored(&mut self, upto: Position, is_full: bool, local: &mut Recipients, net: &mut Network) {
         self.commit_upto(upto, local, net);
         self.storage.wake_unstored_sessions();
-        self.acknowledge_feed(1, net);
+        self.acknowledge_feed(net);
         self.acknowledge_backfills(net);
         self.storage.record_sources(&mut net.cx);
         if is_full {

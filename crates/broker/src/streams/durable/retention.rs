@@ -177,6 +177,7 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
+        self.report_skipped_events(upto, net);
         let is_needed_elsewhere = self.is_needed_elsewhere(upto, net);
         let retention = &mut self.storage.retention;
         retention.is_over_size = is_over_size;
@@ -285,7 +286,7 @@ impl Streams {
             let blocker = self.storage.retention.describe_blocker();
             net.cx.emit(OutputExt::Warning(format!("the log is full and refuses durable events: {blocker}")));
         } else if was_full && !self.storage.retention.holds_back_sources() {
-            self.acknowledge_feed(1, net);
+            self.acknowledge_feed(net);
             self.acknowledge_backfills(net);
             self.storage.report_dropped(&mut net.cx);
         }

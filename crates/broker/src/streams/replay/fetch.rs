@@ -3,21 +3,33 @@
 use super::{Barrier, Key, Progress, Replay, Replays, Target};
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
-use crate::envelope::{Age, FetchResponse, FetchStatus, Stream, StreamMessage};
+use crate::envelope::{Age, FetchResponse, FetchStatus, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::leaf_proxy::barrier;
 use crate::streams::reader::Cursor;
+use crate::streams::signals::Incoming;
 use crate::streams::{Response, Streams, event_id};
 use crate::{BrokerId, Position};
 use enroute_filter::Event;
 use std::time::Duration;
 
+/// A fetch reaches back at least this much further than the window, because the source measures from its arrival.
+const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
+/// A source gets credit only while fewer deliveries than this are unacknowledged. Credit lets it exceed the window.
+const MAX_BACKLOG_FOR_CREDIT: usize = 1_000;
+
 impl Replays {
+    /// The progress that a pending fetch belongs to, and its source.
+    fn progress_of(&mut self, fetch_id: u64) -> Option<(BrokerId, &mut Progress)> {
+        let (key, source) = self.fetches.get(&fetch_id)?;
+        Some((*source, self.replays.get_mut(key)?.sources.get_mut(source)?))
+    }
+
     /// Reports a leaf broker that does not answer its barrier, and continues with the events that its proxy has.
     fn expire_barrier(&mut self, key: &Key, source: BrokerId, net: &mut Network) {
         let progress = self.replays.get_mut(key).and_then(|replay| replay.sources.get_mut(&source));
         if let Some(progress) = progress
-            && matches!(progress.barrier, Barrier::Sent(at) if net.cx.now.since(at) >= net.cx.config.subscribe_wait)
+            && progress.barrier.has_expired(source, net)
         {
             progress.barrier = Barrier::Done;
             self.report_unreachable(key, source, net);
@@ -28,8 +40,15 @@ impl Replays {
         cx.timers.set(Timer::RetryReplay(fetch_id), None);
         let (key, source) = self.fetches.remove(&fetch_id)?;
         let progress = self.replays.get_mut(&key)?.sources.get_mut(&source)?;
-        progress.fetch_id = None;
+        (progress.fetch_id, progress.incoming) = (None, None);
         Some((key, source))
+    }
+}
+
+impl Barrier {
+    fn has_expired(self, source: BrokerId, net: &Network) -> bool {
+        let timeout = net.cx.config.subscribe_wait + 5 * net.round_trip(source);
+        matches!(self, Barrier::Sent(at) if net.cx.now.since(at) >= timeout)
     }
 }
 
@@ -77,7 +96,9 @@ impl Streams {
         replays.last_fetch += 1;
         (progress.fetch_id, progress.downtime) = (Some(replays.last_fetch), Duration::ZERO);
         replays.fetches.insert(replays.last_fetch, (key.clone(), source));
-        let (number, retry) = (replays.last_fetch, progress.retry.advance());
+        let (number, retry) = (replays.last_fetch, net.retry_delay(proxy, progress.retry.advance()));
+        let margin = progress.margin.1.max(net.retry_delay(source, MIN_TRANSIT_MARGIN));
+        (progress.incoming, progress.margin) = (Some(Incoming::default()), (net.cx.now, margin));
         progress.barrier = match progress.barrier {
             _ if !needs_barrier => Barrier::Done,
             Barrier::NotSent => Barrier::Sent(net.cx.now),
@@ -86,9 +107,8 @@ impl Streams {
         let after = if progress.barrier == Barrier::Done { progress.offset } else { barrier(number) };
 
         net.cx.timers.set(Timer::RetryReplay(number), Some(net.cx.now + retry));
-        // The source measures the window from the fetch's arrival, which is before the retry if the response counts.
         // Events that the margin adds are skipped here.
-        let since = if is_feed || source == net.cx.identity.id { window } else { window + retry };
+        let since = if is_feed || source == net.cx.identity.id { window } else { window + margin };
         let fetch_id = net.cx.own_position(number);
         match proxy == net.cx.identity.id {
             true => self.begin_response(Response::new(proxy, origin, fetch_id, Some(filter), after), since, net),
@@ -98,10 +118,43 @@ impl Streams {
         }
     }
 
-    /// Retries a fetch that has got no response.
+    /// Handles the timeout of a fetch. It is repeated only if its response cannot be on its way.
     pub(crate) fn on_replay_due(&mut self, fetch_id: u64, net: &mut Network) {
+        let Some((source, &mut Progress { incoming, .. })) = self.replays.progress_of(fetch_id) else { return };
+        let (origin, request) = ((source, Stream::Durable), Request::Replay(net.cx.own_position(fetch_id)));
+        let proxy = self.proxy_or_source(origin);
+        if let Some(until) = incoming.and_then(|incoming| incoming.progresses_until(proxy, net)) {
+            return net.cx.timers.set(Timer::RetryReplay(fetch_id), Some(until));
+        }
+        let may_be_pending = match proxy == net.cx.identity.id {
+            true => self.is_answering(proxy, origin, request, net),
+            false => self.pacer.is_paced(proxy) && self.is_reachable(source, net),
+        };
+        let Some((_, progress)) = self.replays.progress_of(fetch_id) else { return };
+        if incoming.is_none() || !may_be_pending || progress.barrier.has_expired(source, net) {
+            return self.repeat_fetch(fetch_id, net);
+        }
+        let retry = net.retry_delay(proxy, progress.retry.advance());
+        net.cx.timers.set(Timer::RetryReplay(fetch_id), Some(net.cx.now + retry));
+        self.send_signal(proxy, origin, Signal::Query(request), net);
+    }
+
+    /// Handles the source's answer that no further message belongs to a fetch.
+    pub(in crate::streams) fn on_replay_fetch_ended(&mut self, id: Position, net: &mut Network) {
+        let is_open = self.replays.progress_of(id.number).is_some_and(|(_, progress)| progress.incoming.is_some());
+        if is_open && id.incarnation == net.cx.identity.incarnation {
+            self.repeat_fetch(id.number, net);
+        }
+    }
+
+    /// Replaces a fetch with one that continues after the position reached.
+    fn repeat_fetch(&mut self, fetch_id: u64, net: &mut Network) {
+        let is_open = self.replays.progress_of(fetch_id).is_some_and(|(_, progress)| progress.incoming.is_some());
         if let Some((key, source)) = self.replays.close_fetch(fetch_id, &mut net.cx) {
             let origin = (source, Stream::Durable);
+            if is_open {
+                self.cancel_fetch(origin, fetch_id, net);
+            }
             if self.proxy_or_source(origin) != source {
                 // A former proxy reports its end only to a reader of the stream.
                 self.confirm_proxy(origin, net);
@@ -115,6 +168,9 @@ impl Streams {
     /// Handles one message of a response to a replay's fetch.
     pub(in crate::streams) fn on_replay_response(&mut self, part: FetchResponse, net: &mut Network) {
         let Position { incarnation, number } = part.fetch_id;
+        if incarnation == net.cx.identity.incarnation && self.is_audit_fetch(number) {
+            return self.on_audit_response(&part, net);
+        }
         let replays = &mut self.replays;
         let Some((key, source)) = replays.fetches.get(&number).filter(|_| incarnation == net.cx.identity.incarnation)
         else {
@@ -125,22 +181,36 @@ impl Streams {
         // No wall clock decides what durable subscriptions get.
         let window = if replay.target.is_feed() { Duration::MAX } else { replay.window_length(net.cx.now) };
         let is_relay = matches!(replay.target, Target::Relay(..));
+        let keeps_up = replay.window.has_room() && replay.window.len() < MAX_BACKLOG_FOR_CREDIT;
+        let has_margin = !replay.target.is_feed() && source != net.cx.identity.id;
         let Some(progress) = replay.sources.get_mut(&source) else { return };
         if progress.barrier != Barrier::Done {
             if matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp) {
                 (progress.barrier, progress.retry) = (Barrier::Done, Backoff::INITIAL);
                 self.replays.close_fetch(number, &mut net.cx);
                 self.fetch_for_replay(&key, source, net);
+            } else {
+                progress.barrier = Barrier::Sent(net.cx.now);
             }
             return;
         }
+        let Some(incoming) = &mut progress.incoming else { return };
+        let (sent_at, margin) = progress.margin;
+        let waited = net.cx.now.since(sent_at);
+        if has_margin && progress.offset == Position::default() && incoming.heard_at.is_none() && waited > margin {
+            // The fetch may have arrived so late that the response begins after the start of the window.
+            progress.margin.1 = 2 * waited;
+            return self.repeat_fetch(number, net);
+        }
+        incoming.note(&part, net.cx.now);
+        let credit = if keeps_up { incoming.take_credit() } else { None };
         if let Some(downtime) = part.downtime() {
             progress.downtime = downtime;
             return;
         }
         let before = progress.offset;
         if part.previous > before {
-            return self.on_replay_due(number, net);
+            return self.repeat_fetch(number, net);
         }
         if part.follows(before) {
             (progress.offset, progress.retry) = (part.at, Backoff::INITIAL);
@@ -152,7 +222,7 @@ impl Streams {
             } else if part.status == FetchStatus::Gap {
                 self.replays.report_gap(&key, before, id, net);
             } else if part.event.is_empty() {
-                self.replays.send_mark(&key, id, Duration::ZERO, net);
+                self.replays.send_mark(&key, id, Duration::ZERO);
             } else if let Ok(event) = Event::from_bytes(part.event, &net.cx.config.limits)
                 && net.interest.is_authorized(self.proxy_or_source((source, Stream::Durable)), &event, &mut net.cx)
                 && self.replays.replays.get(&key).is_some_and(|replay| replay.accepts(&event))
@@ -162,10 +232,13 @@ impl Streams {
         }
         if is_relay && part.status == FetchStatus::CaughtUp && part.at != Position::default() {
             // The leaf has no other way to learn that a source without new events is reachable.
-            self.replays.send_mark(&key, event_id(source, part.at.max(before)), Duration::ZERO, net);
+            self.replays.send_mark(&key, event_id(source, part.at.max(before)), Duration::ZERO);
         }
         if matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp) {
             self.on_replay_response_end(&key, source, number, part.status == FetchStatus::CaughtUp, net);
+        } else if let Some(size) = credit {
+            let (origin, credit) = ((source, Stream::Durable), Signal::Credit(Request::Replay(part.fetch_id), size));
+            self.send_signal(self.proxy_or_source(origin), origin, credit, net);
         }
     }
 
@@ -176,6 +249,7 @@ impl Streams {
         let read = cursor.map_or(Position::default(), Cursor::offset);
         let replay = self.replays.replays.get_mut(key);
         if let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source)) {
+            progress.incoming = None;
             // If the cursor has not moved since the previous response, the range up to it holds no event.
             let had_passed = std::mem::replace(&mut progress.passed, read);
             progress.is_live = is_all && (read <= progress.offset || read == had_passed);
@@ -204,7 +278,7 @@ impl Streams {
         // them of the loss, because it knows their positions.
         for (key, offset) in ahead {
             self.replays.report_gap(&key, read, event_id(source, until), net);
-            self.replays.send_mark(&key, event_id(source, offset.max(until)), Duration::ZERO, net);
+            self.replays.send_mark(&key, event_id(source, offset.max(until)), Duration::ZERO);
         }
         self.replays.suspend_live_replays(source, read);
         self.fetch_for_replays(source, net);

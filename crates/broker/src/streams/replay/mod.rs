@@ -12,7 +12,9 @@
 mod fetch;
 mod resume;
 
+use super::pacing::{Flow, Outgoing};
 use super::relay::Relay;
+use super::signals::Incoming;
 use super::{FOREVER, Streams, event_id, gap_between};
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Timer};
@@ -41,6 +43,8 @@ pub(crate) struct Replays {
     /// The pending fetches, by number.
     fetches: BTreeMap<u64, (Key, BrokerId)>,
     last_fetch: u64,
+    /// The messages of feeds and relays that go to their outboxes at the end of the current input.
+    pub(super) unsent: Vec<Outgoing>,
 }
 
 /// The receiver of a replay.
@@ -83,7 +87,7 @@ pub(super) struct Replay {
     pub(super) window: Window,
     /// The number of messages delivered so far.
     delivered: u64,
-    is_caught_up: bool,
+    pub(super) is_caught_up: bool,
     /// The downtime that was last announced to the leaf.
     downtime: Duration,
     /// Events that were dropped because the window was full, and have not been reported yet.
@@ -117,6 +121,10 @@ struct Progress {
     offset: Position,
     /// The number of the pending fetch.
     fetch_id: Option<u64>,
+    /// The response to that fetch, until it has ended.
+    incoming: Option<Incoming>,
+    /// The time of that fetch, and how much further than the window it reaches back to cover its transit.
+    margin: (Time, Duration),
     retry: Backoff,
     is_live: bool,
     /// This broker's cursor in the stream at the end of the last response.
@@ -135,7 +143,7 @@ struct Progress {
 enum Barrier {
     #[default]
     NotSent,
-    /// The first attempt was made at this time.
+    /// The first attempt was made, or the proxy last reported progress, at this time.
     Sent(Time),
     Done,
 }
@@ -169,6 +177,15 @@ impl Replays {
         self.check_replay_soon(key, cx);
     }
 
+    pub(super) fn next_fetch_number(&mut self) -> u64 {
+        self.last_fetch += 1;
+        self.last_fetch
+    }
+
+    pub(super) fn has_fetch(&self, number: u64) -> bool {
+        self.fetches.contains_key(&number)
+    }
+
     pub(crate) fn has_replays(&self) -> bool {
         !self.index.is_empty()
     }
@@ -187,11 +204,11 @@ impl Replays {
         let event = event.as_bytes().clone();
         if replay.target != Target::Client {
             if std::mem::replace(&mut replay.downtime, age.downtime) != age.downtime {
-                self.send_mark(key, event_id(id.origin, Position::default()), age.downtime, net);
+                self.send_mark(key, event_id(id.origin, Position::default()), age.downtime);
             }
             let bytes = event.len();
             let message = |feed, number| StreamMessage::FeedEvent { feed, number, age: age.running, event };
-            return self.send_to_feed(key, id, bytes, message, net);
+            return self.send_to_feed(key, id, bytes, message);
         }
         let at = replay.track_delivery(key, event.len());
         net.cx.counters.delivered += 1;
@@ -206,24 +223,22 @@ impl Replays {
         id: EventId,
         bytes: usize,
         message: impl FnOnce(Position, u64) -> StreamMessage,
-        net: &mut Network,
     ) {
         let Some(replay) = self.replays.get_mut(key) else { return };
         let Some((leaf, feed)) = replay.target.leaf() else { return };
         let message = message(feed, replay.track_delivery(key, bytes).number);
-        net.interest.leaves.send_down(leaf, id, message.to_bytes(Stream::Durable, Some(leaf)), &mut net.cx);
+        self.unsent.push(Outgoing { to: leaf, origin: (leaf, Stream::Durable), flow: Flow::Feed(feed), id, message });
     }
 
     /// Sends a leaf a message without an event: a position to continue after, or one of the special messages at
     /// position 0.0.
-    fn send_mark(&mut self, key: &Key, id: EventId, age: Duration, net: &mut Network) {
-        self.send_to_feed(
-            key,
-            id,
-            0,
-            |feed, number| StreamMessage::FeedEvent { feed, number, age, event: Bytes::new() },
-            net,
-        );
+    fn send_mark(&mut self, key: &Key, id: EventId, age: Duration) {
+        self.send_to_feed(key, id, 0, |feed, number| StreamMessage::FeedEvent {
+            feed,
+            number,
+            age,
+            event: Bytes::new(),
+        });
     }
 
     /// Ends the live phase of a source in all replays. Each has been offered the events that this broker has `read`.
@@ -271,13 +286,7 @@ impl Replays {
             Target::Feed(..) if offset == nowhere => return false,
             Target::Feed(..) | Target::Relay(..) => {
                 let id = event_id(source, nowhere);
-                self.send_to_feed(
-                    key,
-                    id,
-                    0,
-                    |feed, number| StreamMessage::FeedGap { feed, number, after: nowhere },
-                    net,
-                );
+                self.send_to_feed(key, id, 0, |feed, number| StreamMessage::FeedGap { feed, number, after: nowhere });
             }
         }
         true
@@ -287,13 +296,7 @@ impl Replays {
     fn report_gap(&mut self, key: &Key, after: Position, until: EventId, net: &mut Network) {
         let Some(replay) = self.replays.get(key) else { return };
         if replay.target != Target::Client {
-            return self.send_to_feed(
-                key,
-                until,
-                0,
-                |feed, number| StreamMessage::FeedGap { feed, number, after },
-                net,
-            );
+            return self.send_to_feed(key, until, 0, |feed, number| StreamMessage::FeedGap { feed, number, after });
         }
         net.cx.counters.gaps += 1;
         net.cx.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
@@ -339,7 +342,8 @@ impl Streams {
             Target::Client => self.replays.index.insert(id, key.clone(), &filter),
             Target::Feed(..) | Target::Relay(..) => self.replays.index.insert_for_peer(id, key.clone(), &filter),
         };
-        // A leaf's own interest covers its feed, and has arrived before it. A relay must not go live before the sources know its filter.
+        // A leaf's own interest covers its feed, and has arrived before it. A relay must not go live before the sources
+        // know its filter.
         if !target.is_feed() {
             net.interest.replace_subscriptions(
                 &[(id, filter.clone())],
@@ -426,9 +430,7 @@ impl Streams {
         }
         match target {
             Target::Client => net.cx.out.push(Output::CaughtUp { client: key.0, name: key.1.clone() }),
-            Target::Feed(leaf, _) => {
-                self.replays.send_mark(key, event_id(leaf, Position::default()), Duration::ZERO, net)
-            }
+            Target::Feed(leaf, _) => self.replays.send_mark(key, event_id(leaf, Position::default()), Duration::ZERO),
             Target::Relay(..) => self.send_relay_status(key, true, net),
         }
     }
@@ -472,7 +474,7 @@ impl Streams {
         let replays = &self.replays.replays;
         let feeds_other = |(leaf, _)| stream == Some(Stream::Durable) && leaf != id.origin;
         keys.retain(|key| replays.get(key).is_some_and(|replay| replay.target.leaf().is_none_or(feeds_other)));
-        let mut late = Vec::new();
+        let (mut late, unsent_before) = (Vec::new(), self.replays.unsent.len());
         for key in &keys {
             let Some(replay) = self.replays.replays.get_mut(key) else { continue };
             let has_room = replay.window.has_room();
@@ -496,6 +498,9 @@ impl Streams {
                 self.replays.deliver(key, id, event, stream == Some(Stream::Durable), age, net);
             }
         }
+        if self.replays.unsent.len() > unsent_before {
+            self.share_plain_copies(id, net);
+        }
         for key in late {
             self.fetch_for_replay(key, id.origin, net);
         }
@@ -506,7 +511,7 @@ impl Streams {
     pub(crate) fn acknowledge_replay(&mut self, key: &Key, upto: Position, net: &mut Network) -> bool {
         let Some(replay) = self.replays.replays.get_mut(key) else { return false };
         replay.window.acknowledge(upto);
-        self.acknowledge_relay(key, 1, net);
+        self.acknowledge_relay(key, net);
         self.resume_replay(key, net);
         true
     }
@@ -528,9 +533,15 @@ impl Streams {
         if let Some(relay) = &replay.relay {
             self.end_relay(relay, net);
         }
-        for fetch_id in replay.sources.into_values().filter_map(|progress| progress.fetch_id) {
+        if let Some((leaf, feed)) = replay.target.leaf() {
+            self.replays.unsent.retain(|outgoing| (outgoing.to, outgoing.flow) != (leaf, Flow::Feed(feed)));
+            self.pacer.drop_flow((leaf, Stream::Durable), Flow::Feed(feed));
+        }
+        for (source, progress) in replay.sources {
+            let Some(fetch_id) = progress.fetch_id else { continue };
             self.replays.fetches.remove(&fetch_id);
             net.cx.timers.set(Timer::RetryReplay(fetch_id), None);
+            self.cancel_fetch((source, Stream::Durable), fetch_id, net);
         }
     }
 

@@ -3,8 +3,11 @@
 mod administration;
 pub(crate) mod durable;
 mod gaps;
+mod leaf_outages;
 mod leaves;
 mod reliable;
 mod replay;
 mod replay_gaps;
 mod shared;
+mod slow_links;
+mod unwanted;

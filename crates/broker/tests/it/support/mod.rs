@@ -7,7 +7,7 @@ pub(crate) mod peers;
 mod world;
 
 pub(crate) use disk::Disk;
-pub(crate) use world::{DELAY, Inbox, World};
+pub(crate) use world::{DELAY, Inbox, World, frame_bytes};
 
 use bytes::Bytes;
 use enroute_broker::{BrokerId, Command, EventId, Identity, start_nonce};

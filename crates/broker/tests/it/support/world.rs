@@ -23,12 +23,26 @@ enum InFlight {
 /// The latency of a disk read or write.
 const DISK_LATENCY: Duration = Duration::from_millis(2);
 
+/// The size on a link of an event frame with this body.
+pub(crate) fn frame_bytes(body: &[u8]) -> u64 {
+    45 + body.len() as u64
+}
+
 /// A connection between two brokers: the link number at each end.
 #[derive(Clone, Copy)]
 struct Connection {
     ends: [(BrokerId, LinkId); 2],
     /// Whether the connection drops all traffic although at least one end still uses it.
     lost: bool,
+}
+
+/// The properties and the traffic of a link with a limited rate.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct SlowLink {
+    bytes_per_second: u64,
+    round_trip: Duration,
+    /// The bytes of the event frames that have arrived, in both directions.
+    pub(crate) bytes: u64,
 }
 
 /// The outputs that a client has received.
@@ -70,6 +84,11 @@ pub(crate) struct World {
     pub(crate) old_releases: BTreeSet<BrokerId>,
     /// Whether the others present themselves as release 0.1.2, and not as 0.1.1.
     pub(crate) is_extended: bool,
+    /// Whether the brokers take each other for release 0.1.1, which paces nothing.
+    pub(crate) hides_pacing: bool,
+    slow_links: BTreeMap<[BrokerId; 2], SlowLink>,
+    /// The time at which one end of a slow link has sent all that is queued.
+    busy_until: BTreeMap<LinkId, Time>,
     connections: Vec<Connection>,
     /// The inputs in flight with their broker and link, ordered by arrival time and then by the order of sending.
     in_flight: BTreeMap<(Time, u64), (BrokerId, LinkId, InFlight)>,
@@ -197,7 +216,20 @@ impl World {
                 told_incarnation: self.brokers[&end].incarnation(),
             };
             self.input(end, Input::LinkUp { link, neighbour });
+            if let Some(took) = self.slow_link(from, to).map(|slow| slow.round_trip) {
+                self.input(end, Input::RoundTrip { link, took });
+            }
         }
+    }
+
+    /// Limits the connections between two brokers. Each direction has one queue for all messages.
+    pub(crate) fn slow_down(&mut self, a: BrokerId, b: BrokerId, kbit_per_second: u64, round_trip: Duration) {
+        let slow = SlowLink { bytes_per_second: kbit_per_second * 125, round_trip, bytes: 0 };
+        self.slow_links.insert([a.min(b), a.max(b)], slow);
+    }
+
+    pub(crate) fn slow_link(&mut self, a: BrokerId, b: BrokerId) -> Option<&mut SlowLink> {
+        self.slow_links.get_mut(&[a.min(b), a.max(b)])
     }
 
     /// Breaks all connections between two brokers. Messages in flight are lost, and both ends notice immediately.
@@ -229,6 +261,11 @@ impl World {
     /// Drops all inputs in flight.
     pub(crate) fn drop_all_in_flight(&mut self) {
         self.in_flight.clear();
+    }
+
+    /// Drops the event frames in flight.
+    pub(crate) fn drop_frames_in_flight(&mut self) {
+        self.in_flight.retain(|_, (_, _, what)| !matches!(what, InFlight::Event(_)));
     }
 
     /// Silently drops all further traffic between two brokers.
@@ -264,7 +301,12 @@ impl World {
                     self.now = self.now.max(at);
                     let input = match what {
                         InFlight::Control(message) => Input::Message { link, message },
-                        InFlight::Event(frame) => Input::Event { link, frame },
+                        InFlight::Event(frame) => {
+                            if let Some(slow) = self.peer_of(broker, link).and_then(|it| self.slow_link(it.0, broker)) {
+                                slow.bytes += frame_bytes(&frame.event);
+                            }
+                            Input::Event { link, frame }
+                        }
                         InFlight::Stored(upto) => self.store(broker, upto),
                         InFlight::Read(read, after, bytes) => {
                             let fetched = match self.unreadable.get_mut(&broker) {
@@ -413,18 +455,29 @@ impl World {
         connection.ends.iter().copied().find(|&end| end != (id, link))
     }
 
-    fn transmit(&mut self, from: BrokerId, link: LinkId, what: InFlight) {
+    fn transmit(&mut self, from: BrokerId, link: LinkId, mut what: InFlight) {
         let lost = |connection: &Connection| connection.lost && connection.ends.contains(&(from, link));
         let Some((to, over)) = self.peer_of(from, link) else { return };
         if self.connections.iter().any(lost) {
             return;
         }
-        if let InFlight::Event(frame) = &what {
+        let mut bytes = 40;
+        if let InFlight::Event(frame) = &mut what {
             self.crossings.push((from, to, frame.id));
+            bytes = frame_bytes(&frame.event);
+            if self.hides_pacing && frame.id.sequence >= 3 << 62 {
+                frame.id.sequence |= 1 << 60;
+            }
+        }
+        let mut arrival = self.now + self.delay;
+        if let Some(slow) = self.slow_link(from, to).copied() {
+            let busy_until = self.busy_until.entry(link).or_default();
+            *busy_until = self.now.max(*busy_until) + Duration::from_micros(bytes * 1_000_000 / slow.bytes_per_second);
+            arrival = *busy_until + slow.round_trip / 2;
         }
         let extra = if matches!(what, InFlight::Control(_)) { self.control_delay } else { Duration::ZERO };
         self.sent += 1;
-        self.in_flight.insert((self.now + self.delay + extra, self.sent), (to, over, what));
+        self.in_flight.insert((arrival + extra, self.sent), (to, over, what));
     }
 
     pub(crate) fn status(&mut self, broker: BrokerId) -> Status {

@@ -1,0 +1,128 @@
+//! Signals: the stream messages that pace events and ask about requests. They are new in release 0.1.2.
+//!
+//! A signal is encoded as the invitation 0.0, so leaf brokers of release 0.1.1 forward it and proxies of that release
+//! ignore it. Its [kind](super::reserved::signal_kind) and further numbers follow:
+//!
+//! | kind | numbers |
+//! | --- | --- |
+//! | probe, echo | number |
+//! | query, ended, cancel | kind of request, its id |
+//! | credit | kind of request, its id, size |
+//! | hold | 1 to hold, 0 to continue |
+//! | audit | as in a feed request; then the filter |
+//! | missed | source, after, until, first, microseconds |
+//! | audited | id |
+
+use super::reserved::signal_kind::*;
+use super::stream::{FeedRequest, Numbers, micros};
+use crate::{BrokerId, Position};
+use smallvec::{SmallVec, smallvec};
+use std::time::Duration;
+
+/// A request that is answered by a sequence of messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Request {
+    /// A reader's fetch.
+    Fetch(Position),
+    /// A replay's fetch, or a proxy's fetch from its leaf broker.
+    Replay(Position),
+    /// A leaf broker's request for a relay.
+    Relay(Position),
+}
+
+/// A range of events that the plain subscriptions of a leaf broker may have missed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Missed {
+    pub(crate) source: BrokerId,
+    pub(crate) after: Position,
+    pub(crate) until: Position,
+    /// The first matching event in the range, or 0.0 if it is unknown. A leaf that has it has missed nothing.
+    pub(crate) first: Position,
+    /// The least age of the events.
+    pub(crate) age: Duration,
+}
+
+/// See the [module documentation](self).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Signal {
+    /// Asks for an echo, which shows that all earlier messages have left the network.
+    Probe(u64),
+    Echo(u64),
+    /// Asks whether a request is still being answered.
+    Query(Request),
+    /// No further message answers the request.
+    Ended(Request),
+    /// The rest of the response is not needed.
+    Cancel(Request),
+    /// The receiver has processed this much of a response, and has room for more.
+    Credit(Request, u64),
+    /// A proxy asks its leaf broker to hold back new events, or to send them again.
+    Hold(bool),
+    /// A leaf broker asks which events its plain subscriptions have missed while it had no path.
+    Audit(FeedRequest),
+    Missed(Missed),
+    /// The audit with this id has reported everything.
+    Audited(Position),
+}
+
+impl Request {
+    fn numbers(self) -> [u64; 3] {
+        match self {
+            Request::Fetch(id) => [0, id.incarnation, id.number],
+            Request::Replay(id) => [1, id.incarnation, id.number],
+            Request::Relay(id) => [2, id.incarnation, id.number],
+        }
+    }
+
+    fn read(numbers: &mut Numbers) -> Option<Request> {
+        match (numbers.number()?, numbers.position()?) {
+            (0, id) => Some(Request::Fetch(id)),
+            (1, id) => Some(Request::Replay(id)),
+            (2, id) => Some(Request::Relay(id)),
+            _ => None,
+        }
+    }
+}
+
+impl Signal {
+    /// The kind, and the numbers that follow it.
+    pub(super) fn numbers(&self) -> (u64, SmallVec<[u64; 8]>) {
+        match self {
+            Signal::Probe(number) => (PROBE, smallvec![*number]),
+            Signal::Echo(number) => (ECHO, smallvec![*number]),
+            Signal::Query(request) => (QUERY, request.numbers().into_iter().collect()),
+            Signal::Ended(request) => (ENDED, request.numbers().into_iter().collect()),
+            Signal::Cancel(request) => (CANCEL, request.numbers().into_iter().collect()),
+            Signal::Credit(request, size) => (CREDIT, request.numbers().into_iter().chain([*size]).collect()),
+            Signal::Hold(holds) => (HOLD, smallvec![u64::from(*holds)]),
+            Signal::Audit(request) => (AUDIT, request.numbers().collect()),
+            Signal::Missed(Missed { source, after, until, first, age }) => {
+                let positions = [after, until, first].into_iter().flat_map(|at| [at.incarnation, at.number]);
+                (MISSED, [source.0].into_iter().chain(positions).chain([micros(*age)]).collect())
+            }
+            Signal::Audited(id) => (AUDITED, smallvec![id.incarnation, id.number]),
+        }
+    }
+
+    pub(super) fn read(kind: u64, mut numbers: Numbers) -> Option<Signal> {
+        Some(match kind {
+            PROBE => Signal::Probe(numbers.number()?),
+            ECHO => Signal::Echo(numbers.number()?),
+            QUERY => Signal::Query(Request::read(&mut numbers)?),
+            ENDED => Signal::Ended(Request::read(&mut numbers)?),
+            CANCEL => Signal::Cancel(Request::read(&mut numbers)?),
+            CREDIT => Signal::Credit(Request::read(&mut numbers)?, numbers.number()?),
+            HOLD => Signal::Hold(numbers.number()? != 0),
+            AUDIT => Signal::Audit(FeedRequest::read(numbers)?),
+            MISSED => Signal::Missed(Missed {
+                source: BrokerId(numbers.number()?),
+                after: numbers.position()?,
+                until: numbers.position()?,
+                first: numbers.position()?,
+                age: numbers.duration()?,
+            }),
+            AUDITED => Signal::Audited(numbers.position()?),
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,330 @@
+//! Paces the events that streams send, so that a backlog waits at its sender and not in the queues of a slow link.
+//!
+//! A broker has one **outbox** for each receiver and kind of stream. The outbox has a [window](window), and a queue for
+//! each **flow** that waits for room in it. Flows take turns, and each keeps its order. Other traffic bypasses the
+//! outboxes, so it finds short queues on the links. Requests and acknowledgements bypass them too.
+//!
+//! Only brokers of release 0.1.2 or later echo probes. The ids of their control frames identify them. All other brokers
+//! get their events without a window.
+
+mod window;
+
+use super::{Response, Streams};
+use crate::context::Timer;
+use crate::envelope::reserved::is_from_pacing_release;
+use crate::envelope::{Origin, Signal, Stream, StreamMessage};
+use crate::interest::Network;
+use crate::{BrokerId, EventId, Position, Time};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::time::Duration;
+use window::SendWindow;
+
+/// The size of an event frame without its body.
+const FRAME_OVERHEAD_BYTES: usize = 45;
+/// The longest delay of an acknowledgement while its receiver sends probes, which show it that the path works.
+pub(super) const PACED_ACK_DELAY: Duration = Duration::from_secs(2);
+
+/// Identifies an outbox by its receiver and kind of stream. Drivers may reorder the messages of different kinds.
+pub(super) type Destination = (BrokerId, Stream);
+
+/// A sequence of messages that must stay in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Flow {
+    /// All messages to a reader of this source's stream.
+    Stream(BrokerId),
+    /// The response to a replay's fetch.
+    Replay(Position),
+    /// A feed or a relay.
+    Feed(Position),
+}
+
+/// A message and its addressing.
+#[derive(Debug)]
+pub(super) struct Outgoing {
+    pub(super) to: BrokerId,
+    pub(super) origin: Origin,
+    pub(super) flow: Flow,
+    pub(super) id: EventId,
+    pub(super) message: StreamMessage,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Outbox {
+    window: SendWindow,
+    /// The waiting messages, each with the time since which it waits. No queue is empty.
+    queues: BTreeMap<Flow, VecDeque<(Outgoing, Time)>>,
+    last_served: Option<Flow>,
+    /// The responses that continue when they get credit or their queues have drained.
+    pub(super) paused: BTreeMap<Flow, Response>,
+}
+
+impl Outbox {
+    pub(super) fn has_queued(&self, flow: Flow) -> bool {
+        self.queues.contains_key(&flow)
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        !self.queues.is_empty()
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.window.has_room()
+    }
+
+    /// Takes a message of the flow whose turn it is.
+    fn pop(&mut self) -> Option<(Outgoing, Time)> {
+        let later = self.last_served.and_then(|last| self.queues.range((Excluded(last), Unbounded)).next());
+        let flow = *later.or(self.queues.first_key_value())?.0;
+        self.last_served = Some(flow);
+        let queue = self.queues.get_mut(&flow)?;
+        let next = queue.pop_front();
+        if queue.is_empty() {
+            self.queues.remove(&flow);
+        }
+        next
+    }
+}
+
+/// A broker that echoes probes.
+#[derive(Debug, Default)]
+struct Peer {
+    outboxes: [Outbox; 2],
+    /// The time of the last probe from it.
+    probed_at: Option<Time>,
+    /// Set while a leaf broker only assumes that its proxy echoes probes: the time at which it gives up.
+    assumed_until: Option<Time>,
+}
+
+/// The outboxes of this broker.
+#[derive(Debug, Default)]
+pub(super) struct Pacer {
+    peers: BTreeMap<BrokerId, Peer>,
+    last_probe: u64,
+}
+
+impl Pacer {
+    /// Whether a broker understands [signals](Signal), or is assumed to.
+    pub(super) fn is_paced(&self, broker: BrokerId) -> bool {
+        self.peers.contains_key(&broker)
+    }
+
+    pub(super) fn is_assumed(&self, broker: BrokerId) -> bool {
+        self.peers.get(&broker).is_some_and(|peer| peer.assumed_until.is_some())
+    }
+
+    /// Paces the events to a broker that has not been heard from. That ends at `until` unless it answers.
+    pub(super) fn assume(&mut self, broker: BrokerId, until: Time) {
+        self.peers.entry(broker).or_insert_with(|| Peer { assumed_until: Some(until), ..Peer::default() });
+    }
+
+    pub(super) fn outbox(&self, (broker, stream): Destination) -> Option<&Outbox> {
+        Some(&self.peers.get(&broker)?.outboxes[stream as usize])
+    }
+
+    pub(super) fn outbox_mut(&mut self, (broker, stream): Destination) -> Option<&mut Outbox> {
+        Some(&mut self.peers.get_mut(&broker)?.outboxes[stream as usize])
+    }
+
+    /// Discards the unsent part of a flow.
+    pub(super) fn drop_flow(&mut self, destination: Destination, flow: Flow) {
+        if let Some(outbox) = self.outbox_mut(destination) {
+            outbox.queues.remove(&flow);
+            outbox.paused.remove(&flow);
+        }
+    }
+
+    /// Discards the paused responses from a stream.
+    pub(super) fn drop_responses(&mut self, origin: Origin) {
+        for peer in self.peers.values_mut() {
+            peer.outboxes[origin.1 as usize].paused.retain(|_, response| response.origin != origin);
+        }
+    }
+
+    pub(super) fn forget(&mut self, broker: BrokerId) {
+        self.peers.remove(&broker);
+    }
+
+    pub(super) fn forget_all(&mut self) {
+        self.peers.clear();
+    }
+
+    /// Whether a broker has sent a probe so recently that it does not need a prompt acknowledgement.
+    pub(super) fn is_probed_by(&self, broker: BrokerId, now: Time) -> bool {
+        self.peers.get(&broker).and_then(|peer| peer.probed_at).is_some_and(|at| now.since(at) < PACED_ACK_DELAY)
+    }
+
+    /// The time that an acknowledgement may take longer because events were being paced at `sent_at`.
+    pub(super) fn ack_allowance(&self, destination: Destination, sent_at: Time) -> Duration {
+        let latest = self.outbox(destination).and_then(|outbox| outbox.window.latest());
+        let recent = latest.filter(|(_, at)| sent_at.since(*at) < PACED_ACK_DELAY);
+        recent.map_or(Duration::ZERO, |(round_trip, _)| 2 * round_trip + PACED_ACK_DELAY)
+    }
+}
+
+impl Streams {
+    /// Learns from the id of a control frame whether its sender echoes probes.
+    pub(super) fn note_release_of_sender(&mut self, id: EventId, net: &mut Network) {
+        match is_from_pacing_release(id) {
+            Some(true) => self.pacer.peers.entry(id.origin).or_default().assumed_until = None,
+            Some(false) => self.stop_pacing(id.origin, net),
+            None => {}
+        }
+    }
+
+    fn stop_pacing(&mut self, broker: BrokerId, net: &mut Network) {
+        if self.pacer.peers.remove(&broker).is_some() && net.interest.uplink.is_some() {
+            self.send_streams_upstream(net);
+        }
+    }
+
+    /// Starts afresh on a new route to a core broker. Without a route, the waiting messages are dropped too, and their
+    /// receivers fetch them again.
+    pub(crate) fn on_route_changed(&mut self, broker: BrokerId, net: &mut Network) {
+        for stream in Stream::ALL {
+            let Some(outbox) = self.pacer.outbox_mut((broker, stream)) else { return };
+            match net.router.topology().route(broker) {
+                Some(_) => outbox.window = SendWindow::default(),
+                None => *outbox = Outbox::default(),
+            }
+            self.release((broker, stream), net);
+        }
+    }
+
+    /// Sends a message after the earlier ones of its flow. One with an event also waits for room in the window.
+    pub(super) fn send_in_order(&mut self, mut outgoing: Outgoing, net: &mut Network) {
+        let Outgoing { to, origin, flow, id, .. } = outgoing;
+        let has_event = outgoing.message.event_mut().is_some_and(|event| !event.is_empty());
+        match self.pacer.outbox_mut((to, origin.1)) {
+            Some(outbox) if outbox.has_queued(flow) || has_event && (outbox.is_busy() || !outbox.has_room()) => {
+                if let StreamMessage::Live { event, .. } = &mut outgoing.message {
+                    // The bytes may be a slice of a much larger read buffer, which they would keep alive.
+                    *event = bytes::Bytes::copy_from_slice(event);
+                }
+                outbox.queues.entry(flow).or_default().push_back((outgoing, net.cx.now));
+            }
+            Some(_) if has_event => self.send_in_window(&outgoing, net),
+            _ => _ = self.send_to_one(to, id, origin, &outgoing.message, net),
+        }
+    }
+
+    /// Sends a message without an event to the reader of a stream, after all earlier ones.
+    pub(super) fn send_to_reader(&mut self, to: BrokerId, origin: Origin, message: StreamMessage, net: &mut Network) {
+        let id = net.cx.next_control_id();
+        self.send_in_order(Outgoing { to, origin, flow: Flow::Stream(origin.0), id, message }, net);
+    }
+
+    fn send_in_window(&mut self, Outgoing { to, origin, id, message, .. }: &Outgoing, net: &mut Network) {
+        self.measure_base((*to, origin.1), net);
+        let bytes = self.send_to_one(*to, *id, *origin, message, net);
+        self.count_sent((*to, origin.1), bytes, net);
+    }
+
+    /// Sends a probe if the window needs one ahead of its events.
+    pub(super) fn measure_base(&mut self, destination: Destination, net: &mut Network) {
+        if self.pacer.outbox(destination).is_some_and(|outbox| outbox.window.needs_base()) {
+            self.send_probe(destination, net);
+        }
+    }
+
+    /// Counts a message with a body of this size against the window.
+    pub(super) fn count_sent(&mut self, destination: Destination, bytes: usize, net: &mut Network) {
+        let Some(outbox) = self.pacer.outbox_mut(destination) else { return };
+        outbox.window.on_sent(bytes + FRAME_OVERHEAD_BYTES);
+        if outbox.window.needs_probe() {
+            self.send_probe(destination, net);
+        }
+    }
+
+    fn send_probe(&mut self, (to, stream): Destination, net: &mut Network) {
+        self.pacer.last_probe += 1;
+        let number = self.pacer.last_probe;
+        let Some(outbox) = self.pacer.outbox_mut((to, stream)) else { return };
+        let timeout = outbox.window.timeout(net.retry_delay(to, Duration::ZERO));
+        if !outbox.window.has_probes() {
+            net.cx.timers.set(Timer::Probe(to, stream), None);
+        }
+        net.cx.timers.start(Timer::Probe(to, stream), net.cx.now + timeout);
+        outbox.window.on_probe_sent(number, net.cx.now);
+        self.send_signal(to, net.cx.own_stream(stream), Signal::Probe(number), net);
+    }
+
+    pub(super) fn on_probe(&mut self, (from, stream): Destination, number: u64, net: &mut Network) {
+        if let Some(peer) = self.pacer.peers.get_mut(&from) {
+            peer.probed_at = Some(net.cx.now);
+        }
+        self.send_signal(from, net.cx.own_stream(stream), Signal::Echo(number), net);
+    }
+
+    pub(super) fn on_echo(&mut self, (from, stream): Destination, number: u64, net: &mut Network) {
+        let Some(Outbox { window, .. }) = self.pacer.outbox_mut((from, stream)) else { return };
+        window.on_echo(number, net.cx.now);
+        let timeout = window.has_probes().then(|| window.timeout(net.retry_delay(from, Duration::ZERO)));
+        net.cx.timers.set(Timer::Probe(from, stream), timeout.map(|timeout| net.cx.now + timeout));
+        // A window that has shrunk may be full of bytes that no probe follows.
+        if window.needs_probe() {
+            self.send_probe((from, stream), net);
+        }
+        self.release((from, stream), net);
+    }
+
+    /// Handles the timeout of a probe, which may have been lost with a link.
+    pub(crate) fn on_probe_due(&mut self, to: BrokerId, stream: Stream, net: &mut Network) {
+        let Some(peer) = self.pacer.peers.get_mut(&to) else { return };
+        let outbox = &mut peer.outboxes[stream as usize];
+        let is_reachable = net.interest.has_path_to_core()
+            || net.router.topology().route(to).is_some()
+            || net.interest.leaves.link_to_source(to).is_some();
+        if !is_reachable {
+            *outbox = Outbox::default();
+        } else if peer.assumed_until.is_some_and(|until| until <= net.cx.now) {
+            self.stop_pacing(to, net);
+        } else if outbox.window.has_probes() {
+            outbox.window.on_timeout();
+            self.send_probe((to, stream), net);
+        }
+    }
+
+    /// Sends the waiting messages of an outbox while its window has room. At a leaf broker, they take turns with the
+    /// new events of its own stream.
+    pub(super) fn release(&mut self, destination: Destination, net: &mut Network) {
+        let is_leaf = net.interest.uplink.is_some();
+        loop {
+            let has_released = self.release_one(destination, net);
+            let has_pushed = is_leaf && self.push_one(destination, net);
+            if !has_released && !has_pushed {
+                break;
+            }
+        }
+        if is_leaf {
+            self.answer_barriers(destination.1, net);
+        }
+    }
+
+    fn release_one(&mut self, destination: Destination, net: &mut Network) -> bool {
+        let Some(outbox) = self.pacer.outbox_mut(destination).filter(|outbox| outbox.has_room()) else { return false };
+        let Some((mut outgoing, queued_at)) = outbox.pop() else { return false };
+        let drained = if outbox.has_queued(outgoing.flow) { None } else { outbox.paused.remove(&outgoing.flow) };
+        outgoing.message.add_age(net.cx.now.since(queued_at));
+        self.send_in_window(&outgoing, net);
+        if net.interest.uplink.is_some() {
+            self.extend_hold(destination.1, net);
+        }
+        if let Some(response) = drained {
+            self.on_response_drained(response, net);
+        }
+        true
+    }
+
+    /// Continues the work for a destination that was put off until now.
+    pub(crate) fn on_resume_due(&mut self, to: BrokerId, stream: Stream, net: &mut Network) {
+        if let Some(Outbox { queues, paused, .. }) = self.pacer.outbox_mut((to, stream)) {
+            let drained: Vec<_> = paused.extract_if(.., |flow, _| !queues.contains_key(flow)).collect();
+            for (_, response) in drained {
+                self.on_response_drained(response, net);
+            }
+        }
+        self.send_leaf_fetches((to, stream), net);
+        self.release((to, stream), net);
+    }
+}

@@ -1,0 +1,291 @@
+//! A leaf broker's side of its own streams: it offers them to its [proxy](super::leaf_proxy), and **pushes** its new
+//! events there as the [window](super::pacing) allows.
+//!
+//! With [`ConfigExt::keep_unwanted_local`](crate::ConfigExt), a leaf skips the durable events that match no remote
+//! filter while it has a lease. Its offer marks the stream as **partial**. The proxy then sends every fetch on to the
+//! leaf, so a later subscription or replay still finds those events.
+
+use super::pacing::Destination;
+use super::source::Retained;
+use super::{Response, Streams};
+use crate::common::is_expired;
+use crate::context::Timer;
+use crate::envelope::reserved::{PARENT, PARTIAL_STREAM_BIT};
+use crate::envelope::{FetchResponse, FetchStatus, MAX_UPSTREAM_HOPS, Request, Stream, StreamMessage};
+use crate::interest::Network;
+use crate::{BrokerId, EventId, Position, Time};
+use bytes::Bytes;
+use enroute_filter::{Event, Filter};
+use std::time::Duration;
+
+/// A proxy that has echoed no probe after this long and three round trips is of an older release.
+const ECHO_TIMEOUT: Duration = Duration::from_secs(2);
+/// A hold ends when no response has been sent for this long, or for three round trips.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(2);
+/// While a leaf skips all its events, it reports its position at most this often.
+const POSITION_INTERVAL: Duration = Duration::from_secs(3_600);
+/// The most barriers that wait for an answer.
+const MAX_BARRIERS: usize = 4_096;
+
+/// The state of one stream of this leaf broker on the current path.
+#[derive(Debug, Default)]
+pub(super) struct Upstream {
+    /// The head of the stream in its offer. The proxy gets the later events without asking.
+    offered: Option<Position>,
+    /// The last position that the proxy has been sent, and the time.
+    pushed: (Position, Time),
+    /// The delay that has been announced for the events up to a position.
+    delay: (Position, Duration),
+    /// Set while the proxy has asked to hold back new events: the time at which that ends if no response is being sent.
+    held_until: Option<Time>,
+    barriers: Vec<WaitingBarrier>,
+}
+
+/// A [barrier](super::leaf_proxy::barrier) that is answered when the events up to `head` have been pushed.
+#[derive(Debug)]
+struct WaitingBarrier {
+    response: Response,
+    head: Position,
+}
+
+impl Upstream {
+    pub(super) fn is_offered(&self) -> bool {
+        self.offered.is_some()
+    }
+
+    pub(super) fn has_barrier(&self, request: Request) -> bool {
+        self.barriers.iter().any(|barrier| barrier.response.request() == request)
+    }
+
+    pub(super) fn drop_barrier(&mut self, request: Request) {
+        self.barriers.retain(|barrier| barrier.response.request() != request);
+    }
+}
+
+/// The core broker at the end of this leaf's path.
+pub(super) fn core_of(net: &Network) -> BrokerId {
+    net.interest.uplink.as_ref().and_then(|uplink| uplink.path().last().copied()).unwrap_or(PARENT)
+}
+
+/// Whether the parent has answered the current scope. Before that, the proxy would not know the interested readers.
+fn is_interest_known(net: &Network) -> bool {
+    net.interest.has_path_to_core() && net.interest.is_leased(&net.cx) && !net.interest.scope().is_pending()
+}
+
+/// Whether it is certain that no other broker wants an event of this leaf.
+pub(super) fn is_unwanted(event: &Event, net: &mut Network) -> bool {
+    is_interest_known(net) && net.interest.interested(event).is_empty()
+}
+
+fn is_partial(stream: Stream, net: &Network) -> bool {
+    stream == Stream::Durable && net.cx.config_ext.keep_unwanted_local
+}
+
+impl Streams {
+    /// Offers the streams and requests the feed and the relays on a new path to the core.
+    pub(crate) fn on_new_path(&mut self, net: &mut Network) {
+        self.upstreams = Default::default();
+        self.pacer.forget_all();
+        self.storage.cancel_responses(|response| response.to != net.cx.identity.id);
+        // Lower leaves learn of the new path too, and repeat their requests.
+        self.held_feed_requests.clear();
+        self.send_streams_upstream(net);
+        self.restart_feed(net);
+        self.request_relays(net);
+        self.schedule_audits(net);
+    }
+
+    pub(crate) fn send_streams_upstream(&mut self, net: &mut Network) {
+        for stream in Stream::ALL {
+            self.send_stream_upstream(stream, net);
+        }
+    }
+
+    /// Offers a stream if the path is new, and pushes the unsent events that are still in memory. Returns 1 if the
+    /// latest event is on its way, and otherwise 0.
+    pub(super) fn send_stream_upstream(&mut self, stream: Stream, net: &mut Network) -> usize {
+        self.move_past_log_gaps(&net.cx);
+        let own = net.cx.own_stream(stream);
+        if self.sources[own].evicted.is_none() || !(net.interest.has_old_parent() || is_interest_known(net)) {
+            return 0;
+        }
+        if !self.upstreams[stream as usize].is_offered() {
+            self.offer_stream(stream, net);
+        }
+        self.release((core_of(net), stream), net);
+        let is_skipped = is_partial(stream, net)
+            && self.pacer.is_paced(core_of(net))
+            && self.sources[own].events.back().is_some_and(|kept| is_unwanted(&kept.event, net));
+        usize::from(!is_skipped)
+    }
+
+    fn offer_stream(&mut self, stream: Stream, net: &mut Network) {
+        let (own, core) = (net.cx.own_stream(stream), core_of(net));
+        let source = &mut self.sources[own];
+        let head = source.before_unsent(net.cx.config.kept_events, net.cx.config.kept_bytes);
+        if source.sent_up < head {
+            source.note_backlog(source.sent_up, net.cx.now);
+        }
+        source.sent_up = head;
+        let is_first = !self.upstreams.iter().any(Upstream::is_offered);
+        let upstream = &mut self.upstreams[stream as usize];
+        (upstream.offered, upstream.pushed) = (Some(head), (head, net.cx.now));
+        let is_parent = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent() == Some(core));
+        if is_first && net.interest.has_path_to_core() && (!is_parent || net.interest.has_extended_parent()) {
+            self.pacer.assume(core, net.cx.now + ECHO_TIMEOUT + 3 * net.uplink_round_trip());
+        }
+        self.leaf_proxy.offers += 1;
+        let number = self.leaf_proxy.offers << 32;
+        let invitation = net.cx.own_position(number | if is_partial(stream, net) { PARTIAL_STREAM_BIT } else { 0 });
+        net.interest
+            .send_stream_message_up(StreamMessage::Offer { invitation, head }.to_bytes(stream, None), &mut net.cx);
+        self.measure_base((core, stream), net);
+    }
+
+    /// Pushes or skips the next event of a stream. Returns false if there is none, or it has to wait.
+    pub(super) fn push_one(&mut self, (core, stream): Destination, net: &mut Network) -> bool {
+        let (own, is_old) = (net.cx.own_stream(stream), net.interest.has_old_parent());
+        if self.sources[own].sent_up >= self.sources[own].head()
+            || !self.upstreams[stream as usize].is_offered()
+            || !(is_old || is_interest_known(net))
+            || self.pacer.outbox((core, stream)).is_some_and(|outbox| !outbox.has_room())
+            // An older proxy would not fetch the skipped events.
+            || is_partial(stream, net) && self.pacer.is_assumed(core)
+            || self.is_held((core, stream), net)
+        {
+            return false;
+        }
+        let (source, upstream) = (&mut self.sources[own], &mut self.upstreams[stream as usize]);
+        let (evicted, _) = source.evicted.unwrap_or_default();
+        if source.sent_up < evicted {
+            // The proxy sees that events are missing, and its readers fetch them.
+            source.note_backlog(source.sent_up, net.cx.now);
+            (source.sent_up, upstream.pushed.0) = (evicted, evicted);
+        }
+        let index = source.first_unsent();
+        let Some(Retained { at, event, .. }) = source.events.get(index).cloned() else {
+            self.push_position(stream, net);
+            return false;
+        };
+        source.sent_up = at;
+        if is_old {
+            net.interest.send_event_up(net.cx.own_id(at), MAX_UPSTREAM_HOPS, &event, &mut net.cx);
+        } else if is_partial(stream, net) && self.pacer.is_paced(core) && is_unwanted(&event, net) {
+            net.cx.counters.quenched += 1;
+            if net.cx.now.since(upstream.pushed.1) >= POSITION_INTERVAL {
+                self.push_position(stream, net);
+            }
+        } else {
+            self.announce_delay(stream, index, net);
+            self.push(stream, at, event.as_bytes().clone(), net);
+        }
+        true
+    }
+
+    fn push(&mut self, stream: Stream, at: Position, event: Bytes, net: &mut Network) {
+        let (previous, _) = std::mem::replace(&mut self.upstreams[stream as usize].pushed, (at, net.cx.now));
+        self.send_pushed(stream, net.cx.own_id(at), &StreamMessage::Live { previous, event }, net);
+    }
+
+    fn send_pushed(&mut self, stream: Stream, id: EventId, message: &StreamMessage, net: &mut Network) {
+        let core = core_of(net);
+        self.measure_base((core, stream), net);
+        let body = message.encode(stream, None, self.pacer.is_paced(core) && net.interest.has_extended_parent());
+        let bytes = body.len();
+        net.interest.send_stream_frame_up(id, body, &mut net.cx);
+        self.count_sent((core, stream), bytes, net);
+    }
+
+    /// Tells the proxy how far the stream has advanced without an event for it.
+    fn push_position(&mut self, stream: Stream, net: &mut Network) {
+        if self.pacer.is_paced(core_of(net)) {
+            self.push(stream, self.sources[net.cx.own_stream(stream)].sent_up, Bytes::new(), net);
+        }
+    }
+
+    /// Moves the readers past the skipped events up to a position, so that deleting those causes no gap.
+    pub(crate) fn report_skipped_events(&mut self, upto: Position, net: &mut Network) {
+        let (upstream, own) = (&self.upstreams[Stream::Durable as usize], net.cx.own_stream(Stream::Durable));
+        if upstream.is_offered() && upstream.pushed.0 < upto.min(self.sources[own].sent_up) {
+            self.push_position(Stream::Durable, net);
+        }
+    }
+
+    /// Announces how long the event at an index in memory has waited here. One announcement serves the following events
+    /// too while it is at most a quarter too short. It is exact to the second for an event that can expire.
+    fn announce_delay(&mut self, stream: Stream, index: usize, net: &mut Network) {
+        let (events, running) = (&self.sources[net.cx.own_stream(stream)].events, net.cx.uptime());
+        let waited = |kept: &Retained| Duration::from_secs(running.since(kept.published).as_secs());
+        let (kept, (upto, announced)) = (&events[index], self.upstreams[stream as usize].delay);
+        let delay = waited(kept);
+        if delay.is_zero() {
+            return;
+        }
+        let tolerance = if is_expired(&kept.event, Duration::MAX) { Duration::ZERO } else { delay / 8 };
+        if kept.at <= upto && delay <= announced + 2 * tolerance {
+            return;
+        }
+        let last = &events[events.partition_point(|it| waited(it) + tolerance >= delay).max(index + 1) - 1];
+        let (at, delay) = (last.at, waited(last));
+        self.upstreams[stream as usize].delay = (at, delay);
+        let part = FetchResponse { at, ..FetchResponse::of_downtime(Position::default(), delay) };
+        self.send_pushed(stream, net.cx.next_control_id(), &StreamMessage::FetchResponse(part), net);
+    }
+
+    /// Handles the proxy's request to hold back new events while all its readers fetch older ones, or its end.
+    pub(super) fn on_hold(&mut self, (core, stream): Destination, holds: bool, net: &mut Network) {
+        self.upstreams[stream as usize].held_until = holds.then_some(net.cx.now);
+        self.extend_hold(stream, net);
+        self.release((core, stream), net);
+    }
+
+    pub(super) fn extend_hold(&mut self, stream: Stream, net: &Network) {
+        if let Some(until) = &mut self.upstreams[stream as usize].held_until {
+            *until = net.cx.now + net.retry_delay(core_of(net), HOLD_TIMEOUT);
+        }
+    }
+
+    fn is_held(&mut self, (core, stream): Destination, net: &mut Network) -> bool {
+        let held_until = &mut self.upstreams[stream as usize].held_until;
+        let Some(until) = *held_until else { return false };
+        if self.pacer.outbox((core, stream)).is_some_and(|outbox| outbox.is_busy()) {
+            return true;
+        }
+        if net.cx.now < until {
+            net.cx.timers.start(Timer::Resume(core, stream), until);
+        } else {
+            *held_until = None;
+        }
+        held_until.is_some()
+    }
+
+    /// Handles a fetch from the proxy.
+    pub(super) fn on_fetch_from_proxy(&mut self, mut response: Response, since: Duration, net: &mut Network) {
+        let (own, after) = (response.origin, response.at);
+        if response.is_barrier() {
+            let barriers = &mut self.upstreams[own.1 as usize].barriers;
+            if barriers.len() < MAX_BARRIERS {
+                barriers.push(WaitingBarrier { response, head: self.sources[own].head() });
+            }
+            return self.answer_barriers(own.1, net);
+        }
+        self.sources[own].note_backlog(after, net.cx.now);
+        if is_partial(own.1, net) && self.pacer.is_paced(response.to) {
+            // The proxy fetches for its readers without a filter.
+            response.skips_unwanted = response.filter.as_ref().is_some_and(|it| *it.requested == Filter::always());
+        } else if after != Position::default() {
+            // The proxy probably still has the events that were pushed after the offer.
+            response.limit = self.upstreams[own.1 as usize].offered.filter(|offered| after < *offered);
+        }
+        self.begin_response(response, since, net);
+    }
+
+    pub(super) fn answer_barriers(&mut self, stream: Stream, net: &mut Network) {
+        let sent_up = self.sources[net.cx.own_stream(stream)].sent_up;
+        let barriers = &mut self.upstreams[stream as usize].barriers;
+        let passed: Vec<_> = barriers.extract_if(.., |barrier| barrier.head <= sent_up).collect();
+        for barrier in passed {
+            self.end_response(&barrier.response, FetchStatus::CaughtUp, net);
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Gaps for the plain subscriptions of a leaf broker, which get no events while the leaf has no path.
+
+use crate::support::{HOUR, SECOND, SETTLE_TIME, World, event};
+use enroute_broker::*;
+
+/// Two core brokers and a leaf of the second, which all publish. A leaf of the first has a leaf of its own, and both
+/// have subscribers that have received three events.
+fn network(mode: Mode) -> (World, [BrokerId; 3], [BrokerId; 2]) {
+    let mut world = World::new();
+    world.is_extended = true;
+    let [a, b] = ["a", "b"].map(|name| world.start_with_log(name));
+    let [sensor, site, device] = ["sensor", "site", "device"].map(|name| world.start_leaf_with_log(name));
+    world.link(a, b);
+    world.attach(sensor, b);
+    world.attach(site, a);
+    world.advance(SECOND);
+    world.attach(device, site);
+    world.advance(SETTLE_TIME);
+    for leaf in [site, device] {
+        world.await_subscribe(leaf, 1, "s", "x > 0");
+    }
+    for source in [a, b, sensor] {
+        world.publish_in(mode, source, 1);
+    }
+    world.advance(2 * SECOND);
+    assert_eq!([site, device].map(|leaf| world.values(leaf, 1).len()), [3, 3]);
+    (world, [a, b, sensor], [site, device])
+}
+
+#[test]
+fn events_that_a_leaf_misses_while_it_reconnects_are_reported_as_a_gap() {
+    for mode in [Mode::Reliable, Mode::Durable] {
+        for (source, parent, outage) in [(0, 0, SECOND), (1, 0, SECOND), (2, 1, SECOND), (1, 1, HOUR)] {
+            let (mut world, sources, leaves) = network(mode);
+            world.cut(leaves[0], sources[0]);
+            let request = world.publish_as(sources[source], 9, Purpose::Event(mode), event("x", 2));
+            let Reply::Published(Receipt { id, .. }) = world.answer(sources[source], 9, request) else { panic!() };
+            world.advance(outage);
+            world.attach(leaves[0], sources[parent]);
+            world.advance(SECOND);
+            if outage == HOUR {
+                world.attach(leaves[1], leaves[0]);
+            }
+            world.advance(SETTLE_TIME);
+            for leaf in leaves {
+                let covers = |gap: &Gap| gap.after < id && id <= gap.until && gap.until.origin == id.origin;
+                assert!(world.gaps(leaf, 1).iter().any(covers), "{mode:?} from source {source} after {outage:?}");
+                assert!(world.status(leaf).counters.gaps > 0);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_leaf_that_has_missed_no_matching_event_reports_no_gap() {
+    for mode in [Mode::Reliable, Mode::Durable] {
+        let (mut world, sources, leaves) = network(mode);
+        for _ in 0..2 {
+            world.cut(leaves[0], sources[0]);
+            for source in sources {
+                world.publish_in(mode, source, 0);
+            }
+            world.attach(leaves[0], sources[0]);
+            world.advance(3 * SETTLE_TIME);
+        }
+        assert_eq!(leaves.map(|leaf| world.gaps(leaf, 1).len()), [0, 0], "{mode:?}");
+    }
+}
+
+#[test]
+fn a_gap_of_the_core_broker_reaches_the_subscribers_of_its_leaves() {
+    let (mut world, [core, source, _], [leaf, below]) = network(Mode::Reliable);
+    world.await_subscribe(core, 1, "s", "x > 0");
+    world.kill(source);
+    world.start_with_log("b");
+    world.link(source, core);
+    world.advance(SETTLE_TIME);
+    assert_eq!(world.gaps(core, 1).len(), 1);
+    assert_eq!([world.gaps(leaf, 1), world.gaps(below, 1)], [world.gaps(core, 1); 2]);
+}
