@@ -88,7 +88,7 @@ impl Scenario {
             Scenario::Thin | Scenario::Flights => flights(&mut site, events).await,
             Scenario::Readings => readings(&mut site, events).await,
             Scenario::Fresh => fresh(&mut site, events, period).await,
-            Scenario::Idle => idle(&mut site, period, if is_quick { 1 } else { 3 }).await,
+            Scenario::Idle => idle(&mut site, period, if is_quick { 1 } else { 4 }).await,
             Scenario::Windows => windows(&mut site, events, period).await,
         };
         let dropped = site.link.traffic().closed - closed_before;
