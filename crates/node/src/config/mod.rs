@@ -5,7 +5,7 @@ pub(crate) mod settings;
 
 pub(crate) use enroute_session::units;
 
-use crate::links::liveness::KeepAlive;
+use crate::links::liveness::{KeepAlive, LONG_KEEP_ALIVE};
 use crate::{NodeError, Settings};
 use enroute_broker::{Budget, MergingConfig, Role};
 use enroute_session::SlowSubscriber;
@@ -283,6 +283,11 @@ impl NodeConfig {
         };
         let expected = if neighbour == Role::Leaf { wanted.max(self.keep_alive()) } else { self.keep_alive() };
         KeepAlive { expected, heartbeat: expected.min(wanted) }
+    }
+
+    /// Whether heartbeats are so rare that any other periodic traffic would cost more than they do.
+    pub(crate) fn has_long_keep_alive(&self) -> bool {
+        self.keep_alive() >= LONG_KEEP_ALIVE
     }
 
     /// The interval at which this broker expects heartbeats.

@@ -25,7 +25,7 @@ const MAX_MISSED_HEARTBEATS: u32 = 3;
 /// The longest interval between two checks. It equals the default keep-alive interval.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// From this keep-alive interval, the brokers take turns. A shorter one leaves too little time for a late heartbeat.
-const ALTERNATING_INTERVAL: Duration = Duration::from_secs(30);
+pub(crate) const LONG_KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// The most that a slow round trip counts for timeouts, so that a neighbour cannot stretch them at will.
 const MAX_ROUND_TRIP: Duration = Duration::from_secs(30);
 /// The interval between pings on a link that is not quiet.
@@ -51,7 +51,7 @@ pub(crate) struct KeepAlive {
 impl KeepAlive {
     /// The time of the next heartbeat, given the last control messages in both directions.
     fn heartbeat_due(self, has_dialled: bool, sent_at: Instant, heard_at: Instant) -> Instant {
-        if self.heartbeat < ALTERNATING_INTERVAL {
+        if self.heartbeat < LONG_KEEP_ALIVE {
             return sent_at + self.heartbeat;
         }
         // This is before the dialler's next turn, and after a leaf's lease request, whose response replaces it.

@@ -73,6 +73,8 @@ pub(crate) struct NeighbourSelector {
     dropped: BTreeSet<BrokerId>,
     swap: Option<(BrokerId, BrokerId)>,
     measure_at: Instant,
+    /// Whether to keep looking for nearer neighbours. Each measurement costs a handshake of several kilobytes.
+    measures: bool,
     /// The narrowest scope of this broker's addresses. An address of a narrower scope would lead to the wrong machine.
     scope: AddressScope,
     /// The recent failed dials, by time and host.
@@ -108,7 +110,11 @@ impl NeighbourSelector {
     pub(crate) fn open(context: &Shared, limits: LinkLimits, now: Instant) -> NeighbourSelector {
         let mut remembered = context.config.data_dir.as_deref().map(AddressBook::load).unwrap_or_default();
         remembered.retain(|peer| *peer != context.peer);
-        NeighbourSelector::new(context.broker, limits, remembered, now, rand::random())
+        let measures = !context.config.has_long_keep_alive();
+        NeighbourSelector {
+            measures,
+            ..NeighbourSelector::new(context.broker, limits, remembered, now, rand::random())
+        }
     }
 
     fn new(me: BrokerId, limits: LinkLimits, remembered: AddressBook, now: Instant, seed: u64) -> NeighbourSelector {
@@ -128,6 +134,7 @@ impl NeighbourSelector {
             dropped: BTreeSet::new(),
             swap: None,
             measure_at: now,
+            measures: true,
             scope: AddressScope::Machine,
             failed_hosts: VecDeque::new(),
         };
@@ -201,7 +208,7 @@ impl NeighbourSelector {
 
     /// Applies the rules. `linked` maps each neighbour to whether it is a configured peer.
     pub(crate) fn decide(&mut self, linked: &BTreeMap<PeerId, bool>, now: Instant) -> Vec<Action> {
-        let measure = self.measure_at <= now;
+        let measure = self.measures && self.measure_at <= now;
         if measure {
             self.measure_later(now);
         }

@@ -47,6 +47,8 @@ const PIPE_BYTES: usize = 4 << 10;
 /// The timeout of the hourly request, and the delay before the internal client is restarted.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(3_600);
+/// The interval at a broker with a long keep-alive, whose links are probably metered.
+const QUIET_POLL_INTERVAL: Duration = Duration::from_secs(86_400);
 /// The timeouts, in milliseconds, of the attempts to reach a new neighbour, whose subscription takes time to arrive.
 const EXCHANGE_TIMEOUTS: [u64; 8] = [250, 500, 1_000, 2_000, 4_000, 8_000, 16_000, 32_000];
 /// Revocations in one event. A line has about 280 bytes, and a slow link should carry an event within the timeouts.
@@ -163,7 +165,8 @@ impl RevocationClient<'_> {
             // The broker is in the group only between its own requests, so that it never answers itself.
             let mut member =
                 self.client.group(LIST_REQUEST, any_of([present(LIST_REQUEST)]), MemberOptions::default()).await?;
-            let next_request = Instant::now() + POLL_INTERVAL;
+            let is_quiet = self.context.config.has_long_keep_alive();
+            let next_request = Instant::now() + if is_quiet { QUIET_POLL_INTERVAL } else { POLL_INTERVAL };
             while let Ok(request) = tokio::time::timeout_at(next_request, member.next()).await {
                 let request = request.ok_or_else(|| failed(&"the group has ended"))?;
                 let lines = self.context.admission.revocations();

@@ -159,7 +159,7 @@ async fn the_metered_profile_at_the_leaf_alone_makes_an_idle_link_quiet() {
     assert!((200..=400).contains(&bytes), "{bytes}");
     assert_delivers(&publisher, &subscriber, -1).await;
     assert_eq!(valve.connections.load(Ordering::Relaxed), 1);
-    for node in [hub, leaf] {
+    for node in [&hub, &leaf] {
         let links = node.status_report().await.unwrap().link_traffic;
         let [link] = Vec::from_iter(links.values())[..] else { panic!("{links:?}") };
         assert!(link.keep_alive_ms == 60_000 && link.round_trip_us.is_some(), "{link:?}");
