@@ -56,6 +56,8 @@ pub(super) struct Connection {
     pub(super) aliases: Aliases,
     /// SUBSCRIBE and UNSUBSCRIBE requests that the broker has not answered yet.
     pub(super) pending: FuturesUnordered<BoxFuture<'static, Outcome>>,
+    /// The time at which the latest of these requests arrived.
+    pub(super) last_request: Instant,
     /// One and a half times the keep-alive interval, if there is one.
     pub(super) idle_timeout: Option<Duration>,
     /// The time of CONNECT, and an upper bound on the queued events from before it.
@@ -206,6 +208,9 @@ impl Connection {
         match packet {
             Packet::Publish(publish) => {
                 self.device.count_received(publish.payload.len());
+                if !self.pending.is_empty() {
+                    Box::pin(self.await_recent()).await?;
+                }
                 self.incoming.publish(*publish).await?;
             }
             Packet::PublishAck(ack) => self.outgoing.on_acknowledged(ack.packet_id),
@@ -228,6 +233,8 @@ impl Connection {
                     let detail = "DISCONNECT cannot set a session expiry if CONNECT had none";
                     return Err(Malformed::new(Reason::ProtocolError, detail).into());
                 }
+                // An error must not turn a normal disconnect into one that publishes the will.
+                let _ = Box::pin(self.await_recent()).await;
                 return Err(CloseReason::Disconnected(disconnect));
             }
             _ => return Err(Malformed::new(Reason::ProtocolError, "unexpected packet type").into()),

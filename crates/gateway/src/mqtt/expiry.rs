@@ -9,7 +9,7 @@ use super::service::Service;
 use super::shared;
 use super::stored::{self, ClientEntry, Entries, seconds};
 use super::will::Will;
-use crate::access::Behalf;
+use crate::access::Caller;
 use enroute_session::{ClientError, OpenMode, OpenSession, SessionChange};
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,9 +73,9 @@ async fn maintain(service: &Service, name: &str) -> Result<(), ClientError> {
 async fn publish_will(service: &Service, client: &ClientEntry, will: &Will) -> Result<(), ClientError> {
     let is_known = service.policy.get().may_exist(client.user.as_deref());
     let Some(event) = will.event().filter(|_| is_known) else { return Ok(()) };
-    let behalf = client.user.clone().map_or(Behalf::Anybody, Behalf::User);
+    let caller = client.user.as_deref().map_or_else(Caller::default, |user| Caller::named(user.into()));
     let publish = async {
-        let publisher = service.app.client(behalf, "mqtt will", 1).await?;
+        let publisher = service.app.sessions(&caller).await?.publisher.clone();
         publisher.publish_as(service.mode(&will.publish), event).await
     };
     match publish.await {

@@ -110,7 +110,7 @@ async fn authenticate(service: &Service, wire: &mut Wire, peer: &Peer) -> Result
         Refused(reason, denied.detail().to_owned())
     })?;
     let caller = device.caller();
-    // Whoever publishes a stored will knows only the user's name, so the rights are checked now.
+    // The home that publishes a stored will knows only the user's name, so the rights are checked now.
     let will = will.filter(|will| will.authorized_event(caller).is_some());
     let owner = ClientEntry { user: caller.name().map(str::to_owned), id: device.client_id().to_owned(), expiry };
     let software = format!("mqtt{} {} {caller}", if wire.codec.is_5() { "5" } else { "3" }, owner.id);
@@ -263,6 +263,7 @@ async fn start(service: Arc<Service>, mut wire: Wire, applicant: Applicant, clai
         aliases: Aliases::new(connect.topic_alias_max),
         pending: FuturesUnordered::new(),
         idle_timeout: (keep_alive > 0).then(|| seconds(keep_alive.into()) * 3 / 2),
+        last_request: Instant::now(),
         since: Instant::now(),
         offline_backlog: state.backlog,
     });

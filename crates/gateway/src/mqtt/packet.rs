@@ -26,7 +26,7 @@ const MAX_CONNECT_BYTES: usize = 64 << 10;
 pub(super) const MAX_PAYLOAD_BYTES: usize = Limit::Payload.default_maximum();
 /// Maximum size of later packets: the largest payload plus headers.
 pub(super) const MAX_PACKET_BYTES: usize = MAX_PAYLOAD_BYTES + (64 << 10);
-/// The size that CONNACK announces. No packet of this size has too large a payload, because headers take 8 bytes or more.
+/// The size that CONNACK announces. Headers take at least 8 bytes, so the payload of such a packet always fits.
 pub(super) const MAX_SAFE_PACKET_BYTES: usize = MAX_PAYLOAD_BYTES + 8;
 /// Mosquitto sets this bit in the protocol level of a bridge.
 const BRIDGE: u8 = 0x80;

@@ -1,5 +1,5 @@
 //! SUBSCRIBE and UNSUBSCRIBE. SUBACK is sent once the subscription has reached all brokers, or after a few seconds.
-//! Other packets are processed meanwhile.
+//! If that takes long, other packets are processed meanwhile.
 
 use super::connection::{CloseReason, Connection};
 use super::outgoing::Source;
@@ -18,10 +18,12 @@ use futures::{FutureExt, StreamExt, TryFutureExt};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// Maximum wait for a subscription to propagate. Some clients give up after ten seconds.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum time that a PUBLISH waits for the requests before it.
+const ORDERING_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum time that CONNACK waits for the groups of a resumed session.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -83,6 +85,7 @@ impl Connection {
             });
         }
         let id = subscribe.packet_id;
+        self.last_request = Instant::now();
         self.pending.push(Box::pin(async move { Outcome::Subscribed(id, join_all(attempts).await) }));
         Ok(())
     }
@@ -99,6 +102,7 @@ impl Connection {
             status.push(UnsubscribeAckReason::Success);
             withdrawing.push(self.withdraw(number, pattern));
         }
+        self.last_request = Instant::now();
         let (packet_id, properties) = (unsubscribe.packet_id, Vec::new());
         let ack = UnsubscribeAck { packet_id, properties, reason_string: None, status };
         self.pending.push(Box::pin(async move { Outcome::Unsubscribed(try_join_all(withdrawing).await.map(|_| ack)) }));
@@ -160,6 +164,18 @@ impl Connection {
             Outcome::Unsubscribed(ack) => {
                 self.put(Packet::UnsubscribeAck(ack.map_err(|error| Malformed::new(Reason::ServerBusy, error))?));
             }
+        }
+        Ok(())
+    }
+
+    /// Gives recent requests some time to complete. Many clients publish without waiting for SUBACK, and expect that
+    /// their subscription applies to the message or its response.
+    pub(super) async fn await_recent(&mut self) -> Result<(), CloseReason> {
+        let deadline = self.last_request + ORDERING_TIMEOUT;
+        while Instant::now() < deadline
+            && let Ok(Some(outcome)) = timeout_at(deadline, self.pending.next()).await
+        {
+            self.on_outcome(outcome)?;
         }
         Ok(())
     }

@@ -46,8 +46,8 @@ pub(super) struct Subscriptions {
     all: BTreeMap<u32, Subscription>,
     numbers: HashMap<String, u32>,
     last: u32,
-    /// The shapes of the topic filters so far. A topic matches at most one topic filter of each shape, and even a client
-    /// with thousands of subscriptions uses few shapes.
+    /// The shapes of the topic filters so far. A topic matches at most one topic filter of each shape, and even a
+    /// client with thousands of subscriptions uses few shapes.
     shapes: BTreeSet<Shape>,
     views: BTreeSet<u32>,
 }

@@ -97,7 +97,7 @@ impl Connection {
                 (Reason::SessionTakenOver, None)
             }
             CloseReason::SessionLost(error) => {
-                tracing::info!(client = self.software, %error, "disconnecting an MQTT client: its session is unavailable");
+                tracing::info!(client = self.software, %error, "an MQTT client has lost its session");
                 (Reason::UnspecifiedError, Some(error.to_string()))
             }
             CloseReason::Stopping => (Reason::ServerShuttingDown, None),

@@ -1,6 +1,6 @@
 //! Subscription filters, options and permissions.
 
-use super::client::{Client, id, message, with_qos};
+use super::client::{Client, id, message, subscription, with_qos};
 use crate::site::{Site, user};
 use rmqtt_codec::types::QoS;
 use rmqtt_codec::v5::{Connect, ConnectAckReason, Packet, Subscribe, SubscriptionOptions};
@@ -123,4 +123,14 @@ async fn users_have_their_rights_here_too() {
     }
     let metrics = site.call("GET /metrics", "authorization: Bearer secret", "").await.body;
     assert!(metrics.contains("\nenroute_refused_messages_total 1\n"), "{metrics}");
+}
+
+#[tokio::test]
+async fn a_subscription_applies_to_a_message_that_is_sent_before_its_suback() {
+    let site = Site::mqtt("").await;
+    let mut client = Client::new(&site, "a").await;
+    client.send(subscription("a", with_qos(QoS::AtMostOnce), &[])).await;
+    client.send(message("a", "1", QoS::AtMostOnce)).await;
+    assert!(matches!(client.next().await, Packet::SubscribeAck(_)));
+    assert_eq!(client.message().await.payload, "1");
 }
