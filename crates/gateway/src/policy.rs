@@ -65,7 +65,7 @@ impl Policy {
             listener.check().map_err(|reason| GatewayError::Listener { address, reason })?;
         }
         if let Some(previous) = previous {
-            settings = previous.running_listeners(settings);
+            settings = previous.running_listeners(settings)?;
         }
         let (mut passwords, mut acls) = (Files::new(PasswordFile::parse), Files::new(AclFile::parse));
         let (mut files, mut listeners) = (Vec::new(), Vec::new());
@@ -96,17 +96,20 @@ impl Policy {
 
     /// Returns the new settings of each running listener. One that was removed, or whose address or transport has
     /// changed, keeps its old settings until a restart.
-    fn running_listeners(&self, mut configured: Vec<Listener>) -> Vec<Listener> {
-        let mut main = Some(configured.remove(MAIN_LISTENER));
-        let running = self.listeners.iter().map(|ListenerPolicy { settings: old, .. }| {
-            let is_same = |new: &Listener| (new.address, new.scheme()) == (old.address, old.scheme());
-            let new = match main.take() {
-                Some(main) => Some(main).filter(is_same),
-                None => configured.iter().position(is_same).map(|index| configured.remove(index)),
-            };
-            new.unwrap_or_else(|| old.clone())
-        });
-        running.collect()
+    fn running_listeners(&self, mut configured: Vec<Listener>) -> Result<Vec<Listener>, GatewayError> {
+        let mut running = Vec::new();
+        // The main listeners are first in both lists, and match no other.
+        let mut main = vec![configured.remove(MAIN_LISTENER)];
+        for (index, ListenerPolicy { settings: old, .. }) in self.listeners.iter().enumerate() {
+            let candidates = if index == MAIN_LISTENER { &mut main } else { &mut configured };
+            let same = candidates.iter().position(|new| (new.address, new.scheme()) == (old.address, old.scheme()));
+            running.push(same.map_or_else(|| old.clone(), |same| candidates.remove(same)));
+        }
+        // A mistake in the others must not go unnoticed until the restart.
+        for waiting in main.iter().chain(&configured) {
+            Tls::load(waiting)?;
+        }
+        Ok(running)
     }
 
     /// Returns the listener at which a client has connected.
@@ -136,7 +139,13 @@ impl GatewayConfig {
     pub(crate) fn all_listeners(&self) -> Vec<Listener> {
         let (certificate, key) = (self.certificate.clone(), self.key.clone());
         let main = Listener { certificate, key, ..Listener::new(DEFAULT_MQTT_ADDRESS) };
-        std::iter::once(main).chain(self.listeners.iter().cloned()).collect()
+        // A listener that outlives its entry must keep the files that it has inherited.
+        let with_files = |listener: &Listener| Listener {
+            password_file: listener.password_file.clone().or_else(|| self.password_file.clone()),
+            acl_file: listener.acl_file.clone().or_else(|| self.acl_file.clone()),
+            ..listener.clone()
+        };
+        std::iter::once(main).chain(self.listeners.iter().map(with_files)).collect()
     }
 
     /// Reads the certificates, password files and ACL files as a starting gateway would. Returns a warning if a

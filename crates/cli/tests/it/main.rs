@@ -11,6 +11,7 @@ mod filters;
 mod gateway;
 mod groups;
 mod health;
+mod import;
 mod input;
 mod leaves;
 mod logging;

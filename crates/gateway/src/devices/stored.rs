@@ -9,6 +9,7 @@ use enroute_session::{Client, ClientError, SessionInfo};
 pub(super) async fn sessions(client: &Client) -> Result<(Vec<DeviceInfo>, MqttStatus), ClientError> {
     let (status, mut totals) = (client.status_ext().await?, MqttStatus::default());
     (totals.backlog, totals.messages_dropped) = (status.sessions_waiting, status.counters.session_dropped);
+    totals.retained = status.retained.messages;
     if status.sessions == 0 {
         return Ok((Vec::new(), totals));
     }

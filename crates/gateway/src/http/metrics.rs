@@ -63,6 +63,7 @@ const HELP: &[(&str, &str)] = &[
     ("resent", "Control messages retransmitted."),
     ("resyncs", "Full resynchronizations of this broker's filters."),
     ("seen_again", "Duplicate events discarded."),
+    ("session_dropped", "Messages that stored sessions lost to a limit, to retention or to a conflict."),
     ("strays", "Stale events discarded because their leaf had moved to another parent."),
     ("subscriptions", "Subscriptions of connected clients."),
     ("unsigned_brokers", "Reachable brokers that do not sign their routing records."),
@@ -206,6 +207,7 @@ fn of_mqtt(mqtt: &MqttStatus) -> Vec<Family> {
         ("disconnected", "Sessions stored at this broker whose clients are not connected.", mqtt.disconnected),
         ("subscriptions", "Subscriptions of connected and disconnected MQTT clients.", mqtt.subscriptions),
         ("backlog", "Messages that wait in the sessions stored at this broker.", mqtt.backlog),
+        ("retained", "Retained messages.", mqtt.retained),
     ];
     let counters = [
         ("connections_accepted", "Accepted MQTT connections.", mqtt.connections_accepted),

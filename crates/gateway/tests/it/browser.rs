@@ -1,6 +1,7 @@
 //! Tests the dashboard in a headless browser. Without a browser on `PATH` the tests are skipped, or fail if
 //! `ENROUTE_REQUIRE_TOOLS` is set.
 
+use crate::mqtt::client::Client;
 use crate::site::{Site, soon, user};
 use enroute_node::Node;
 use futures::{SinkExt, StreamExt};
@@ -211,5 +212,18 @@ async fn login_requires_a_valid_token() {
     browser.write("#token", "ann's").await;
     browser.click("#login button").await;
     browser.shows("#about", "Standalone broker").await;
+    browser.close().await;
+}
+
+#[tokio::test]
+async fn devices_are_shown_as_text_and_can_be_searched() {
+    let site = Site::mqtt("").await;
+    let _devices = (Client::new(&site, "<b>pump</b>").await, Client::new(&site, "valve").await);
+    let Some(mut browser) = Browser::open(&site, "devices").await else { return };
+    browser.shows("#device-totals", "2 connected").await;
+    browser.shows("#tables tbody", "<b>pump</b>").await;
+    browser.write("#find-device", "val").await;
+    browser.shows("#tables h3", "MQTT clients (1)").await;
+    browser.shows("#tables tbody", "valve").await;
     browser.close().await;
 }

@@ -9,6 +9,7 @@ mod health;
 mod hostile;
 mod mqtt;
 mod openapi;
+mod operator;
 mod page;
 mod publish;
 mod reload;

@@ -1,0 +1,92 @@
+//! `enroute config import`, `enroute config password` and `enroute status --devices`.
+
+use crate::support::{Broker, Finished, Running, Scratch, run};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+fn import(scratch: &Scratch, configuration: &str) -> Finished {
+    scratch.write("passwords", "");
+    scratch.write("acl", "pattern a/%c");
+    run(&["config", "import", &scratch.write("mosquitto.conf", configuration)], "")
+}
+
+/// Describes each listener by its address and the names of its other settings. A setting that is false is left out.
+fn listeners(text: &str) -> Vec<String> {
+    let table: toml::Table = text.parse().unwrap();
+    let gateway = table["gateway"].as_table().unwrap();
+    let describe = |listener: &toml::Value| {
+        let shared = gateway.iter().filter(|(name, _)| name.ends_with("_file"));
+        let settings = listener.as_table().unwrap().iter().chain(shared);
+        let set = settings.filter(|(name, value)| *name != "address" && value.as_bool() != Some(false));
+        let mut words: Vec<&str> = set.map(|(name, _)| name.as_str()).collect();
+        words.sort_unstable();
+        words.insert(0, listener["address"].as_str().unwrap());
+        words.join(" ")
+    };
+    gateway["listeners"].as_array().unwrap().iter().map(describe).collect()
+}
+
+/// Connects with MQTT 3.1.1, and returns the connection and the return code.
+fn connect(address: &str, password: &str) -> (TcpStream, u8) {
+    let mut body = b"\0\x04MQTT\x04\xc2\0\0".to_vec();
+    for text in ["pump", "ann", password] {
+        body.extend([&[0, text.len() as u8], text.as_bytes()].concat());
+    }
+    let (mut stream, mut ack) = (TcpStream::connect(address).unwrap(), [0; 4]);
+    stream.write_all(&[&[0x10, body.len() as u8], &body[..]].concat()).unwrap();
+    stream.read_exact(&mut ack).unwrap();
+    (stream, ack[3])
+}
+
+#[test]
+fn the_table_of_configurations_holds() {
+    let scratch = Scratch::new("import");
+    for case in include_str!("../../testdata/mosquitto.txt").lines().filter(|line| !line.starts_with('#')) {
+        let [input, expected, message] = case.split('|').map(str::trim).collect::<Vec<_>>()[..] else {
+            panic!("{case}")
+        };
+        let result = import(&scratch, &format!("\u{feff}{}", input.replace("; ", "\r\n")));
+        assert!(result.stderr.contains(message), "{case}: {result:?}");
+        assert!(!format!("{result:?}").contains("hunter2"), "{case}: {result:?}");
+        match expected {
+            "error" => assert_eq!((result.code, result.stdout.as_str()), (Some(1), ""), "{case}"),
+            _ => assert_eq!(listeners(&result.succeeds().stdout).join("; "), expected, "{case}"),
+        }
+    }
+}
+
+#[test]
+fn included_files_are_read_in_order_and_each_starts_without_a_listener() {
+    let scratch = Scratch::new("include");
+    std::fs::create_dir(scratch.path("conf.d")).unwrap();
+    scratch.write("conf.d/a.conf", "allow_anonymous true\nlistener 1884 127.0.0.1\nmax_inflight_messages 5");
+    scratch.write("conf.d/B.conf", "allow_anonymous false\nprotocol websockets\npersistent_client_expiration 2m");
+    scratch.write("conf.d/c.conf.disabled", "allow_anonymous true");
+    let result = import(&scratch, "listener 1883 127.0.0.1\ninclude_dir conf.d\nmax_connections 5").succeeds();
+    assert_eq!(listeners(&result.stdout), ["127.0.0.1:1883 max_connections", "127.0.0.1:1884"]);
+    assert!(result.stderr.contains("B.conf:2: protocol"), "{result:?}");
+    assert!(result.stdout.contains("max_inflight = 5\nmax_session_expiry = \"60d\"\n"), "{result:?}");
+}
+
+#[test]
+fn an_imported_broker_admits_only_its_users_and_lists_them() {
+    let scratch = Scratch::new("imported");
+    scratch.write("users", &run(&["config", "password", "ann"], "secret\r\n").succeeds().stdout);
+    let text = import(&scratch, "listener 1883 127.0.0.1\npassword_file users\nacl_file acl").succeeds().stdout;
+    let file = scratch.write("enroute.toml", &text.replace(":1883", ":0"));
+    assert_eq!(run(&["config", "check", &file], "").succeeds().stderr, "");
+    let mut broker = Broker::of(Running::start(&["run", "--config", &file, "--listen", "127.0.0.1:0"]));
+    let address = broker.running.line().strip_prefix("gateway mqtt://").unwrap().to_owned();
+    let (pump, code) = connect(&address, "secret");
+    assert_eq!((code, connect(&address, "wrong").1), (0, 5));
+    broker.run(&["sub", "TRUE"], "").fails("local programs");
+    broker.run(&["pub"], "{}").fails("local programs");
+
+    let own = pump.local_addr().unwrap().to_string();
+    for command in [&["status"][..], &["status", "--devices", "ann"]] {
+        let text = broker.run(command, "").succeeds().stdout;
+        assert!(text.lines().any(|line| line.split_whitespace().take(3).eq(["pump", "ann", &own])), "{text}");
+    }
+    assert_eq!(broker.run(&["status", "--json", "--devices"], "").json()["connection"]["version"], "3.1.1");
+    assert_eq!(broker.run(&["status", "--devices", "valve"], "").succeeds().stdout, "");
+}

@@ -1,0 +1,114 @@
+//! Password files and ACL files.
+
+use super::{Device, Files, NOT_AUTHORIZED, PASSWORDS, login, reload};
+use crate::site::{Site, Stream, user};
+use rmqtt_codec::types::QoS;
+
+const ACL: &str = "user sha512\ntopic #\n\npattern own/%c/#\npattern deny own/%c/secret\n";
+
+#[tokio::test]
+async fn a_password_needs_its_user_and_never_counts_as_anonymous() {
+    let passwords = Files::new("passwords").setting("password_file", PASSWORDS);
+    for (more, anonymous) in [("", Some(Some(NOT_AUTHORIZED))), ("anonymous = true\n", None)] {
+        let site = Site::mqtt(&format!("{passwords}{more}{}", user("ann", "token"))).await;
+        let address = site.gateway.mqtt_address().unwrap();
+        let refusal = async |user, password| Device::at(address, login("a", user, password)).await.err();
+        for user in ["sha512", "pbkdf2", "long salt", "argon2id"].map(Some) {
+            assert_eq!(refusal(user, Some("secret")).await, None, "{user:?}");
+        }
+        assert_eq!((refusal(Some("any"), Some("token")).await, refusal(None, None).await), (None, anonymous));
+        for (user, password) in [(Some("pbkdf2"), Some("x")), (Some("pbkdf2"), None), (Some("x"), Some("secret"))] {
+            assert_eq!(refusal(user, password).await, Some(Some(NOT_AUTHORIZED)), "{user:?} {password:?}");
+        }
+    }
+    assert_eq!(Site::mqtt(&passwords).await.call("GET /status", "", "").await.status, 401);
+}
+
+#[tokio::test]
+async fn an_acl_file_decides_each_delivery_over_mqtt_and_http() {
+    let files = Files::new("acl");
+    let acl = files.setting("acl_file", &format!("topic read own/#\ntopic deny own/+/secret\n{ACL}"));
+    let site = Site::mqtt(&format!("anonymous = true\n{acl}{}", files.setting("password_file", PASSWORDS))).await;
+    let (mut admin, mut pump) =
+        (Device::new(&site, "x", Some("sha512")).await, Device::new(&site, "a", Some("pbkdf2")).await);
+    pump.subscribe(&["#", "forbidden"], QoS::AtMostOnce).await;
+    let mut stream = Stream::open(&site, "/v1/events?filter=TRUE", "").await;
+    for topic in ["forbidden", "own/a/secret", "own/b/x", "own/a/x"] {
+        assert!(admin.publish(topic).await);
+    }
+    assert_eq!(pump.message().await.topic, "own/a/x");
+    assert_eq!(stream.json().await["attributes"]["topic"], "own/b/x");
+    assert!(!pump.publish("own/b/x").await && !pump.publish("own/a/secret").await);
+    for request in ["POST /v1/topics/own/a/x", "POST /v1/events"] {
+        assert_eq!(site.call(request, "", "{}").await.status, 403, "{request}");
+    }
+}
+
+#[tokio::test]
+async fn a_reload_disconnects_only_the_clients_that_it_must() {
+    let files = Files::new("reload");
+    let settings = files.setting("acl_file", ACL) + &files.setting("password_file", PASSWORDS);
+    let site = Site::mqtt(&settings).await;
+    let mut removed = Device::new(&site, "removed", Some("argon2id")).await;
+    let mut writer = Device::new(&site, "writer", Some("pbkdf2")).await;
+    let mut narrowed = Device::new(&site, "narrowed", Some("pbkdf2")).await;
+    let mut reader = Device::new(&site, "reader", Some("sha512")).await;
+    narrowed.subscribe(&["#"], QoS::AtMostOnce).await;
+    reader.subscribe(&["news/+"], QoS::AtMostOnce).await;
+    assert!(!writer.publish("news/a").await);
+
+    files.setting("acl_file", "not a rule");
+    assert!(site.gateway.reload(&toml::from_str(&settings).unwrap()).is_err());
+    files.setting("acl_file", &format!("{ACL}topic deny news/a\npattern news/#"));
+    files.setting("password_file", &PASSWORDS.replace("argon2id:", "other:"));
+    reload(&site, &settings);
+    assert!(!removed.is_connected().await, "its user is gone");
+    assert!(!narrowed.is_connected().await, "it must subscribe again to receive the news");
+    assert!(writer.publish("news/a").await && writer.publish("news/b").await);
+    assert_eq!(reader.message().await.topic, "news/b");
+    Device::new(&site, "new", Some("other")).await;
+
+    reload(&site, "");
+    assert!(Device::at(site.gateway.mqtt_address().unwrap(), login("a", None, None)).await.is_err());
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn mosquitto_decides_the_same_with_the_same_files() {
+    use enroute_testkit::find_program;
+    use std::process::Stdio;
+    use tokio::io::{AsyncBufReadExt, BufReader};
+    use tokio::process::Command;
+
+    let Some(mosquitto) = find_program(&["mosquitto", "../sbin/mosquitto"]) else { return };
+    let Some(passwd) = find_program(&["mosquitto_passwd"]) else { return };
+    let files = Files::new("mosquitto");
+    let passwords =
+        files.setting("password_file", &format!("long name:{}\n", enroute_gateway::hash_password(b"secret")));
+    for (user, hash) in [("ann", "sha512"), ("root", "sha512-pbkdf2")] {
+        let mut command = Command::new(&passwd);
+        command.args(["-H", hash, "-b", "password_file", user, "secret"]).current_dir(&files.0);
+        assert!(command.output().await.unwrap().status.success());
+    }
+    let acl = files.setting("acl_file", include_str!("../../../testdata/acl.txt"));
+    let site = Site::mqtt(&format!("anonymous = true\n{passwords}{acl}")).await;
+    // A socket's path is limited to about 100 bytes. `user` has an effect only for root.
+    let socket = std::env::temp_dir().join(format!("enroute-mosquitto-{}", std::process::id()));
+    let options = "user root\nallow_anonymous true\npassword_file password_file\nacl_file acl_file";
+    files.setting("mosquitto.conf", &format!("listener 0 {}\n{options}\n", socket.display()));
+    let mut command = Command::new(mosquitto);
+    command.args(["-c", "mosquitto.conf"]).current_dir(&files.0).stderr(Stdio::piped()).kill_on_drop(true);
+    let mut process = command.spawn().unwrap();
+    let mut log = BufReader::new(process.stderr.take().unwrap()).lines();
+    while !crate::site::soon(log.next_line()).await.unwrap().expect("Mosquitto starts").ends_with("running") {}
+
+    let cases = include_str!("../../../testdata/acl-cases.txt").lines();
+    for case in cases.take_while(|line| !line.starts_with("// Mosquitto")).filter(|line| !line.starts_with("//")) {
+        let [user, id, topic, _] = case.split('|').map(str::trim).collect::<Vec<_>>()[..] else { panic!("{case}") };
+        let user = Some(user).filter(|user| *user != "-");
+        let stream = tokio::net::UnixStream::connect(&socket).await.unwrap();
+        let mut theirs = Device::over(stream, login(id, user, user.and(Some("secret")))).await.unwrap();
+        assert_eq!(Device::new(&site, id, user).await.publish(topic).await, theirs.publish(topic).await, "{case}");
+    }
+    std::fs::remove_file(socket).unwrap();
+}
