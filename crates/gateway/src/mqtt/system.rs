@@ -3,12 +3,13 @@
 //! They behave like retained QoS 0 messages: a new subscription receives every value, and then those that change.
 
 use super::packet::{Publish, PublishProperties, QoS};
-use crate::access::Caller;
+use crate::access::{Behalf, Caller};
 use crate::app::App;
 use crate::devices::system::Values;
 use crate::{payload, topics};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
+use futures::future::BoxFuture;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::pending;
 use std::num::NonZeroU32;
@@ -32,6 +33,8 @@ struct State {
 
 struct Subscription {
     filter: Filter,
+    /// Yields the filter, until it has done so.
+    approval: Option<BoxFuture<'static, Filter>>,
     id: Option<NonZeroU32>,
     /// Whether it has not received any values yet.
     is_new: bool,
@@ -42,18 +45,19 @@ impl SystemFeed {
         SystemFeed { app, caller, state: None }
     }
 
-    /// Adds or replaces a subscription, if its topic filter starts with `$SYS`. `filter` is the approved filter.
+    /// Adds or replaces a subscription, if its topic filter starts with `$SYS`.
     pub(super) fn subscribe(&mut self, pattern: &str, filter: Filter, id: Option<NonZeroU32>) {
         if !pattern.starts_with("$SYS/") {
             return;
         }
-        let updates = self.app.devices().system.subscribe();
-        let (previous, subscriptions, queue) = match self.state.take() {
-            Some(state) => (state.previous, state.subscriptions, state.queue),
-            None => Default::default(),
-        };
-        let state = self.state.insert(Box::new(State { updates, previous, subscriptions, queue }));
-        state.subscriptions.insert(pattern.to_owned(), Subscription { filter, id, is_new: true });
+        let state = self.state.get_or_insert_with(|| {
+            let updates = self.app.devices().system.subscribe();
+            let (previous, subscriptions, queue) = Default::default();
+            Box::new(State { updates, previous, subscriptions, queue })
+        });
+        let approval = Some(Box::pin(approve(self.app.clone(), self.caller.behalf(), filter)) as _);
+        let subscription = Subscription { filter: Filter::never(), approval, id, is_new: true };
+        state.subscriptions.insert(pattern.to_owned(), subscription);
     }
 
     pub(super) fn unsubscribe(&mut self, pattern: &str) {
@@ -66,6 +70,13 @@ impl SystemFeed {
         loop {
             if let Some(publish) = state.queue.pop_front() {
                 return publish;
+            }
+            for subscription in state.subscriptions.values_mut() {
+                if let Some(approval) = &mut subscription.approval {
+                    subscription.filter = approval.await;
+                    subscription.approval = None;
+                    state.updates = self.app.devices().system.subscribe();
+                }
             }
             if state.updates.changed().await.is_err() {
                 return pending().await;
@@ -101,6 +112,17 @@ impl State {
             subscription.is_new = false;
         }
         self.previous = values;
+    }
+}
+
+/// Returns the part of a filter that the broker's access rules permit. The values never pass through the broker, so a
+/// brief subscription asks for its decision.
+async fn approve(app: App, behalf: Behalf, filter: Filter) -> Filter {
+    const NAME: &str = "$SYS";
+    let Ok(client) = app.client(behalf, "mqtt $SYS", 1).await else { return Filter::never() };
+    match client.subscribe(NAME, filter.clone()).await {
+        Ok(_) => client.narrowed(NAME).unwrap_or(filter),
+        Err(_) => Filter::never(),
     }
 }
 

@@ -75,3 +75,13 @@ async fn system_topics_need_their_own_subscription_and_right() {
     assert!(third.publish("a").await);
     assert_eq!(plain.message().await.topic, "a");
 }
+
+#[tokio::test]
+async fn an_access_rule_narrows_the_system_topics() {
+    let rules = "[[access.rule]]\nname = 'all'\nwho = ['*']\nsubscribe = \"topic.l3 = 'uptime'\"\nnarrow = true";
+    let node = Node::builder().access(move || Ok(AccessRules::from_toml(rules).unwrap()));
+    let site = Site::of(node, "mqtt = '127.0.0.1:0'").await;
+    let mut device = Device::new(&site, "device", None).await;
+    device.subscribe(&["$SYS/#"], QoS::AtMostOnce).await;
+    assert_eq!(device.message().await.topic, "$SYS/broker/uptime", "the version would come first");
+}
