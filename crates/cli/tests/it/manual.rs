@@ -52,7 +52,7 @@ fn every_option_of_every_command_is_in_the_manual() {
 #[test]
 fn every_setting_is_in_the_manual() {
     let example = run(&["config", "example"], "").stdout;
-    let is_name = |name: &&str| name.chars().all(|c| c.is_ascii_lowercase() || c == '_');
+    let is_name = |name: &&str| name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
     let lines = example.lines().filter_map(|line| line.trim_start_matches(['#', ' ']).split_once(" = "));
     let known: BTreeSet<&str> = lines.map(|(name, _)| name).filter(is_name).collect();
     let page = page("configuration.md");

@@ -117,7 +117,7 @@ impl GatewayConfig {
 }
 
 fn read_pem<T: PemObject>(file: &Path) -> Result<Vec<T>, GatewayError> {
-    let text = std::fs::read(file).map_err(|error| certificate_error(file, error))?;
+    let text = std::fs::read(file).map_err(|error| certificate_error(file, pem::Error::Io(error)))?;
     let items = T::pem_slice_iter(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text));
     items.collect::<Result<_, _>>().map_err(|error| certificate_error(file, error))
 }
