@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// The limit on the bytes that cross a link in both directions, as a multiple of the needed bytes.
 const MAX_OVERHEAD: f64 = 1.2;
+/// The most bytes per second of a slow link.
+const MAX_SLOW_BANDWIDTH: u64 = 125_000;
 /// The bytes that each connection may use to synchronise link states, subscriptions and positions.
 const BYTES_PER_CONNECTION: u64 = 3_000;
 /// The limit on the time for which links are intact until the last delivery, as a multiple of the needed time.
@@ -97,6 +99,7 @@ impl World {
     /// Stops measuring, and checks the bytes and the time that the deliveries have taken.
     pub(crate) fn check_links(&mut self) {
         let Some(usage) = self.oracle.link_usage.take() else { return };
+        let (took, periods) = usage.intact_at_last_delivery;
         let mut needed_time = Duration::ZERO;
         for link in 0..self.link_count() {
             let Some(bandwidth) = self.net.edges[link].bandwidth else { continue };
@@ -105,12 +108,16 @@ impl World {
             needed_time = needed_time.max(transfer_time);
             let (needed, sent) = (directions[0] + directions[1], usage.bytes.get(&link).copied().unwrap_or(0));
             let connections = u64::from(usage.connections.get(&link).copied().unwrap_or(0).max(1));
-            if needed > 0 && sent > (needed as f64 * MAX_OVERHEAD) as u64 + connections * BYTES_PER_CONNECTION {
+            // A parent reads ahead for its leaves and stores nothing, so it reads those events again after each cut.
+            let may_repeat = bandwidth > MAX_SLOW_BANDWIDTH && periods > 1;
+            if needed > 0
+                && !may_repeat
+                && sent > (needed as f64 * MAX_OVERHEAD) as u64 + connections * BYTES_PER_CONNECTION
+            {
                 let name = self.link_name(link);
                 self.complain(format!("too many bytes crossed a slow link: {sent} on {name}, which needed {needed}"));
             }
         }
-        let (took, periods) = usage.intact_at_last_delivery;
         if took > needed_time.mul_f64(MAX_SLOWDOWN) + self.connection_time() * periods {
             let [took, needed] = [took, needed_time].map(|time| time.as_secs_f64());
             self.complain(format!(
