@@ -34,7 +34,7 @@ use crate::envelope::session::{CircuitId, SessionMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
-use crate::{BrokerId, ClientId, CommandExt, Refusal, Reply, ReplyExt, RequestId, SessionNotice, Time};
+use crate::{BrokerId, ClientId, CommandExt, Refusal, Reply, ReplyExt, RequestId, Role, SessionNotice, Time};
 use circuits::Circuit;
 use holder::{Handle, Holders};
 use home::Home;
@@ -45,8 +45,10 @@ use std::time::Duration;
 
 /// A session that has lost its holder in a failure is not due for this long, so that its client can reconnect first.
 const RECONNECT_GRACE: Duration = Duration::from_secs(3);
-/// The longest time after a restart for which alarms wait for a former peer. That peer is then forgotten.
+/// The longest time after a restart for which alarms wait for a former peer. That peer is then forgotten. The wait
+/// for a leaf is shorter, because leaves are often offline.
 const FORMER_PEER_WAIT: Duration = Duration::from_secs(300);
+const FORMER_LEAF_WAIT: Duration = Duration::from_secs(40);
 /// The most sessions in one report of those that are due.
 const MAX_DUE_NAMES: usize = 256;
 
@@ -98,8 +100,8 @@ pub(crate) struct Sessions {
     home: Home,
     /// The clients that wait for sessions to be due.
     watchers: BTreeSet<ClientId>,
-    /// After a restart, the peers that have not announced their sessions again.
-    former_peers: BTreeSet<BrokerId>,
+    /// After a restart, the peers that have not announced their sessions again, each with the end of the wait.
+    former_peers: BTreeMap<BrokerId, Time>,
     /// The earliest time for alarms after a restart, until they have begun.
     alarms_from: Option<Time>,
 }
@@ -147,10 +149,17 @@ impl Sessions {
 
     pub(crate) fn on_recovered(&mut self, streams: &Streams, net: &Network) {
         if streams.storage.has_session_state() {
-            self.former_peers = streams.storage.session_peers().clone();
+            for (peer, role) in streams.storage.session_peers() {
+                self.await_former_peer(*peer, *role, net);
+            }
             self.alarms_from = Some(net.cx.now + RECONNECT_GRACE);
             self.activate();
         }
+    }
+
+    fn await_former_peer(&mut self, peer: BrokerId, role: Role, net: &Network) {
+        let wait = if role == Role::Leaf { FORMER_LEAF_WAIT } else { FORMER_PEER_WAIT };
+        self.former_peers.insert(peer, net.cx.started_at + wait);
     }
 
     pub(crate) fn on_client_disconnected(&mut self, client: ClientId, net: &Network) {
@@ -236,13 +245,14 @@ impl Sessions {
     /// Tells a watcher about the sessions that are due, or schedules the next check.
     fn report_due(&mut self, lower: &mut Layers) {
         let (storage, cx) = (&mut lower.streams.storage, &mut lower.net.cx);
-        let last_hope = cx.started_at + FORMER_PEER_WAIT;
-        if !self.former_peers.is_empty() && cx.now >= last_hope {
-            let gone = std::mem::take(&mut self.former_peers);
-            let peers = storage.session_peers().difference(&gone).copied().collect();
-            storage.set_session_peers(peers, cx);
-        }
-        let from = if self.former_peers.is_empty() { self.alarms_from.unwrap_or_default() } else { last_hope };
+        let now = cx.now;
+        self.former_peers.retain(|peer, until| {
+            if *until <= now {
+                storage.set_session_peer(*peer, None, cx);
+            }
+            *until > now
+        });
+        let from = self.former_peers.values().copied().chain(self.alarms_from).max().unwrap_or_default();
         self.alarms_from.take_if(|_| cx.now >= from);
         while cx.now >= from
             && storage.next_alarm(cx) == Some(Duration::ZERO)

@@ -241,8 +241,10 @@ impl Sessions {
             self.drop_circuits_through(id, lower);
             self.stop_asking(id, lower);
         }
-        if self.alarms_from.is_some() && lower.streams.storage.session_peers().contains(&id) {
-            self.former_peers.insert(id);
+        match lower.streams.storage.session_peers().get(&id) {
+            Some(role) if self.alarms_from.is_some() => self.await_former_peer(id, *role, lower.net),
+            Some(Role::Leaf) => lower.streams.storage.set_session_peer(id, None, &mut lower.net.cx),
+            _ => {}
         }
         self.peers.all.remove(&id);
         self.timers.set(SessionTimer::Probe(id), None);
@@ -315,7 +317,7 @@ impl Sessions {
             if let Some(peer) = self.peers.all.get_mut(&from) {
                 peer.channel = None;
             }
-            self.note_answered(from, kind);
+            self.note_answered(from, kind, lower);
         }
     }
 
@@ -323,19 +325,27 @@ impl Sessions {
     pub(super) fn on_synced(&mut self, from: BrokerId, lower: &mut Layers) {
         let Some(peer) = self.peers.all.get_mut(&from) else { return };
         peer.is_synced = true;
-        let (kind, storage) = (peer.kind, &mut lower.streams.storage);
-        let remembered = match kind {
-            PeerKind::Core => storage.session_peers().iter().copied().chain([from]).collect(),
-            PeerKind::Parent => [from].into(),
-            PeerKind::Leaf(_) => return,
+        let kind = peer.kind;
+        self.note_answered(from, kind, lower);
+        let role = match kind {
+            PeerKind::Core => Role::Core,
+            PeerKind::Parent => Role::Parent,
+            PeerKind::Leaf(_) => Role::Leaf,
         };
-        storage.set_session_peers(remembered, &mut lower.net.cx);
-        self.note_answered(from, kind);
+        lower.streams.storage.set_session_peer(from, Some(role), &mut lower.net.cx);
     }
 
-    fn note_answered(&mut self, peer: BrokerId, kind: PeerKind) {
-        // Any parent speaks for the whole network.
-        self.former_peers.retain(|former| *former != peer && kind != PeerKind::Parent);
+    /// Stops waiting for a former peer. Any parent speaks for all earlier ones.
+    fn note_answered(&mut self, peer: BrokerId, kind: PeerKind, lower: &mut Layers) {
+        self.former_peers.remove(&peer);
+        if kind == PeerKind::Parent {
+            let others =
+                lower.streams.storage.session_peers().iter().filter(|(id, role)| **id != peer && **role != Role::Leaf);
+            for other in others.map(|(id, _)| *id).collect::<Vec<_>>() {
+                self.former_peers.remove(&other);
+                lower.streams.storage.set_session_peer(other, None, &mut lower.net.cx);
+            }
+        }
     }
 
     /// Sends the packets of all channels, and sets their timers.

@@ -43,6 +43,10 @@ impl Sessions {
         if home == lower.net.cx.identity.id {
             return;
         }
+        // A former leaf may have found another parent.
+        if home != from && self.former_peers.remove(&home).is_some() {
+            lower.streams.storage.set_session_peer(home, None, &mut lower.net.cx);
+        }
         let peers = self.routes.entry(home).or_default();
         peers.retain(|peer| *peer != from);
         peers.push(from);

@@ -106,6 +106,32 @@ fn a_broker_that_returns_reports_only_the_sessions_that_have_not_moved() {
 }
 
 #[test]
+fn a_broker_that_returns_waits_for_its_leaf_but_not_for_long() {
+    for (returns, expected) in [(true, &["dead"][..]), (false, &["dead", "moved"])] {
+        let mut world = new_world();
+        let [a] = cores(&mut world);
+        let site = leaf(&mut world, "site", a);
+        for name in ["moved", "dead"] {
+            Holder::open(&mut world, a, name, OpenMode::Clean, with_will());
+        }
+        world.advance(SECOND);
+        world.kill(a);
+        Holder::open(&mut world, site, "moved", OpenMode::Clean, with_will());
+        world.start_with_log("core0");
+        let watcher = watch(&mut world, a);
+        world.advance(20 * SECOND);
+        if returns {
+            world.attach(site, a);
+        }
+        world.advance(if returns { SECOND } else { 21 * SECOND });
+        assert_eq!(
+            watcher.notice(&mut world),
+            Some(SessionNotice::Due(expected.iter().map(|it| (*it).into()).collect()))
+        );
+    }
+}
+
+#[test]
 fn the_holders_of_a_shared_session_take_turns_and_inherit_unacknowledged_events() {
     let mut world = new_world();
     let brokers: [_; 2] = cores(&mut world);

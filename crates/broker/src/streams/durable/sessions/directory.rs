@@ -2,10 +2,10 @@
 //! still knows that the name is taken.
 
 use super::table::SessionRecord;
-use crate::BrokerId;
 use crate::context::Context;
 use crate::envelope::session::Place;
 use crate::streams::durable::Storage;
+use crate::{BrokerId, Role};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -86,14 +86,19 @@ impl Storage {
     }
 
     /// The brokers with which this one has shared sessions.
-    pub(crate) fn session_peers(&self) -> &BTreeSet<BrokerId> {
+    pub(crate) fn session_peers(&self) -> &BTreeMap<BrokerId, Role> {
         &self.ledger.sessions.peers
     }
 
-    pub(crate) fn set_session_peers(&mut self, peers: BTreeSet<BrokerId>, cx: &mut Context) {
-        if self.ledger.sessions.peers != peers {
-            self.ledger.sessions.peers = peers.clone();
-            self.append_session(SessionRecord::Peers(peers), cx);
+    /// Remembers a peer or, without a role, forgets it.
+    pub(crate) fn set_session_peer(&mut self, peer: BrokerId, role: Option<Role>, cx: &mut Context) {
+        let peers = &mut self.ledger.sessions.peers;
+        let old = match role {
+            Some(role) => peers.insert(peer, role),
+            None => peers.remove(&peer),
+        };
+        if old != role {
+            self.append_session(SessionRecord::Peer(peer, role), cx);
         }
     }
 }

@@ -263,7 +263,8 @@ impl Storage {
                 }
             }
             SessionRecord::Located { name, home, place } => self.ledger.sessions.directory.set(name, *home, *place),
-            SessionRecord::Peers(peers) => self.ledger.sessions.peers = peers.clone(),
+            SessionRecord::Peer(peer, Some(role)) => _ = self.ledger.sessions.peers.insert(*peer, *role),
+            SessionRecord::Peer(peer, None) => _ = self.ledger.sessions.peers.remove(peer),
         }
     }
 

@@ -2,9 +2,9 @@
 
 use super::directory::Directory;
 use crate::envelope::session::{Change, Place, SessionValue, Standing};
-use crate::{BrokerId, Position, Time};
+use crate::{BrokerId, Position, Role, Time};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,8 +24,8 @@ pub(crate) enum SessionRecord {
     Orphaned { at: Duration },
     /// Another broker has a session, or no longer has it.
     Located { name: Arc<str>, home: BrokerId, place: Option<Place> },
-    /// The brokers with which this one shares sessions.
-    Peers(BTreeSet<BrokerId>),
+    /// This broker shares sessions with another of this role or, without a role, no longer does.
+    Peer(BrokerId, Option<Role>),
 }
 
 /// The part of a change that concerns the session as a whole.
@@ -54,7 +54,7 @@ pub(crate) enum Step {
 pub(crate) struct SessionTable {
     pub(super) sessions: BTreeMap<Arc<str>, Box<Session>>,
     pub(super) directory: Directory,
-    pub(super) peers: BTreeSet<BrokerId>,
+    pub(super) peers: BTreeMap<BrokerId, Role>,
 }
 
 impl SessionTable {
