@@ -14,6 +14,8 @@ mod health;
 mod import;
 mod input;
 mod leaves;
+#[cfg(all(unix, feature = "gateway"))]
+mod load_balancer;
 mod logging;
 mod manual;
 mod mesh;
