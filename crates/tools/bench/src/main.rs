@@ -41,7 +41,7 @@ enum Command {
     Paper(PaperOptions),
     /// Measure forwarding between processes over loopback, compared with other systems
     Forward(forward::Options),
-    /// Measure a leaf broker beside Mosquitto's bridge over throttled links, in about four minutes
+    /// Measure a leaf broker beside Mosquitto's bridge over throttled links, in about five minutes
     Uplink(uplink::Options),
     /// Measure one broker with ten thousand idle clients, with and without abusive load
     Siege(siege::Options),
