@@ -608,7 +608,7 @@ impl Broker {
                 }
                 if change.has_path {
                     self.streams.on_new_path(&mut self.net);
-                    self.retained.on_new_path(&mut self.streams, &mut self.local, &mut self.net);
+                    self.retained.on_new_path(&self.streams, &mut self.net);
                     self.streams.request_audits(&self.local, &mut self.net);
                     // Requests may have waited for the path.
                     self.net.interest.view_changed();

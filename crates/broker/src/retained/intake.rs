@@ -1,11 +1,11 @@
 //! The intake: an internal client that receives the retained messages which are published at other brokers.
 //!
-//! At a core broker it is a replay, which continues where the previous run stopped. That covers brokers without a map,
-//! such as those of earlier releases. Its first run also reads this broker's own log, which migrates the retained
-//! messages of release 0.1.1.
+//! It is a replay, which continues where the previous run stopped. That covers brokers without a map, such as those of
+//! earlier releases. Its first run also reads this broker's own log, which migrates the retained messages of release
+//! 0.1.1.
 //!
-//! At a leaf it is a plain subscription, because the parent's map has the latest of what the leaf has missed. A replay
-//! would send every intermediate value over the uplink. Only a leaf below a parent of an earlier release replays.
+//! A leaf replays only its own log, and has a plain subscription for the rest. Its parent's map has the latest of what
+//! it has missed, whereas a replay would send every intermediate value over the uplink.
 
 use crate::context::{Context, Timer};
 use crate::envelope::reserved::RETAINED_CLIENT;
@@ -24,17 +24,9 @@ const STORE_INTERVAL: Duration = Duration::from_secs(60);
 /// The longest time for which retention waits for the replay of this broker's own log.
 const MAX_MIGRATION_TIME: Duration = Duration::from_secs(600);
 
-/// The way in which events arrive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum IntakeMode {
-    Replay,
-    Subscription,
-}
-
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(super) struct Intake {
-    mode: Option<IntakeMode>,
     /// The time and the last own position when the map became active. It records later local events itself.
     activated: Option<(Time, Position)>,
     is_caught_up: bool,
@@ -57,25 +49,14 @@ pub(super) fn is_for_intake(output: &Output) -> bool {
 }
 
 impl Intake {
-    pub(super) fn mode(&self) -> Option<IntakeMode> {
-        self.mode
-    }
-
     pub(super) fn is_caught_up(&self) -> bool {
         self.is_caught_up
     }
 
     /// Starts to receive events, in place of any earlier subscription or replay.
-    pub(super) fn start(&mut self, mode: IntakeMode, streams: &mut Streams, local: &mut Recipients, net: &mut Network) {
+    pub(super) fn start(&mut self, streams: &mut Streams, local: &mut Recipients, net: &mut Network) {
         self.activated.get_or_insert((net.cx.now, net.cx.own_position(net.cx.ids.last_event)));
-        (self.mode, self.is_caught_up) = (Some(mode), mode == IntakeMode::Subscription);
-        let (client, name) = key();
-        if mode == IntakeMode::Subscription {
-            local.clients.on_client_connected(client);
-            local.clients.on_subscribe(client, RequestId(0), name, retained_filter().clone(), net);
-            streams.end_replay(&key(), net);
-            return;
-        }
+        self.is_caught_up = false;
         let SourcePositions { mut after, caught_up_in } = streams.storage.retained().progress.sources.clone();
         let recovered = streams.storage.recovered_upto();
         if caught_up_in == Some(recovered.incarnation) {
@@ -83,8 +64,14 @@ impl Intake {
         }
         let known = after.into_iter().filter(|(source, _)| streams.is_durable_source(*source, &net.cx));
         let after = known.map(|(origin, at)| EventId { origin, incarnation: at.incarnation, sequence: at.number });
-        streams.on_replay(key(), RequestId(0), retained_filter().clone(), Duration::MAX, after.collect(), net);
-        local.clients.unsubscribe(client, &name, net);
+        let (after, filter) = (after.collect(), retained_filter().clone());
+        if net.interest.uplink.is_none() {
+            streams.on_replay(key(), RequestId(0), filter, Duration::MAX, after, net);
+        } else {
+            local.clients.on_client_connected(RETAINED_CLIENT);
+            local.clients.on_subscribe(RETAINED_CLIENT, RequestId(0), NAME.into(), filter.clone(), net);
+            streams.replay_without_relay(&key(), filter, after, net);
+        }
         net.cx.timers.set(Timer::StoreRetainedSources, Some(net.cx.now + STORE_INTERVAL));
     }
 
@@ -104,7 +91,7 @@ impl Intake {
                     upto = Some(at);
                     self.retain(delivery, age, streams, &mut net.cx);
                 }
-                Output::Gap { gap, .. } if self.mode == Some(IntakeMode::Replay) && !has_map(gap.until.origin) => {
+                Output::Gap { gap, .. } if net.interest.uplink.is_none() && !has_map(gap.until.origin) => {
                     warn_of_gap(gap, &mut net.cx)
                 }
                 Output::CaughtUp { .. } => self.is_caught_up = true,
@@ -134,9 +121,6 @@ impl Intake {
     /// Stores the replay's positions if they have changed. The own position does not count, because every entry of the
     /// log changes it.
     pub(super) fn store_positions(&self, streams: &mut Streams, cx: &mut Context) {
-        if self.mode != Some(IntakeMode::Replay) {
-            return;
-        }
         cx.timers.set(Timer::StoreRetainedSources, Some(cx.now + STORE_INTERVAL));
         let (stored, own) = (&streams.storage.retained().progress.sources, cx.identity.id);
         let is_caught_up = streams.has_replayed_own_log(&key(), cx) == Some(true);

@@ -21,7 +21,7 @@ use crate::{
     Role, is_extended,
 };
 use enroute_filter::{Event, Filter};
-use intake::{Intake, IntakeMode, is_for_intake};
+use intake::{Intake, is_for_intake};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use sync::{Path, Peer};
@@ -53,16 +53,12 @@ impl Retained {
             return;
         }
         streams.storage.activate_retained(&mut net.cx);
-        self.intake.start(self.intake_mode(net), streams, local, net);
+        self.intake.start(streams, local, net);
         let reachable: Vec<BrokerId> = net.router.topology().reachable().collect();
         for broker in reachable {
             self.on_core_peer_changed(broker, streams, net);
         }
-        self.on_new_path(streams, local, net);
-    }
-
-    fn intake_mode(&self, net: &Network) -> IntakeMode {
-        if net.interest.uplink.is_none() || self.has_old_parent { IntakeMode::Replay } else { IntakeMode::Subscription }
+        self.on_new_path(streams, net);
     }
 
     /// Replies to a request when the map has caught up with all reachable brokers.
@@ -121,8 +117,8 @@ impl Retained {
             return;
         }
         streams.storage.record_retained(RetainedRecord::Restarted, None, &mut net.cx);
-        if let Some(mode) = self.intake.mode() {
-            self.intake.start(mode, streams, local, net);
+        if streams.storage.keeps_retained() {
+            self.intake.start(streams, local, net);
         }
     }
 
@@ -223,13 +219,9 @@ impl Retained {
     }
 
     /// Starts to synchronise with the parent, if there is one.
-    pub(crate) fn on_new_path(&mut self, streams: &mut Streams, local: &mut Recipients, net: &mut Network) {
+    pub(crate) fn on_new_path(&mut self, streams: &Streams, net: &mut Network) {
         let parent = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent());
         let Some(parent) = parent.filter(|_| streams.storage.keeps_retained()) else { return };
-        let mode = self.intake_mode(net);
-        if self.intake.mode() != Some(mode) {
-            self.intake.start(mode, streams, local, net);
-        }
         if !self.has_old_parent && self.peers.get(&parent).is_none_or(|peer| peer.path != Path::Parent) {
             let mut peer = Peer::new(parent, Path::Parent, 0, &net.cx);
             peer.announce(streams.storage.retained(), net);

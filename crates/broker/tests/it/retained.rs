@@ -152,6 +152,22 @@ fn the_log_of_an_earlier_release_is_migrated_before_retention_deletes_it() {
 }
 
 #[test]
+fn an_offline_leaf_migrates_its_own_log_once() {
+    let mut world = world();
+    let leaf = world.start_leaf_with_log("leaf");
+    world.retain(leaf, "a", "1");
+    let entries_read = [0, 1].map(|_| {
+        world.advance(SECOND);
+        world.kill(leaf);
+        world.start_leaf_with_log("leaf");
+        assert_eq!(world.call(leaf, 1, CommandExt::KeepRetained), Err(Reply::Stored));
+        assert_eq!(world.retained(leaf), contents(&[("a", "1")]));
+        world.disks[&leaf].entries_read.take()
+    });
+    assert!(entries_read[0] > 0 && entries_read[1] == 0, "{entries_read:?}");
+}
+
+#[test]
 fn a_gateway_catches_up_with_a_broker_without_a_map_which_stores_nothing() {
     let mut world = world();
     let (a, plain) = (world.start_gateway("a"), world.start_with_log("plain"));

@@ -1,13 +1,25 @@
-//! The positions after which a replay can be resumed.
+//! Replays that the core runs for itself, and the positions after which it resumes them.
 
-use super::Key;
+use super::{Key, Target};
 use crate::context::Context;
 use crate::envelope::Stream;
-use crate::streams::Streams;
-use crate::{BrokerId, Position};
+use crate::interest::Network;
+use crate::streams::{FOREVER, Streams};
+use crate::{BrokerId, EventId, Position};
+use enroute_filter::Filter;
 use std::collections::BTreeMap;
 
 impl Streams {
+    /// Starts a replay at a leaf broker that requests nothing from the parent, and so reads only the leaf's own log.
+    pub(crate) fn replay_without_relay(&mut self, key: &Key, filter: Filter, after: Vec<EventId>, net: &mut Network) {
+        let after = after.into_iter().map(|id| (id.origin, id.into())).collect();
+        self.begin_replay(key, Target::Client, filter, FOREVER, after, net);
+        if let Some(replay) = self.replays.replays.get_mut(key) {
+            replay.relay = None;
+        }
+        self.resume_replay(key, net);
+    }
+
     /// The position in each source up to which a replay has delivered all matching events. Unlike the id of the last
     /// delivery, it advances while no event matches.
     pub(crate) fn replay_positions(&self, key: &Key, cx: &Context) -> BTreeMap<BrokerId, Position> {
