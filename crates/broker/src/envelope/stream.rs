@@ -23,9 +23,9 @@
 //! These kinds refer to the reliable stream. Adding 16 selects the durable stream. Adding 32 means that a broker id of
 //! eight bytes follows the kind: the leaf broker that owns the stream or, in a message from a leaf, the recipient.
 //!
-//! Between brokers that know [signals](super::signal), messages are **packed**. Another byte then precedes the kind, all
-//! numbers except the broker id are LEB128 varints, and `at` is given as its distance from `previous`. A leaf broker
-//! unpacks a message that it forwards to a neighbour of an older release.
+//! Between brokers that know [signals](super::signal), messages are **packed**. Another byte then precedes the kind,
+//! all numbers except the broker id are LEB128 varints, and `at` is given as its distance from `previous`. A leaf
+//! broker unpacks a message that it forwards to a neighbour of an older release.
 //!
 //! A response message that a leaf sends upstream unasked says how long its next events, up to that message's position,
 //! have waited at the leaf.

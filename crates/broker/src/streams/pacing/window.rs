@@ -2,8 +2,8 @@
 //!
 //! The sender inserts a probe after each quarter of the window, and the receiver echoes it. An echo frees the bytes
 //! before its probe and measures the round trip. The shortest round trip is the **base**, and any excess is time spent
-//! in queues. The window follows the rule of FAST TCP (Wei, Jin, Low and Hegde, 2006): the bytes in flight are scaled by
-//! the ratio of the target round trip to the measured one, and a constant is added, which makes senders share a link.
+//! in queues. The rule for the window resembles that of FAST TCP: the bytes in flight are scaled by the ratio of the
+//! target round trip to the measured one, and a constant is added, which makes senders share a link.
 
 use crate::Time;
 use std::collections::VecDeque;

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 /// A fetch reaches back at least this much further than the window, because the source measures from its arrival.
 const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
+const MAX_MEASURED_MARGIN: Duration = Duration::from_secs(30);
 /// A source gets credit only while fewer deliveries than this are unacknowledged. Credit lets it exceed the window.
 const MAX_BACKLOG_FOR_CREDIT: usize = 1_000;
 
@@ -187,6 +188,8 @@ impl Streams {
         if progress.barrier != Barrier::Done {
             if matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp) {
                 (progress.barrier, progress.retry) = (Barrier::Done, Backoff::INITIAL);
+                // The barrier has measured the round trip to the leaf, which only its proxy knows otherwise.
+                progress.margin.1 = (2 * net.cx.now.since(progress.margin.0)).min(MAX_MEASURED_MARGIN);
                 self.replays.close_fetch(number, &mut net.cx);
                 self.fetch_for_replay(&key, source, net);
             } else {

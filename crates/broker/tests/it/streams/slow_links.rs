@@ -182,6 +182,19 @@ fn a_replay_fills_the_link_and_crosses_it_once() {
 }
 
 #[test]
+fn a_replay_at_another_core_broker_crosses_a_distant_uplink_once() {
+    let mut site = Site::new(Direction::FromLeaf, (16, 3_000));
+    let other = site.world.start_with_log("other");
+    site.world.link(site.hub, other);
+    site.text_bytes = 6_000;
+    site.publish(2..=6);
+    site.world.advance(HOUR / 3);
+    site.world.slow_link(site.hub, site.site).expect("a slow link").bytes = 0;
+    site.world.command(other, 3, replay_command(HOUR, vec![]));
+    site.expect_transfer(&[other], 3, 6);
+}
+
+#[test]
 fn a_backlog_from_the_log_arrives_in_windows_of_ten_seconds() {
     for direction in DIRECTIONS {
         let mut site = Site::new(direction, (256, 100));
