@@ -14,7 +14,7 @@ pub(super) async fn start_offline(waiting: usize) -> (Client, Arc<AtomicBool>, S
         let unreachable = ClientError::Unreachable { address: "here".into(), reason: "no listener".into() };
         if there.load(Ordering::Relaxed) { pipe() } else { ready(Err(unreachable)) }
     };
-    let settings = Settings { offline: true, waiting_publications: waiting, invitation: None };
+    let settings = Settings { offline: true, waiting_publications: waiting, ..Settings::default() };
     let client = Client::start_remote(2, connect, Options::default(), settings).await.expect("no broker is needed");
     (client, is_up, streams)
 }
