@@ -25,6 +25,7 @@ impl Connection {
     /// Sends or queues an event, unless it no longer applies to this client.
     pub(super) fn deliver(&mut self, Arrival { event, cause }: Arrival) {
         let (first, others) = self.copies(&event, &cause);
+        let is_retained = matches!(cause, Cause::Retained(_));
         let (source, is_redelivery) = match cause {
             Cause::Queued { sequence: Some(sequence), is_redelivery, .. } => {
                 self.offline_backlog = self.offline_backlog.saturating_sub(1);
@@ -41,9 +42,9 @@ impl Connection {
             self.outgoing.settle(source);
             return self.send(first);
         }
-        // The queue skips an expired message, and repeats all copies of a message or none.
+        // The queue has no retained messages, skips expired ones, and repeats all copies of a message or none.
         let expires = first.properties.as_ref().is_some_and(|properties| properties.message_expiry_interval.is_some());
-        let needs_pin = first.qos == QoS::ExactlyOnce && (expires || !others.is_empty());
+        let needs_pin = is_retained || first.qos == QoS::ExactlyOnce && (expires || !others.is_empty());
         let sequence = if let Source::Queue(sequence) = &source { Some(sequence) } else { None };
         let sources: Vec<_> = others.iter().map(|_| sequence.cloned().map_or(Source::Memory, Source::Queue)).collect();
         for (publish, source) in [(first, source)].into_iter().chain(others.into_iter().zip(sources)) {

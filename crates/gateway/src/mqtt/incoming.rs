@@ -18,6 +18,11 @@ use futures::future::BoxFuture;
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Maximum time that a QoS 0 message waits for the retained one before it, which a full disk would hold up.
+const ORDERING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The inbound state of one connection.
 pub(super) struct Incoming {
@@ -31,6 +36,8 @@ pub(super) struct Incoming {
     open: VecDeque<Pending>,
     /// The latest QoS 0 message, which a will must not overtake.
     last_unacknowledged: Option<Publication>,
+    /// Whether that message was retained.
+    was_retained: bool,
 }
 
 /// The client whose messages these are.
@@ -68,7 +75,7 @@ impl Incoming {
     /// `received` carries the unreleased QoS 2 ids over from the previous connection.
     pub(super) fn new(sender: Sender, limits: MqttLimits, received: BTreeSet<NonZeroU16>) -> Incoming {
         let (converter, aliases, open) = Default::default();
-        Incoming { converter, sender, limits, received, aliases, open, last_unacknowledged: None }
+        Incoming { converter, sender, limits, received, aliases, open, last_unacknowledged: None, was_retained: false }
     }
 
     /// Returns whether the receive maximum is reached.
@@ -125,6 +132,14 @@ impl Incoming {
 
     /// Passes an event to the broker.
     async fn submit(&mut self, publish: &Publish, event: Event, once: Option<NonZeroU16>) -> Result<State, Malformed> {
+        // A retained message is forwarded only once it is stored, so the next plain one would overtake it.
+        if publish.qos == QoS::AtMostOnce
+            && std::mem::replace(&mut self.was_retained, publish.retain)
+            && !publish.retain
+            && let Some(previous) = self.last_unacknowledged.take()
+        {
+            let _ = timeout(ORDERING_TIMEOUT, previous).await;
+        }
         self.received.extend(once);
         if let Some((id, session)) = once.zip(self.sender.session.as_ref()) {
             let mut change = SessionChange::default();

@@ -138,13 +138,18 @@ impl Entries {
             }
         }
         all.outbound.sort_by_key(|entry| entry.order);
+        if let Some(will) = &mut all.will
+            && all.subscriptions.iter().any(|(_, subscription)| subscription.no_local)
+        {
+            will.sender = all.client.as_ref().map(ClientEntry::mark);
+        }
         all
     }
 }
 
 fn read_will(value: &[u8]) -> Option<Will> {
     let (delay, publish) = value.split_first_chunk()?;
-    Some(Will { delay: u32::from_be_bytes(*delay), publish: packet::decode_publish(publish)? })
+    Some(Will { delay: u32::from_be_bytes(*delay), publish: packet::decode_publish(publish)?, sender: None })
 }
 
 fn read_outbound(id: &str, value: &[u8]) -> Option<OutboundEntry> {
@@ -166,6 +171,12 @@ impl ClientEntry {
     /// Returns the name of the durable subscription in which release 0.1.1 stored the messages for a topic filter.
     pub(super) fn legacy_name(&self, pattern: &str) -> String {
         shorten(format!("mqtt {:?} {:?} {pattern:?}", self.user.as_deref().unwrap_or_default(), self.id))
+    }
+
+    /// Returns the number that marks the client's messages for No Local. It is the same for every connection of the
+    /// session, and small enough for JSON.
+    pub(super) fn mark(&self) -> i64 {
+        (digest(&self.session_name()) >> 16).cast_signed()
     }
 
     pub(super) fn entry(&self) -> Put {

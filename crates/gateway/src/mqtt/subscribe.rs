@@ -194,8 +194,7 @@ impl Connection {
 
     fn add(&mut self, subscription: Subscription) -> (u32, Option<Subscription>) {
         if subscription.options.no_local && self.incoming.converter.client.is_none() {
-            // The mark is the same for every connection of the session, and small enough for JSON.
-            self.incoming.converter.client = Some((stored::digest(&self.owner.session_name()) >> 16).cast_signed());
+            self.incoming.converter.client = Some(self.owner.mark());
         }
         self.subscriptions.put(subscription)
     }

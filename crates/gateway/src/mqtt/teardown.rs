@@ -32,6 +32,9 @@ impl Connection {
         if let Some(disconnect) = disconnect.clone() {
             self.put(Packet::Disconnect(disconnect));
         }
+        if let Some(will) = &mut self.will {
+            will.sender = self.incoming.converter.client;
+        }
         let ends = self.owner.expiry == 0 || is_discarded;
         let change = if is_held { Some(self.last_change(ends)) } else { None };
         let Connection { mut wire, service, owner, will, caller, session, device, feed, .. } = *self;

@@ -16,6 +16,8 @@ pub(super) struct Will {
     pub(super) publish: Publish,
     /// The will delay interval in seconds.
     pub(super) delay: u32,
+    /// The mark of its session, if that has a No Local subscription.
+    pub(super) sender: Option<i64>,
 }
 
 impl Will {
@@ -30,7 +32,7 @@ impl Will {
             Err(problem) => Err(Malformed::new(Reason::TopicNameInvalid, problem.detail())),
         };
         match check(&publish).and_then(converts) {
-            Ok(()) => Ok(Will { publish, delay }),
+            Ok(()) => Ok(Will { publish, delay, sender: None }),
             Err(Malformed { reason, detail, .. }) => {
                 let is_topic = reason == Reason::TopicNameInvalid;
                 let refusal =
@@ -42,7 +44,9 @@ impl Will {
 
     /// Converts the will to an event, whose retain time and expiry count from now.
     pub(super) fn event(&self) -> Option<Event> {
-        MessageConverter::default().event(&self.publish).ok().map(|converted| converted.event)
+        let mut converter = MessageConverter::default();
+        converter.client = self.sender;
+        converter.event(&self.publish).ok().map(|converted| converted.event)
     }
 
     /// Returns the event if the caller may publish it, and logs the reason otherwise.

@@ -6,6 +6,7 @@ use enroute_filter::Event;
 use enroute_node::Node;
 use enroute_session::Mode;
 use rmqtt_codec::types::{Publish, QoS};
+use rmqtt_codec::v5::RetainHandling::NoAtSubscribe;
 use rmqtt_codec::v5::{Connect, Packet, SubscriptionOptions};
 use std::path::{Path, PathBuf};
 
@@ -147,6 +148,32 @@ async fn a_retained_qos_2_message_keeps_its_packet_id() {
     drop((reader, sender));
     let broker = broker.restart(Stop::Crash).await;
     assert_eq!(broker.resume("reader").await.message().await, Publish { dup: true, ..first });
+}
+
+#[tokio::test]
+async fn no_local_applies_to_the_will() {
+    for stop in [Stop::Shutdown, Stop::Crash] {
+        let broker = fresh("own-will", stop).await;
+        let connect = Connect { last_will: Some(will("t", 0)), ..persistent("a") };
+        let (mut device, _) = Client::connect(&broker.site, connect).await;
+        device.subscribe("t", SubscriptionOptions { no_local: true, ..with_qos(QoS::AtLeastOnce) }).await;
+        let closed = tokio::spawn(async move { device.disconnection().await });
+        let broker = broker.restart(stop).await;
+        closed.await.unwrap();
+        let mut device = broker.resume("a").await;
+        broker.publish("t", "other").await;
+        assert_eq!(device.take().await.payload, "other", "{stop:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_message_does_not_overtake_a_retained_one_that_is_being_stored() {
+    let broker = fresh("order", Stop::Shutdown).await;
+    let mut client = Client::new(&broker.site, "a").await;
+    client.subscribe("t", SubscriptionOptions { retain_handling: NoAtSubscribe, ..with_qos(QoS::AtMostOnce) }).await;
+    client.send(Publish { retain: true, ..message("t", "1", QoS::AtMostOnce) }).await;
+    client.send(message("t", "2", QoS::AtMostOnce)).await;
+    assert_eq!([client.message().await.payload, client.message().await.payload], ["1", "2"]);
 }
 
 #[tokio::test]
