@@ -239,6 +239,7 @@ impl Broker {
                 streams.on_log_gap(after, until, local, net);
                 retained.on_log_gap(streams, local, net);
             }
+            InputExt::Stopping => streams.on_stopping(net),
         }
         self.settle_all();
         self.settle_retained(first_output);

@@ -105,6 +105,9 @@ pub enum InputExt {
         /// The last position that may be lost. For a lost tail, that is number 0 of the current incarnation.
         until: Position,
     },
+    /// The driver is about to close the links, and sends no further input. The broker outputs the reliable events that
+    /// it has held back for slow links, and warns of those that it cannot send.
+    Stopping,
 }
 
 /// An output that [`Output`](crate::Output) has no variant for.

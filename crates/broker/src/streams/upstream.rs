@@ -13,7 +13,7 @@ use crate::context::Timer;
 use crate::envelope::reserved::{PARENT, PARTIAL_STREAM_BIT};
 use crate::envelope::{FetchResponse, FetchStatus, MAX_UPSTREAM_HOPS, Request, Stream, StreamMessage};
 use crate::interest::Network;
-use crate::{BrokerId, EventId, Position, Time};
+use crate::{BrokerId, EventId, OutputExt, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use std::time::Duration;
@@ -93,6 +93,18 @@ impl Streams {
         self.restart_feed(net);
         self.request_relays(net);
         self.schedule_audits(net);
+    }
+
+    /// Passes the unsent reliable events to the links before those close. Durable events stay in the log.
+    pub(crate) fn on_stopping(&mut self, net: &mut Network) {
+        self.upstreams[Stream::Reliable as usize].held_until = None;
+        self.flush_reliable(net);
+        let source = &self.sources[net.cx.own_stream(Stream::Reliable)];
+        let unsent = source.events.len() - source.first_unsent();
+        if net.interest.uplink.is_some() && unsent > 0 {
+            let warning = format!("the broker is stopping, so its unsent reliable events are lost: {unsent}");
+            net.cx.emit(OutputExt::Warning(warning));
+        }
     }
 
     pub(crate) fn send_streams_upstream(&mut self, net: &mut Network) {

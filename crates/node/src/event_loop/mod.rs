@@ -532,6 +532,7 @@ impl EventLoop {
 
     /// Closes all links and clients gracefully. Their queues are still drained.
     fn close_all(&mut self) {
+        self.handle_ext(InputExt::Stopping);
         if let events @ 1.. = self.broker.waiting_to_go_up().count() {
             tracing::warn!(events, "the broker is stopping, so the best-effort events that it buffers are lost");
         }

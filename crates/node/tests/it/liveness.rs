@@ -5,7 +5,7 @@ use crate::support::{
     within,
 };
 use enroute_client::Builder;
-use enroute_node::{Client, Compression, LinkProfile, Multiaddr, Node, Settings};
+use enroute_node::{Client, Compression, LinkProfile, Mode, Multiaddr, Node, Settings};
 use libp2p::multiaddr::Protocol;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -146,6 +146,24 @@ async fn a_shutdown_waits_for_the_backlog() {
     };
     within("shutdown", futures::future::join(leaf.shutdown(), link)).await;
     assert_eq!(take(&subscriber, 40).await, Vec::from_iter(1..=40));
+}
+
+#[tokio::test]
+async fn a_shutdown_sends_the_reliable_events_that_wait_for_a_window() {
+    let Uplink { hub, leaf, valve, publisher, subscriber } = Uplink::new(LinkProfile::Metered).await;
+    within("publish", publisher.publish_as(Mode::Reliable, event(1))).await.unwrap();
+    assert_eq!(take(&subscriber, 1).await, [1]);
+    valve.close(0);
+    for n in 2..=40 {
+        within("publish", publisher.publish_as(Mode::Reliable, event_with_payload(n, 30_000))).await.unwrap();
+    }
+    drop(publisher);
+    let link = async {
+        valve.trickle(0, 5, &hub).await;
+        valve.open(0);
+    };
+    within("shutdown", futures::future::join(leaf.shutdown(), link)).await;
+    assert_eq!(take(&subscriber, 39).await, Vec::from_iter(2..=40));
 }
 
 #[tokio::test]

@@ -191,6 +191,17 @@ impl Streams {
         }
     }
 
+    /// Sends the reliable events that wait for a window, because only this broker's memory has them.
+    pub(super) fn flush_reliable(&mut self, net: &mut Network) {
+        let destinations: Vec<Destination> = self.pacer.peers.keys().map(|to| (*to, Stream::Reliable)).collect();
+        for destination in destinations {
+            if let Some(outbox) = self.pacer.outbox_mut(destination) {
+                outbox.window.remove_limit();
+            }
+            self.release(destination, net);
+        }
+    }
+
     /// Sends a message after the earlier ones of its flow. One with an event also waits for room in the window.
     pub(super) fn send_in_order(&mut self, mut outgoing: Outgoing, net: &mut Network) {
         let Outgoing { to, origin, flow, id, .. } = outgoing;

@@ -95,6 +95,11 @@ impl SendWindow {
         self.phase != Phase::Draining && self.sent - self.confirmed < self.limit()
     }
 
+    /// Admits any number of bytes, for a sender that will handle no further echo.
+    pub(super) fn remove_limit(&mut self) {
+        (self.phase, self.estimates) = (Phase::Open, [u64::MAX; 4]);
+    }
+
     pub(super) fn on_sent(&mut self, bytes: usize) {
         self.sent += bytes as u64;
     }
