@@ -41,6 +41,8 @@ pub(crate) struct Context {
     pub(crate) out_ext: Option<Vec<OutputExt>>,
     pub(crate) ids: Ids,
     duplicates: DuplicateWindow,
+    /// The same for the events in stream messages. Each kind of stream can lag far behind its source's other events.
+    stream_duplicates: [DuplicateWindow; 2],
 }
 
 /// The counters from which the broker draws ids.
@@ -72,6 +74,7 @@ impl Context {
             out_ext: None,
             ids: Ids::default(),
             duplicates: DuplicateWindow::default(),
+            stream_duplicates: Default::default(),
         }
     }
 
@@ -154,12 +157,24 @@ impl Context {
 
     /// Records the id of an event that came from a leaf or a parent. Returns false if it is a duplicate.
     pub(crate) fn is_new_event(&mut self, id: EventId) -> bool {
-        self.duplicates.is_new(id, self.now, self.config.seen)
+        self.duplicates.is_new(id, self.now, self.config.seen) && !self.has_seen_in_stream(id)
     }
 
-    /// Whether [`Context::is_new_event`] has recently recorded an id.
+    /// As [`Context::is_new_event`], for an event in a stream message.
+    pub(crate) fn is_new_stream_event(&mut self, id: EventId, stream: Stream) -> bool {
+        if id.origin == self.identity.id {
+            return self.is_new_event(id);
+        }
+        self.stream_duplicates[stream as usize].is_new(id, self.now, self.config.seen) && !self.duplicates.contains(id)
+    }
+
+    fn has_seen_in_stream(&self, id: EventId) -> bool {
+        self.stream_duplicates.iter().any(|window| window.contains(id))
+    }
+
+    /// Whether the id of an event has recently been recorded.
     pub(crate) fn has_seen_event(&self, id: EventId) -> bool {
-        self.duplicates.contains(id)
+        self.duplicates.contains(id) || self.has_seen_in_stream(id)
     }
 
     /// Allocates an id that no event has, for a frame without a new event.

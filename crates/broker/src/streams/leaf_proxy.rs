@@ -337,4 +337,18 @@ mod tests {
         });
         assert_eq!(offsets, [at(1), at(2), at(2)]);
     }
+
+    #[test]
+    fn an_event_that_another_lane_has_overtaken_is_no_duplicate() {
+        let (mut streams, mut net) = (Streams::default(), Network::for_test("leaf", Config::default()));
+        let (mut local, id) = (Recipients::default(), |number: u64| event_id(BrokerId(8), at(number)));
+        let event = Event::builder().build().expect("an event").as_bytes().clone();
+        assert!(net.cx.is_new_event(id(1_000_000)));
+        let seen_again = [1, 1, 1_000_000, 2_000_000].map(|number| {
+            streams.on_durable_from_parent(Stream::Durable, id(number), event.clone(), &mut local, &mut net);
+            net.cx.counters.seen_again
+        });
+        assert_eq!(seen_again, [0, 1, 2, 2]);
+        assert_eq!([1_000_001, 2_000_000].map(|number| net.cx.is_new_event(id(number))), [true, false]);
+    }
 }

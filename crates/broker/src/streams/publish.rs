@@ -101,7 +101,7 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
-        if !net.cx.is_new_event(id) {
+        if !net.cx.is_new_stream_event(id, stream) {
         } else if stream == Stream::Durable {
             local.clients.deliver_published_by(id, Some(stream), event, Some(link), ANY_TIME, net);
             self.offer_to_relays(id, event, net);
@@ -121,7 +121,7 @@ impl Streams {
     ) {
         self.note_from_parent(id, true, &net.cx);
         let event = Event::from_bytes(event, &net.cx.config.limits).ok();
-        if let Some(event) = event.filter(|_| net.cx.is_new_event(id)) {
+        if let Some(event) = event.filter(|_| net.cx.is_new_stream_event(id, stream)) {
             let mut reached = local.clients.deliver_published_by(id, Some(stream), &event, None, ANY_TIME, net);
             reached.durable = self.offer_to_relays(id, &event, net);
             net.cx.count_arrival(reached.total());
