@@ -29,11 +29,16 @@ impl ClientConnection {
         loop {
             tokio::time::sleep(PING_INTERVAL).await; // sleep: the pause between pings
             let received = self.meter.as_ref().map(ConnectionMeter::progress);
-            match tokio::time::timeout(PING_TIMEOUT, self.pinger.ping()).await {
-                Ok(Ok(())) => {}
+            let deadline = tokio::time::Instant::now() + PING_TIMEOUT;
+            match tokio::time::timeout_at(deadline, self.pinger.ping()).await {
+                Ok(Ok(())) => continue,
                 Ok(Err(error)) if error.kind() == std::io::ErrorKind::Unsupported => std::future::pending().await,
-                _ if self.meter.as_ref().map(ConnectionMeter::progress) == received => return,
-                _ => {}
+                // The ping may have used the connection of another client with the same key, which has since ended.
+                Ok(Err(_)) => tokio::time::sleep_until(deadline).await, // sleep: the client's own pings are progress
+                Err(_) => {}
+            }
+            if self.meter.as_ref().map(ConnectionMeter::progress) == received {
+                return;
             }
         }
     }
