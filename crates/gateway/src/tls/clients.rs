@@ -4,6 +4,9 @@
 //! OpenSSL 3.2, so many devices have one. Such a certificate has no extensions, and is accepted if it is within its
 //! validity period and a configured authority has signed it directly.
 //!
+//! rustls lets every trusted certificate sign others. A device's own certificate among them must admit only that
+//! device, so any other client needs a chain to a certificate that is marked as an authority.
+//!
 //! Revocation lists are checked here for both versions. Their signatures are not, because they come from the operator.
 
 use super::x509::{Certificate, RevocationList};
@@ -26,6 +29,8 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     standard: Arc<dyn ClientCertVerifier>,
+    /// As `standard`, with only the certificates that may sign others. It is `None` if there are none.
+    issuers: Option<Arc<dyn ClientCertVerifier>>,
     algorithms: WebPkiSupportedAlgorithms,
     authorities: Vec<CertificateDer<'static>>,
     /// Identifies the set of authorities.
@@ -68,15 +73,21 @@ impl ClientVerifier {
         listener: &Listener,
         provider: &Arc<CryptoProvider>,
     ) -> Result<ClientVerifier, GatewayError> {
-        let (mut roots, mut digest) = (RootCertStore::empty(), Sha256::new());
+        let (mut roots, mut issuers, mut digest) = (RootCertStore::empty(), RootCertStore::empty(), Sha256::new());
         let authorities = read_authorities(path)?;
         for authority in &authorities {
             roots.add(authority.clone()).map_err(|error| certificate_error(path, error))?;
+            if Certificate::parse(authority).is_some_and(|it| it.is_authority()) {
+                issuers.add(authority.clone()).map_err(|error| certificate_error(path, error))?;
+            }
             digest.update(authority);
         }
-        let standard = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider)).build();
+        let verifier = |roots: RootCertStore| {
+            WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider)).build()
+        };
         Ok(ClientVerifier {
-            standard: standard.map_err(|_| certificate_error(path, "no PEM certificate was found"))?,
+            standard: verifier(roots).map_err(|_| certificate_error(path, "no PEM certificate was found"))?,
+            issuers: verifier(issuers).ok(),
             algorithms: provider.signature_verification_algorithms,
             authorities,
             digest: digest.finalize().into(),
@@ -121,7 +132,8 @@ impl ClientVerifier {
     }
 
     fn check_v1(&self, certificate: &Certificate<'_>, now: Duration) -> Result<(), CertificateError> {
-        let mut authorities = self.authorities.iter().filter_map(|authority| Certificate::parse(authority));
+        let trusted = self.authorities.iter().filter_map(|authority| Certificate::parse(authority));
+        let mut authorities = trusted.filter(Certificate::is_authority);
         if !authorities.any(|it| it.is_valid_at(now) && certificate.is_signed_by(&it, self.algorithms.all)) {
             return Err(CertificateError::UnknownIssuer);
         }
@@ -147,8 +159,11 @@ impl ClientCertVerifier for ClientVerifier {
         let (certificate, since_epoch) = (parse(leaf)?, Duration::from_secs(now.as_secs()));
         if certificate.is_v1 {
             self.check_v1(&certificate, since_epoch)?;
-        } else {
+        } else if self.authorities.iter().any(|trusted| trusted[..] == leaf[..]) {
             self.standard.verify_client_cert(leaf, intermediates, now)?;
+        } else {
+            let issuers = self.issuers.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+            issuers.verify_client_cert(leaf, intermediates, now)?;
         }
         self.check_list(&certificate, since_epoch)?;
         if self.is_revoked(leaf, intermediates) {

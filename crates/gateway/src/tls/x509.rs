@@ -27,6 +27,10 @@ const ATTRIBUTE_NAMES: [(&str, &str); 17] = [
     ("1.2.840.113549.1.9.1", "emailAddress"),
 ];
 
+/// The tag of a certificate's extensions, and the encoded id of the basic constraints (RFC 5280, section 4.2.1.9).
+const EXTENSIONS_TAG: u8 = 0xa3;
+const BASIC_CONSTRAINTS: &[u8] = &[0x06, 0x03, 0x55, 0x1d, 0x13];
+
 /// The fields of a certificate, each with its tag and length.
 pub(super) struct Certificate<'a> {
     /// Whether it is of version 1, which has no extensions.
@@ -93,6 +97,19 @@ impl<'a> Certificate<'a> {
     pub(super) fn is_valid_at(&self, now: Duration) -> bool {
         let times: Option<Vec<_>> = elements(self.validity).and_then(|times| times.into_iter().map(time).collect());
         matches!(times.as_deref(), Some([start, end]) if (*start..=*end).contains(&now))
+    }
+
+    /// Returns whether it may sign other certificates. Version 1 cannot say so, and counts if it is self-issued.
+    pub(super) fn is_authority(&self) -> bool {
+        if self.is_v1 { self.issuer == self.subject } else { self.ca_flag() == Some(true) }
+    }
+
+    fn ca_flag(&self) -> Option<bool> {
+        let field = elements(self.signed)?.into_iter().find(|field| field.first() == Some(&EXTENSIONS_TAG))?;
+        let mut extensions = elements(content(field)?)?.into_iter().filter_map(elements);
+        let constraints = extensions.find(|parts| parts.first().copied() == Some(BASIC_CONSTRAINTS))?;
+        let flag = elements(content(constraints.last().copied()?)?)?.first().copied()?;
+        Some(tag(flag)? == Tag::Boolean && content(flag)?.iter().any(|byte| *byte != 0))
     }
 
     pub(super) fn is_signed_by(&self, issuer: &Certificate<'_>, known: &[&dyn SignatureVerificationAlgorithm]) -> bool {

@@ -130,6 +130,25 @@ async fn a_client_without_an_optional_certificate_needs_a_password() {
 }
 
 #[tokio::test]
+async fn a_trusted_certificate_that_is_no_authority_admits_only_itself() {
+    let (files, ca) = (Files::new("pinned"), authority());
+    for is_ca in [IsCa::NoCa, IsCa::ExplicitNoCa] {
+        let mut params = CertificateParams::new(["device".to_owned()]).unwrap();
+        let key_pair = KeyPair::generate().unwrap();
+        params.distinguished_name.push(DnType::CommonName, "pump");
+        params.is_ca = is_ca;
+        let pump = CertifiedKey { cert: params.self_signed(&key_pair).unwrap(), key_pair };
+        let trust = files.setting("client_ca", &format!("{}{}", pump.cert.pem(), ca.cert.pem()));
+        let fixture = Fixture::start(&files, &trust).await;
+        let own = (pump.cert.pem(), pump.key_pair.serialize_pem());
+        for (identity, is_accepted) in [(own, true), (issue(&ca, "ann", 1), true), (issue(&pump, "ann", 1), false)] {
+            let result = fixture.connect(Some(&identity), login("a", None, None)).await;
+            assert_eq!(result.is_ok(), is_accepted, "{}", identity.0);
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_certificate_of_version_1_needs_its_authority_its_key_and_its_dates() {
     let files = Files::new("version-1");
     let key = include_str!("../../../testdata/version-1/client.key");
