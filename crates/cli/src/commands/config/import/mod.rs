@@ -1,8 +1,8 @@
 //! `enroute config import`: converts a Mosquitto configuration.
 //!
-//! The result is never more open than the original. A listener whose restrictions cannot be converted refuses all
-//! clients, and access rules keep local programs from bypassing the restrictions through the broker's own port. The
-//! password file and the ACL file are used as they are.
+//! No listener is more open than the original. One whose restrictions cannot be converted refuses all clients. Access
+//! rules keep local programs from publishing and subscribing through the broker's own port, but leave them the admin
+//! right. The password file and the ACL file are used as they are.
 
 mod listeners;
 mod options;
