@@ -48,6 +48,8 @@ async fn maintain(service: &Service, name: &str) -> Result<(), ClientError> {
     options.mode = OpenMode::Maintain;
     let session = service.app.own().open_session(name, options).await?;
     let Entries { client, will, shares, .. } = Entries::read(&session.state().entries);
+    // Any client can store such entries under a name of its own. Only the session's name proves the user.
+    let client = client.filter(|client| client.session_name() == name);
     let Some(client) = client else { return shared::expire(&session).await };
     let (idle, expiry) = (session.state().idle, seconds(client.expiry));
     let mut change = SessionChange::default();

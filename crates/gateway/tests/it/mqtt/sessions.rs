@@ -3,8 +3,10 @@
 use super::client::{Client, ack, id, message, persistent, will, with_qos};
 use crate::site::{Site, scratch, soon};
 use enroute_node::{Node, NodeBuilder};
+use enroute_session::{OpenSession, SessionChange, SessionEntry};
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{Connect, DisconnectReasonCode, LastWill, Packet, Unsubscribe};
+use std::time::Duration;
 
 fn connect(client: &str, clean_start: bool, session_expiry_interval_secs: u32) -> Connect {
     Connect { clean_start, session_expiry_interval_secs, ..Connect::default() }.client_id(client.to_owned())
@@ -200,4 +202,24 @@ async fn a_group_across_brokers_stores_messages_and_passes_on_those_of_a_lost_me
     assert_eq!(other.take().await.payload, "1");
     sender.publish(message("jobs", "2", QoS::AtLeastOnce)).await;
     assert_eq!(other.take().await.payload, "2");
+}
+
+#[tokio::test]
+async fn the_session_of_an_application_has_no_will() {
+    let site = Site::mqtt("").await;
+    let mut watcher = Client::new(&site, "watcher").await;
+    watcher.subscribe("t", with_qos(QoS::AtMostOnce)).await;
+    let application = site.node.client().await.unwrap();
+    // Each will has no delay, the topic `t` and a payload of one byte. The second session is due after the first.
+    for (name, payload, alarm) in [("application", b'a', 0), (r#"mqtt "" "pump""#, b'b', 1)] {
+        let mut options = OpenSession::default();
+        let stored_will = [&b"\0\0\0\0\x30\x05\0\x01t\0"[..], &[payload][..]].concat();
+        options.change.put.push(("client".into(), SessionEntry::value(r#"{"id":"pump"}"#)));
+        options.change.put.push(("will".into(), SessionEntry::value(stored_will)));
+        options.change.is_persistent = Some(true);
+        options.change.alarm = Some(Some(Duration::from_secs(alarm)));
+        let session = application.open_session(name, options).await.unwrap();
+        session.release(SessionChange::default()).await.unwrap();
+    }
+    assert_eq!(watcher.message().await.payload, "b");
 }
