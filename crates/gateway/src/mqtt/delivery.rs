@@ -13,6 +13,8 @@ use std::sync::Arc;
 
 /// Maximum topic aliases towards a client. The client may allow fewer.
 const MAX_OUTBOUND_ALIASES: u16 = 32;
+/// Maximum copies of one message for a client. Each takes memory and a packet id, whatever the receive maximum is.
+const MAX_COPIES: usize = 256;
 
 /// The topic aliases assigned towards the client.
 #[derive(Debug, Default)]
@@ -56,7 +58,9 @@ impl Connection {
 
     /// Sends the queued messages that may go now.
     pub(super) fn send_queued(&mut self) {
-        while let Some(publish) = self.outgoing.pop() {
+        while !self.wire.is_full()
+            && let Some(publish) = self.outgoing.pop()
+        {
             self.send(publish);
         }
     }
@@ -99,7 +103,7 @@ impl Connection {
         }
         matching.sort_by_key(|subscription| subscription.delivery_key());
         let alike = matching.chunk_by(|one, other| one.delivery_key() == other.delivery_key());
-        let mut copies: Vec<_> = alike.filter_map(|alike| copy(event, cause, alike)).collect();
+        let mut copies: Vec<_> = alike.filter_map(|alike| copy(event, cause, alike)).take(MAX_COPIES).collect();
         copies.sort_by_key(|publish| std::cmp::Reverse(publish.qos));
         let mut copies = copies.into_iter();
         (copies.next(), copies.collect())

@@ -134,3 +134,26 @@ async fn a_subscription_applies_to_a_message_that_is_sent_before_its_suback() {
     assert!(matches!(client.next().await, Packet::SubscribeAck(_)));
     assert_eq!(client.message().await.payload, "1");
 }
+
+#[tokio::test]
+async fn the_copies_of_a_message_are_limited() {
+    let site = Site::mqtt("").await;
+    let mut client = Client::new(&site, "a").await;
+    for number in 1..=257_u32 {
+        let levels: Vec<&str> = (0..9).map(|level| if (number >> level) & 1 == 1 { "+" } else { "a" }).collect();
+        let pattern = levels.join("/");
+        let topic_filters = vec![(pattern.as_str().into(), with_qos(QoS::AtMostOnce))];
+        let (id, packet_id) = (NonZeroU32::new(number), id(9));
+        client.send(Packet::Subscribe(Subscribe { packet_id, id, user_properties: Vec::new(), topic_filters })).await;
+        assert!(matches!(client.next().await, Packet::SubscribeAck(_)));
+    }
+    // Together, the copies exceed the output buffer, so sending has to pause and continue.
+    let large = "x".repeat(1_024);
+    for payload in [large.as_str(), "next"] {
+        client.send(message("a/a/a/a/a/a/a/a/a", payload, QoS::AtMostOnce)).await;
+    }
+    for _ in 0..256 {
+        assert_eq!(client.message().await.payload.len(), large.len());
+    }
+    assert_eq!(client.message().await.payload, "next");
+}
