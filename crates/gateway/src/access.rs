@@ -255,6 +255,11 @@ impl Caller {
         Ok(self.narrow_to_topics(allowed))
     }
 
+    /// Returns the topic filters that the ACL file denies, although an authorised filter may match their events.
+    pub(crate) fn denials(&self, filter: &Filter) -> Vec<String> {
+        self.topics.as_ref().map(|topics| topics.denials(filter)).unwrap_or_default()
+    }
+
     fn read_filter(&self) -> Option<&Filter> {
         self.user.as_ref()?.subscribe.as_ref()
     }

@@ -181,6 +181,23 @@ impl ClientRules {
         }
         Filter::any_of(parts, &limits).ok()
     }
+
+    /// Returns the sorted topic filters of the `deny` lines that can apply to the events of a filter.
+    fn denials(&self, filter: &Filter) -> Vec<String> {
+        let mut denials = Vec::new();
+        for rule in self.all() {
+            let Ok(topics) = topics::filter(&rule.topic) else { continue };
+            let part = topics.and(filter, &Limits::default()).ok();
+            if rule.grants(Permission::Read) && part.as_ref() == Some(filter) {
+                break;
+            }
+            if rule.permission == Permission::Deny && part != Some(Filter::never()) {
+                denials.push(rule.topic.clone());
+            }
+        }
+        denials.sort_unstable();
+        denials
+    }
 }
 
 impl TopicRights {
@@ -200,6 +217,11 @@ impl TopicRights {
         let Some(narrowed) = rules.as_ref().and_then(|rules| rules.narrow(&requested)) else { return requested };
         self.has_narrowed.store(true, Ordering::Relaxed);
         narrowed
+    }
+
+    /// Returns the denied topic filters that a narrowed subscription may still match.
+    pub(crate) fn denials(&self, filter: &Filter) -> Vec<String> {
+        self.rules.read().as_ref().map(|rules| rules.denials(filter)).unwrap_or_default()
     }
 
     /// Applies new rules. Returns `false` if the client must subscribe again, because it may now read topics that were
@@ -246,6 +268,13 @@ mod tests {
             let error = AclFile::parse(format!("# comment\n\n{line}").as_bytes()).unwrap_err();
             assert!(error.starts_with("line 3: "), "{line}: {error}");
         }
+    }
+
+    #[test]
+    fn only_the_denials_that_can_apply_are_reported() {
+        let rules = rules("topic a/#\ntopic deny a/b\npattern #\npattern deny +/%c", "-", "x");
+        let denials = |topic| rules.denials(&topics::filter(topic).unwrap()).join(" ");
+        assert_eq!(["a/+", "a/x", "b/+", "b/y"].map(denials), ["a/b", "", "+/x", ""]);
     }
 
     #[test]

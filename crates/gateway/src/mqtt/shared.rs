@@ -68,7 +68,8 @@ pub(super) async fn join(
     // A queue has one filter. A member that may not or does not want to read all of it would lose messages that others
     // want, so each distinct filter has its own queue.
     let own = Some(&selection.filter).filter(|_| selection.is_narrowed).map(Filter::to_string);
-    let identity = format!("{:?}", (group, own, client.narrowed(group).map(|filter| filter.to_string())));
+    let permitted = client.narrowed(group).map(|filter| filter.to_string());
+    let identity = format!("{:?}", (group, own, permitted, &selection.denials));
     // The start of the name is that of the group, so that the same access rule owns both.
     let start = (0..=MAX_NAME_BYTES).rev().find_map(|end| group.get(..end)).unwrap_or_default();
     let name = format!("{start} $share {:016x}", stored::digest(&identity));

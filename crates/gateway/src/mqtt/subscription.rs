@@ -34,6 +34,8 @@ pub(super) struct Selection {
     pub(super) filter: Filter,
     /// Whether `$where` or the permissions exclude events that the topic filter matches.
     pub(super) is_narrowed: bool,
+    /// For a shared subscription, the denied topic filters that `filter` does not exclude.
+    pub(super) denials: Vec<String>,
     /// Whether this is a view, whose events are delivered under the view's topic instead of their own.
     pub(super) is_view: bool,
     /// The group whose members share its events.
@@ -131,13 +133,14 @@ impl Selection {
         let filter = caller.authorize_subscription(filter).map_err(denied)?;
         let is_covered = |part: &Conjunction| filter.conjunctions().iter().any(|allowed| allowed.covers(part));
         let is_narrowed = !whole.conjunctions().iter().all(is_covered);
-        Ok(Selection { filter, is_narrowed, is_view: view.is_some(), group })
+        let denials = if group.is_some() { caller.denials(&filter) } else { Vec::new() };
+        Ok(Selection { filter, is_narrowed, denials, is_view: view.is_some(), group })
     }
 
     /// Returns the selection of a stored subscription that is no longer permitted. It stays in the session, because the
     /// permission may return.
     pub(super) fn nothing() -> Selection {
-        Selection { filter: Filter::never(), is_narrowed: true, is_view: false, group: None }
+        Selection { filter: Filter::never(), is_narrowed: true, denials: Vec::new(), is_view: false, group: None }
     }
 }
 

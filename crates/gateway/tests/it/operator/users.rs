@@ -45,6 +45,24 @@ async fn an_acl_file_decides_each_delivery_over_mqtt_and_http() {
 }
 
 #[tokio::test]
+async fn a_member_of_a_group_does_not_take_the_messages_that_it_is_denied() {
+    let files = Files::new("denied-member");
+    let acl = files.setting("acl_file", "user sha512\ntopic #\nuser pbkdf2\ntopic #\ntopic deny jobs/secret\n");
+    let site = Site::mqtt(&format!("{acl}{}", files.setting("password_file", PASSWORDS))).await;
+    let mut denied = Device::new(&site, "denied", Some("pbkdf2")).await;
+    let mut allowed = Device::new(&site, "allowed", Some("sha512")).await;
+    let mut sender = Device::new(&site, "sender", Some("sha512")).await;
+    for member in [&mut denied, &mut allowed] {
+        member.subscribe(&["$share/workers/jobs/#"], QoS::AtLeastOnce).await;
+    }
+    for _ in 0..8 {
+        assert!(sender.publish("jobs/secret").await);
+        assert_eq!(allowed.message().await.topic, "jobs/secret");
+    }
+    assert!(denied.is_connected().await, "its next packet answers the ping");
+}
+
+#[tokio::test]
 async fn a_reload_disconnects_only_the_clients_that_it_must() {
     let files = Files::new("reload");
     let settings = files.setting("acl_file", ACL) + &files.setting("password_file", PASSWORDS);
