@@ -197,6 +197,24 @@ impl Permit {
         }
     }
 
+    /// Checks whether the client may open a stored session whose name it may [use](Permit::use_name).
+    ///
+    /// A holder can read the session's values, discard its queue and replace its will, and only the home knows which
+    /// events those concern. A gateway user needs no check, because the gateway chooses the names for it.
+    pub(crate) fn hold_session(&self, name: &str) -> Result<(), String> {
+        let is_unlimited = match names::is_session(name) {
+            true => self.is_unrestricted_admin(),
+            false => self.is_unrestricted_admin() || self.sessions.is_some() || self.readable().is_none(),
+        };
+        if is_unlimited || self.owns(name) {
+            return Ok(());
+        }
+        Err(format!(
+            "a restricted client may open only the stored sessions that it owns: add {name:?} to `owns` in this \
+             client's rule, unless it is the session of an MQTT client"
+        ))
+    }
+
     /// Restricts the permissions to the filters of the invitation that the client has presented.
     pub(crate) fn within(self, bound: &Bound) -> Permit {
         let rule = match self.is_unrestricted {

@@ -145,3 +145,22 @@ fn a_rule_that_requires_an_absent_attribute_withholds_its_array() {
         assert_eq!([effective.matches(&event), permit.get(&event).is_ok()], [may_read; 2], "{text}");
     }
 }
+
+#[test]
+fn a_restricted_client_opens_only_its_own_stored_sessions() {
+    let (device, queue) = (r#"mqtt "ann" "device""#, "workers/jobs $share 0123456789abcdef");
+    let rules = "[[access.rule]]\nname = 'some'\nwho = ['team:some', 'user:ann']\nsubscribe = 'n > 0'\n\
+                 owns = ['own']\n[[access.rule]]\nname = 'all'\nwho = ['team:all']\nsubscribe = 'TRUE'\n";
+    let rules = AccessRules::from_toml(rules).unwrap();
+    let unrestricted = || AccessRules::default().permit(&[]);
+    let invitation = Bound { publish: filter("n > 0"), subscribe: filter("n > 0") };
+    for (permit, expected) in [
+        (unrestricted(), [true, true, true]),
+        (unrestricted().within(&invitation), [false, false, false]),
+        (rules.permit(&["team:some".to_owned()]), [false, false, true]),
+        (rules.permit(&["team:all".to_owned()]), [false, true, true]),
+        (rules.permit_for(&Principal::User(Some("ann".into()))), [true, true, true]),
+    ] {
+        assert_eq!([device, queue, "own"].map(|name| permit.hold_session(name).is_ok()), expected, "{permit:?}");
+    }
+}

@@ -141,7 +141,7 @@ impl ClientAuthorizer {
         self.permit.readable().filter(|_| !self.permit.is_own_session(name))
     }
 
-    fn readable_to_manage(&self, name: &str) -> Option<Filter> {
+    pub(super) fn readable_to_manage(&self, name: &str) -> Option<Filter> {
         self.readable_with_filter(name).filter(|_| !self.permit.is_unrestricted_admin())
     }
 }

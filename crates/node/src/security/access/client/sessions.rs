@@ -4,7 +4,7 @@
 //! event and the adopted subscriptions. The outbox checks each delivery against the current rule.
 
 use super::ClientAuthorizer;
-use enroute_broker::{Purpose, Refusal, RequestId, SessionCommand};
+use enroute_broker::{Purpose, Refusal, RejectionKind, RequestId, SessionCommand};
 
 impl ClientAuthorizer {
     /// Checks the event that a command publishes, and refuses the request if the client may not publish it.
@@ -22,6 +22,7 @@ impl ClientAuthorizer {
                 self.require_or_admin(enroute_broker::Right::Subscribe)?;
             }
             self.check_name(name)?;
+            self.permit.hold_session(name).map_err(|message| RejectionKind::NotOwner.refusal(message))?;
             self.check_deliveries();
         }
         let Some(change) = command.change_mut() else { return Ok(()) };
@@ -30,6 +31,11 @@ impl ClientAuthorizer {
         }
         for name in &change.adopt {
             self.require_owner(name)?;
+            // Adoption deletes the subscription, whose filter may be wider than the client's rule.
+            if self.readable_to_manage(name).is_some() {
+                let message = "a client that may not read all events cannot adopt a durable subscription";
+                return Err(RejectionKind::NotOwner.refusal(message));
+            }
         }
         if let Some(limit) = self.permit.limits().subscriptions.map(|limit| limit as u64) {
             change.max_subscriptions = Some(change.max_subscriptions.map_or(limit, |own| own.min(limit)));
