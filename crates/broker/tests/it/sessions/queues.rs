@@ -186,3 +186,21 @@ fn a_full_disk_acknowledges_nothing_and_still_admits_clean_sessions() {
     let publish = change(|it| it.publish = Some(event("x", 1)));
     assert_eq!(holder.call(&mut world, SessionCommand::Update(publish)), None);
 }
+
+#[test]
+fn the_values_of_all_sessions_are_limited_so_that_they_fit_into_a_checkpoint() {
+    let mut world = new_world();
+    let home = world.start("core0");
+    // The sessions share this value's memory.
+    let value = SessionEntry::value(vec![0_u8; (3 << 20) - 1_024]);
+    let large = || change(|it| it.put.push(("a".into(), value.clone())));
+    let holders: Vec<_> = (0..128)
+        .map(|number| Holder::open(&mut world, home, &format!("s{number}"), OpenMode::Clean, large()))
+        .collect();
+    let last = Holder::resume(&mut world, home, "last");
+    let reply = last.call(&mut world, SessionCommand::Update(large()));
+    assert!(matches!(reply, Some(Reply::Refused(Refusal::Limit { .. }))), "{reply:?}");
+    holders[0].update(&mut world, large());
+    holders[0].release(&mut world);
+    last.update(&mut world, large());
+}

@@ -39,6 +39,9 @@ use table::value_size;
 const MAX_SESSIONS: usize = 1_000_000;
 /// The most bytes of one session's values. As JSON they have to fit into one reply.
 const MAX_SESSION_BYTES: usize = 3 << 20;
+/// The most bytes of the values of all sessions. They share a checkpoint with the retained messages, and the log fails
+/// if a checkpoint exceeds 1 GiB.
+const MAX_TOTAL_SESSION_BYTES: usize = 384 << 20;
 /// A leaf broker with more subscriptions of sessions asks for all durable events instead of joining their filters.
 const MAX_JOINED_FILTERS: usize = 1_024;
 /// A session that stays due is reported again after this time.
@@ -56,6 +59,8 @@ pub(super) struct SessionIndex {
     filter_count: usize,
     /// The number of changes of `filters`.
     filter_changes: u64,
+    /// The size of the values of all sessions.
+    bytes: usize,
     alarms: BTreeSet<(Duration, Arc<str>)>,
     queues: Queues,
     adoptions: Adoptions,
@@ -227,6 +232,9 @@ impl Storage {
         if bytes > MAX_SESSION_BYTES {
             return limit("bytes of a session's state", MAX_SESSION_BYTES as u64);
         }
+        if bytes > before.0 && self.sessions.bytes + (bytes - before.0) > MAX_TOTAL_SESSION_BYTES {
+            return limit("bytes of the state of all sessions of this broker", MAX_TOTAL_SESSION_BYTES as u64);
+        }
         if let Some(most) = edit.max_subscriptions.filter(|most| subscriptions > before.1.max(*most)) {
             return limit("subscriptions of a session", most);
         }
@@ -280,6 +288,7 @@ impl Storage {
             sessions.entry(name.clone()).or_insert_with(|| Box::new(Session::new()));
         }
         let Some(session) = sessions.get_mut(name) else { return };
+        index.bytes -= session.bytes;
         let removed = change.remove.iter().map(|key| (key, None));
         for (key, value) in removed.chain(change.put.iter().map(|(key, value)| (key, Some(value)))) {
             let (old, new) = (session.set(key, value, now), value.and_then(|it| it.filter.as_ref()));
@@ -287,6 +296,7 @@ impl Storage {
                 index.set_filter(name, key, new, net);
             }
         }
+        index.bytes += session.bytes;
         for at in change.ack.iter().filter_map(|sequence| session.acknowledge(*sequence)) {
             index.queues.release(at);
         }
@@ -315,6 +325,7 @@ impl Storage {
 
     fn remove_session(&mut self, name: &Arc<str>, net: &mut Network) {
         let Some(mut session) = self.ledger.sessions.sessions.remove(name) else { return };
+        self.sessions.bytes -= session.bytes;
         self.sessions.set_due(name, &mut session, None);
         self.stop_delivering(name);
         for (_, at) in &session.queue {
@@ -329,6 +340,7 @@ impl Storage {
     pub(super) fn index_sessions(&mut self, net: &mut Network) {
         self.ledger.sessions.directory.index_homes();
         for (name, session) in &mut self.ledger.sessions.sessions {
+            self.sessions.bytes += session.bytes;
             self.sessions.set_alarm(name, session);
             for (_, at) in &session.queue {
                 self.sessions.queues.retain(*at);
