@@ -342,7 +342,10 @@ impl Sessions {
         storage.check_edit(&name, &edit, &mut lower.net.cx)?;
         let session = storage.session(&name);
         let is_kept = session.is_some_and(Session::is_kept) || Session::is_kept_after(session, &edit.change);
-        if let Some(failure) = storage.log_failure().filter(|_| !edit.adopt.is_empty()) {
+        // A failed log has no unstored entries, so the response would not wait and would confirm what a restart loses.
+        let is_persistent = session.is_some_and(|it| it.standing.is_persistent);
+        let subscribes = is_persistent && edit.change.put.iter().any(|(_, value)| value.filter.is_some());
+        if let Some(failure) = storage.log_failure().filter(|_| subscribes || !edit.adopt.is_empty()) {
             return Err(failure);
         }
         let step = match then {

@@ -204,3 +204,14 @@ fn the_values_of_all_sessions_are_limited_so_that_they_fit_into_a_checkpoint() {
     holders[0].release(&mut world);
     last.update(&mut world, large());
 }
+
+#[test]
+fn a_failed_log_does_not_confirm_a_subscription_of_a_persistent_session() {
+    let mut world = new_world();
+    let [home] = cores(&mut world);
+    let holder = Holder::resume(&mut world, home, "s");
+    world.input(home, Input::StorageFailed { reason: "the disk is broken".into() });
+    let reply = holder.call(&mut world, SessionCommand::Update(subscribe("all", "x > 0")));
+    assert!(matches!(reply, Some(Reply::Refused(Refusal::StorageFailed { .. }))), "{reply:?}");
+    holder.release(&mut world);
+}
