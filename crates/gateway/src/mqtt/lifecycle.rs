@@ -90,13 +90,20 @@ async fn authenticate(service: &Service, wire: &mut Wire, peer: &Peer) -> Result
         Refused(malformed.refusal, malformed.detail)
     })?;
     let limits = service.policy.get().limits;
+    if let Some((will, limit)) = will.as_ref().zip(limits.max_payload_size)
+        && will.publish.payload.len() > limit
+    {
+        let detail = format!("a will of {} bytes, but max_payload_size is {limit}", will.publish.payload.len());
+        tracing::info!(%peer, client = ?connect.client_id, detail, "refused an MQTT connection: invalid will");
+        return Err(Refused(ConnectAckReason::PacketTooLarge, detail));
+    }
     let expiry = limit_expiry(connect.session_expiry_interval_secs, &limits);
     let assigned = connect.client_id.is_empty().then(|| format!("{:016x}", rand::random::<u64>()));
     let login = Login {
         client_id: assigned.as_deref().unwrap_or(&connect.client_id),
         user: connect.username.as_deref(),
         password: connect.password.as_deref(),
-        version: if wire.codec.is_5() { 5 } else { 4 },
+        version: wire.codec.level(),
         keep_alive: connect.keep_alive,
         is_persistent: expiry > 0,
     };

@@ -76,7 +76,7 @@ struct Message {
 }
 
 enum Unsent {
-    AtMostOnce(Publish),
+    AtMostOnce(Box<Publish>),
     Message(NonZeroU16),
 }
 
@@ -132,7 +132,7 @@ impl Outgoing {
     /// Queues a message. `needs_pin` is set if the session's queue might not repeat it in the same form.
     pub(super) fn push(&mut self, mut publish: Publish, source: Source, needs_pin: bool) {
         if publish.qos == QoS::AtMostOnce {
-            self.unsent.push_back(Unsent::AtMostOnce(publish));
+            self.unsent.push_back(Unsent::AtMostOnce(Box::new(publish)));
             return self.settle(source);
         }
         let derived = match &source {
@@ -168,7 +168,7 @@ impl Outgoing {
             return None;
         }
         let message = match self.unsent.pop_front()? {
-            Unsent::AtMostOnce(publish) => return Some(publish),
+            Unsent::AtMostOnce(publish) => return Some(*publish),
             Unsent::Message(id) => self.messages.get_mut(&id)?,
         };
         if let (Source::Queue(sequence), Some(last)) = (&message.source, &mut self.last_sent) {

@@ -36,8 +36,8 @@ const BRIDGE: u8 = 0x80;
 pub(super) enum Codec {
     /// Before the first packet.
     New,
-    /// The flag is set for a bridge, whose subscriptions have No Local and Retain As Published.
-    V3(v3::Codec, bool),
+    /// With the protocol level of CONNECT. The subscriptions of a bridge have No Local and Retain As Published.
+    V3(v3::Codec, u8),
     V5(rmqtt_codec::v5::Codec),
 }
 
@@ -58,6 +58,11 @@ impl Malformed {
 }
 
 impl Codec {
+    /// Returns the protocol level: 3 for MQTT 3.1, 4 for 3.1.1, or 5.
+    pub(super) fn level(&self) -> u8 {
+        if let Codec::V3(_, level) = self { level & !BRIDGE } else { 5 }
+    }
+
     /// Returns whether the client uses MQTT 5.
     pub(super) fn is_5(&self) -> bool {
         matches!(self, Codec::V5(_))
@@ -90,9 +95,9 @@ impl Codec {
             raise_zero_expiry(&mut packet);
         }
         let decoded = match self {
-            Codec::V3(codec, is_bridge) => {
-                codec.decode(&mut packet).map(|decoded| decoded.and_then(|(packet, _)| to_5(packet, *is_bridge)))
-            }
+            Codec::V3(codec, level) => codec
+                .decode(&mut packet)
+                .map(|decoded| decoded.and_then(|(packet, _)| to_5(packet, *level & BRIDGE != 0))),
             Codec::V5(codec) => codec.decode(&mut packet).map(|decoded| decoded.map(|(packet, _)| packet)),
             Codec::New => Ok(None),
         };
@@ -109,9 +114,12 @@ impl Codec {
 
     fn of(first: &mut BytesMut) -> Result<Codec, Malformed> {
         let level = level_offset(first).and_then(|offset| first.get_mut(offset));
-        let is_bridge = level.filter(|level| matches!(**level, 0x83 | 0x84)).map(|level| *level &= !BRIDGE).is_some();
+        let level = level.map_or(0, |level| match *level {
+            bridge @ (0x83 | 0x84) => std::mem::replace(level, bridge & !BRIDGE),
+            other => other,
+        });
         match VersionCodec.decode(first) {
-            Ok(Some(ProtocolVersion::MQTT3)) => Ok(Codec::V3(v3::Codec::new(0), is_bridge)),
+            Ok(Some(ProtocolVersion::MQTT3)) => Ok(Codec::V3(v3::Codec::new(0), level)),
             Ok(Some(ProtocolVersion::MQTT5)) => Ok(Codec::V5(rmqtt_codec::v5::Codec::new(0, 0))),
             Ok(None) => Err(Malformed::new(Reason::MalformedPacket, "the first packet is truncated")),
             Err(error) => Err(malformed(&error)),

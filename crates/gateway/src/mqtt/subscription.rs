@@ -48,9 +48,9 @@ pub(super) struct Subscriptions {
     all: BTreeMap<u32, Subscription>,
     numbers: HashMap<String, u32>,
     last: u32,
-    /// The shapes of the topic filters so far. A topic matches at most one topic filter of each shape, and even a
+    /// The number of topic filters of each shape. A topic matches at most one topic filter of a shape, and even a
     /// client with thousands of subscriptions uses few shapes.
-    shapes: BTreeSet<Shape>,
+    shapes: BTreeMap<Shape, usize>,
     views: BTreeSet<u32>,
 }
 
@@ -154,13 +154,12 @@ impl Subscriptions {
     /// Adds a subscription, or replaces the one with the same topic filter. Returns its number and the replaced one.
     pub(super) fn put(&mut self, subscription: Subscription) -> (u32, Option<Subscription>) {
         let number = *self.numbers.entry(subscription.pattern.clone()).or_insert_with(|| {
+            *self.shapes.entry(Shape::of(&subscription.pattern)).or_default() += 1;
             self.last += 1;
             self.last
         });
-        match subscription.selection {
-            Selection { group: Some(_), .. } => {}
-            Selection { is_view: true, .. } => drop(self.views.insert(number)),
-            Selection { .. } => drop(self.shapes.insert(Shape::of(&subscription.pattern))),
+        if subscription.selection.is_view && subscription.selection.group.is_none() {
+            self.views.insert(number);
         }
         (number, self.all.insert(number, subscription))
     }
@@ -169,6 +168,10 @@ impl Subscriptions {
         let subscription = self.all.remove(&number)?;
         self.numbers.remove(&subscription.pattern);
         self.views.remove(&number);
+        let shape = Shape::of(&subscription.pattern);
+        if let Some(count @ 2..) = self.shapes.remove(&shape) {
+            self.shapes.insert(shape, count - 1);
+        }
         Some(subscription)
     }
 
@@ -194,7 +197,7 @@ impl Subscriptions {
         let mut matching: Vec<_> = self.views.iter().filter_map(|number| self.get(*number)).collect();
         if let Some(topic) = event.get("topic").and_then(ValueRef::as_str) {
             let mut pattern = String::with_capacity(topic.len() + 2);
-            for shape in &self.shapes {
+            for shape in self.shapes.keys() {
                 if shape.write_pattern(topic, &mut pattern) {
                     let number = self.number(&pattern).filter(|number| !self.views.contains(number));
                     matching.extend(number.and_then(|number| self.get(number)));
