@@ -179,7 +179,7 @@ pub(crate) enum SessionMessage {
 pub(crate) enum Target {
     /// The lock on a name, which is held until the circuit ends.
     Lock(Arc<str>),
-    Session(Opening),
+    Session(Box<Opening>),
 }
 
 /// A request to a session's home for access.
@@ -225,8 +225,8 @@ pub(crate) enum Then {
 /// A message of a circuit's target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Response {
-    /// The lock is held. These sessions of the name exist, each with whether its home is reachable.
-    Granted(Vec<(Place, bool)>),
+    /// The lock is held.
+    Granted(Findings),
     Opened(Snapshot),
     Edited {
         number: u64,
@@ -236,6 +236,15 @@ pub(crate) enum Response {
     TakenOver {
         is_clean: bool,
     },
+}
+
+/// The knowledge of a name's sessions on which a claim is decided.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Findings {
+    /// The sessions, each with whether its home is reachable.
+    pub(crate) places: Vec<(Place, bool)>,
+    /// Whether every peer that is still connected has been heard. If not, another session may exist.
+    pub(crate) is_complete: bool,
 }
 
 /// See [`SessionState`](crate::SessionState).

@@ -59,7 +59,7 @@ impl Sessions {
         match target {
             target if next != own => self.peers.send(next, &SessionMessage::Open(id, Box::new(target))),
             Target::Lock(name) => self.on_lock_request(id, name, lower),
-            Target::Session(opening) => self.on_opening(id, opening, lower),
+            Target::Session(opening) => self.on_opening(id, *opening, lower),
         }
     }
 

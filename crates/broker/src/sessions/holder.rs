@@ -5,8 +5,8 @@ use super::locks::lock_timeout;
 use super::{Layers, PeerKind, SessionTimer, Sessions};
 use crate::context::Context;
 use crate::envelope::session::{
-    Access, Change, CircuitId, Edit, Opening, Place, Request, Response, SessionDelivery, SessionMessage, SessionValue,
-    Snapshot, Standing, Target, Then,
+    Access, Change, CircuitId, Edit, Findings, Opening, Place, Request, Response, SessionDelivery, SessionMessage,
+    SessionValue, Snapshot, Standing, Target, Then,
 };
 use crate::interest::Network;
 use crate::session_delivery::REDELIVERY;
@@ -24,7 +24,7 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before a claim is tried again. It doubles up to the second value.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(25);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The time that a claim waits for its lock beyond the lock's own timeout. It then decides alone.
+/// The time that a claim waits for its lock beyond the lock's own timeout. It then decides on what it knows.
 const LOCK_MARGIN: Duration = Duration::from_secs(2);
 /// The most sessions that the clients of a broker hold or claim.
 const MAX_HANDLES: usize = 1_000_000;
@@ -269,9 +269,9 @@ impl Sessions {
     pub(super) fn on_claim_step_due(&mut self, handle: Handle, lower: &mut Layers) {
         let Some((name, claim)) = self.claim(handle) else { return };
         let Some(lock) = claim.lock.take() else { return self.request_lock(handle, lower.net) };
-        // The uplink has probably failed silently. A site must keep working then.
+        // The uplink has probably failed silently. A site's own sessions and clean starts must keep working then.
         self.hang_up(lock, lower.net);
-        self.decide(handle, self.find_places(&name, &[], lower), lower);
+        self.decide(handle, Findings { places: self.find_places(&name, &[], lower), is_complete: false }, lower);
     }
 
     pub(super) fn on_claim_deadline(&mut self, handle: Handle, net: &mut Network) {
@@ -285,7 +285,8 @@ impl Sessions {
     }
 
     /// Chooses between resuming, waiting and starting afresh.
-    fn decide(&mut self, handle: Handle, places: Vec<(Place, bool)>, lower: &mut Layers) {
+    fn decide(&mut self, handle: Handle, findings: Findings, lower: &mut Layers) {
+        let Findings { places, is_complete } = findings;
         self.timers.set(SessionTimer::ClaimStep(handle), None);
         let own = lower.net.cx.identity.id;
         let Some((name, claim)) = self.claim(handle) else { return };
@@ -295,6 +296,8 @@ impl Sessions {
         let current = places.iter().filter(|(place, _)| !place.is_superseded()).max_by_key(|(place, _)| place.rank());
         let resumable = current.filter(|(place, _)| mode != OpenMode::Clean && place.standing.is_persistent);
         match (current, resumable) {
+            // The client may have moved to a broker that has not been heard. The session is reported as due again.
+            _ if mode == OpenMode::Maintain && !is_complete => self.end_handle(handle, home_unreachable(), lower.net),
             (Some((place, _)), _) if mode == OpenMode::Maintain && place.home == own => {
                 self.open_session(handle, own, Access::Maintain, lower.net);
             }
@@ -311,12 +314,16 @@ impl Sessions {
                 claim.missing_home = Some(place.home);
                 self.retry_claim(handle, lower.net);
             }
+            // A new session would supersede the one that a silent peer may have, and discard its queue.
+            _ if !is_complete && mode != OpenMode::Clean && !claim.fresh_if_unreachable => {
+                self.retry_claim(handle, lower.net);
+            }
             _ => {
                 let mut ending = BTreeSet::new();
                 for (Place { home, .. }, _) in places.iter().filter(|(_, is_reachable)| *is_reachable) {
                     let (name, access, edit) = (name.clone(), Access::End, Edit::default());
                     let opening = Opening { home: *home, name, access, stamp, edit };
-                    ending.insert(self.open_for(handle, Target::Session(opening), lower.net));
+                    ending.insert(self.open_for(handle, Target::Session(Box::new(opening)), lower.net));
                 }
                 if let Some((_, claim)) = self.claim(handle) {
                     claim.ending = ending;
@@ -337,7 +344,7 @@ impl Sessions {
         let Some((name, claim)) = self.claim(handle) else { return };
         claim.opening = Some(home);
         let opening = Opening { home, name, access, stamp: claim.stamp, edit: claim.edit.clone() };
-        let circuit = self.open_for(handle, Target::Session(opening), net);
+        let circuit = self.open_for(handle, Target::Session(Box::new(opening)), net);
         if let Some(holder) = self.holders.by_handle.get_mut(&handle) {
             holder.circuit = Some(circuit);
         }
@@ -372,7 +379,8 @@ impl Sessions {
         cx.reply_ext(handle.0, claim.request, ReplyExt::Session(Box::new(state)));
     }
 
-    fn on_granted(&mut self, handle: Handle, mut places: Vec<(Place, bool)>, lower: &mut Layers) {
+    fn on_granted(&mut self, handle: Handle, findings: Findings, lower: &mut Layers) {
+        let Findings { mut places, is_complete } = findings;
         let Some((name, _)) = self.claim(handle) else { return };
         // The core has not heard of a session here if the uplink has changed since the request.
         for place in Sessions::known_places(&name, lower) {
@@ -385,7 +393,7 @@ impl Sessions {
                 places.push((place, false));
             }
         }
-        self.decide(handle, places, lower);
+        self.decide(handle, Findings { places, is_complete }, lower);
     }
 }
 
@@ -395,7 +403,7 @@ impl Sessions {
         let Some(&handle) = self.holders.by_circuit.get(&circuit) else { return };
         let (client, cx) = (handle.0, &mut lower.net.cx);
         match response {
-            Response::Granted(places) => self.on_granted(handle, places, lower),
+            Response::Granted(findings) => self.on_granted(handle, findings, lower),
             Response::Opened(snapshot) => self.on_opened(handle, circuit, snapshot, lower),
             Response::Edited { number, refusal } => {
                 let Some(holder) = self.holders.by_handle.get_mut(&handle) else { return };

@@ -10,13 +10,13 @@
 use super::circuits::home_unreachable;
 use super::{Layers, PeerKind, SessionTimer, Sessions};
 use crate::BrokerId;
-use crate::envelope::session::{CircuitId, Place, Response, SessionMessage};
+use crate::envelope::session::{CircuitId, Findings, Place, Response, SessionMessage};
 use crate::interest::Network;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A lock is granted after this time on fast links, even if a peer has not answered. Stamps then settle any conflict.
+/// A lock is granted after this time on fast links, even if a peer has not answered. Its findings say so.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Default)]
@@ -182,10 +182,13 @@ impl Sessions {
     fn grant(&mut self, name: &Arc<str>, lower: &mut Layers) {
         let Some(lock) = self.locks.by_name.get_mut(name) else { return };
         let Some(&circuit) = lock.claimants.front() else { return };
-        lock.state = State::Granted;
+        let state = std::mem::replace(&mut lock.state, State::Granted);
+        let has_all_answers = matches!(state, State::Asking { pending, .. } if pending.is_empty());
         let reported = std::mem::take(&mut lock.reported);
         self.timers.set(SessionTimer::Lock(circuit), None);
-        self.respond(circuit, Response::Granted(self.find_places(name, &reported, lower)), lower.net);
+        let places = self.find_places(name, &reported, lower);
+        let is_complete = has_all_answers && self.peers.are_all_heard();
+        self.respond(circuit, Response::Granted(Findings { places, is_complete }), lower.net);
     }
 
     /// Releases the lock of a circuit that has ended, or withdraws its request.

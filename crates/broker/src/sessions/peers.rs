@@ -15,6 +15,8 @@ const PROBE_DELAY: Duration = Duration::from_millis(400);
 const MAX_PROBE_DOUBLINGS: u32 = 6;
 /// Claims stop waiting for a peer that has not answered when this many probes are due.
 const PROBES_UNTIL_SILENT: u32 = 3;
+/// A broker that has not answered the first contact by this probe is taken for an older release.
+const PROBES_UNTIL_ABSENT: u32 = 6;
 /// An acknowledgement waits this long for a message to travel with.
 const ACK_DELAY: Duration = Duration::from_millis(100);
 
@@ -119,6 +121,15 @@ impl Peers {
         net.router.is_starting()
             || net.interest.uplink.as_ref().is_some_and(|uplink| uplink.waits_for_path())
             || self.all.values().any(|peer| !peer.is_leaf() && !peer.is_synced && peer.is_responsive())
+    }
+
+    /// Whether every core peer and the parent have announced their sessions and still answer.
+    pub(super) fn are_all_heard(&self) -> bool {
+        self.all.values().filter(|peer| !peer.is_leaf()).all(|peer| match &peer.channel {
+            Some(channel) if channel.is_up => peer.is_synced && peer.is_responsive(),
+            Some(channel) => channel.probes >= PROBES_UNTIL_ABSENT,
+            None => true,
+        })
     }
 
     fn is_restricted(&self, peer: BrokerId, kind: PeerKind) -> bool {

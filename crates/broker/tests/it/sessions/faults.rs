@@ -72,7 +72,9 @@ impl Cluster {
     }
 
     fn heal(&mut self) {
-        (0..self.names.len()).for_each(|index| self.start(index));
+        for index in 0..self.names.len() {
+            self.start(index);
+        }
         for index in 0..self.names.len() {
             self.connect(index);
             self.world.advance(STEP);
@@ -199,7 +201,9 @@ fn persistent_sessions_get_every_acknowledged_event_once_and_in_order() {
             }
             let crashed = is_rough.then(|| cluster.disturb()).flatten();
             for (index, device) in devices.iter_mut().enumerate() {
-                crashed.into_iter().for_each(|broker| device.on_crash(broker));
+                if let Some(broker) = crashed {
+                    device.on_crash(broker);
+                }
                 if let Some(state) = device.roam(&mut cluster, &index.to_string(), OpenMode::Resume, is_rough) {
                     assert!(state.is_present, "device {index} has lost its session at step {step}; seed {seed}");
                     let last = state.entries.iter().find(|(key, _)| &**key == "last");
@@ -236,7 +240,9 @@ fn clean_sessions_end_up_at_one_broker_and_no_crash_reports_a_live_device() {
             let crashed = is_rough.then(|| cluster.disturb()).flatten();
             keepers.retain(|(_, keeper)| Some(keeper.broker) != crashed);
             for (index, device) in devices.iter_mut().enumerate() {
-                crashed.into_iter().for_each(|broker| device.on_crash(broker));
+                if let Some(broker) = crashed {
+                    device.on_crash(broker);
+                }
                 // The last device stays away for a while after a crash, so that some wills are due.
                 if index + 1 < DEVICES || device.connection.is_some() || step % 200 == 0 {
                     device.roam(&mut cluster, &index.to_string(), OpenMode::Clean, is_rough);

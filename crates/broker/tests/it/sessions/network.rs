@@ -181,6 +181,22 @@ fn a_leaf_with_a_silent_uplink_still_opens_sessions_and_the_later_claim_wins() {
 }
 
 #[test]
+fn a_leaf_with_a_silent_uplink_resumes_its_own_sessions_and_replaces_no_other() {
+    let mut world = new_world();
+    let [a] = cores(&mut world);
+    let site = leaf(&mut world, "site", a);
+    for (home, name) in [(a, "other"), (site, "own")] {
+        Holder::resume(&mut world, home, name).release(&mut world);
+    }
+    world.mute(site, a);
+    let [other, own] =
+        ["other", "own"].map(|name| Holder::claim(&mut world, site, name, OpenMode::Resume, persistent()));
+    world.advance(12 * SECOND);
+    assert!(own.is_present(&world));
+    assert_eq!(rejection(other.reply(&world, other.opening)), Some(RejectionKind::HomeUnreachable));
+}
+
+#[test]
 fn a_restricted_leaf_cannot_take_a_session_and_an_old_parent_is_not_asked() {
     let mut world = new_world();
     let [a] = cores(&mut world);

@@ -169,7 +169,10 @@ fn a_refused_change_has_no_effect() {
     let mut too_many = subscribe("a", "x = 1");
     too_many.max_subscriptions = Some(0);
     let too_large = change(|it| it.put.push(("a".into(), SessionEntry::value(vec![0; 4 << 20]))));
-    for change in [too_many, too_large] {
+    let filter = parse(&format!("x = '{}'", "a".repeat(200)));
+    let entry = SessionEntry::subscription(vec![0; (3 << 20) - 100], filter, true);
+    let too_large_with_filter = change(|it| it.put.push(("a".into(), entry)));
+    for change in [too_many, too_large, too_large_with_filter] {
         let reply = holder.call(&mut world, SessionCommand::Release(change));
         assert!(matches!(reply, Some(Reply::Refused(Refusal::Limit { .. }))), "{reply:?}");
     }
@@ -185,6 +188,10 @@ fn a_full_disk_acknowledges_nothing_and_still_admits_clean_sessions() {
     let holder = Holder::open(&mut world, home, "s", OpenMode::Clean, with_will());
     let publish = change(|it| it.publish = Some(event("x", 1)));
     assert_eq!(holder.call(&mut world, SessionCommand::Update(publish)), None);
+    let large = change(|it| it.put.push(("a".into(), SessionEntry::value(vec![0; 2 << 20]))));
+    let requests = [(); 40].map(|()| holder.send(&mut world, SessionCommand::Update(large.clone())));
+    assert_eq!(holder.reply(&world, requests[0]), None);
+    assert!(matches!(holder.reply(&world, requests[39]), Some(Reply::Refused(Refusal::Limit { .. }))));
 }
 
 #[test]

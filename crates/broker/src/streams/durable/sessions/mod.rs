@@ -42,6 +42,10 @@ const MAX_SESSION_BYTES: usize = 3 << 20;
 /// The most bytes of the values of all sessions. They share a checkpoint with the retained messages, and the log fails
 /// if a checkpoint exceeds 1 GiB.
 const MAX_TOTAL_SESSION_BYTES: usize = 384 << 20;
+/// The most bytes of changes that are appended while the log stores nothing, as on a full disk.
+const MAX_UNSTORED_BYTES: usize = 64 << 20;
+/// The size that a change counts for besides its keys, values and acknowledgements.
+const CHANGE_OVERHEAD: usize = 256;
 /// A leaf broker with more subscriptions of sessions asks for all durable events instead of joining their filters.
 const MAX_JOINED_FILTERS: usize = 1_024;
 /// A session that stays due is reported again after this time.
@@ -61,6 +65,8 @@ pub(super) struct SessionIndex {
     filter_changes: u64,
     /// The size of the values of all sessions.
     bytes: usize,
+    /// The size of the changes since the log last stored anything.
+    unstored_bytes: usize,
     alarms: BTreeSet<(Duration, Arc<str>)>,
     queues: Queues,
     adoptions: Adoptions,
@@ -97,6 +103,12 @@ impl SessionIndex {
         let due_at = session.released_at.zip(session.alarm).map(|(at, alarm)| at.saturating_add(alarm));
         self.set_due(name, session, due_at);
     }
+}
+
+/// The approximate memory of a change that waits for the log.
+fn change_size(Change { put, remove, ack, .. }: &Change) -> usize {
+    let values: usize = put.iter().map(|(key, value)| value_size(key, value)).sum();
+    CHANGE_OVERHEAD + values + remove.iter().map(|key| key.len()).sum::<usize>() + size_of_val(ack.as_slice())
 }
 
 /// Reading sessions.
@@ -215,6 +227,11 @@ impl Storage {
         }
         if put.iter().flat_map(|(_, it)| &it.filter).flat_map(|it| it.conjunctions()).any(has_reserved_constraint) {
             return Err(Refusal::Reserved);
+        }
+        // A holder can always leave, which takes only one entry for each that its opening took.
+        let adds_entries = session.is_none() || edit.change != Change::default();
+        if adds_entries && self.sessions.unstored_bytes > MAX_UNSTORED_BYTES {
+            return limit("bytes of changes of sessions that wait for the disk", MAX_UNSTORED_BYTES as u64);
         }
         let removed = remove.iter().map(|key| (key, None));
         let result: BTreeMap<_, Option<&SessionValue>> =
@@ -373,6 +390,9 @@ impl Streams {
         net: &mut Network,
     ) {
         let (changes, had_filters) = (self.storage.sessions.filter_changes, self.storage.sessions.has_filters());
+        if self.storage.is_logging() {
+            self.storage.sessions.unstored_bytes += change_size(&change);
+        }
         let record = SessionRecord::Changed { name: name.clone(), step, change };
         self.storage.apply_session(&record, net.cx.now, net);
         let has_new_filters = changes != self.storage.sessions.filter_changes;

@@ -394,8 +394,9 @@ impl Storage {
         self.sessions.queues.ready.pop_first()
     }
 
-    /// Wakes the sessions whose next event waited for the log.
+    /// Wakes the sessions whose next event waited for the log, which has made progress or has failed.
     pub(crate) fn wake_unstored_sessions(&mut self) {
+        self.sessions.unstored_bytes = 0;
         let queues = &mut self.sessions.queues;
         queues.ready.extend(std::mem::take(&mut queues.unstored));
     }

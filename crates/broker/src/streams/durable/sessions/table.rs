@@ -95,9 +95,10 @@ pub(super) struct KeyedValue {
     pub(super) subscribed_at: Time,
 }
 
-/// The size of a value. A key counts twice, because JSON may have to escape it.
+/// The size of a value with its filter. A key counts twice, because JSON may have to escape it.
 pub(super) fn value_size(key: &str, value: &SessionValue) -> usize {
-    2 * key.len() + value.bytes.len() + VALUE_OVERHEAD
+    let filter = value.filter.as_ref().map_or(0, |filter| filter.to_bytes().len());
+    2 * key.len() + value.bytes.len() + filter + VALUE_OVERHEAD
 }
 
 impl Session {
