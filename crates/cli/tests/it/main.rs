@@ -19,6 +19,7 @@ mod load_balancer;
 mod logging;
 mod manual;
 mod mesh;
+mod mosquitto;
 mod network;
 #[cfg(feature = "websocket")]
 mod proxy;
