@@ -22,7 +22,7 @@ impl Lane {
     /// The number of lanes. `lane as usize` is below it.
     pub const COUNT: usize = 3;
 
-    /// The lane of a frame, by the [kind](super::reserved) of its message.
+    /// The lane of a frame, by the kind of its message.
     pub fn of(frame: &EventFrame) -> Lane {
         match frame.event[..] {
             _ if reply::read_id(frame.id).is_some() => Lane::Live,

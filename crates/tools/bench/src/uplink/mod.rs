@@ -1,7 +1,7 @@
 //! Measures a leaf broker beside Mosquitto's bridge, each over a throttled link with the same properties.
 //!
-//! A [site](site::Site) has an edge broker with a publisher, a hub with a subscriber, and a TCP proxy between the two
-//! brokers. Both systems encrypt the link with TLS and carry the same JSON records. Each [scenario](scenarios) starts
+//! A site has an edge broker with a publisher, a hub with a subscriber, and a TCP proxy between the two
+//! brokers. Both systems encrypt the link with TLS and carry the same JSON records. Each scenario starts
 //! its own sites. The scenarios mostly wait, so several run at a time.
 
 mod enroute;
