@@ -135,8 +135,8 @@ impl World {
         if let Some(timeout) = self.restore_detection_time() {
             self.run_for(timeout);
         }
-        // Retries on distant links wait for several round trips.
-        let (begin, quiet) = (self.now, QUIET_PERIOD.max(self.net.propagation_time()));
+        // Retries on distant links wait for several round trips, but the wait must stay a small part of the limit.
+        let (begin, quiet) = (self.now, QUIET_PERIOD.max(self.net.propagation_time().min(within / 25)));
         let settled = self.settle(quiet, within).or_else(|unsettled| {
             self.complain(format!("step {step}: {unsettled}"));
             let late = self.now.since(begin);
