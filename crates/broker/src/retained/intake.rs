@@ -118,7 +118,7 @@ impl Intake {
         }
     }
 
-    /// Stores the replay's positions if they have changed. The own position does not count, because every entry of the
+    /// Stores the replay's positions if they have changed. Its own position does not count, because every entry of the
     /// log changes it.
     pub(super) fn store_positions(&self, streams: &mut Streams, cx: &mut Context) {
         cx.timers.set(Timer::StoreRetainedSources, Some(cx.now + STORE_INTERVAL));

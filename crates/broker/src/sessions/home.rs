@@ -43,7 +43,7 @@ pub(super) struct Home {
 struct Occupied {
     holders: VecDeque<Attachment>,
     claimants: VecDeque<(CircuitId, Opening)>,
-    /// Whether the holders have been told of the first claimant.
+    /// Whether the holders have been notified of the first claimant.
     is_handing_over: bool,
     /// The last position that a response about this name has waited for.
     awaited: Position,
@@ -75,7 +75,7 @@ fn is_shared(access: Access) -> bool {
     matches!(access, Access::Create { is_shared: true } | Access::Resume { is_shared: true })
 }
 
-/// Whether a holder with this access evicts nobody and gets no deliveries.
+/// Whether a holder with this access evicts no other holder and gets no deliveries.
 fn is_housekeeping(access: Access) -> bool {
     matches!(access, Access::Maintain | Access::Import)
 }

@@ -8,7 +8,7 @@
 //! 1. Each home [announces](places) its sessions upwards and across the core. Nothing is announced downwards, so a leaf
 //!    hears only about its own sessions and those of the leaves below it.
 //! 2. A [claim](holder) first takes the network's [lock](locks) on the name. That orders concurrent claims, and returns
-//!    the sessions that exist. Peers that are unreachable are not asked: their announcements stand in for them.
+//!    the sessions that exist. Peers that are unreachable are not asked: their announcements replace them.
 //!    While a peer is connected but silent, only a clean start may create a session.
 //! 3. The claim resumes the session at its [home], or ends it and creates another. The home notifies the old holder,
 //!    waits briefly for its release, and from then on refuses its changes.

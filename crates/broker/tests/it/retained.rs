@@ -410,7 +410,7 @@ impl Schedule {
             (13 | 14, _) if has_log && !name.starts_with("plain") => self.world.turn_log_over(broker),
             (15, _) if has_log => _ = self.backups.insert(name, self.world.disks[&broker].clone()),
             (16, _) if self.backups.contains_key(name) => {
-                // What no other broker has is lost with the disk.
+                // Messages that no other broker has are lost with the disk.
                 self.heal();
                 self.world.kill(broker);
                 self.start(name, self.backups.get(name).cloned());

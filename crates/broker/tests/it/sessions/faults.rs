@@ -112,7 +112,7 @@ impl Cluster {
 struct Device {
     connection: Option<Holder>,
     is_open: bool,
-    /// Connections that it has left without a word. Their gateways release them when they are told.
+    /// Connections that it has left silently. Their gateways release them when they are notified.
     abandoned: Vec<Holder>,
     /// The number of its last acknowledged publication, and the request for the next.
     published: i64,

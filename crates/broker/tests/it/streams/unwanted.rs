@@ -1,4 +1,4 @@
-//! A leaf broker that keeps the durable events that nobody wants in its own log.
+//! A leaf broker that keeps the durable events that no subscriber wants in its own log.
 
 use crate::support::{HOUR, SECOND, SETTLE_TIME, World, durable_subscription, replay_command};
 use enroute_broker::*;

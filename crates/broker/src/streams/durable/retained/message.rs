@@ -41,7 +41,7 @@ pub(super) fn stated_time(event: &Event) -> Option<u64> {
     event.get(MQTT_AT)?.as_i64()?.try_into().ok()
 }
 
-/// The time at which a message expires. `version` stands in for a publication time that the event does not state.
+/// The time at which a message expires. `version` replaces a publication time that the event does not state.
 pub(super) fn expiry(event: &Event, version: u64) -> Option<u64> {
     let micros = time_to_live(event).filter(|seconds| seconds.is_finite())? * 1e6;
     Some(stated_time(event).unwrap_or(version).saturating_add(micros as u64))
