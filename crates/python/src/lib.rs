@@ -1,0 +1,3 @@
+//! The native module of the Python package `enroute-pubsub`.
+
+#![cfg(feature = "extension")]
