@@ -27,7 +27,7 @@ impl Broker {
             }
             Command::Acknowledge { name, upto } => streams.on_acknowledge(client, request, &name, upto, local, net),
             Command::Forget { name } => streams.on_delete_durable(client, request, &name, local, net),
-            Command::FindDurable { name } => streams.storage.on_find_durable(client, request, name, net),
+            Command::FindDurable { name } => streams.storage.on_find_durable(client, request, name, true, net),
             Command::Publisher { name } => streams.on_claim_producer(client, request, name, local, net),
             Command::Replay { name, filter, since, after } => {
                 streams.on_replay((client, name), request, filter, since, after, net);

@@ -87,6 +87,7 @@ pub use enroute_session::{
     ConsumerOptions, DurableHandle, DurableInfo, DurableListing, DurableOptions, GroupMessage, GroupOptions,
     IncompleteReplay, InvalidResumeToken, Message, ResumeToken, StartPosition, WaitingEvent,
 };
+pub use enroute_session::{KeyedReceipt, TraceContext};
 pub use enroute_session::{LinkTraffic, ProducerInfo, chain_digest};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use error::NodeError;

@@ -21,6 +21,7 @@ pub use close_reason::CloseReason;
 pub use control_batch::{ControlBatch, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES};
 pub use dead_letter::{guard_dead_letters, is_dead_letter, may_match_dead_letter};
 pub use denial::{Denial, Right};
+pub use extension::KeyedEvent;
 pub use extension::RevocationInfo;
 pub use extension::{
     Attachment, CommandExt, CountersExt, DurableCommand, DurableInfo, DurableOptions, DurablePage, FilterChange,

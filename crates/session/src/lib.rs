@@ -24,6 +24,7 @@ mod mailbox;
 mod options;
 mod publish;
 mod status;
+mod trace_context;
 #[doc(hidden)]
 pub mod units;
 
@@ -74,6 +75,7 @@ pub use error::ClientError;
 pub use options::{Options, Settings};
 pub use publish::Publication;
 pub use publish::advertising::Advertising;
+pub use publish::keyed::KeyedReceipt;
 pub use publish::producer::Publisher;
 pub use publish::request_reply::{Answers, RequestError};
 pub use status::devices::DeviceDirectory;
@@ -82,6 +84,7 @@ pub use status::node::{
     AccessStatus, ClientStatus, LinkQueueStatus, LinkReason, MemberStatus, NodeStatus, PeerStatus, RefusedStatus,
 };
 pub use status::report::{DroppedEvents, LinkCompression, LinkTraffic, StatusReport};
+pub use trace_context::TraceContext;
 
 #[cfg(test)]
 mod tests;

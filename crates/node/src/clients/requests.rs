@@ -309,6 +309,10 @@ impl<'a> RequestReader<'a> {
     /// Puts an attachment into its place in a command.
     fn attach(&self, command: &mut CommandExt, number: u64, bytes: Bytes) -> Result<(), SessionEnd> {
         let misplaced = || unreadable("an attachment that its command has no place for");
+        if let (CommandExt::PublishOnce(keyed), 0) = (&mut *command, number) {
+            keyed.event = Some(self.decode_event(bytes)?);
+            return Ok(());
+        }
         let CommandExt::Session { command, .. } = command else { return Err(misplaced()) };
         let change = command.change_mut().ok_or_else(misplaced)?;
         match usize::try_from(number).unwrap_or(usize::MAX).checked_sub(1) {

@@ -17,6 +17,7 @@
 //! be omitted while it has its default value.
 
 mod durable;
+mod keyed;
 mod mqtt;
 mod producer;
 mod rejection;
@@ -28,6 +29,7 @@ mod status;
 pub use durable::{
     Attachment, DurableCommand, DurableInfo, DurableOptions, DurablePage, FilterChange, PeekedEvent, StartPosition,
 };
+pub use keyed::KeyedEvent;
 pub use mqtt::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
 pub use producer::{ProducerInfo, chain_digest};
 pub(crate) use rejection::describe_limit;
@@ -101,6 +103,14 @@ pub enum CommandExt {
     KeepRetained,
     /// Looks up retained messages. The reply is [`ReplyExt::Retained`].
     FindRetained(RetainedQuery),
+    /// Publishes a durable event with an idempotency key. The reply is `Published`, or [`ReplyExt::Duplicate`].
+    PublishOnce(KeyedEvent),
+    /// Like [`Command::FindDurable`](crate::Command::FindDurable), for a client that will not create the subscription.
+    /// It neither reserves the name for this broker nor reports the reservations of others.
+    LocateDurable {
+        /// The subscription.
+        name: Arc<str>,
+    },
     /// Lists the broker's revocations, a page at a time. The reply is [`ReplyExt::Revocations`].
     ListRevocations {
         /// The last peer id of the previous page, or `None` for the first page.
@@ -124,7 +134,8 @@ impl CommandExt {
                 _ => "",
             },
             CommandExt::ListSessions { after } => after.as_deref().unwrap_or_default(),
-            CommandExt::WatchSessions => "",
+            CommandExt::LocateDurable { name } => name,
+            CommandExt::WatchSessions | CommandExt::PublishOnce(_) => "",
             CommandExt::AllowSequenceGaps | CommandExt::KeepRetained | CommandExt::FindRetained(_) => "",
         }
     }
@@ -155,6 +166,8 @@ pub enum ReplyExt {
     Count(u64),
     /// The state of a producer id, or `None` if this broker has never stored an event of it.
     Producer(Option<ProducerInfo>),
+    /// The id of the event that is already stored under an idempotency key.
+    Duplicate(crate::EventId),
     /// One page of retained messages.
     Retained(RetainedPage),
     /// One page of revocations. The page after the last one is empty.

@@ -39,11 +39,13 @@ pub enum RejectionKind {
     NotOwner,
     /// A durable subscription or producer id lives at a broker that is unreachable.
     HomeUnreachable,
+    /// An idempotency key has been used for other content.
+    KeyReused,
     /// A reason that this release does not know.
     Unknown,
 }
 
-const CODES: [(RejectionKind, &str); 9] = [
+const CODES: [(RejectionKind, &str); 10] = [
     (RejectionKind::Unsupported, "unsupported"),
     (RejectionKind::InvalidArgument, "invalid-argument"),
     (RejectionKind::AlreadyExists, "already-exists"),
@@ -53,6 +55,7 @@ const CODES: [(RejectionKind, &str); 9] = [
     (RejectionKind::LogFull, "log-full"),
     (RejectionKind::NotOwner, "not-owner"),
     (RejectionKind::HomeUnreachable, "home-unreachable"),
+    (RejectionKind::KeyReused, "key-reused"),
 ];
 
 impl RejectionKind {

@@ -2,6 +2,7 @@
 
 pub(crate) mod advertising;
 pub(crate) mod batch;
+pub(crate) mod keyed;
 pub(crate) mod offline_buffer;
 pub(crate) mod producer;
 pub(crate) mod receipts;

@@ -88,6 +88,8 @@ impl Streams {
             }
             CommandExt::DescribeProducer { name } => self.describe_producer(client, request, &name, local, net)?,
             CommandExt::DeleteProducer { name } => self.storage.delete_producer(client, request, name, &mut net.cx)?,
+            CommandExt::PublishOnce(keyed) => self.publish_once((client, request), keyed, local, net)?,
+            CommandExt::LocateDurable { name } => self.storage.on_find_durable(client, request, name, false, net),
             CommandExt::AllowSequenceGaps => {
                 self.storage.clients.entry(client).or_default().allows_sequence_gaps = true;
                 net.cx.reply(client, request, Reply::Stored);

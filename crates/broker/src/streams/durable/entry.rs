@@ -82,6 +82,8 @@ pub(crate) enum LogRecord {
     Retained(RetainedRecord),
     /// A stored session has changed. With an event, the entry also counts as [`LogRecord::Published`].
     Session(super::sessions::SessionRecord),
+    /// As [`LogRecord::Published`], for an event with an idempotency key.
+    PublishedOnce(super::keys::KeyRecord),
 }
 
 /// The delivery options of a subscription. See [`DurableOptions`](crate::DurableOptions).

@@ -6,6 +6,7 @@
 use super::acked::{AckedRanges, before};
 use super::entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, decode, encode};
 use super::history::History;
+use super::keys::KeyTable;
 use super::retained::RetainedMap;
 use crate::envelope::{Origin, Stream};
 use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
@@ -20,6 +21,7 @@ const EXTENSION_FORMAT: u8 = 1;
 /// The tags of the optional sections.
 const RETAINED_SECTION: u8 = 1;
 const SESSIONS_SECTION: u8 = 2;
+const KEYS_SECTION: u8 = 3;
 
 /// The most gaps that wait for a subscription's next consumer. Further ones are only counted.
 pub(super) const MAX_PENDING_GAPS: usize = 64;
@@ -213,6 +215,8 @@ pub(crate) struct Ledger {
     pub(super) sources: BTreeMap<BrokerId, Time>,
     #[serde(skip)]
     pub(super) retained: RetainedMap,
+    #[serde(skip)]
+    pub(super) keys: KeyTable,
     /// [`Storage::apply_session`](super::Storage::apply_session) changes it, because that needs the matcher.
     #[serde(skip)]
     pub(super) sessions: super::sessions::SessionTable,
@@ -237,6 +241,9 @@ impl Ledger {
             match tag {
                 RETAINED_SECTION => (ledger.retained, rest) = decode(section)?,
                 SESSIONS_SECTION => (ledger.sessions, rest) = decode(section)?,
+                KEYS_SECTION => {
+                    (ledger.keys, rest) = decode(section).map(|(it, rest)| (KeyTable::from_entries(it), rest))?
+                }
                 _ => return None,
             }
         }
@@ -255,6 +262,9 @@ impl Ledger {
         }
         if !self.sessions.is_empty() {
             encode(&(SESSIONS_SECTION, &self.sessions), &mut bytes);
+        }
+        if !self.keys.entries().is_empty() {
+            encode(&(KEYS_SECTION, self.keys.entries()), &mut bytes);
         }
         bytes.into()
     }
@@ -335,10 +345,15 @@ impl Ledger {
             LogRecord::RemoteHome(broker) => _ = self.remote_homes.insert(*broker, at),
             LogRecord::SourceSeen { source, at } => _ = self.sources.insert(*source, *at),
             LogRecord::Retained(record) => self.retained.apply(record, event),
+            LogRecord::PublishedOnce(key) => {
+                self.publishes = true;
+                self.keys.insert(*key, at);
+            }
             LogRecord::Session(_) => self.publishes |= event.is_some(),
             LogRecord::Started { downtime } => self.downtime = *downtime,
             LogRecord::Lost { after, until } => {
                 self.history.note_gap(*after, *until);
+                self.keys.forget_range(*after, *until);
                 // A lost tail may have held the first durable events.
                 self.publishes |= until.number == 0;
                 for subscription in self.subscriptions.values_mut() {

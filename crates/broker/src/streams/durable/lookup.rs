@@ -43,6 +43,8 @@ struct Lookup {
     found: [Vec<BrokerId>; 2],
     until: Time,
     is_last_try: bool,
+    /// Whether the client creates the subscription if it has no home.
+    may_create: bool,
 }
 
 impl Lookups {
@@ -54,12 +56,27 @@ impl Lookups {
 impl Storage {
     /// Starts a client's lookup of the home of a durable subscription. The subscriptions of leaf brokers are not looked
     /// up.
-    pub(crate) fn on_find_durable(&mut self, client: ClientId, request: RequestId, name: Arc<str>, net: &mut Network) {
+    pub(crate) fn on_find_durable(
+        &mut self,
+        client: ClientId,
+        request: RequestId,
+        name: Arc<str>,
+        may_create: bool,
+        net: &mut Network,
+    ) {
         let timeout = lookup_timeout(net);
         let starting = if net.router.is_starting() { net.cx.config.starting } else { Duration::ZERO };
         let until = net.cx.now + starting + timeout;
-        let lookup =
-            Lookup { client, request, name, pending: None, found: Default::default(), until, is_last_try: false };
+        let lookup = Lookup {
+            client,
+            request,
+            name,
+            pending: None,
+            found: Default::default(),
+            until,
+            is_last_try: false,
+            may_create,
+        };
         // Numbers start above the incarnation, so that answers to an earlier incarnation match no lookup.
         let lookups = &mut self.lookups;
         lookups.last = lookups.last.max(net.cx.identity.incarnation) + 1;
@@ -129,8 +146,8 @@ impl Storage {
         self.homes.learn(&lookup.name, from, location == Location::Here);
         match location {
             Location::Here => lookup.found[0].push(from),
-            Location::Soon => lookup.found[1].push(from),
-            Location::No => {}
+            Location::Soon if lookup.may_create => lookup.found[1].push(from),
+            Location::Soon | Location::No => {}
         }
         if pending.is_empty() {
             self.end_lookup(number, net);
@@ -149,7 +166,7 @@ impl Storage {
         } else if self.ledger.subscriptions.contains_key(name) || name == SESSIONS_NAME && self.sessions.has_filters() {
             Location::Here
         } else if self.lookups.expects(name, cx.now)
-            || open.values().any(|lookup| *lookup.name == *name && goes_first(lookup))
+            || open.values().any(|lookup| *lookup.name == *name && lookup.may_create && goes_first(lookup))
         {
             Location::Soon
         } else {
@@ -177,7 +194,9 @@ impl Storage {
     }
 
     fn end_lookup(&mut self, number: u64, net: &mut Network) {
-        let Some(Lookup { client, request, name, found: [here, soon], .. }) = self.lookups.open.remove(&number) else {
+        let Some(Lookup { client, request, name, found: [here, soon], may_create, .. }) =
+            self.lookups.open.remove(&number)
+        else {
             return;
         };
         let is_not_found = here.is_empty();
@@ -203,7 +222,7 @@ impl Storage {
         let timeout = lookup_timeout(net);
         let (now, expected) = (net.cx.now, &mut self.lookups.expected);
         expected.retain(|_, until| *until > now);
-        if reply == Reply::Home(None) && self.has_log {
+        if reply == Reply::Home(None) && self.has_log && may_create {
             expected.insert(name, now + timeout);
         }
         net.cx.reply(client, request, reply);

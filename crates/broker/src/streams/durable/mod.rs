@@ -18,6 +18,7 @@ mod entry;
 mod history;
 mod homes;
 mod inspect;
+mod keys;
 mod ledger;
 mod lookup;
 mod producers;
@@ -199,7 +200,7 @@ impl Storage {
             self.recover_queued(at, record, event);
         }
         match (record, event) {
-            (LogRecord::Published { .. } | LogRecord::Session(_), Some(event)) => {
+            (LogRecord::Published { .. } | LogRecord::PublishedOnce(_) | LogRecord::Session(_), Some(event)) => {
                 let names = self.subscriptions.matches(event);
                 self.count_waiting(&names, Some(stored), &net.cx);
             }
@@ -227,7 +228,9 @@ impl Storage {
             self.append(&LogRecord::Started { downtime: self.ledger.downtime }, None, OnCommit::Nothing, cx);
         }
         // The map's entry goes first, so that no crash can leave an acknowledged message without it.
-        let published = event.filter(|_| matches!(record, LogRecord::Published { .. } | LogRecord::Session(_)));
+        let published = event.filter(|_| {
+            matches!(record, LogRecord::Published { .. } | LogRecord::PublishedOnce(_) | LogRecord::Session(_))
+        });
         if let Some(event) = published {
             self.retain_local(event, cx);
         }
@@ -519,6 +522,7 @@ impl Streams {
         self.acknowledge_feed(net);
         self.acknowledge_backfills(net);
         self.storage.record_sources(&mut net.cx);
+        self.storage.ledger.keys.expire(net.cx.uptime());
         if is_full {
             let offsets: Vec<_> = self.offsets().collect();
             self.storage.ledger.offsets.extend(offsets);
@@ -573,7 +577,7 @@ impl Streams {
         for entry in fetched.entries.into_iter().take_while(|entry| entry.at <= last) {
             let stored = Time(0) + entry.ran;
             match entry::read(&entry.bytes) {
-                Some((LogRecord::Session(_), event @ Some(_))) => entries.push(Entry {
+                Some((LogRecord::PublishedOnce(_) | LogRecord::Session(_), event @ Some(_))) => entries.push(Entry {
                     at: entry.at,
                     stored,
                     record: LogRecord::Published { publisher: None },

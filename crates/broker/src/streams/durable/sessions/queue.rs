@@ -275,7 +275,7 @@ impl Storage {
             LogRecord::Received { stream, excluded, .. } | LogRecord::ReceivedLate { stream, excluded, .. } => {
                 (*stream == Some(Stream::Durable), &excluded[..])
             }
-            LogRecord::Published { .. } | LogRecord::Session(_) => (true, &[][..]),
+            LogRecord::Published { .. } | LogRecord::PublishedOnce(_) | LogRecord::Session(_) => (true, &[][..]),
             _ => return,
         };
         let excluded: BTreeSet<&str> = excluded.iter().filter_map(|it| it.strip_prefix(SESSION_NAME_PREFIX)).collect();

@@ -5,8 +5,9 @@
 
 use super::{Authorized, ClientAuthorizer};
 use crate::event_loop::{ClientRequest, ExtensionRequest};
+use crate::security::access::Principal;
 use crate::security::access::subscriptions::Kind;
-use enroute_broker::{Attachment, Command, CommandExt, DurableCommand, Refusal, ReplyExt, RequestId, Right};
+use enroute_broker::{Attachment, Command, CommandExt, DurableCommand, Purpose, Refusal, ReplyExt, RequestId, Right};
 use enroute_filter::Filter;
 use enroute_wire::ServerFrameExt;
 use std::sync::Arc;
@@ -22,6 +23,12 @@ impl ClientAuthorizer {
         {
             return None;
         }
+        if let CommandExt::PublishOnce(keyed) = &mut command {
+            if keyed.event.as_ref().is_some_and(|event| !self.may_publish(request, Purpose::default(), event)) {
+                return None;
+            }
+            keyed.owner = self.key_owner();
+        }
         let result = if self.is_guarded() { self.authorize_ext(&mut command) } else { Ok(None) };
         let readable = result.map_err(|refusal| self.refuse(request, refusal)).ok()?;
         if let CommandExt::ListRevocations { after } = &command {
@@ -31,6 +38,15 @@ impl ClientAuthorizer {
             return None;
         }
         Some(Authorized::Extension(Box::new(ExtensionRequest { request, command, readable })))
+    }
+
+    /// The owner of this client's idempotency keys. It is not the peer id, which may change when a client restarts.
+    fn key_owner(&self) -> String {
+        match (&self.principal, self.permit.rule()) {
+            (Principal::User(Some(user)), _) => format!("user {user}"),
+            (_, Some(rule)) => format!("rule {rule}"),
+            (_, None) => String::new(),
+        }
     }
 
     /// Converts a restricted client's command on a durable subscription to its extension, which has room for the
@@ -78,6 +94,9 @@ impl ClientAuthorizer {
             }
             CommandExt::Session { command, .. } => self.authorize_session(command)?,
             CommandExt::AllowSequenceGaps => self.require(Right::Publish)?,
+            // Its event has been checked like any other.
+            CommandExt::PublishOnce(_) => {}
+            CommandExt::LocateDurable { .. } => self.require_or_admin(Right::Subscribe)?,
             // Lists, and any command that is added later, need the admin right.
             _ => self.require(Right::Operate)?,
         }
