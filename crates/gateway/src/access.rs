@@ -255,6 +255,31 @@ impl Caller {
         Ok(self.narrow_to_topics(allowed))
     }
 
+    /// As [`Caller::authorize_subscription`], for a group or a durable subscription. An event that the gateway withheld
+    /// from one of their consumers would reach no other, so the caller must be able to read all that match.
+    pub(crate) fn authorize_exclusive(&self, requested: Filter) -> Result<Filter, Problem> {
+        let allowed = self.authorize_subscription(requested.clone())?;
+        if allowed == Filter::never() && requested != allowed {
+            return Err(forbidden("the ACL file does not let this client read any event that matches"));
+        }
+        match self.denials(&allowed).first() {
+            Some(topic) => Err(forbidden(&format!("the filter matches {topic}, which the ACL file denies"))
+                .hint("exclude that topic in the filter")),
+            None => Ok(allowed),
+        }
+    }
+
+    /// Returns whether the user's filter or an ACL file limits what the caller may read.
+    pub(crate) fn is_restricted_reader(&self) -> bool {
+        self.read_filter().is_some() || self.topics.as_ref().is_some_and(|topics| topics.rules().is_some())
+    }
+
+    /// Returns whether the caller can be shown to have the right to read every event that a filter matches.
+    pub(crate) fn may_read_all(&self, filter: &Filter) -> bool {
+        let Ok(allowed) = self.authorize_exclusive(filter.clone()) else { return false };
+        filter.conjunctions().iter().all(|part| allowed.conjunctions().iter().any(|wide| wide.covers(part)))
+    }
+
     /// Returns the topic filters that the ACL file denies, although an authorised filter may match their events.
     pub(crate) fn denials(&self, filter: &Filter) -> Vec<String> {
         self.topics.as_ref().map(|topics| topics.denials(filter)).unwrap_or_default()

@@ -2,9 +2,11 @@
 
 use crate::access::{Behalf, Caller};
 use crate::devices::Devices;
+use crate::http::Consumers;
 use crate::problem::Problem;
 use crate::status::StatusClient;
 use axum::http::StatusCode;
+use enroute_protocol::Refusal;
 use enroute_session::{Client, ClientError, Options};
 use std::collections::HashMap;
 use std::fmt;
@@ -21,6 +23,10 @@ pub(crate) const MAX_STREAMS: usize = 1_000;
 /// Events buffered in a stream's session. It is small because each may be 1 MiB. The broker queues the rest, within its
 /// limits.
 const DELIVERY_WINDOW: usize = 16;
+/// Maximum number of concurrent consumers.
+const MAX_CONSUMERS: usize = 1_000;
+/// Events buffered in the session of a plain consumer, which is also the most that one fetch finds there.
+const CONSUMER_WINDOW: usize = 256;
 /// The time after which the sessions of a user who has not used them are closed.
 const USER_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -43,6 +49,10 @@ struct AppState {
     devices: Devices,
     /// One permit per open stream.
     streams: Arc<Semaphore>,
+    consumers: Consumers,
+    /// One permit per consumer.
+    consumer_permits: Arc<Semaphore>,
+    has_log: OnceCell<bool>,
     stopping: CancellationToken,
 }
 
@@ -92,7 +102,18 @@ impl App {
         let observer = StatusClient::new(connect(Behalf::Gateway, shared_options("observer")).await?);
         let users = Users { sessions: HashMap::new(), next_cleanup: Instant::now() + USER_IDLE_TIMEOUT }.into();
         let (devices, streams) = (Devices::new(), Arc::new(Semaphore::new(MAX_STREAMS)));
-        let app = App(Arc::new(AppState { connect, own, observer, users, devices, streams, stopping }));
+        let app = App(Arc::new(AppState {
+            connect,
+            own,
+            observer,
+            users,
+            devices,
+            streams,
+            consumers: Consumers::default(),
+            consumer_permits: Arc::new(Semaphore::new(MAX_CONSUMERS)),
+            has_log: OnceCell::new(),
+            stopping,
+        }));
         // Most callers have no token, so connect their sessions up front.
         app.observer_of(&Caller::default()).await?;
         Ok(app)
@@ -105,6 +126,16 @@ impl App {
     /// Returns the connected MQTT clients.
     pub(crate) fn devices(&self) -> &Devices {
         &self.0.devices
+    }
+
+    pub(crate) fn consumers(&self) -> &Consumers {
+        &self.0.consumers
+    }
+
+    /// Returns whether the broker has a data directory, and so accepts durable events.
+    pub(crate) async fn has_log(&self) -> bool {
+        let probe = || async { self.own().describe_producer("").await != Err(Refusal::NothingStored.into()) };
+        *self.0.has_log.get_or_init(probe).await
     }
 
     /// Returns the gateway's own client, to which no access rule applies.
@@ -158,13 +189,34 @@ impl App {
                 .hint("put several filters on one stream: ?filter=A&filter=B")
                 .with("limit", MAX_STREAMS)
         })?;
-        let options = Options {
-            delivery_window: DELIVERY_WINDOW,
-            software: software(&format!("{caller} {agent}")),
-            ..Options::default()
-        };
-        let client = (self.0.connect)(caller.behalf(), options).await?;
-        Ok((client, permit))
+        Ok((self.dedicated(caller, agent, DELIVERY_WINDOW).await?, permit))
+    }
+
+    /// Connects a dedicated client for a consumer and returns it with the consumer's permit.
+    pub(crate) async fn consumer(
+        &self,
+        caller: &Caller,
+        agent: &str,
+    ) -> Result<(Client, OwnedSemaphorePermit), Problem> {
+        let permit = Arc::clone(&self.0.consumer_permits).try_acquire_owned().map_err(|_| {
+            let detail = format!("the limit of {MAX_CONSUMERS} consumers is reached");
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "limit_consumers", detail)
+                .hint("reuse each consumer for many fetches, and delete it when you are done")
+                .with("limit", MAX_CONSUMERS)
+        })?;
+        Ok((self.dedicated(caller, agent, CONSUMER_WINDOW).await?, permit))
+    }
+
+    /// Connects a client for one operation on a durable subscription. Access rules remember the subscriptions that a
+    /// session has created, so with a shared one a user's rights would depend on earlier requests.
+    pub(crate) async fn administrator(&self, caller: &Caller) -> Result<Client, ClientError> {
+        self.dedicated(caller, "administration", DELIVERY_WINDOW).await
+    }
+
+    /// Connects a client that ends with its connection.
+    fn dedicated(&self, caller: &Caller, agent: &str, delivery_window: usize) -> Connecting {
+        let software = software(&format!("{caller} {agent}"));
+        (self.0.connect)(caller.behalf(), Options { delivery_window, software, ..Options::default() })
     }
 }
 

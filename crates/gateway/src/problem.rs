@@ -8,7 +8,7 @@ use enroute_session::ClientError;
 use serde_json::{Map, Value};
 
 /// An error response.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Problem {
     status: StatusCode,
     members: Map<String, Value>,
@@ -29,6 +29,17 @@ impl Problem {
     /// Creates a 400 Bad Request.
     pub(crate) fn bad(kind: &str, detail: impl Into<String>) -> Problem {
         Problem::new(StatusCode::BAD_REQUEST, kind, detail)
+    }
+
+    pub(crate) fn shutting_down() -> Problem {
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "broker_stops", "the gateway is shutting down")
+            .hint("retry when the broker is back")
+    }
+
+    /// The error of a body that lacks the field `filter`.
+    pub(crate) fn no_filter() -> Problem {
+        Problem::bad("no_filter", "the request has no filter")
+            .hint(r#"add one, such as "filter": "kind = 'order'"; TRUE matches every event"#)
     }
 
     /// Returns the description of the error.
@@ -117,19 +128,45 @@ impl From<ClientError> for Problem {
             }
             ClientError::Protocol { .. } => (StatusCode::BAD_GATEWAY, "broker_unreadable"),
         };
-        Problem::new(status, kind, error.to_string())
+        let problem = Problem::new(status, kind, error.to_string());
+        match HINTS.iter().find(|(known, _)| *known == kind) {
+            Some((_, hint)) => problem.hint(*hint),
+            None => problem,
+        }
     }
 }
+
+/// The remedies for the broker's refusals, by kind.
+const HINTS: [(&str, &str); 10] = [
+    ("already_exists", "change the subscription with PATCH, or use another name"),
+    ("filter_change", r#"omit the filter to keep the current one, or add "force": true"#),
+    ("home_unreachable", "retry when that broker is back"),
+    ("in_use", "stop the subscription's consumers, or wait for the running operation"),
+    ("key_reused", "use a new Idempotency-Key for each new body"),
+    ("nothing_stored", "start the broker with --data-dir"),
+    ("not_owner", "use a name that your access rule owns, or ask an administrator"),
+    ("several_homes", "drain one of the subscriptions, and delete it with `enroute durable delete NAME --here`"),
+    ("taken_over", "consumers replace each other unless all are shared; a seek or a deletion ends them too"),
+    ("unknown_name", "check the name with GET /v1/durable, or create the subscription with a filter"),
+];
 
 fn refused(refusal: &enroute_protocol::Refusal) -> (StatusCode, &'static str) {
     use enroute_protocol::{Refusal, RejectionKind};
     match refusal {
         Refusal::NotAdvertised => (StatusCode::FORBIDDEN, "not_allowed"),
         Refusal::UnknownName { .. } => (StatusCode::NOT_FOUND, "unknown_name"),
-        Refusal::Limit { .. } if refusal.rejection().is_some_and(|it| it.kind == RejectionKind::LogFull) => {
-            (StatusCode::SERVICE_UNAVAILABLE, "log_full")
-        }
-        Refusal::Limit { .. } => (StatusCode::SERVICE_UNAVAILABLE, "broker_full"),
+        Refusal::Limit { .. } => match refusal.rejection().map(|rejection| rejection.kind) {
+            Some(RejectionKind::InvalidArgument) => (StatusCode::BAD_REQUEST, "invalid_argument"),
+            Some(RejectionKind::NotOwner) => (StatusCode::FORBIDDEN, "not_owner"),
+            Some(RejectionKind::AlreadyExists) => (StatusCode::CONFLICT, "already_exists"),
+            Some(RejectionKind::FilterChange) => (StatusCode::CONFLICT, "filter_change"),
+            Some(RejectionKind::InUse) => (StatusCode::CONFLICT, "in_use"),
+            Some(RejectionKind::KeyReused) => (StatusCode::UNPROCESSABLE_ENTITY, "key_reused"),
+            Some(RejectionKind::Unsupported) => (StatusCode::NOT_IMPLEMENTED, "unsupported"),
+            Some(RejectionKind::HomeUnreachable) => (StatusCode::SERVICE_UNAVAILABLE, "home_unreachable"),
+            Some(RejectionKind::LogFull) => (StatusCode::SERVICE_UNAVAILABLE, "log_full"),
+            _ => (StatusCode::SERVICE_UNAVAILABLE, "broker_full"),
+        },
         Refusal::ShuttingDown => (StatusCode::SERVICE_UNAVAILABLE, "broker_stops"),
         Refusal::Reserved => (StatusCode::BAD_REQUEST, "reserved_name"),
         Refusal::Leaf => (StatusCode::CONFLICT, "leaf_broker"),

@@ -4,6 +4,9 @@ use crate::http::parameters::Parameters;
 use crate::problem::Problem;
 use enroute_filter::{Explanation, Filter, Limits, ParseError, Value};
 
+/// The values of filter parameters in a JSON body.
+pub(crate) type Params = serde_json::Map<String, serde_json::Value>;
+
 /// The values bound to `:name` parameters in a request's filters. They are never parsed as filter text.
 pub(crate) struct Values<'p>(Vec<(&'p str, Value)>);
 
@@ -18,6 +21,25 @@ impl<'p> Values<'p> {
             }),
         };
         parameters.bound().map(value).collect::<Result<_, _>>().map(Values)
+    }
+
+    pub(crate) fn of_json(params: Option<&'p Params>) -> Result<Values<'p>, Problem> {
+        let mut values = Vec::new();
+        for (name, json) in params.into_iter().flatten() {
+            let number = || json.as_i64().map(Value::from).or_else(|| json.as_f64().map(Value::from));
+            let value = json.as_str().map(Value::from).or_else(|| json.as_bool().map(Value::from)).or_else(number);
+            let invalid = || Problem::bad("options", format!("params.{name} must be a string, a number or a boolean"));
+            values.push((name.as_str(), value.ok_or_else(invalid)?));
+        }
+        Ok(Values(values))
+    }
+
+    /// Parses a filter that a request may omit, unless it binds values.
+    pub(crate) fn parse_optional(&self, text: Option<&str>) -> Result<Option<Filter>, Problem> {
+        match text {
+            None if !self.0.is_empty() => Err(Problem::no_filter()),
+            text => text.map(|text| self.parse(text)).transpose(),
+        }
     }
 
     pub(crate) fn parse(&self, text: &str) -> Result<Filter, Problem> {

@@ -19,25 +19,27 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use std::net::IpAddr;
 
-/// The headers that an allowed origin may send, besides those of CloudEvents.
+/// The headers that an allowed origin may always send.
 const ALLOWED_HEADERS: &str = "authorization, content-type, last-event-id";
+/// The headers that it may send if its preflight request names them, besides those of CloudEvents.
+const OPTIONAL_HEADERS: [&str; 4] = ["idempotency-key", "traceparent", "tracestate", "baggage"];
 
 impl Policy {
-    /// Admits or rejects a request. Returns the origin that may read the response, for an allowed cross-origin request.
-    fn check(&self, request: &mut Request) -> Result<Option<HeaderValue>, Problem> {
-        let host = host(request).to_ascii_lowercase();
-        let foreign = self.listeners[MAIN_LISTENER].foreign_origin(request.headers(), &host)?;
-        if is_preflight(request) {
-            return Ok(foreign);
-        }
+    /// Checks the request's origin, and returns it if it is an allowed foreign site.
+    fn foreign_origin(&self, request: &Request) -> Result<Option<HeaderValue>, Problem> {
+        self.listeners[MAIN_LISTENER].foreign_origin(request.headers(), &host(request).to_ascii_lowercase())
+    }
+
+    /// Admits or rejects the sender of a request, and attaches it as the caller.
+    fn authenticate(&self, request: &mut Request) -> Result<(), Problem> {
         // An MQTT client sends its token later, in CONNECT.
         let comes_later = request.uri().path() == "/mqtt";
         let caller = if comes_later { Caller::from(request) } else { self.access.caller(request)? };
         if !caller.is_known() && !comes_later {
-            self.check_host(&host)?;
+            self.check_host(&host(request).to_ascii_lowercase())?;
         }
         request.extensions_mut().insert(caller);
-        Ok(foreign)
+        Ok(())
     }
 
     /// Admits or rejects a WebSocket. Its client sends credentials later, in CONNECT.
@@ -122,30 +124,46 @@ fn is_preflight(request: &Request) -> bool {
 }
 
 pub(crate) async fn guard(State(policy): State<SharedPolicy>, mut request: Request, next: Next) -> Response {
-    let checked = policy.get().check(&mut request);
-    let foreign = match checked {
-        Ok(foreign) => foreign,
-        Err(problem) => {
-            // A client that waits for `100 Continue` has not sent its body, so there is nothing to drain.
-            if !request.headers().contains_key(header::EXPECT) {
-                discard(request.into_body()).await;
-            }
-            return with_security_headers(problem.into_response(), None);
-        }
+    let (foreign, admitted) = match policy.get().foreign_origin(&request) {
+        Ok(foreign) if is_preflight(&request) => return preflight(&request, foreign),
+        Ok(foreign) => (foreign, policy.get().authenticate(&mut request)),
+        Err(problem) => (None, Err(problem)),
     };
-    if is_preflight(&request) {
-        let is_foreign = foreign.is_some();
-        let mut response = with_security_headers(StatusCode::NO_CONTENT.into_response(), foreign);
-        // The extension attributes of a CloudEvent are headers with any names.
-        let requested = header_text(request.headers(), header::ACCESS_CONTROL_REQUEST_HEADERS).to_ascii_lowercase();
-        let attributes = requested.split(',').map(str::trim).filter(|name| name.starts_with("ce-"));
-        let allowed = [ALLOWED_HEADERS].into_iter().chain(attributes).collect::<Vec<_>>().join(", ");
-        if let Some(allowed) = HeaderValue::try_from(allowed).ok().filter(|_| is_foreign) {
-            response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_HEADERS, allowed);
-        }
-        return response;
+    let Err(problem) = admitted else { return with_security_headers(next.run(request).await, foreign) };
+    // A client that waits for `100 Continue` has not sent its body, so there is nothing to drain.
+    if !request.headers().contains_key(header::EXPECT) {
+        discard(request.into_body()).await;
+    }
+    with_security_headers(problem.into_response(), foreign)
+}
+
+/// Lets the allowed origins read the routes that need no token. It refuses no request.
+pub(crate) async fn allow_origins(State(policy): State<SharedPolicy>, request: Request, next: Next) -> Response {
+    let foreign = policy.get().foreign_origin(&request).ok().flatten();
+    if foreign.is_some() && is_preflight(&request) {
+        return preflight(&request, foreign);
     }
     with_security_headers(next.run(request).await, foreign)
+}
+
+fn preflight(request: &Request, foreign: Option<HeaderValue>) -> Response {
+    let is_foreign = foreign.is_some();
+    let mut response = with_security_headers(StatusCode::NO_CONTENT.into_response(), foreign);
+    if !is_foreign {
+        return response;
+    }
+    // The extension attributes of a CloudEvent are headers with any names.
+    let is_allowed = |name: &&str| name.starts_with("ce-") || OPTIONAL_HEADERS.contains(name);
+    let requested = header_text(request.headers(), header::ACCESS_CONTROL_REQUEST_HEADERS).to_ascii_lowercase();
+    let allowed = [ALLOWED_HEADERS].into_iter().chain(requested.split(',').map(str::trim).filter(is_allowed));
+    if let Ok(allowed) = HeaderValue::try_from(allowed.collect::<Vec<_>>().join(", ")) {
+        response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_HEADERS, allowed);
+    }
+    if ["/v1/consumers/", "/v1/durable/"].iter().any(|prefix| request.uri().path().starts_with(prefix)) {
+        let methods = HeaderValue::from_static("GET, POST, PUT, PATCH, DELETE");
+        response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
+    }
+    response
 }
 
 /// Serves MQTT over WebSocket at any path, because clients differ in the one that they use by default.
@@ -176,6 +194,7 @@ fn with_security_headers(mut response: Response, reader: Option<HeaderValue>) ->
     if let Some(reader) = reader {
         set(header::ACCESS_CONTROL_ALLOW_METHODS, "GET, POST");
         set(header::ACCESS_CONTROL_ALLOW_HEADERS, ALLOWED_HEADERS);
+        set(header::ACCESS_CONTROL_EXPOSE_HEADERS, "idempotent-replayed, location, retry-after");
         // Seconds for which a browser may cache the preflight result.
         set(header::ACCESS_CONTROL_MAX_AGE, "600");
         response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, reader);

@@ -1,16 +1,22 @@
 //! The HTTP API: its routes and their handlers.
 
+mod consumers;
+mod durable;
 mod explain;
 mod filters;
 mod guard;
 mod health;
+mod input;
 mod metrics;
+mod output;
 mod page;
 mod parameters;
 mod publish;
+mod requests;
 mod subscribe;
 mod trace;
 
+pub(crate) use consumers::Consumers;
 pub(crate) use parameters::Parameters;
 
 use crate::app::App;
@@ -32,6 +38,15 @@ fn routes() -> Routes {
     vec![
         ("/v1/events", get(subscribe::subscribe).post(publish::publish)),
         ("/v1/topics/{*topic}", post(publish::publish_to_topic)),
+        ("/v1/requests", post(requests::request)),
+        ("/v1/consumers", post(consumers::create)),
+        ("/v1/consumers/{id}", post(consumers::call).delete(consumers::delete)),
+        ("/v1/durable", get(durable::list)),
+        ("/v1/durable/{name}", get(durable::show).put(durable::create).patch(durable::update).delete(durable::delete)),
+        ("/v1/durable/{name}/events", get(durable::peek)),
+        ("/v1/durable/{name}/seek", post(durable::seek)),
+        ("/v1/durable/{name}/purge", post(durable::purge)),
+        ("/v1/durable/{name}/redeliver", post(durable::redeliver)),
         ("/v1/explain", get(explain::explain)),
         ("/v1/trace", get(trace::trace)),
         ("/v1/devices", get(health::devices)),
@@ -51,7 +66,8 @@ fn open_routes() -> Routes {
 pub(crate) fn router(app: App, policy: SharedPolicy) -> Router {
     let guarded = router_of(routes()).fallback(not_found);
     let guarded = guarded.layer(middleware::from_fn_with_state(policy.clone(), guard::guard));
-    let router = guarded.merge(router_of(open_routes())).with_state(app);
+    let open = router_of(open_routes()).layer(middleware::from_fn_with_state(policy.clone(), guard::allow_origins));
+    let router = guarded.merge(open).with_state(app);
     router.layer(middleware::from_fn_with_state(policy, guard::divert_websockets))
 }
 

@@ -32,8 +32,11 @@ impl Parameters {
             |name: &str| name == "token" || known.contains(&if name.starts_with(':') { ":NAME" } else { name });
         match self.0.iter().find(|(name, _)| !is_known(name)) {
             None => Ok(()),
-            Some((name, _)) => Err(Problem::bad("unknown_parameter", format!("unknown parameter {name:?}"))
-                .hint(format!("this endpoint accepts {}", known.join(", ")))),
+            Some((name, _)) => {
+                let known = if known.is_empty() { "no query parameters".to_owned() } else { known.join(", ") };
+                Err(Problem::bad("unknown_parameter", format!("unknown parameter {name:?}"))
+                    .hint(format!("this endpoint accepts {known}")))
+            }
         }
     }
 

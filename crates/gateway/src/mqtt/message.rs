@@ -25,8 +25,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 pub(crate) const QOS: &str = "mqtt.qos";
-pub(super) const RETAIN: &str = "mqtt.retain";
-pub(super) const AT: &str = "mqtt.at";
+pub(crate) const RETAIN: &str = "mqtt.retain";
+pub(crate) const AT: &str = "mqtt.at";
 const CLIENT: &str = "mqtt.client";
 const PROPERTIES: &str = "mqtt.properties";
 const TTL: &str = "enroute.ttl";
@@ -60,7 +60,7 @@ pub(super) struct MessageConverter {
 }
 
 /// Returns microseconds since 1970, strictly increasing between calls.
-pub(super) fn now() -> i64 {
+pub(crate) fn now() -> i64 {
     static LAST: AtomicI64 = AtomicI64::new(0);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_micros() as i64);
     let next = |last: i64| now.max(last.saturating_add(1));

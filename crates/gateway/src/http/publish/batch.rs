@@ -1,17 +1,21 @@
 //! Publishes the events of one request and collects their receipts.
 
+use super::idempotency::{Deferred, KeyedPublication, RequestKey};
 use crate::access::Caller;
+use crate::http::input::TraceHeaders;
 use crate::http::json;
 use crate::problem::Problem;
-use crate::topics;
+use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use enroute_filter::Event;
 use enroute_protocol::Receipt;
-use enroute_session::{Client, Mode, Publication};
+use enroute_session::{Client, ClientError, Mode, Publication, chain_digest};
 use futures::FutureExt;
 use serde::Serialize;
 use std::collections::VecDeque;
 
+/// The response header that marks the repetition of a request with an idempotency key.
+const REPLAYED: &str = "idempotent-replayed";
 /// Maximum outstanding receipts per request.
 const MAX_PENDING_RECEIPTS: usize = 256;
 /// Maximum receipts listed in a response.
@@ -25,8 +29,27 @@ pub(crate) struct Batch<'c> {
     caller: Caller,
     mode: Mode,
     /// Publications awaiting a receipt, each with the line on which its event starts.
-    open: VecDeque<(u64, Publication)>,
+    open: VecDeque<(u64, Pending)>,
     published: Published,
+    trace: TraceHeaders,
+    key: Option<RequestKey>,
+    /// The number of events that the broker already had under the key.
+    duplicates: u64,
+}
+
+enum Pending {
+    Plain(Publication),
+    Keyed(KeyedPublication),
+}
+
+impl Pending {
+    /// Waits for the receipt, and returns whether the event is a duplicate. This method is cancel safe.
+    async fn receipt(&mut self) -> Result<(Receipt, bool), ClientError> {
+        match self {
+            Pending::Plain(publication) => Ok((publication.await?, false)),
+            Pending::Keyed(publication) => publication.await.map(|it| (it.receipt, it.is_duplicate)),
+        }
+    }
 }
 
 /// The response body.
@@ -51,23 +74,38 @@ struct ReceiptJson {
     complete: bool,
 }
 
-impl Batch<'_> {
-    pub(crate) fn new(client: &Client, caller: Caller, mode: Mode) -> Batch<'_> {
-        Batch { client, caller, mode, open: VecDeque::new(), published: Published::default() }
+impl<'c> Batch<'c> {
+    /// An idempotency key in the headers makes the events durable, whatever `mode` says.
+    pub(crate) fn new(client: &'c Client, caller: Caller, mode: Mode, headers: &HeaderMap) -> Result<Self, Problem> {
+        let (trace, key) = (TraceHeaders::of(headers), RequestKey::of(headers)?);
+        let (open, published) = Default::default();
+        Ok(Batch { client, caller, mode, open, published, trace, key, duplicates: 0 })
     }
 
     /// Authorises and publishes one event. Waits while too many receipts are outstanding.
-    pub(crate) async fn add(&mut self, line: u64, event: Event) -> Result<(), Problem> {
-        self.caller.authorize_publish(&event).map_err(|problem| problem.with("line", line))?;
-        if topics::is_contradictory(&event) {
-            let problem =
-                Problem::bad("topic", "the attribute `topic` disagrees with its levels `topic.l1`, `topic.l2`, …");
-            return Err(problem.hint("use POST /v1/topics/TOPIC, which sets both").with("line", line));
+    ///
+    /// `digest` identifies an event that differs between attempts, for the check of the idempotency key.
+    pub(crate) async fn add(&mut self, line: u64, mut event: Event, digest: Option<u64>) -> Result<(), Problem> {
+        // A retry has a trace context of its own, so the digest excludes it.
+        let digest = self.key.as_ref().map(|_| digest.unwrap_or_else(|| chain_digest(0, event.as_bytes())));
+        let warning = self.trace.apply(&mut event);
+        self.warn(warning.map(|warning| format!("line {line}: {warning}")));
+        super::authorize(&self.caller, &event).map_err(|problem| problem.with("line", line))?;
+        if let Some(digest) = digest {
+            self.advance_key(Some(Deferred { line, event, digest }), false);
+            // Until an event is new, the next one may show that the key was used for another body.
+            let has_new = self.published.published > self.duplicates;
+            return self.collect_receipts(if has_new { MAX_PENDING_RECEIPTS } else { 0 }).await;
         }
         let publication = self.client.publish_as_nowait(self.mode, event).await;
         let publication = publication.map_err(|error| Problem::from(error).with("line", line))?;
-        self.open.push_back((line, publication));
+        self.open.push_back((line, Pending::Plain(publication)));
         self.collect_receipts(MAX_PENDING_RECEIPTS).await
+    }
+
+    fn advance_key(&mut self, next: Option<Deferred>, is_end: bool) {
+        let sent = self.key.as_mut().and_then(|key| key.advance(self.client, next, is_end));
+        self.open.extend(sent.map(|(line, publication)| (line, Pending::Keyed(publication))));
     }
 
     /// Adds warnings to the response.
@@ -78,10 +116,15 @@ impl Batch<'_> {
 
     /// Waits for all receipts. Events that were already added stay published, even if a later one failed.
     pub(crate) async fn finish(mut self, added: Result<(), Problem>) -> Result<Response, Problem> {
+        self.advance_key(None, added.is_ok());
         let settled = self.collect_receipts(0).await;
         let published = self.published.published;
         settled.and(added).map_err(|problem| problem.with("published", published))?;
-        Ok(json(&self.published))
+        let mut response = json(&self.published);
+        if self.duplicates > 0 {
+            response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
+        }
+        Ok(response)
     }
 
     /// Collects the available receipts and waits until at most `limit` are outstanding. Returns the first refusal, but
@@ -91,18 +134,24 @@ impl Batch<'_> {
         loop {
             let is_too_many = self.open.len() > limit;
             let Some((line, publication)) = self.open.front_mut() else { break };
-            let answer = match publication.now_or_never() {
+            let answer = match publication.receipt().now_or_never() {
                 Some(answer) => answer,
-                None if is_too_many => publication.await,
+                None if is_too_many => publication.receipt().await,
                 None => break,
             };
             match answer {
-                Ok(receipt) => self.published.add(&receipt),
+                Ok((receipt, is_duplicate)) => {
+                    self.published.add(&receipt);
+                    self.duplicates += u64::from(is_duplicate);
+                }
                 Err(error) => refused = refused.or(Some(Problem::from(error).with("line", *line))),
             }
             self.open.pop_front();
         }
-        refused.map_or(Ok(()), Err)
+        let Some(problem) = refused else { return Ok(()) };
+        // The deferred event follows the refused one, so it must not be published.
+        self.key = None;
+        Err(problem)
     }
 }
 

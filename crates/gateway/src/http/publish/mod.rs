@@ -3,27 +3,32 @@
 mod batch;
 mod charset;
 mod cloud_events;
+mod idempotency;
 mod records;
 
+pub(super) use charset::CharsetDecoder;
 pub(super) use records::discard;
 
 use crate::access::Caller;
 use crate::app::App;
+use crate::http::input::read_bytes;
 use crate::http::parameters::Parameters;
 use crate::payload::Converted;
 use crate::problem::Problem;
-use crate::{payload, topics};
+use crate::{mqtt, payload, topics};
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::HeaderMap;
 use axum::response::Response;
 use batch::Batch;
 use enroute_filter::{Event, JsonError, JsonEvent, JsonEvents, JsonReader, Limit, Limits};
-use enroute_session::Mode;
-use http_body_util::BodyExt;
+use enroute_session::{Mode, chain_digest};
 use records::{Record, Records};
 use std::fmt::Display;
+
+/// The parameters that select the delivery guarantee.
+const MODES: [&str; 2] = ["reliable", "durable"];
 
 /// The format of the objects in a request body.
 enum Reader {
@@ -45,14 +50,12 @@ pub(crate) async fn publish(
     body: Body,
 ) -> Result<Response, Problem> {
     let sessions = app.sessions(&caller).await?;
-    let mut batch = Batch::new(&sessions.publisher, caller, mode(&parameters)?);
+    let mut batch = Batch::new(&sessions.publisher, caller, mode(&parameters)?, &headers)?;
     if cloud_events::is_binary_mode(&headers) {
-        parameters.only(&["reliable", "durable"])?;
-        let data = read_body(body).await?;
-        charset::refuse_compressed(&headers)?;
-        return publish_one(batch, cloud_events::from_headers(&headers, data)?).await;
+        parameters.only(&MODES)?;
+        return publish_one(batch, read_binary_mode(&headers, body).await?, None).await;
     }
-    let reader = Reader::of(&parameters, &headers)?;
+    let reader = Reader::of(&parameters, &MODES, &headers)?;
     let mut records = Records::of(&headers, body, app.stopping())?;
     let added = add_all(&mut batch, reader, &mut records).await;
     let answer = batch.finish(added).await;
@@ -68,40 +71,93 @@ pub(crate) async fn publish_to_topic(
     caller: Caller,
     topic: Result<Path<String>, PathRejection>,
     parameters: Parameters,
+    headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
     let Path(topic) = topic.map_err(|error| Problem::bad("topic", error.body_text()))?;
-    parameters.only(&["reliable", "durable"])?;
-    let sessions = app.sessions(&caller).await?;
-    let (mode, mut attributes) = (mode(&parameters)?, topics::attributes(&topic)?);
-    if mode == Mode::Durable {
+    parameters.only(&["reliable", "durable", "qos", "retain"])?;
+    let (mut mode, retain) = (mode(&parameters)?, parameters.flag("retain")?);
+    let qos: u8 = match parameters.all("qos").last() {
         // Plain subscriptions and queue groups cannot see that an event is durable, so MQTT clients need the QoS.
-        attributes.push((crate::mqtt::QOS.to_owned(), 1.into()));
+        None => (mode == Mode::Durable || headers.contains_key(idempotency::HEADER)).into(),
+        Some(text) => text
+            .parse()
+            .ok()
+            .filter(|qos| *qos <= 2)
+            .ok_or_else(|| Problem::bad("parameter_value", format!("qos must be 0, 1 or 2, not {text:?}")))?,
+    };
+    let mut attributes = topics::attributes(&topic)?;
+    if qos > 0 {
+        attributes.push((mqtt::QOS.to_owned(), i64::from(qos).into()));
     }
-    let batch = Batch::new(&sessions.publisher, caller, mode);
-    publish_one(batch, payload::event(attributes, read_body(body).await?)?).await
+    if retain {
+        attributes.extend([(mqtt::RETAIN.to_owned(), true.into()), (mqtt::AT.to_owned(), mqtt::now().into())]);
+    }
+    // Such a message is stored if the broker can store it, exactly as if an MQTT client had sent it.
+    if (qos > 0 || retain) && app.has_log().await {
+        mode = Mode::Durable;
+    }
+    let sessions = app.sessions(&caller).await?;
+    let batch = Batch::new(&sessions.publisher, caller, mode, &headers)?;
+    let body = read_payload(body).await?;
+    // The event of a retained message has the time of this attempt.
+    let digest = retain.then(|| chain_digest(chain_digest(qos.into(), topic.as_bytes()), &body));
+    publish_one(batch, payload::event(attributes, body)?, digest).await
 }
 
-async fn publish_one(mut batch: Batch<'_>, converted: Converted) -> Result<Response, Problem> {
+async fn publish_one(mut batch: Batch<'_>, converted: Converted, digest: Option<u64>) -> Result<Response, Problem> {
     batch.warn(converted.warning);
-    let added = batch.add(1, converted.event).await;
+    let added = batch.add(1, converted.event, digest).await;
     batch.finish(added).await
 }
 
-/// Reads a whole body, up to the payload limit.
-async fn read_body(mut body: Body) -> Result<Bytes, Problem> {
-    let limit = Limit::Payload.default_maximum();
-    let mut read = Vec::new();
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| Problem::bad("body", format!("cannot read the body: {error}")))?;
-        read.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
-        if read.len() > limit {
-            discard(body).await;
-            let detail = format!("the body exceeds the payload limit of {limit} bytes");
-            return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "limit_payload", detail).with("limit", limit));
-        }
+/// Checks that the caller may publish an event.
+pub(super) fn authorize(caller: &Caller, event: &Event) -> Result<(), Problem> {
+    caller.authorize_publish(event)?;
+    if topics::is_contradictory(event) {
+        let problem =
+            Problem::bad("topic", "the attribute `topic` disagrees with its levels `topic.l1`, `topic.l2`, …");
+        return Err(problem.hint("use POST /v1/topics/TOPIC, which sets both"));
     }
-    Ok(read.into())
+    Ok(())
+}
+
+/// Reads a body that holds exactly one event, in any format that publishing accepts, and returns it with its warnings.
+/// `known` has the endpoint's own parameters.
+pub(super) async fn read_single(
+    app: &App,
+    parameters: &Parameters,
+    known: &[&str],
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<(Event, Vec<String>), Problem> {
+    if cloud_events::is_binary_mode(headers) {
+        parameters.only(known)?;
+        let Converted { event, warning } = read_binary_mode(headers, body).await?;
+        return Ok((event, warning.into_iter().collect()));
+    }
+    let (mut reader, mut records) =
+        (Reader::of(parameters, known, headers)?, Records::of(headers, body, app.stopping())?);
+    let read = async {
+        let first = records.next().await?.map(|record| reader.read(&record)).transpose()?;
+        let is_single = records.next().await?.is_none();
+        first.filter(|_| is_single).ok_or_else(|| {
+            Problem::bad("event_syntax", "the body must be exactly one JSON object").hint("send one event per request")
+        })
+    };
+    let read = read.await;
+    records.discard().await;
+    read
+}
+
+async fn read_binary_mode(headers: &HeaderMap, body: Body) -> Result<Converted, Problem> {
+    let data = read_payload(body).await?;
+    charset::refuse_compressed(headers)?;
+    cloud_events::from_headers(headers, data)
+}
+
+async fn read_payload(body: Body) -> Result<Bytes, Problem> {
+    read_bytes(body, "payload", Limit::Payload.default_maximum()).await
 }
 
 impl ObjectReader {
@@ -136,7 +192,7 @@ async fn add_all(batch: &mut Batch<'_>, mut reader: Reader, records: &mut Record
         let line = record.line;
         let (event, warnings) = reader.read(&record).map_err(|problem| problem.with("line", line))?;
         batch.warn(warnings);
-        batch.add(line, event).await?;
+        batch.add(line, event, None).await?;
     }
     if let Reader::Json { reader, .. } = reader {
         batch.warn(reader.events.unread_times().iter().map(ToString::to_string));
@@ -145,12 +201,14 @@ async fn add_all(batch: &mut Batch<'_>, mut reader: Reader, records: &mut Record
 }
 
 impl Reader {
-    fn of(parameters: &Parameters, headers: &HeaderMap) -> Result<Reader, Problem> {
+    /// `known` has the endpoint's parameters besides those that control how JSON is read.
+    fn of(parameters: &Parameters, known: &[&str], headers: &HeaderMap) -> Result<Reader, Problem> {
         if cloud_events::is_structured_mode(headers) {
-            parameters.only(&["reliable", "durable"])?;
+            parameters.only(known)?;
             return Ok(Reader::CloudEvents);
         }
-        parameters.only(&["document", "time", "strict", "payload", "reliable", "durable"])?;
+        let of_json = ["document", "time", "strict", "payload"].into_iter().filter(|name| !known.contains(name));
+        parameters.only(&of_json.chain(known.iter().copied()).collect::<Vec<_>>())?;
         Ok(Reader::Json { reader: Box::new(ObjectReader::of(parameters)?), payload: parameters.flag("payload")? })
     }
 

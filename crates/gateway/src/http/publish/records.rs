@@ -73,8 +73,7 @@ impl Records {
 }
 
 fn shutting_down() -> Problem {
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "broker_stops", "the gateway is shutting down")
-        .hint("send the remaining events later, or to another broker")
+    Problem::shutting_down().hint("send the remaining events later, or to another broker")
 }
 
 /// See [`Records::discard`].

@@ -2,15 +2,13 @@
 
 use super::source::{ReplayStart, Source};
 use crate::access::{Caller, REVOKED, ended_by_rules};
+use crate::http::output::{self, Content};
 use crate::{payload, topics};
-use data_encoding::BASE64;
-use enroute_filter::Event;
 use enroute_protocol::Gap;
 use enroute_session::Delivery;
 use futures::stream::{Stream, unfold};
 use serde::Serialize;
 use serde_json::json;
-use serde_json::value::RawValue;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,14 +56,8 @@ pub(crate) struct Deliveries {
 struct Full<'a> {
     id: String,
     subscriptions: &'a [Arc<str>],
-    #[serde(skip_serializing_if = "Option::is_none")]
-    attributes: Option<&'a Event>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    document: Option<Box<RawValue>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    payload: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    payload_base64: Option<String>,
+    #[serde(flatten)]
+    content: Content<'a>,
 }
 
 impl StreamFormat {
@@ -196,20 +188,12 @@ impl Deliveries {
     }
 
     fn write(&mut self, delivery: &Delivery) {
-        let event = &delivery.event;
-        let document = self.as_documents.then(|| RawValue::from_string(event.to_document()).ok()).flatten();
+        let mut content = Content::new(&delivery.event, self.as_documents);
         // A subscriber to a topic expects the message in the payload, as with MQTT.
-        let is_message = self.checks_topics && document.is_none();
-        let bytes = if is_message { payload::or_document(event) } else { event.payload() };
-        let payload = std::str::from_utf8(&bytes).ok();
-        let full = Full {
-            id: delivery.id.to_string(),
-            subscriptions: &delivery.subscriptions,
-            attributes: document.is_none().then_some(event),
-            document,
-            payload: payload.filter(|payload| !payload.is_empty()),
-            payload_base64: payload.is_none().then(|| BASE64.encode(&bytes)),
-        };
+        if self.checks_topics && !self.as_documents {
+            content.payload = payload::or_document(&delivery.event);
+        }
+        let full = Full { id: delivery.id.to_string(), subscriptions: &delivery.subscriptions, content };
         if let Some(start) = &self.start {
             self.written.extend_from_slice(format!("id: {}\n", start.advanced(&self.source)).as_bytes());
         }
@@ -230,9 +214,7 @@ impl Deliveries {
     }
 
     fn report_gap(&mut self, gap: Gap) {
-        let (after, until) = (gap.after.to_string(), gap.until.to_string());
-        let gap = json!({ "gap": { "after": after, "until": until, "unreachable": gap.is_unreachable() } });
-        self.format.write(Some("gap"), &gap, &mut self.written);
+        self.format.write(Some("gap"), &json!({ "gap": output::gap(gap) }), &mut self.written);
     }
 
     fn end(&mut self, reason: &str) {

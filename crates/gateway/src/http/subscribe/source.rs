@@ -4,11 +4,12 @@
 //! knows which events are durable, and delivers those of each broker in order. Its position is therefore a valid point
 //! to resume from: the last durable event of each broker, and the stream's start for all other brokers.
 
+use crate::http::output::missing;
 use crate::http::parameters::Parameters;
 use crate::problem::Problem;
 use axum::http::HeaderMap;
 use enroute_filter::{Filter, Limits};
-use enroute_session::{Client, ClientError, Delivery, Replay, ResumeToken, Subscribed};
+use enroute_session::{Client, ClientError, Delivery, Replay, ResumeToken};
 use futures::future::try_join_all;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -176,17 +177,6 @@ fn named(delivery: Delivery, filters: &[Filter]) -> Delivery {
     let matching = names().zip(filters).filter(|(_, filter)| filter.matches(&delivery.event));
     let subscriptions = matching.map(|(name, _)| Arc::from(name)).collect();
     Delivery { subscriptions, ..delivery }
-}
-
-fn missing(placed: impl IntoIterator<Item = Subscribed>) -> Vec<String> {
-    let missing = placed.into_iter().flat_map(|placed| match placed {
-        Subscribed::InForce { .. } => Vec::new(),
-        Subscribed::Partial { missing } => missing,
-    });
-    let mut missing: Vec<String> = missing.map(|broker| broker.to_string()).collect();
-    missing.sort_unstable();
-    missing.dedup();
-    missing
 }
 
 #[cfg(test)]

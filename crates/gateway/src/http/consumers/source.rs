@@ -1,0 +1,172 @@
+//! The options of a consumer, and the kind of subscription that they select.
+
+use crate::access::Caller;
+use crate::http::durable;
+use crate::http::filters::{Params, Values};
+use crate::http::input::{check_name, check_range, duration};
+use crate::problem::Problem;
+use enroute_filter::Filter;
+use enroute_session::{Client, ClientError, ConsumerOptions, Delivery, DurableSubscription, GroupMessage};
+use enroute_session::{GroupOptions, Member, Message, SharedSubscription, Subscribed};
+use serde::Deserialize;
+use std::time::Duration;
+
+const DEFAULT_ACK_WAIT: Duration = Duration::from_secs(30);
+const MAX_ACK_WAIT: Duration = Duration::from_secs(3_600);
+/// The default of `max_in_flight` for a consumer that shares its events with others.
+const DEFAULT_SHARED_IN_FLIGHT: u16 = 16;
+const MAX_IN_FLIGHT: u16 = 4_096;
+
+/// The body that creates a consumer.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Definition {
+    filter: Option<String>,
+    params: Option<Params>,
+    durable: Option<String>,
+    group: Option<String>,
+    shared: Option<bool>,
+    max_in_flight: Option<u16>,
+    key: Option<String>,
+    ack_wait: Option<String>,
+    force: Option<bool>,
+    document: Option<bool>,
+}
+
+/// The options that apply to every kind of consumer.
+pub(super) struct Settings {
+    pub(super) max_in_flight: u16,
+    pub(super) ack_wait: Duration,
+    pub(super) as_documents: bool,
+}
+
+/// A consumer's subscription.
+pub(super) enum Source {
+    Plain(Client),
+    Durable(DurableSubscription),
+    Shared(SharedSubscription),
+    Group(Member),
+}
+
+/// An event from a [`Source`], with the means to settle it.
+pub(super) enum Received {
+    /// An event of a plain subscription, or of a durable one that is not shared.
+    Single(Delivery),
+    Shared(Message),
+    Group(GroupMessage),
+}
+
+impl Definition {
+    fn is_shared(&self) -> bool {
+        self.shared == Some(true)
+    }
+
+    /// Checks that every option has an effect.
+    pub(super) fn settings(&self) -> Result<Settings, Problem> {
+        let (is_durable, is_group) = (self.durable.is_some(), self.group.is_some());
+        let conflicts = [
+            (is_durable && is_group, "a consumer has either durable or group"),
+            (self.is_shared() && !is_durable, "shared needs durable"),
+            (self.force == Some(true) && !is_durable, "force needs durable"),
+            (self.key.is_some() && !self.is_shared() && !is_group, "key needs shared or group"),
+        ];
+        if let Some((_, detail)) = conflicts.into_iter().find(|(applies, _)| *applies) {
+            return Err(Problem::bad("options", detail)
+                .hint("consumers that share stored events set durable and shared; a group stores nothing"));
+        }
+        if self.filter.is_none() && !is_durable {
+            return Err(Problem::no_filter());
+        }
+        let names = [("a durable subscription", &self.durable), ("a group", &self.group), ("a key", &self.key)];
+        for (what, name) in names {
+            name.as_deref().map(|name| check_name(what, name)).transpose()?;
+        }
+        let in_flight = if self.is_shared() || is_group { DEFAULT_SHARED_IN_FLIGHT } else { MAX_IN_FLIGHT };
+        let ack_wait = duration("ack_wait", self.ack_wait.as_deref(), Duration::from_secs(1)..=MAX_ACK_WAIT)?;
+        Ok(Settings {
+            max_in_flight: check_range("max_in_flight", self.max_in_flight.unwrap_or(in_flight), 1..=MAX_IN_FLIGHT)?,
+            ack_wait: ack_wait.unwrap_or(DEFAULT_ACK_WAIT),
+            as_documents: self.document == Some(true),
+        })
+    }
+
+    /// Returns the filter, and the warnings about likely mistakes in it.
+    pub(super) fn filter(&self) -> Result<(Option<Filter>, Vec<String>), Problem> {
+        let (values, text) = (Values::of_json(self.params.as_ref())?, self.filter.as_deref());
+        Ok((values.parse_optional(text)?, text.map(|text| values.warnings(text)).unwrap_or_default()))
+    }
+
+    pub(super) async fn subscribe(
+        &self,
+        client: &Client,
+        caller: &Caller,
+        filter: Option<Filter>,
+        settings: &Settings,
+    ) -> Result<(Source, Subscribed), Problem> {
+        if let Some(name) = &self.durable {
+            let filter = filter.map(|filter| caller.authorize_exclusive(filter)).transpose()?;
+            let handle = durable::open(client, caller, name, filter.is_some()).await?.force(self.force == Some(true));
+            if !self.is_shared() {
+                let consumer = handle.consume(filter).await?;
+                let subscribed = consumer.subscribed().clone();
+                return Ok((Source::Durable(consumer), subscribed));
+            }
+            let options = ConsumerOptions::new().max_in_flight(settings.max_in_flight);
+            let options = self.key.iter().fold(options, |options, key| options.key(key));
+            let consumer = handle.consume_shared(filter, options).await?;
+            let subscribed = consumer.subscribed().clone();
+            return Ok((Source::Shared(consumer), subscribed));
+        }
+        let filter = filter.ok_or_else(Problem::no_filter)?;
+        let Some(name) = &self.group else {
+            let subscribed = client.subscribe("consumer", caller.authorize_subscription(filter)?).await?;
+            return Ok((Source::Plain(client.clone()), subscribed));
+        };
+        let options = GroupOptions::new().max_in_flight(settings.max_in_flight);
+        let options = self.key.iter().fold(options, |options, key| options.key(key));
+        let member = client.join_group(name, caller.authorize_exclusive(filter)?, options).await?;
+        let subscribed = member.subscribed().clone();
+        Ok((Source::Group(member), subscribed))
+    }
+}
+
+impl Source {
+    /// Waits for the next event. Returns `None` at the end. This method is cancel safe.
+    pub(super) async fn next(&mut self) -> Option<Received> {
+        match self {
+            Source::Plain(client) => client.next().await.map(Received::Single),
+            Source::Durable(consumer) => consumer.next().await.map(Received::Single),
+            Source::Shared(consumer) => consumer.next().await.map(Received::Shared),
+            Source::Group(member) => member.next().await.map(Received::Group),
+        }
+    }
+
+    pub(super) fn try_next(&mut self) -> Option<Received> {
+        match self {
+            Source::Plain(client) => client.try_next().map(Received::Single),
+            Source::Durable(consumer) => consumer.try_next().map(Received::Single),
+            Source::Shared(consumer) => consumer.try_next().map(Received::Shared),
+            Source::Group(member) => member.try_next().map(Received::Group),
+        }
+    }
+
+    /// The reason why the subscription has ended, if it has.
+    pub(super) fn ended(&self) -> Option<ClientError> {
+        match self {
+            Source::Plain(client) => client.connection().borrow().last_error().cloned(),
+            Source::Durable(consumer) => consumer.ended(),
+            Source::Shared(consumer) => consumer.ended(),
+            Source::Group(member) => member.ended(),
+        }
+    }
+}
+
+impl Received {
+    pub(super) fn delivery(&self) -> &Delivery {
+        match self {
+            Received::Single(delivery) => delivery,
+            Received::Shared(message) => message,
+            Received::Group(message) => message,
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! The events that a consumer has numbered, and how they are fetched and settled.
+
+use super::source::{Received, Settings, Source};
+use crate::access::Caller;
+use crate::http::output::{self, Content};
+use crate::problem::Problem;
+use axum::http::StatusCode;
+use enroute_filter::Event;
+use enroute_protocol::{EventId, Gap};
+use enroute_session::{Client, ClientError, Delivery};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The size of the events at which a response takes no further ones.
+const MAX_FETCH_BYTES: usize = 4 << 20;
+/// The most received requests that a plain consumer can still reply to. Many subscribers never reply.
+const MAX_OPEN_REQUESTS: usize = 4_096;
+/// The most gaps that wait for the client. Further ones wait in the session.
+const MAX_GAPS: usize = 1_000;
+const MAX_REASON_BYTES: usize = 255;
+
+/// Resolves when the broker has confirmed an acknowledgement or a reply.
+pub(super) type Confirmation = BoxFuture<'static, Result<(), ClientError>>;
+
+/// The outcomes that a client reports, by event number.
+pub(super) struct Settlement {
+    pub(super) acks: Vec<u64>,
+    pub(super) nacks: Vec<Nack>,
+    pub(super) replies: Vec<(u64, Event)>,
+    /// The last number that the client has received.
+    pub(super) after: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Nack {
+    number: u64,
+    reason: Option<String>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Fetch {
+    pub(super) after: u64,
+    pub(super) max: usize,
+    pub(super) wait: Duration,
+}
+
+/// The response to a call.
+#[derive(Serialize)]
+pub(super) struct Fetched {
+    pub(super) events: Vec<Box<RawValue>>,
+    gaps: Vec<Value>,
+    /// The total number of events that the broker has dropped because the client was too slow.
+    lost: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Numbered<'a> {
+    number: u64,
+    id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    redeliveries: Option<u8>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    request: bool,
+    #[serde(flatten)]
+    content: Content<'a>,
+}
+
+pub(super) struct Consumer {
+    pub(super) client: Client,
+    pub(super) source: Source,
+    pub(super) caller: Caller,
+    pub(super) settings: Settings,
+    /// The events that have a number and are not settled.
+    unsettled: BTreeMap<u64, Received>,
+    last_number: u64,
+    /// The requests that the client of a plain consumer has received and may still reply to.
+    open_requests: BTreeMap<u64, EventId>,
+    /// Each gap with the last number before it. A client that has received a later number has seen the gap.
+    gaps: Vec<(u64, Gap)>,
+}
+
+impl Consumer {
+    pub(super) fn new(client: Client, source: Source, caller: Caller, settings: Settings) -> Consumer {
+        let (unsettled, open_requests) = (BTreeMap::new(), BTreeMap::new());
+        Consumer { client, source, caller, settings, unsettled, last_number: 0, open_requests, gaps: Vec::new() }
+    }
+
+    /// Whether the client may receive another event before it settles one.
+    pub(super) fn has_room(&self) -> bool {
+        self.unsettled.len() < self.settings.max_in_flight.into()
+    }
+
+    pub(super) fn has_room_for_gaps(&self) -> bool {
+        self.gaps.len() < MAX_GAPS
+    }
+
+    pub(super) fn add_gap(&mut self, gap: Gap) {
+        self.gaps.push((self.last_number, gap));
+    }
+
+    /// Gives an event the next number.
+    pub(super) fn accept(&mut self, received: Received) -> Result<(), Problem> {
+        if self.caller.may_read(&received.delivery().event) {
+            self.last_number += 1;
+            self.unsettled.insert(self.last_number, received);
+        } else if matches!(self.source, Source::Durable(_) | Source::Shared(_)) {
+            // Another client has widened the subscription. Skipping the event would take it from those who may read it.
+            if let Received::Shared(message) = received {
+                message.release();
+            }
+            let detail = "the durable subscription now has events that this user may not read";
+            return Err(Problem::new(StatusCode::FORBIDDEN, "not_owner", detail).hint("use another name"));
+        }
+        Ok(())
+    }
+
+    /// Returns the unsettled events after a number, and then new ones that have arrived.
+    pub(super) fn fetch(&mut self, Fetch { after, max, .. }: Fetch) -> Result<Fetched, Problem> {
+        let (mut events, mut bytes, mut last) = (Vec::new(), 0, after);
+        while events.len() < max && bytes < MAX_FETCH_BYTES {
+            if let Some((&number, received)) = self.unsettled.range((Excluded(last), Unbounded)).next() {
+                let event = self.encode(number, received);
+                (bytes, last) = (bytes + event.get().len(), number);
+                events.push(event);
+            } else if let Some(received) = self.has_room().then(|| self.source.try_next()).flatten() {
+                self.accept(received)?;
+            } else {
+                break;
+            }
+        }
+        let gaps = self.gaps.iter().map(|(_, gap)| output::gap(*gap)).collect();
+        Ok(Fetched { events, gaps, lost: *self.client.lost().borrow(), warnings: Vec::new() })
+    }
+
+    fn encode(&self, number: u64, received: &Received) -> Box<RawValue> {
+        let delivery = received.delivery();
+        output::encode(&Numbered {
+            number,
+            id: delivery.id.to_string(),
+            redeliveries: if let Received::Shared(message) = received { Some(message.redeliveries()) } else { None },
+            request: delivery.is_request(),
+            content: Content::new(&delivery.event, self.settings.as_documents),
+        })
+    }
+
+    /// Applies all of a settlement, or none of it. Numbers that are already settled are skipped, so a client can repeat
+    /// a call whose response it has missed.
+    pub(super) fn settle(&mut self, settlement: Settlement) -> Result<Vec<Confirmation>, Problem> {
+        let highest = self.check(&settlement)?;
+        let Settlement { acks, nacks, replies, after } = settlement;
+        self.gaps.retain(|(before, _)| highest <= *before);
+        let mut confirmations: Vec<_> =
+            replies.into_iter().filter_map(|(number, event)| self.reply(number, event)).collect();
+        for Nack { number, reason } in nacks {
+            if let Some(Received::Shared(message)) = self.unsettled.remove(&number) {
+                let reason = reason.as_deref().unwrap_or("the consumer rejected the event");
+                message.nack(&reason[..reason.floor_char_boundary(MAX_REASON_BYTES)]);
+            }
+        }
+        if let Source::Durable(consumer) = &mut self.source {
+            let later = self.unsettled.split_off(&(acks.iter().max().unwrap_or(&0) + 1));
+            if let Some((_, last)) = std::mem::replace(&mut self.unsettled, later).pop_last() {
+                confirmations.push(consumer.ack_pipelined(last.delivery().id).boxed());
+            }
+        }
+        for number in acks {
+            self.open_requests.remove(&number);
+            // Dropping the event of a group acknowledges it.
+            if let Some(Received::Shared(message)) = self.unsettled.remove(&number) {
+                confirmations.push(message.ack().boxed());
+            }
+        }
+        if matches!(self.source, Source::Plain(_)) {
+            self.forget_received(after);
+        }
+        Ok(confirmations)
+    }
+
+    /// Refuses a settlement that this consumer cannot apply. Returns its highest number.
+    fn check(&self, Settlement { acks, nacks, replies, after }: &Settlement) -> Result<u64, Problem> {
+        let conflict = |kind: &str, detail: String| Problem::new(StatusCode::CONFLICT, kind, detail);
+        let numbers = acks.iter().chain(nacks.iter().map(|nack| &nack.number)).chain(replies.iter().map(|it| &it.0));
+        let highest = *numbers.fold(after, Ord::max);
+        if highest > self.last_number {
+            return Err(conflict("unknown_number", format!("this consumer has not returned the number {highest}"))
+                .hint("each consumer counts from 1, so start a new one with after = 0"));
+        }
+        if !nacks.is_empty() && !matches!(self.source, Source::Shared(_)) {
+            return Err(conflict("not_shared", "only a shared durable consumer can reject events".to_owned())
+                .hint("create the consumer with durable and shared"));
+        }
+        let is_event = |number: &u64| self.unsettled.get(number).is_some_and(|it| !it.delivery().is_request());
+        match replies.iter().find(|(number, _)| is_event(number)) {
+            Some((number, _)) => Err(conflict("not_a_request", format!("the event {number} is not a request"))
+                .hint("reply only to events that have \"request\": true")),
+            None => Ok(highest),
+        }
+    }
+
+    fn reply(&mut self, number: u64, event: Event) -> Option<Confirmation> {
+        let received = self.unsettled.remove(&number);
+        let id = received.as_ref().map(|it| it.delivery().id).or_else(|| self.open_requests.remove(&number))?;
+        let client = self.client.clone();
+        let reply = async move {
+            // A reply needs only the id of its request.
+            let request = Delivery { id, event: event.clone(), subscriptions: Arc::new([]) };
+            let sent = client.reply(&request, event).await;
+            // The request stays in flight in its group until the reply is on its way.
+            drop(received);
+            sent.map(drop)
+        };
+        Some(reply.boxed())
+    }
+
+    /// Forgets the events of a plain subscription that the client has received, but keeps the ids of requests.
+    fn forget_received(&mut self, after: u64) {
+        let later = self.unsettled.split_off(&(after + 1));
+        for (number, received) in std::mem::replace(&mut self.unsettled, later) {
+            if received.delivery().is_request() {
+                self.open_requests.insert(number, received.delivery().id);
+            }
+        }
+        while self.open_requests.len() > MAX_OPEN_REQUESTS {
+            self.open_requests.pop_first();
+        }
+    }
+
+    /// Ends the subscription and the session. A client that has `timed_out` is treated like one that has crashed.
+    pub(super) async fn leave(self, timed_out: bool) {
+        let Consumer { client, source, unsettled, .. } = self;
+        if timed_out && matches!(source, Source::Group(_)) && !unsettled.is_empty() {
+            // Leaving first would acknowledge these events. This way the broker counts them as lost.
+            client.close().await;
+        }
+        for (index, received) in unsettled.into_values().enumerate() {
+            match received {
+                // Otherwise an event that crashes every consumer would never become a dead letter.
+                Received::Shared(message) if timed_out && index == 0 => message.nack("the consumer timed out"),
+                Received::Shared(message) => message.release(),
+                Received::Single(_) | Received::Group(_) => {}
+            }
+        }
+        drop(source);
+        client.close().await;
+    }
+}

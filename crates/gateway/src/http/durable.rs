@@ -1,0 +1,260 @@
+//! `/v1/durable`: the administration of this broker's durable subscriptions.
+//!
+//! The broker applies its access rules and the owners of names. It does not know the filters of gateway users or the
+//! ACL file, so the gateway checks those against each subscription's filter.
+
+use super::filters::{Params, Values};
+use super::input::{check_name, check_range, duration, parse_duration, read_options};
+use super::json;
+use super::output::{Content, encode};
+use super::parameters::Parameters;
+use crate::access::Caller;
+use crate::app::App;
+use crate::problem::Problem;
+use axum::body::Body;
+use axum::extract::{FromRequestParts, Path, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use enroute_filter::{Filter, Timestamp};
+use enroute_protocol::{BrokerId, CommandExt, Home, Refusal, Reply, ReplyExt};
+use enroute_session::{Client, ClientError, DurableHandle, DurableInfo, DurableOptions, StartPosition};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use serde_json::value::RawValue;
+use std::time::{Duration, UNIX_EPOCH};
+
+const DEFAULT_PEEK_COUNT: u64 = 10;
+const MAX_PEEK_COUNT: u64 = 1_000;
+/// Longer than any retention, but small enough for time arithmetic not to overflow.
+const MAX_AGE: Duration = Duration::from_secs(100 * 365 * 86_400);
+const MAX_BACKOFF: Duration = Duration::from_secs(7 * 86_400);
+
+/// The subscription that a request names, and the caller.
+pub(crate) struct Target {
+    app: App,
+    caller: Caller,
+    name: String,
+    parameters: Parameters,
+}
+
+/// The body of `PUT` and `PATCH`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Definition {
+    filter: Option<String>,
+    params: Option<Params>,
+    from: Option<String>,
+    key: Option<String>,
+    max_attempts: Option<u8>,
+    backoff: Option<String>,
+    max_backoff: Option<String>,
+    force: Option<bool>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Seek {
+    to: String,
+}
+
+#[derive(Serialize)]
+struct Peeked<'a> {
+    id: String,
+    age_ms: u128,
+    #[serde(flatten)]
+    content: Content<'a>,
+}
+
+#[derive(Serialize)]
+struct PeekedEvents {
+    events: Vec<Box<RawValue>>,
+}
+
+impl FromRequestParts<App> for Target {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Target, Problem> {
+        let name = Path::<String>::from_request_parts(parts, app).await;
+        let Path(name) = name.map_err(|error| Problem::bad("name", error.body_text()))?;
+        check_name("a durable subscription", &name)?;
+        let Ok(caller) = Caller::from_request_parts(parts, app).await;
+        Ok(Target { app: app.clone(), caller, name, parameters: Parameters::of(&parts.uri)? })
+    }
+}
+
+impl Target {
+    /// Returns the handle for an endpoint without query parameters.
+    async fn handle(&self, may_create: bool) -> Result<DurableHandle, Problem> {
+        self.parameters.only(&[])?;
+        self.connect(may_create).await
+    }
+
+    async fn connect(&self, may_create: bool) -> Result<DurableHandle, Problem> {
+        open(&self.app.administrator(&self.caller).await?, &self.caller, &self.name, may_create).await
+    }
+}
+
+/// Returns the handle of a subscription that no other broker stores, and that the caller may use.
+pub(super) async fn open(
+    client: &Client,
+    caller: &Caller,
+    name: &str,
+    may_create: bool,
+) -> Result<DurableHandle, Problem> {
+    let home = if may_create { client.find_durable(name).await? } else { locate(client, name).await? };
+    if let Some(Home { peer_id, addresses }) = home {
+        let id = BrokerId::of_peer(&peer_id).to_string();
+        let detail = format!("the durable subscription '{name}' is stored at broker {id}");
+        return Err(Problem::new(StatusCode::CONFLICT, "other_home", detail)
+            .hint("send this request to that broker's gateway, and not through a load balancer")
+            .with("home", json!({ "id": id, "peer_id": &*peer_id, "addresses": addresses })));
+    }
+    let handle = client.durable_handle_here(name).await?;
+    if caller.is_restricted_reader() && show_if_exists(&handle).await?.is_some_and(|info| !may_use(caller, &info)) {
+        let detail = format!("the durable subscription '{name}' stores events that this user may not read");
+        return Err(Problem::new(StatusCode::FORBIDDEN, "not_owner", detail).hint("use another name"));
+    }
+    Ok(handle)
+}
+
+/// Looks for another home without reserving the name, which would briefly make other brokers refuse to create it.
+async fn locate(client: &Client, name: &str) -> Result<Option<Home>, ClientError> {
+    match client.command_ext(CommandExt::LocateDurable { name: name.into() }).await {
+        Ok(enroute_session::Response::Reply(Reply::Home(home))) => Ok(home),
+        // An application can put a broker of an earlier release behind this gateway.
+        Ok(_) | Err(ClientError::Unsendable(_)) => client.find_durable(name).await,
+        Err(error) => Err(error),
+    }
+}
+
+async fn show_if_exists(handle: &DurableHandle) -> Result<Option<DurableInfo>, ClientError> {
+    match handle.show().await {
+        Err(ClientError::Refused(Refusal::UnknownName { .. })) => Ok(None),
+        shown => shown.map(Some),
+    }
+}
+
+fn may_use(caller: &Caller, info: &DurableInfo) -> bool {
+    !caller.is_restricted_reader() || info.filter.parse().is_ok_and(|filter| caller.may_read_all(&filter))
+}
+
+impl Definition {
+    fn filter(&self, caller: &Caller) -> Result<Option<Filter>, Problem> {
+        let filter = Values::of_json(self.params.as_ref())?.parse_optional(self.filter.as_deref())?;
+        filter.map(|filter| caller.authorize_exclusive(filter)).transpose()
+    }
+
+    fn options(&self) -> Result<DurableOptions, Problem> {
+        let backoff =
+            |name, text: &Option<String>| duration(name, text.as_deref(), Duration::from_millis(1)..=MAX_BACKOFF);
+        // An empty key removes the current one.
+        if let Some(key) = self.key.as_ref().filter(|key| !key.is_empty()) {
+            check_name("an ordering key", key)?;
+        }
+        let mut options = DurableOptions::default();
+        options.key = self.key.as_deref().map(Into::into);
+        options.max_attempts = self.max_attempts.map(|it| check_range("max_attempts", it, 1..=u8::MAX)).transpose()?;
+        options.backoff = backoff("backoff", &self.backoff)?;
+        options.max_backoff = backoff("max_backoff", &self.max_backoff)?;
+        Ok(options)
+    }
+}
+
+/// Parses `start`, `end`, a duration, a date, a time or an event id.
+fn position(text: &str) -> Result<StartPosition, Problem> {
+    // A date would also parse as an event id, so it is tried first.
+    let time = text.parse::<Timestamp>().or_else(|_| format!("{text}T00:00:00Z").parse());
+    let position = match (text, time) {
+        ("start", _) => Some(StartPosition::Start),
+        ("end", _) => Some(StartPosition::End),
+        (_, Ok(Timestamp(nanoseconds))) => {
+            let time = UNIX_EPOCH + Duration::from_nanos(nanoseconds.try_into().unwrap_or(0));
+            let future = |_| Problem::bad("position", format!("{text} is in the future")).hint("use \"end\"");
+            Some(StartPosition::Ago(time.elapsed().map_err(future)?))
+        }
+        _ => parse_duration(text)
+            .map(|age| StartPosition::Ago(age.min(MAX_AGE)))
+            .or_else(|| text.parse().ok().map(StartPosition::Event)),
+    };
+    position.ok_or_else(|| {
+        Problem::bad("position", format!("{text:?} is not a valid position"))
+            .hint("write start, end, a duration such as 2h, a time such as 2026-12-24T08:00:00Z, or an event id")
+    })
+}
+
+pub(crate) async fn list(State(app): State<App>, caller: Caller, parameters: Parameters) -> Result<Response, Problem> {
+    parameters.only(&["after"])?;
+    let after = parameters.all("after").last().filter(|after| !after.is_empty()).map(Into::into);
+    let mut page = match app.sessions(&caller).await?.publisher.command_ext(CommandExt::ListDurable { after }).await? {
+        enroute_session::Response::Data(ReplyExt::DurablePage(page)) => page,
+        response => return Err(ClientError::Protocol { reason: format!("unexpected reply: {response:?}") }.into()),
+    };
+    page.subscriptions.retain(|info| may_use(&caller, info));
+    Ok(json(&page))
+}
+
+pub(crate) async fn show(target: Target) -> Result<Response, Problem> {
+    Ok(json(&target.handle(false).await?.show().await?))
+}
+
+pub(crate) async fn create(target: Target, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
+    let definition: Definition = read_options(&headers, body).await?;
+    if definition.force.is_some() {
+        return Err(Problem::bad("options", "PUT never changes a subscription, so it has no force").hint("use PATCH"));
+    }
+    let (filter, options) = (definition.filter(&target.caller)?.ok_or_else(Problem::no_filter)?, definition.options()?);
+    let start = definition.from.as_deref().map(position).transpose()?.unwrap_or_default();
+    let handle = target.handle(true).await?;
+    let status = if show_if_exists(&handle).await?.is_some() { StatusCode::OK } else { StatusCode::CREATED };
+    handle.create(filter, start, options).await?;
+    Ok((status, json(&handle.show().await?)).into_response())
+}
+
+pub(crate) async fn update(target: Target, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
+    let definition: Definition = read_options(&headers, body).await?;
+    if definition.from.is_some() {
+        return Err(
+            Problem::bad("options", "from applies only to a new subscription").hint("use POST /v1/durable/NAME/seek")
+        );
+    }
+    let (filter, options) = (definition.filter(&target.caller)?, definition.options()?);
+    let handle = target.handle(false).await?.force(definition.force.unwrap_or(false));
+    handle.update(filter, options).await?;
+    Ok(json(&handle.show().await?))
+}
+
+pub(crate) async fn delete(target: Target) -> Result<StatusCode, Problem> {
+    target.handle(false).await?.delete().await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(crate) async fn seek(target: Target, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
+    let to = position(&read_options::<Seek>(&headers, body).await?.to)?;
+    let handle = target.handle(false).await?.force(true);
+    handle.seek(to).await?;
+    Ok(json(&handle.show().await?))
+}
+
+pub(crate) async fn peek(target: Target) -> Result<Response, Problem> {
+    let Target { caller, parameters, .. } = &target;
+    parameters.only(&["count", "document"])?;
+    let count = check_range("count", parameters.number("count")?.unwrap_or(DEFAULT_PEEK_COUNT), 1..=MAX_PEEK_COUNT)?;
+    let as_documents = parameters.flag("document")?;
+    let waiting = target.connect(false).await?.peek(count as u32).await?;
+    let events = waiting.iter().filter(|it| caller.may_read(&it.event)).map(|it| {
+        let content = Content::new(&it.event, as_documents);
+        encode(&Peeked { id: it.id.to_string(), age_ms: it.age.as_millis(), content })
+    });
+    Ok(json(&PeekedEvents { events: events.collect() }))
+}
+
+pub(crate) async fn purge(target: Target) -> Result<Response, Problem> {
+    let purged = target.handle(false).await?.purge().await?;
+    Ok(json(&json!({ "purged": purged })))
+}
+
+pub(crate) async fn redeliver(target: Target) -> Result<Response, Problem> {
+    let redelivered = target.handle(false).await?.redeliver_dead_letters().await?;
+    Ok(json(&json!({ "redelivered": redelivered })))
+}

@@ -1,0 +1,58 @@
+//! The header `Idempotency-Key`, which covers all events of a request.
+//!
+//! The broker remembers one key per event, so each event gets the request's key with its index. The retry of an
+//! interrupted request therefore publishes only the events that are missing. An event's fingerprint includes whether
+//! it is the last one, so that a longer or shorter body counts as different.
+
+use crate::problem::Problem;
+use axum::http::HeaderMap;
+use enroute_filter::Event;
+use enroute_session::{Client, ClientError, KeyedReceipt, chain_digest};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+
+pub(super) const HEADER: &str = "idempotency-key";
+const MAX_KEY_BYTES: usize = 255;
+
+pub(super) type KeyedPublication = BoxFuture<'static, Result<KeyedReceipt, ClientError>>;
+
+/// The key of a request, and its progress through the body.
+pub(super) struct RequestKey {
+    hash: u64,
+    next_index: u64,
+    /// The latest event, which waits until it is known whether another follows.
+    deferred: Option<Deferred>,
+}
+
+pub(super) struct Deferred {
+    pub(super) line: u64,
+    pub(super) event: Event,
+    /// The digest of those parts of the event that are the same in every attempt.
+    pub(super) digest: u64,
+}
+
+impl RequestKey {
+    pub(super) fn of(headers: &HeaderMap) -> Result<Option<RequestKey>, Problem> {
+        match headers.get_all(HEADER).iter().collect::<Vec<_>>()[..] {
+            [] => Ok(None),
+            [key] if (1..=MAX_KEY_BYTES).contains(&key.len()) => {
+                Ok(Some(RequestKey { hash: chain_digest(0, key.as_bytes()), next_index: 0, deferred: None }))
+            }
+            _ => Err(Problem::bad("idempotency_key", "a request has at most one Idempotency-Key, of 1 to 255 bytes")
+                .hint("use a random UUID, or an id from your data such as order-17")),
+        }
+    }
+
+    /// Publishes the deferred event, if there is one, and defers `next`. Returns the line and the publication.
+    pub(super) fn advance(
+        &mut self,
+        client: &Client,
+        next: Option<Deferred>,
+        is_end: bool,
+    ) -> Option<(u64, KeyedPublication)> {
+        let Deferred { line, event, digest } = std::mem::replace(&mut self.deferred, next)?;
+        let key = format!("http {:016x} {}", self.hash, self.next_index);
+        self.next_index += 1;
+        Some((line, client.publish_once_with(&key, chain_digest(digest, &[is_end.into()]), event).boxed()))
+    }
+}
