@@ -29,11 +29,8 @@ struct Ring {
 impl Ring {
     fn start() -> Ring {
         // Reserve free ports, because each broker must keep its address across restarts.
-        let reserved: Vec<_> =
-            NAMES.iter().map(|_| std::net::TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
-        let port = |listener: &std::net::TcpListener| listener.local_addr().expect("bound").port();
-        let addresses = reserved.iter().map(|it| format!("/ip4/127.0.0.1/tcp/{}", port(it))).collect();
-        drop(reserved);
+        let port = || enroute_testkit::reserve_port().expect("a free port");
+        let addresses = NAMES.iter().map(|_| format!("/ip4/127.0.0.1/tcp/{}", port())).collect();
         let mut ring = Ring { scratch: Scratch::new("six"), addresses, brokers: Vec::new() };
         ring.brokers.resize_with(NAMES.len(), || None);
         for index in 0..NAMES.len() {

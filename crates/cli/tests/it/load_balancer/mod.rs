@@ -16,7 +16,7 @@ use device::{Device, Orders, Record};
 use enroute_testkit::{Random, find_program, seed};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::sync::Mutex;
@@ -78,10 +78,7 @@ impl Site {
         let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("load-balancer");
         let _ = fs::remove_dir_all(&directory);
         fs::create_dir_all(&directory).expect("a directory");
-        // The system never hands out ports below 32,768, so none is taken while its broker restarts.
-        let first = 20_000 + (std::process::id() % 1_000) as u16 * 10;
-        let mut free = (first..32_768).filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
-        let mut port = || free.next().expect("a free port");
+        let port = || enroute_testkit::reserve_port().expect("a free port");
         Site { directory, links: [port(), port(), port()], mqtt: [port(), port(), port()], balancer: port() }
     }
 

@@ -6,7 +6,6 @@ pub use crate::forward::servers::find;
 use crate::forward::servers::{Chain, generate_certificate};
 use crate::workload::Workload;
 use serde::Serialize;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 /// A messaging system under test.
@@ -272,6 +271,5 @@ impl Network {
 }
 
 pub(crate) fn free_port() -> Result<u16, String> {
-    let listener = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-    listener.map(|address| address.port()).map_err(|error| error.to_string())
+    enroute_testkit::reserve_port().map_err(|error| error.to_string())
 }

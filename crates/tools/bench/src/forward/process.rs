@@ -55,7 +55,12 @@ impl Process {
         let said = child.stderr.take().ok_or("no output")?;
         let address = format!("127.0.0.1:{port}");
         let process = Process { name: name.into(), address, child, input: None, lines: spawn_line_reader(said) };
-        while !process.next_line()?.contains(ready) {}
+        let mut output = String::new();
+        while !output.contains(ready) {
+            let line = process.lines.recv_timeout(RESPONSE_TIMEOUT);
+            output += &line.map_err(|_| format!("{name} did not start:\n{output}"))?;
+            output.push('\n');
+        }
         Ok(process)
     }
 
