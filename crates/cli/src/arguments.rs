@@ -25,7 +25,7 @@ pub(crate) struct Arguments {
     #[arg(short, long, action = ArgAction::Count, global = true, conflicts_with = "log")]
     pub(crate) verbose: u8,
     /// Format of the log on standard error
-    #[arg(long, value_name = "FORMAT", global = true, default_value = "text")]
+    #[arg(long, value_name = "FORMAT", global = true, default_value = "text", env = "ENROUTE_LOG_FORMAT")]
     pub(crate) log_format: LogFormat,
 }
 

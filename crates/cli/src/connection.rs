@@ -46,6 +46,9 @@ pub(crate) struct BrokerOption {
     /// Present this invitation from `enroute invite`. It must have been issued for the key of --identity
     #[arg(long, value_name = "LINE", env = "ENROUTE_INVITATION")]
     invitation: Option<String>,
+    /// Present the invitation in this file, unless --invitation gives one
+    #[arg(long, value_name = "FILE", env = "ENROUTE_INVITATION_FILE")]
+    invitation_file: Option<PathBuf>,
     /// Trust the certificates in this PEM file for wss:// addresses, instead of the system's
     #[arg(long, value_name = "FILE", env = "ENROUTE_CA_FILE")]
     ca_file: Option<PathBuf>,
@@ -110,7 +113,11 @@ impl BrokerOption {
         if let Some(file) = &self.ca_file {
             builder = builder.ca_file(file);
         }
-        if let Some(line) = &self.invitation {
+        let invitation = match (&self.invitation, &self.invitation_file) {
+            (None, Some(file)) => Some(crate::commands::config::read(file)?.trim().to_owned()),
+            (line, _) => line.clone(),
+        };
+        if let Some(line) = &invitation {
             if let Ok((invitation, _)) = enroute_node::read_invitation(line)
                 && let Some(warning) = invitation.expiry_warning(crate::commands::network::now())
             {

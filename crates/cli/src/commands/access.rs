@@ -56,7 +56,7 @@ pub(crate) fn run(command: AccessCommand) -> Result<(), Failure> {
 
 /// Prints a line that starts with yes or no for each test. Fails if any answer is no.
 fn check(options: &CheckOptions) -> Result<(), Failure> {
-    let configuration = config::load(&options.config)?;
+    let configuration = config::load(Some(&options.config), &config::Environment::of_process())?;
     configuration.print_warnings();
     let permit = configuration.access.permit(&options.who);
     let events = options.publish.iter().map(|text| options.reading.read(text)).collect::<Result<Vec<_>, _>>()?;

@@ -77,7 +77,10 @@ impl Config {
             Some((name, address)) => Err(Failure::new(format!(
                 "`{name}` accepts remote connections on {address}, but the gateway has no users"
             ))
-            .hint("append the output of `enroute token NAME` to the file, or set anonymous = true under [gateway]")),
+            .hint(
+                "append the output of `enroute token NAME` to the file, set ENROUTE_RUN_TOKEN_FILE, or set \
+                   anonymous = true under [gateway]",
+            )),
             None => Ok(()),
         }
     }

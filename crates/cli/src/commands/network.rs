@@ -92,6 +92,9 @@ pub(crate) struct InviteOptions {
     /// Let the holder receive only matching events. For a broker, this includes its clients and leaf brokers
     #[arg(long, value_name = "FILTER")]
     subscribe: Option<String>,
+    /// Write the invitation to this file instead of standard output
+    #[arg(long, value_name = "FILE")]
+    output: Option<PathBuf>,
     #[command(flatten)]
     key: NetworkKey,
 }
@@ -177,7 +180,11 @@ pub(crate) fn invite(options: &InviteOptions) -> Result<(), Failure> {
     let (publish, subscribe) = (publish?, subscribe?);
     let mut invitation = Invitation::new(&key, peer, role, now(), options.days);
     (invitation.team, invitation.publish, invitation.subscribe) = (options.team.clone(), publish, subscribe);
-    print(invitation.sign(&key).map_err(Failure::new)?)
+    let line = invitation.sign(&key).map_err(Failure::new)?;
+    match &options.output {
+        Some(file) => std::fs::write(file, line + "\n").context(format!("cannot write {}", file.display())),
+        None => print(line),
+    }
 }
 
 impl NetworkKey {

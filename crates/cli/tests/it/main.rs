@@ -7,6 +7,8 @@ mod consumers;
 mod demo;
 mod documents;
 mod durable;
+#[cfg(feature = "gateway")]
+mod environment;
 mod filters;
 mod gateway;
 mod groups;

@@ -183,6 +183,12 @@ impl Settings {
         Ok((config, settings))
     }
 
+    /// The old name of a renamed setting, or the new name for an old one. A file may use only one of the two.
+    pub fn other_name(name: &str) -> Option<&'static str> {
+        let both_ways = RENAMED.iter().flat_map(|&(old, new)| [(old, new), (new, old)]);
+        both_ways.filter(|(one, _)| *one == name).map(|(_, other)| other).next()
+    }
+
     /// The longest time for which a broker that is stopping sends the backlogs of its links.
     pub fn shutdown_timeout(&self) -> Duration {
         self.shutdown_timeout.unwrap_or(DEFAULT_SHUTDOWN_TIMEOUT)

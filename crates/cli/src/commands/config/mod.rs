@@ -1,11 +1,14 @@
 //! `enroute config`: check a configuration file, print one to start from, or convert that of Mosquitto.
 
+mod environment;
 #[cfg(feature = "gateway")]
 mod import;
 #[cfg(feature = "gateway")]
 mod password;
 mod secrets;
 mod table;
+
+pub(crate) use environment::{CONFIG_VARIABLE, Environment};
 
 use super::run::DEFAULT_LISTEN;
 use super::{gateway, network};
@@ -16,6 +19,7 @@ use crate::output::{print, tell};
 use clap::Subcommand;
 use enroute_node::{AccessRules, NodeConfig, NodeError, PeerId, Settings, read_invitation, read_keypair};
 use serde::Deserialize;
+use std::fmt::Display;
 use std::io::{ErrorKind, Read};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -25,11 +29,11 @@ const EXAMPLE: &str = include_str!("example.toml");
 
 #[derive(Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Check a configuration file, including its certificate and invitation
+    /// Check a configuration file and the ENROUTE_RUN_ variables, including the certificate and invitation
     Check {
-        /// The configuration file
-        #[arg(value_name = "FILE")]
-        file: PathBuf,
+        /// The configuration file. It is optional if a variable is set
+        #[arg(value_name = "FILE", env = CONFIG_VARIABLE)]
+        file: Option<PathBuf>,
     },
     /// Print an example configuration with every setting and its default
     Example,
@@ -51,14 +55,21 @@ pub(crate) enum ConfigCommand {
 pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
     match command {
         ConfigCommand::Check { file } => {
-            let mut configuration = load(&file)?;
+            let environment = Environment::of_process();
+            let file_name = file.as_ref().map(|file| file.display().to_string());
+            let sources = file_name.as_deref().into_iter().chain(environment.names()).collect::<Vec<_>>().join(", ");
+            if sources.is_empty() {
+                return Err(Failure::usage("there is nothing to check")
+                    .hint("name a FILE, or set variables such as ENROUTE_RUN_LISTEN"));
+            }
+            let mut configuration = load(file.as_deref(), &environment)?;
             configuration.print_warnings();
-            configuration.check_ports().map_err(|error| parse_failure(&file, error))?;
+            configuration.check_ports().map_err(|error| parse_failure(&sources, error))?;
             configuration.gateway.check()?;
             configuration.settings.check_ca_file().context("the broker would not start")?;
             configuration.warn_of_relative_data_dir();
             configuration.check_membership()?;
-            print(format_args!("{}: ok", file.display()))
+            print(format_args!("{sources}: ok"))
         }
         ConfigCommand::Example => print(EXAMPLE.trim_end()),
         #[cfg(feature = "gateway")]
@@ -190,32 +201,52 @@ struct AccessFileSetting {
     access_file: Option<PathBuf>,
 }
 
-/// Reads a configuration file in UTF-8 or UTF-16.
-pub(crate) fn load(file: &Path) -> Result<Configuration, Failure> {
-    let text = read(file)?;
-    let (mut configuration, rules_file) =
-        parse(&text).map_err(|error| parse_failure(file, secrets::hide(error, &text)))?;
+/// Reads a configuration file in UTF-8 or UTF-16, if there is one, and applies the variables to it.
+pub(crate) fn load(file: Option<&Path>, environment: &Environment) -> Result<Configuration, Failure> {
+    let text = file.map(read).transpose()?.unwrap_or_default();
+    let (mut configuration, rules_file) = combine(file, &text, environment)?;
     // Relative paths are resolved against the configuration file's directory.
-    let directory = file.parent().unwrap_or(Path::new(""));
+    let directory = file.and_then(Path::parent).unwrap_or(Path::new(""));
     configuration.gateway.resolve_paths(directory);
     configuration.settings.ca_file = configuration.settings.ca_file.map(|file| directory.join(file));
     if let Some(other) = rules_file.access_file {
         let other = directory.join(other);
         let text = read(&other)?;
-        configuration.access = rules(&text).map_err(|error| parse_failure(&other, secrets::hide(error, &text)))?;
+        configuration.access =
+            rules(&text).map_err(|error| parse_failure(other.display(), secrets::hide(error, &text)))?;
         configuration.warnings = filter_warnings(&text);
     }
     Ok(configuration)
 }
 
-fn read(file: &Path) -> Result<String, Failure> {
+fn combine(
+    file: Option<&Path>,
+    text: &str,
+    environment: &Environment,
+) -> Result<(Configuration, AccessFileSetting), Failure> {
+    let in_file = |error| parse_failure(file.unwrap_or(Path::new("")).display(), secrets::hide(error, text));
+    let Some(table) = text.parse::<toml::Table>().ok().filter(|_| !environment.is_empty()) else {
+        return parse(text).map_err(in_file);
+    };
+    environment::parse_merged(&table, environment.overrides()?, parse).map_err(|conflict| {
+        if !conflict.variables.is_empty() {
+            return parse_failure(conflict.variables.join(" and "), conflict.message);
+        }
+        // The file alone gives the line number, unless its first error is one that a variable overrides.
+        let located = parse(text).err().filter(|error| environment::without_position(error) == conflict.message);
+        in_file(located.unwrap_or(conflict.message))
+    })
+}
+
+/// Reads a text file in UTF-8 or UTF-16.
+pub(crate) fn read(file: &Path) -> Result<String, Failure> {
     let mut text = String::new();
     Source::open(Some(file))?.text()?.read_to_string(&mut text).context(format!("cannot read {}", file.display()))?;
     Ok(text)
 }
 
 /// The message shows the line with a caret. The hint names typical artefacts of copy and paste in that line.
-fn parse_failure(file: &Path, error: String) -> Failure {
+fn parse_failure(source: impl Display, error: String) -> Failure {
     let hint = if error.contains(['\u{a0}', '\u{202f}', '\u{200b}', '\u{3000}']) {
         "the line has a no-break space or another invisible character, as copied text often does: retype it"
     } else if error.contains(['“', '”', '„', '‘', '’']) {
@@ -225,7 +256,7 @@ fn parse_failure(file: &Path, error: String) -> Failure {
     } else {
         "`enroute config example` prints every setting with an explanation"
     };
-    Failure::new(format!("in {}", file.display())).showing(error).hint(hint)
+    Failure::new(format!("in {source}")).showing(error).hint(hint)
 }
 
 fn parse(text: &str) -> Result<(Configuration, AccessFileSetting), String> {
@@ -278,7 +309,7 @@ mod tests {
         let text = "\u{feff}name = 'Zürich'\r\n";
         let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         std::fs::write(&file, bytes).unwrap();
-        let loaded = load(&file);
+        let loaded = load(Some(&file), &Environment::default());
         std::fs::remove_file(&file).unwrap();
         assert_eq!(loaded.unwrap_or_else(|_| panic!("refused")).settings.name.as_deref(), Some("Zürich"));
     }
@@ -287,7 +318,7 @@ mod tests {
     fn hints_name_copy_and_paste_artefacts() {
         for (text, cause) in [("name =\u{a0}'hub'", "no-break"), ("name = “hub”", "curly"), ("```toml\n", "Markdown")]
         {
-            let failure = format!("{:?}", parse_failure(Path::new("enroute.toml"), parse(text).err().unwrap()));
+            let failure = format!("{:?}", parse_failure("enroute.toml", parse(text).err().unwrap()));
             assert!(failure.contains(cause), "{failure}");
         }
     }

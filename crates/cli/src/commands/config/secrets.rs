@@ -13,8 +13,12 @@ pub(super) fn hide(error: String, source: &str) -> String {
     if !is_in_gateway && !SECRET_NAMES.iter().any(|name| line.contains(name)) {
         return error;
     }
-    let is_quotation = |line: &&str| line.trim_start_matches(|c: char| c == ' ' || c.is_ascii_digit()).starts_with('|');
     error.lines().filter(|line| !is_quotation(line)).collect::<Vec<_>>().join("\n")
+}
+
+/// Whether a line of a TOML error quotes the source or points into it.
+pub(super) fn is_quotation(line: &str) -> bool {
+    line.trim_start_matches(|c: char| c == ' ' || c.is_ascii_digit()).starts_with('|')
 }
 
 #[cfg(test)]

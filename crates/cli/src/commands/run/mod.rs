@@ -2,7 +2,7 @@
 
 mod reload;
 
-use super::config::{self, Configuration};
+use super::config::{self, Configuration, Environment};
 use super::gateway;
 use crate::arguments;
 use crate::failure::{Context, Failure};
@@ -17,11 +17,13 @@ use std::sync::Arc;
 /// The default listen address, which is also the default `--broker` of the other commands.
 pub(crate) const DEFAULT_LISTEN: &str = "/ip4/127.0.0.1/tcp/7440";
 
-/// Options override the configuration file.
+/// Options override environment variables, which override the configuration file.
 #[derive(Args)]
+#[command(after_help = "Every setting can also be an environment variable: ENROUTE_RUN_PEERS=a:7440,b:7440, \
+                        ENROUTE_RUN_GATEWAY_HTTP=7480.\nOptions override variables, which override the file.")]
 pub(crate) struct Options {
     /// The TOML configuration file, which options override. `enroute config example` prints one
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", env = config::CONFIG_VARIABLE)]
     config: Option<PathBuf>,
     /// After each SIGHUP, write `ok` or the error to this file, so that a service manager can report a failed reload
     #[arg(long, value_name = "FILE", requires = "config")]
@@ -68,9 +70,14 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
     multi_thread(async {
         // First of all, because SIGHUP would otherwise end the process. A reload requested now happens after the start.
         let hangups = Hangups::new();
-        let from_file = options.config.as_deref().map(config::load).transpose()?.unwrap_or_default();
-        let reloader = Arc::new(Reloader::new(options.config.clone(), &from_file, options.reload_result.clone()));
-        let Configuration { node: config, settings, gateway, access, .. } = configuration(options, from_file)?;
+        let environment = Environment::of_process();
+        let loaded = config::load(options.config.as_deref(), &environment)?;
+        if !environment.is_empty() {
+            tracing::info!("settings from the environment: {}", environment.names().join(", "));
+        }
+        let (file, result_file) = (options.config.clone(), options.reload_result.clone());
+        let reloader = Arc::new(Reloader::new(file, environment, &loaded, result_file));
+        let Configuration { node: config, settings, gateway, access, .. } = configuration(options, loaded)?;
         let mut interrupts = Interrupts::new()?;
         let node = reloader.install(Node::builder().config(config).settings(settings), access).start().await;
         let node = Arc::new(node.context("cannot start the broker")?);
@@ -101,9 +108,9 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
     })
 }
 
-/// Lets the command line override the configuration file.
-fn configuration(options: Options, mut from_file: Configuration) -> Result<Configuration, Failure> {
-    let Configuration { node: config, settings, .. } = &mut from_file;
+/// Lets the command line override the file and the variables.
+fn configuration(options: Options, mut loaded: Configuration) -> Result<Configuration, Failure> {
+    let Configuration { node: config, settings, .. } = &mut loaded;
     if !options.listen.is_empty() {
         config.listen = options.listen;
     }
@@ -130,9 +137,9 @@ fn configuration(options: Options, mut from_file: Configuration) -> Result<Confi
     settings.name = options.name.or(settings.name.take());
     settings.invitation = options.invitation.or(settings.invitation.take());
     options.membership.apply(settings);
-    let gateway = from_file.gateway.with(&options.gateway);
-    from_file.settings.expects_mqtt = gateway.serves_mqtt();
-    Ok(Configuration { gateway, ..from_file })
+    let gateway = loaded.gateway.with(&options.gateway);
+    loaded.settings.expects_mqtt = gateway.serves_mqtt();
+    Ok(Configuration { gateway, ..loaded })
 }
 
 /// Prints the broker's identity and addresses for users and scripts. A blocked or closed standard output must not stop

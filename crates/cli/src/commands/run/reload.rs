@@ -3,7 +3,7 @@
 //! Both ask the node to read its access rules again, and the node calls [`Reloader::read`] for them. That function
 //! applies the gateway's settings from the same reading of the file.
 
-use crate::commands::config::{self, Configuration};
+use crate::commands::config::{self, Configuration, Environment};
 use crate::commands::gateway;
 use crate::runtime::Hangups;
 use enroute_node::{AccessRules, Node, NodeBuilder, NodeConfig, Settings};
@@ -23,6 +23,8 @@ const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct Reloader {
     file: Option<PathBuf>,
+    /// The variables cannot change, but the files that they name can.
+    environment: Environment,
     /// The file that receives the result of each SIGHUP.
     result_file: Option<PathBuf>,
     /// The file's settings at the start, to detect changes that need a restart.
@@ -35,9 +37,15 @@ pub(super) struct Reloader {
 }
 
 impl Reloader {
-    pub(super) fn new(file: Option<PathBuf>, initial: &Configuration, result_file: Option<PathBuf>) -> Reloader {
+    pub(super) fn new(
+        file: Option<PathBuf>,
+        environment: Environment,
+        initial: &Configuration,
+        result_file: Option<PathBuf>,
+    ) -> Reloader {
         Reloader {
             file,
+            environment,
             result_file,
             initial: (initial.node.clone(), initial.settings.clone(), initial.gateway.clone()),
             has_rules: AtomicBool::new(initial.access.count() > 0),
@@ -48,11 +56,13 @@ impl Reloader {
 
     /// Makes a node start with the rules that are already loaded, and read the file on each reload.
     pub(super) fn install(self: &Arc<Reloader>, builder: NodeBuilder, rules: AccessRules) -> NodeBuilder {
-        let Some(file) = self.file.clone() else { return builder };
+        if !self.has_sources() {
+            return builder;
+        }
         let (reloader, first) = (Arc::clone(self), Mutex::new(Some(rules)));
         builder.access(move || {
             let first = first.lock().take();
-            first.map_or_else(|| reloader.read(&file).inspect_err(|error| reloader.report_failure(error)), Ok)
+            first.map_or_else(|| reloader.read().inspect_err(|error| reloader.report_failure(error)), Ok)
         })
     }
 
@@ -79,8 +89,12 @@ impl Reloader {
         }
     }
 
+    fn has_sources(&self) -> bool {
+        self.file.is_some() || !self.environment.is_empty()
+    }
+
     fn reload(&self, node: &Node) {
-        if self.file.is_none() {
+        if !self.has_sources() {
             return tracing::warn!("ignoring SIGHUP: the broker was started without --config");
         }
         let result = node.reload_access().map_err(|error| error.to_string());
@@ -96,8 +110,8 @@ impl Reloader {
     }
 
     /// Reads the file, applies the gateway's settings, and returns the access rules for the node to apply.
-    fn read(&self, file: &Path) -> Result<AccessRules, String> {
-        let new = config::load(file).map_err(|failure| failure.text())?;
+    fn read(&self) -> Result<AccessRules, String> {
+        let new = config::load(self.file.as_deref(), &self.environment).map_err(|failure| failure.text())?;
         let has_rules = new.access.count() > 0;
         if !has_rules && self.has_rules.load(Ordering::SeqCst) {
             // The node refuses to drop all its rules, so the gateway must not change either.

@@ -1,0 +1,52 @@
+//! Converts the text of a variable to the TOML value of its setting. Errors omit the text, which may be a secret.
+
+use super::schema::{Setting, Type};
+use toml::{Table, Value};
+
+pub(super) fn parse(text: &str, setting: &Setting) -> Result<Value, &'static str> {
+    let text = clean(text);
+    match setting.value_type {
+        Type::List => list(&text, &setting.path),
+        // An empty variable usually comes from a failed substitution. Ignoring it could leave a broker open.
+        _ if text.is_empty() => Err("it is empty: give it a value, or remove it"),
+        _ if text.contains('\n') => Err("it has several lines, but the setting takes one value or one path"),
+        Type::Boolean => match text.to_ascii_lowercase().as_str() {
+            "true" | "1" | "yes" | "on" => Ok(true.into()),
+            "false" | "0" | "no" | "off" => Ok(false.into()),
+            _ => Err("expected true or false"),
+        },
+        Type::Integer => text.parse().map(Value::Integer).map_err(|_| "expected a whole number"),
+        Type::Float => text.parse().map(Value::Float).map_err(|_| "expected a number"),
+        Type::Quantity => Ok(text.parse().map_or(Value::String(text), Value::Integer)),
+        Type::Text => Ok(Value::String(text)),
+    }
+}
+
+/// Removes line ends and enclosing quotes, which `docker run --env-file` and secret files pass on.
+pub(super) fn clean(text: &str) -> String {
+    let text = text.trim();
+    match text.parse() {
+        Ok(Value::String(unquoted)) => unquoted,
+        _ => text.to_owned(),
+    }
+}
+
+fn list(text: &str, path: &[&str]) -> Result<Value, &'static str> {
+    // The output of `enroute token` is a part of a configuration file.
+    let from_document = || {
+        let document = Value::Table(text.parse::<Table>().ok()?);
+        let only_entry = |value: Value, name: &&str| value.as_table().filter(|it| it.len() == 1)?.get(*name).cloned();
+        path.iter().try_fold(document, only_entry)
+    };
+    match text.parse().ok().or_else(|| serde_json::from_str(text).ok()).or_else(from_document) {
+        Some(array @ Value::Array(_)) => Ok(array),
+        Some(table @ Value::Table(_)) => Ok(Value::Array(vec![table])),
+        _ if text.starts_with("[[") || text.trim_start_matches(['[', ' ', '\n']).starts_with(['{', '"', '\'']) => {
+            Err("expected values with commas between them, or an array in TOML or JSON")
+        }
+        _ => {
+            let items = text.split([',', '\n']).map(str::trim).filter(|item| !item.is_empty());
+            Ok(Value::Array(items.map(Value::from).collect()))
+        }
+    }
+}
