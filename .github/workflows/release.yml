@@ -1,0 +1,54 @@
+# A tag such as v0.1.2 makes a release. Every step is a script that also runs on your machine.
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions: {}
+
+jobs:
+  # The tests install packages of Debian 12, and create namespaces.
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - uses: actions/setup-node@v4
+        with: {node-version: 20}
+      - run: .github/prepare
+      - run: .ci/run
+
+  # Only the platform whose tests ran is published. The programs need the glibc of this system or a newer one.
+  release:
+    needs: test
+    runs-on: ubuntu-22.04
+    timeout-minutes: 120
+    permissions:
+      contents: write
+      packages: write
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - uses: actions/setup-node@v4
+        with: {node-version: 20}
+      - run: deploy/release start "$GITHUB_REF_NAME"
+      - run: deploy/release programs
+      - run: deploy/release wheels
+      - run: deploy/release npm
+      - run: deploy/release image
+      - run: deploy/release checksums
+      - run: deploy/release publish "$GITHUB_REF_NAME"
+        env:
+          GH_TOKEN: ${{ github.token }}
+          REGISTRY_IMAGE: ghcr.io/${{ github.repository }}
+          REGISTRY_USER: ${{ github.actor }}
+          REGISTRY_PASSWORD: ${{ github.token }}
+          TWINE_PASSWORD: ${{ secrets.PYPI_TOKEN }}
+          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}

@@ -1,0 +1,87 @@
+# Alert rules for brokers that Prometheus scrapes as the job "enroute".
+# docs/monitoring.md gives the cause and the remedy of each kind of problem, and so does `enroute status`.
+groups:
+  - name: enroute
+    rules:
+      - alert: EnrouteNotScraped
+        expr: absent(up{job="enroute"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus has no target in the job enroute.
+
+      - alert: EnrouteBrokerDown
+        expr: up{job="enroute"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not respond, or refuses the token of Prometheus."
+
+      - alert: EnrouteBrokerRestarting
+        expr: changes(enroute_process_start_time_seconds[30m]) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has restarted {{ $value }} times in 30 minutes."
+
+      - alert: EnrouteBrokersMissing
+        expr: enroute_problem{kind=~"broker_unreachable|peer_unreachable|no_uplink"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach another broker: {{ $labels.kind }}."
+
+      # A loss remains a problem for an hour. Unlike increase() of a counter, that includes one before the first scrape.
+      - alert: EnrouteEventsLost
+        expr: >-
+          enroute_problem{kind=~"events_lost|events_evicted|gap|log_gap|session_messages_dropped|slow_client|slow_link"}
+          == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has lost events within the last hour: {{ $labels.kind }}."
+
+      - alert: EnrouteStorageFailing
+        expr: enroute_problem{kind=~"disk_full|storage_failed|retention_failed|log_damaged|log_unreadable|log_full"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The log of {{ $labels.instance }} needs attention: {{ $labels.kind }}."
+
+      - alert: EnrouteDiskAlmostFull
+        expr: enroute_disk_available_bytes / enroute_disk_size_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} left."
+
+      - alert: EnrouteConsumerLagging
+        expr: enroute_durable_oldest_age_seconds > 300 and enroute_durable_consumers > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The consumers of {{ $labels.subscription }} lag by {{ $value | humanizeDuration }}."
+
+      - alert: EnrouteSubscriptionAbandoned
+        expr: enroute_durable_backlog > 0 and enroute_durable_consumers == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subscription }} has a backlog of {{ $value }} and no consumer."
+
+      - alert: EnrouteDeadLetters
+        expr: enroute_durable_dead_letters > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subscription }} has {{ $value }} dead letters."
+
+      # Every kind that no rule above covers, including kinds that later releases add.
+      - alert: EnrouteDegraded
+        expr: >-
+          enroute_problem{
+            kind!~"broker_unreachable|peer_unreachable|no_uplink",
+            kind!~"events_lost|events_evicted|gap|log_gap|session_messages_dropped|slow_client|slow_link",
+            kind!~"disk_full|storage_failed|retention_failed|log_damaged|log_unreadable|log_full"
+          } == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is degraded: {{ $labels.kind }}."
