@@ -31,7 +31,8 @@ def test_january_is_consumed_once_across_restarts(image):
         manual.shell(create)
         manual.shell(publish)
     with broker(ENROUTE_RUN_GATEWAY_HTTP="7480"):
-        assert 'enroute_durable_backlog{subscription="flights"} 27004\n' in get("http://127.0.0.1:7480/metrics")
+        backlog = 'enroute_durable_backlog{subscription="flights"} 27004\n'
+        until(lambda: backlog in get("http://127.0.0.1:7480/metrics"))
         assert manual.shell(consume.replace("| wc", "| tee received | wc")) == count
     with broker():
         assert manual.shell(consume) == "0\n"
