@@ -195,7 +195,9 @@ impl Retained {
         let leaf = net.interest.leaves.control_capable_leaf(link);
         if let Some(peer) = leaf.and_then(|leaf| self.peers.get_mut(&leaf)).filter(|it| it.path == Path::Leaf(link)) {
             peer.set_readable(readable.to_vec());
-            schedule_announcements(Urgency::Urgent, &mut net.cx);
+            if !readable.contains(&Filter::never()) {
+                schedule_announcements(Urgency::Urgent, &mut net.cx);
+            }
         }
         match leaf.is_none() || readable.is_empty() {
             true => self.leaf_rights.remove(&link),
@@ -253,7 +255,8 @@ impl Retained {
         }
     }
 
-    /// A leaf's announcement makes this broker keep the map too, because the leaf has no other peer.
+    /// A leaf that keeps the map makes this broker keep it too, because the leaf has no other peer. That does not apply
+    /// to a leaf which may read nothing. It is sent an announcement when it gains a right.
     pub(crate) fn on_leaf_message(
         &mut self,
         link: LinkId,
@@ -264,15 +267,23 @@ impl Retained {
     ) {
         let Some(leaf) = net.interest.leaves.control_capable_leaf(link) else { return };
         let path = Path::Leaf(link);
-        if matches!(message, RetainedMessage::Announce(_)) {
-            self.activate(streams, local, net);
-            if self.peers.get(&leaf).is_none_or(|peer| matches!(peer.path, Path::Leaf(_)) && peer.path != path) {
-                let mut peer = Peer::new(leaf, path, 0, &net.cx);
-                peer.set_readable(self.leaf_rights.get(&link).cloned().unwrap_or_default());
-                self.peers.insert(leaf, peer);
-            }
+        let readable = self.leaf_rights.get(&link).cloned().unwrap_or_default();
+        let may_read = !readable.contains(&Filter::never());
+        if matches!(message, RetainedMessage::Announce(_))
+            && self.peers.get(&leaf).is_none_or(|peer| matches!(peer.path, Path::Leaf(_)) && peer.path != path)
+        {
+            let mut peer = Peer::new(leaf, path, 0, &net.cx);
+            peer.set_readable(readable);
+            self.peers.insert(leaf, peer);
         }
-        self.on_message(leaf, path, message, streams, net);
+        if may_read && self.peers.contains_key(&leaf) {
+            self.activate(streams, local, net);
+        }
+        if streams.storage.keeps_retained() {
+            self.on_message(leaf, path, message, streams, net);
+        } else if let RetainedMessage::Announce(summary) = message {
+            path.send(leaf, &RetainedMessage::Ack { head: summary.head, own: None }, net);
+        }
     }
 
     fn on_message(

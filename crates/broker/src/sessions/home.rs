@@ -18,7 +18,8 @@ use std::time::Duration;
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time that a response waits for filters to propagate, on fast links. Some MQTT clients give up after 10 s.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
-/// The time that opening a session which is not persistent waits for the log. A full disk must not lock clients out.
+/// The time that an opening waits for the log, unless it creates a persistent session. A full disk must not lock
+/// clients out, or keep them from their queues.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most events that a holder of a shared session may leave unacknowledged.
 const MAX_SHARED_UNACKNOWLEDGED: usize = 32;
@@ -206,7 +207,7 @@ impl Sessions {
             lower.streams.storage.start_delivering(&name);
         }
         self.respond_later(&name, Pending { circuit, response: Response::Opened(snapshot), filter }, is_kept, lower);
-        if !needs_log || access == Access::End {
+        if !needs_log || matches!(access, Access::End | Access::Resume { is_shared: false }) {
             self.limit_wait_for_log(&name, lower);
         }
         Ok(())

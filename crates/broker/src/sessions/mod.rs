@@ -41,6 +41,7 @@ use holder::{Handle, Holders};
 use home::Home;
 use locks::Locks;
 use peers::Peers;
+use places::Absences;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -94,6 +95,7 @@ pub(crate) struct Sessions {
     peers: Peers,
     /// The peers through which each home is reachable. The last one is used.
     routes: BTreeMap<BrokerId, Vec<BrokerId>>,
+    absences: Absences,
     circuits: BTreeMap<CircuitId, Circuit>,
     last_circuit: u64,
     locks: Locks,
@@ -194,6 +196,7 @@ impl Sessions {
         if !self.has_work(lower.streams) {
             return false;
         }
+        self.check_absences(lower);
         while self.has_work(lower.streams) {
             self.is_touched = false;
             self.refresh_peers(lower);
@@ -206,6 +209,7 @@ impl Sessions {
             self.start_waiting_locks(lower);
             self.serve_holders(lower);
         }
+        self.check_absences(lower);
         self.flush(lower.net);
         self.report_due(lower);
         lower.net.cx.timers.set(Timer::Sessions, self.timers.next());

@@ -258,6 +258,7 @@ impl Sessions {
             _ => {}
         }
         self.peers.all.remove(&id);
+        self.absences.on_routes_changed();
         self.timers.set(SessionTimer::Probe(id), None);
     }
 
@@ -337,6 +338,7 @@ impl Sessions {
         let Some(peer) = self.peers.all.get_mut(&from) else { return };
         peer.is_synced = true;
         let kind = peer.kind;
+        self.absences.on_routes_changed();
         self.note_answered(from, kind, lower);
         let role = match kind {
             PeerKind::Core => Role::Core,

@@ -2,12 +2,32 @@
 //!
 //! A broker that knows two sessions of a name marks the one with the lower stamp as superseded, and tells its home. The
 //! mark stays until that home has deleted the session, so an old session ends even if its successor has ended first.
+//! A home that stays unreachable is forgotten in the end, which frees the names of its sessions.
 
 use super::{Layers, PeerKind, Sessions};
-use crate::BrokerId;
 use crate::envelope::session::{Place, SessionMessage, Standing};
-use std::collections::BTreeSet;
+use crate::{BrokerId, OutputExt, Time};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// A home is forgotten when it has been unreachable for this many days of one incarnation of this broker.
+const MAX_ABSENCE_DAYS: u64 = 30;
+/// The shortest time between two checks of the absences, while no route changes.
+const ABSENCE_CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
+
+/// The homes that are unreachable.
+#[derive(Debug, Default)]
+pub(super) struct Absences {
+    since: BTreeMap<BrokerId, Time>,
+    next_check: Time,
+}
+
+impl Absences {
+    pub(super) fn on_routes_changed(&mut self) {
+        self.next_check = Time::default();
+    }
+}
 
 impl Sessions {
     /// The peer through which a home at or below a peer is reachable.
@@ -47,6 +67,7 @@ impl Sessions {
         if home != from && self.former_peers.remove(&home).is_some() {
             lower.streams.storage.set_session_peer(home, None, &mut lower.net.cx);
         }
+        self.absences.since.remove(&home);
         let peers = self.routes.entry(home).or_default();
         peers.retain(|peer| *peer != from);
         peers.push(from);
@@ -91,6 +112,35 @@ impl Sessions {
         }
         if peers.is_empty() {
             self.routes.remove(&home);
+            self.absences.on_routes_changed();
+        }
+    }
+
+    /// Notes which homes are unreachable, and forgets those that have been for too long. This needs no timer, because
+    /// it precedes all other work.
+    pub(super) fn check_absences(&mut self, lower: &mut Layers) {
+        let (storage, cx) = (&mut lower.streams.storage, &mut lower.net.cx);
+        if cx.now < self.absences.next_check {
+            return;
+        }
+        let absent: Vec<_> = storage.directory().homes().filter(|home| self.next_hop(*home).is_none()).collect();
+        let earlier = std::mem::take(&mut self.absences.since);
+        self.absences.next_check = cx.now + ABSENCE_CHECK_INTERVAL;
+        for home in absent {
+            let since = earlier.get(&home).copied().unwrap_or(cx.now);
+            if cx.now.since(since) < Duration::from_secs(MAX_ABSENCE_DAYS * 86_400) {
+                self.absences.since.insert(home, since);
+                continue;
+            }
+            let names: Vec<_> = storage.directory().names_at(home).cloned().collect();
+            for name in &names {
+                storage.set_place(name, home, None, cx);
+            }
+            cx.emit(OutputExt::Warning(format!(
+                "broker {home} has been unreachable for {MAX_ABSENCE_DAYS} days; the clients of its {} sessions now \
+                 get new ones",
+                names.len()
+            )));
         }
     }
 
@@ -127,10 +177,11 @@ impl Sessions {
         storage.directory().places(name).iter().copied().chain(own).collect()
     }
 
-    /// Supersedes all sessions of a name but the one that was claimed last.
+    /// Supersedes all sessions of a name but the one that was claimed last. An import has no stamp until it has adopted
+    /// its events, and is left alone until then.
     fn resolve_conflict(&mut self, name: &Arc<str>, lower: &mut Layers) {
         let mut places = Sessions::known_places(name, lower);
-        places.retain(|place| !place.is_superseded());
+        places.retain(|place| !place.is_superseded() && place.standing.stamp > 0);
         places.sort_unstable_by_key(Place::rank);
         let Some(winner) = places.pop() else { return };
         for loser in places {

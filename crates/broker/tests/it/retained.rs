@@ -254,6 +254,24 @@ fn a_leaf_below_a_parent_of_an_earlier_release_gets_live_messages_and_sends_noth
 }
 
 #[test]
+fn a_parent_keeps_the_map_only_for_a_leaf_that_may_read() {
+    let mut world = world();
+    let (a, hub, leaf) = (world.start_gateway("a"), world.start("hub"), world.start_leaf("leaf"));
+    world.link(a, hub);
+    world.attach(leaf, hub);
+    world.advance(SECOND);
+    world.retain(a, "t", "1");
+    let link = LinkId(world.status(hub).leaves[0].link);
+    world.input_ext(hub, InputExt::LeafRights { link, readable: vec![Filter::never()] });
+    world.keep(leaf);
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!((world.broker(hub).status_ext().retained.messages, world.frames_in(HOUR)), (0, 0));
+    world.input_ext(hub, InputExt::LeafRights { link, readable: Vec::new() });
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!(world.retained(leaf), contents(&[("t", "1")]));
+}
+
+#[test]
 fn wrong_clocks_and_forged_attributes_take_no_topic_from_its_publisher() {
     let mut world = world();
     let (a, b) = (world.start_gateway("a"), world.start_gateway("b"));

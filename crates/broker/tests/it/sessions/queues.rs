@@ -222,3 +222,18 @@ fn a_failed_log_does_not_confirm_a_subscription_of_a_persistent_session() {
     assert!(matches!(reply, Some(Reply::Refused(Refusal::StorageFailed { .. }))), "{reply:?}");
     holder.release(&mut world);
 }
+
+#[test]
+fn a_full_disk_lets_a_session_resume_with_its_queue_but_creates_no_persistent_one() {
+    let mut world = new_world();
+    let [home] = cores(&mut world);
+    let holder = Holder::resume(&mut world, home, "s");
+    holder.update(&mut world, subscribe("all", "x > 0"));
+    holder.release(&mut world);
+    publish_all(&mut world, home, [1, 2]);
+    world.disks.get_mut(&home).unwrap().is_full = true;
+    let new = Holder::claim(&mut world, home, "new", OpenMode::Resume, persistent());
+    let holder = Holder::resume(&mut world, home, "s");
+    assert_eq!(holder.call(&mut world, SessionCommand::Update(SessionChange::default())), None);
+    assert_eq!((holder.take(&mut world), new.state(&world)), (vec![(1, 1), (2, 2)], None));
+}

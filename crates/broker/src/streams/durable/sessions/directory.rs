@@ -38,6 +38,11 @@ impl Directory {
         self.by_home.get(&home).into_iter().flatten()
     }
 
+    /// The brokers that have sessions.
+    pub(crate) fn homes(&self) -> impl Iterator<Item = BrokerId> {
+        self.by_home.keys().copied()
+    }
+
     /// Builds the index that a checkpoint lacks.
     pub(super) fn index_homes(&mut self) {
         for (name, places) in &self.by_name {

@@ -329,6 +329,10 @@ impl Storage {
                 for at in events {
                     index.queues.push(name, session, *at);
                 }
+                // An imported session loses to any claim. Of two, the longer queue is the one that lacks no event.
+                if session.standing.stamp == 0 {
+                    session.standing.stamp = 1 + session.backlog();
+                }
             }
             Step::Update | Step::Delete => {}
         }
