@@ -60,15 +60,18 @@ async fn access_rules_cover_names_filters_publications_and_what_is_already_queue
     let with = |may_read: &str| {
         format!(
             "[[access.rule]]\nname = 'ann'\nwho = ['user:ann']\npublish = 'n < 5'\nsubscribe = '{may_read}'\n\
-             [[access.rule]]\nname = 'bob'\nwho = ['user:bob']\nsubscribe = 'TRUE'\n"
+             [[access.rule]]\nname = 'bob'\nwho = ['user:bob']\nsubscribe = 'TRUE'\n\
+             [[access.rule]]\nname = 'admin'\nwho = ['user:admin']\nadmin = true\n"
         )
     };
     let (rules, name) = (Rules::new(&with("n > 0")), r#"mqtt "ann" "device""#);
     let node = rules.node("stored-session-rules").await;
     let user = async |name| node.client_for(Some(name), Options::default()).await.unwrap();
-    let Err(ClientError::Refused(refusal)) = open(&user("bob").await, name).await else { panic!("not refused") };
-    assert_eq!(refusal.rejection().map(|it| it.kind), Some(RejectionKind::NotOwner));
-    assert!(user("bob").await.list_sessions(None).await.is_err());
+    for other in [user("bob").await, user("admin").await] {
+        let Err(ClientError::Refused(refusal)) = open(&other, name).await else { panic!("not refused") };
+        assert_eq!(refusal.rejection().map(|it| it.kind), Some(RejectionKind::NotOwner));
+        assert!(other.list_sessions(None).await.is_err());
+    }
     let session = open(&user("ann").await, name).await.unwrap();
     assert!(session.update(subscribe("TRUE")).await.is_err());
     assert!(session.update(change(|it| it.publish = Some(event(5)))).await.is_err());

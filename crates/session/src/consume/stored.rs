@@ -6,8 +6,8 @@ use crate::{Client, ClientError, Response};
 use enroute_filter::Event;
 use enroute_protocol::session_delivery::{REDELIVERY, WITHHELD};
 use enroute_protocol::{
-    CommandExt, EventId, OpenMode, OpenSession, Position, Reply, ReplyExt, SessionChange, SessionCommand,
-    SessionNotice, SessionPage, SessionState,
+    CommandExt, EventId, OpenMode, OpenSession, Position, RejectionKind, Reply, ReplyExt, SessionChange,
+    SessionCommand, SessionNotice, SessionPage, SessionState,
 };
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
@@ -152,13 +152,16 @@ impl SessionRouter {
 pub struct StoredSession {
     client: Client,
     handle: u64,
-    window: u32,
+    is_shared: bool,
     slot: Arc<Slot>,
     state: SessionState,
 }
 
 impl Client {
     /// Opens the stored session of this name, wherever in the network it lives, or creates it at this client's broker.
+    ///
+    /// If the home's disk is full, an existing session opens after 2 s, with a state that a crash may still take back.
+    /// An empty [update](StoredSession::update) waits until that state is stored.
     ///
     /// # Errors
     /// [`RejectionKind::HomeUnreachable`](enroute_protocol::RejectionKind::HomeUnreachable) after 10 s without the
@@ -172,11 +175,10 @@ impl Client {
             routes.slots.insert(handle, Arc::clone(&slot));
             handle
         };
-        let window =
-            if options.mode == OpenMode::Shared { SessionCommand::SHARED_WINDOW } else { SessionCommand::WINDOW };
+        let is_shared = options.mode == OpenMode::Shared;
         let (client, state) = (self.clone(), SessionState::default());
         // If this future is dropped, so is the session, which withdraws the claim.
-        let mut session = StoredSession { client, handle, window, slot, state };
+        let mut session = StoredSession { client, handle, is_shared, slot, state };
         let clock_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
         let command = SessionCommand::Open { name: name.into(), options, clock_ms };
         match self.command_ext(CommandExt::Session { handle, command: Box::new(command) }).await? {
@@ -252,23 +254,34 @@ impl StoredSession {
     }
 
     /// Waits for the next event. A takeover or the end comes before any waiting message. Cancel safe.
+    ///
+    /// An event that this client's access rule no longer permits is skipped. In a shared session it is left to the
+    /// other holders instead, and the session ends for this one with [`RejectionKind::NotOwner`].
     pub async fn next(&self) -> SessionEvent {
         self.wait(|| self.try_next()).await
     }
 
     /// As [`StoredSession::next`], without waiting.
     pub fn try_next(&self) -> Option<SessionEvent> {
+        let window = if self.is_shared { SessionCommand::SHARED_WINDOW } else { SessionCommand::WINDOW };
         loop {
             let mut state = self.slot.state.lock();
             if let Some(interruption) = state.interruption() {
                 return Some(interruption);
             }
             let (message, is_withheld) = state.messages.pop_front()?;
+            if is_withheld && self.is_shared {
+                drop(state);
+                let reason = "the shared session has events that this client's access rule does not permit";
+                self.slot.change(|state| state.ended = Some(RejectionKind::NotOwner.refusal(reason).into()));
+                drop(self.release(SessionChange::default()));
+                continue;
+            }
             state.taken += 1;
             state.taken_bytes += message.event.as_bytes().len();
             // The broker has counted a withheld event at its real size, which is unknown here.
             if is_withheld
-                || state.taken >= self.window / GRANTS_PER_WINDOW
+                || state.taken >= window / GRANTS_PER_WINDOW
                 || state.taken_bytes >= SessionCommand::WINDOW_BYTES / GRANTS_PER_WINDOW as usize
             {
                 state.taken_bytes = 0;

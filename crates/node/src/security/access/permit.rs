@@ -197,14 +197,20 @@ impl Permit {
         }
     }
 
+    /// Whether the client may read and change the stored sessions of others. These hold messages, and wills that are
+    /// published in their owners' names, so the admin right alone is not enough.
+    pub(crate) fn manages_sessions(&self) -> bool {
+        self.is_unrestricted_admin() && self.require(Right::Publish).and(self.require(Right::Subscribe)).is_ok()
+    }
+
     /// Checks whether the client may open a stored session whose name it may [use](Permit::use_name).
     ///
     /// A holder can read the session's values, discard its queue and replace its will, and only the home knows which
     /// events those concern. A gateway user needs no check, because the gateway chooses the names for it.
     pub(crate) fn hold_session(&self, name: &str) -> Result<(), String> {
         let is_unlimited = match names::is_session(name) {
-            true => self.is_unrestricted_admin(),
-            false => self.is_unrestricted_admin() || self.sessions.is_some() || self.readable().is_none(),
+            true => self.manages_sessions(),
+            false => self.manages_sessions() || self.sessions.is_some() || self.readable().is_none(),
         };
         if is_unlimited || self.owns(name) {
             return Ok(());

@@ -93,6 +93,10 @@ impl ClientAuthorizer {
                 return Ok(Some(self.permit.guarded_or_readable()));
             }
             CommandExt::Session { command, .. } => self.authorize_session(command)?,
+            CommandExt::ListSessions { .. } | CommandExt::WatchSessions => {
+                self.require(Right::Operate)?;
+                self.require(Right::Subscribe)?;
+            }
             CommandExt::AllowSequenceGaps => self.require(Right::Publish)?,
             // Its event has been checked like any other.
             CommandExt::PublishOnce(_) => {}
