@@ -112,8 +112,9 @@ impl Access {
         !self.users.is_empty()
     }
 
-    pub(crate) fn has_name(&self, name: &str) -> bool {
-        self.users.values().any(|caller| caller.name() == Some(name))
+    /// Returns the entries of the user with this name.
+    pub(crate) fn named(&self, name: &str) -> impl Iterator<Item = &Caller> {
+        self.users.values().filter(move |caller| caller.name() == Some(name))
     }
 
     /// Returns whether a caller's entry still exists, unchanged.

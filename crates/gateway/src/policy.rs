@@ -117,15 +117,9 @@ impl Policy {
         &self.listeners[peer.listener]
     }
 
-    /// Returns whether some listener could still admit this user, or an anonymous client for `None`.
-    pub(crate) fn may_exist(&self, user: Option<&str>) -> bool {
-        let Some(user) = user else { return self.listeners.iter().any(ListenerPolicy::is_open) };
-        let has_password =
-            |listener: &ListenerPolicy| listener.passwords.as_ref().is_some_and(|it| it.get(user).is_some());
-        self.listeners
-            .iter()
-            .any(|listener| listener.settings.user_from_certificate.is_some() || has_password(listener))
-            || self.access.has_name(user)
+    /// Returns the configured port of a listener, which identifies it across restarts. The main listener has none.
+    pub(crate) fn port_of(&self, listener: usize) -> Option<u16> {
+        (listener != MAIN_LISTENER).then(|| self.listeners[listener].settings.address.port())
     }
 
     /// Returns a warning if a certificate has expired or soon will.

@@ -13,6 +13,7 @@ use crate::access::{Caller, Peer};
 use crate::policy::{ListenerPolicy, Policy};
 use acl::ClientRules;
 use passwords::{PasswordHash, Verifier};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -29,6 +30,16 @@ pub(crate) struct Login<'a> {
     pub(crate) version: u8,
     pub(crate) keep_alive: u16,
     pub(crate) is_persistent: bool,
+}
+
+/// A client that is no longer connected, as its session remembers it.
+pub(crate) struct FormerClient<'a> {
+    pub(crate) client_id: &'a str,
+    pub(crate) user: Option<&'a str>,
+    /// The user name that an anonymous client has stated to a listener which trusts it.
+    pub(crate) stated_user: Option<&'a str>,
+    /// The configured port of its listener, unless that was the main one.
+    pub(crate) port: Option<u16>,
 }
 
 /// The reason why a client is refused, with a description for the log and the client.
@@ -100,6 +111,32 @@ pub(crate) async fn authenticate(
         None if has_passwords => Err(Denied::NotAuthorized("this listener requires a user name and password")),
         None if policy.access.has_users() => Err(Denied::BadCredentials("this gateway requires a token")),
         _ => Err(Denied::NotAuthorized("this listener does not serve anonymous clients")),
+    }
+}
+
+impl FormerClient<'_> {
+    /// Returns the callers as which this client could connect under the current policy. If it was connected to another
+    /// broker, whose listener has no counterpart here, all listeners count.
+    pub(crate) fn callers(&self, policy: &Policy) -> Vec<Caller> {
+        let is_same = |index: &usize| policy.port_of(*index) == self.port;
+        let mut indices: Vec<usize> = (0..policy.listeners.len()).filter(is_same).collect();
+        if indices.is_empty() {
+            indices.extend(0..policy.listeners.len());
+        }
+        let mut callers = Vec::new();
+        for listener in indices.into_iter().map(|index| &policy.listeners[index]) {
+            let rules = listener.acl.as_ref().map(|it| it.rules(self.user.or(self.stated_user), Some(self.client_id)));
+            let with_rules = |caller: Caller| caller.for_connection(Ipv4Addr::UNSPECIFIED.into(), rules.clone());
+            let Some(user) = self.user else {
+                callers.extend(listener.is_open().then(Caller::default).map(with_rules));
+                continue;
+            };
+            let has_password = listener.passwords.as_ref().is_some_and(|file| file.get(user).is_some());
+            let is_known = has_password || listener.settings.user_from_certificate.is_some();
+            let named = is_known.then(|| Caller::named(user.into()));
+            callers.extend(policy.access.named(user).cloned().chain(named).map(with_rules));
+        }
+        callers
     }
 }
 

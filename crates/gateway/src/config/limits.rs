@@ -25,7 +25,7 @@ pub struct MqttLimits {
     /// Maximum unacknowledged QoS 1 and 2 messages from a client. Default: 1,024.
     #[serde(deserialize_with = "window")]
     pub receive_maximum: u16,
-    /// Maximum messages queued for one session. Default: 1,000,000.
+    /// Maximum messages queued for one session, including those in flight. Default: 1,000,000.
     #[serde(deserialize_with = "optional_count")]
     pub max_queued_messages: Option<u64>,
     /// The longest time for which the session of a disconnected client is stored. Default: 7 days.

@@ -214,6 +214,11 @@ impl Device {
         &self.entry.caller
     }
 
+    /// Returns the user name that an anonymous client has stated, if its listener trusts that.
+    pub(crate) fn stated_user(&self) -> Option<&str> {
+        self.entry.credential.user().filter(|_| !self.caller().is_known())
+    }
+
     /// Returns the client id, which the listener may have replaced with the user name.
     pub(crate) fn client_id(&self) -> &str {
         &self.entry.client_id

@@ -6,6 +6,7 @@ use super::incoming::Incoming;
 use super::outgoing::Outgoing;
 use super::packet::{Disconnect, Malformed, Packet, Reason};
 use super::service::Service;
+use super::session::Session;
 use super::stored::ClientEntry;
 use super::subscribe::Outcome;
 use super::subscription::Subscriptions;
@@ -14,7 +15,7 @@ use super::will::Will;
 use super::wire::Wire;
 use crate::access::{Caller, REVOKED, ended_by_rules};
 use crate::devices::Device;
-use enroute_session::{ClientError, SessionEvent, StoredSession};
+use enroute_session::{ClientError, SessionEvent};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -41,7 +42,7 @@ pub(super) struct Connection {
     pub(super) device: Device,
     pub(super) caller: Caller,
     /// The claim on the client id, and the session's state.
-    pub(super) session: Arc<StoredSession>,
+    pub(super) session: Arc<Session>,
     /// Whether the subscriptions and unacknowledged messages are in the stored session.
     pub(super) is_stored: bool,
     /// Whether the client has asked to discard any earlier session.
@@ -58,6 +59,8 @@ pub(super) struct Connection {
     pub(super) pending: FuturesUnordered<BoxFuture<'static, Outcome>>,
     /// The time at which the latest of these requests arrived.
     pub(super) last_request: Instant,
+    /// The time at which the client was last heard.
+    pub(super) last_read: Instant,
     /// One and a half times the keep-alive interval, if there is one.
     pub(super) idle_timeout: Option<Duration>,
     /// The time of CONNECT, and an upper bound on the queued events from before it.
@@ -114,8 +117,8 @@ impl Connection {
 
     async fn exchange(&mut self) -> Result<std::convert::Infallible, CloseReason> {
         let (stopping, revoked) = (self.service.app.stopping(), self.caller.revoked().clone());
-        let (mut last_read, idle_timeout) = (Instant::now(), self.idle_timeout.unwrap_or(NO_TIMEOUT));
-        let mut silence = std::pin::pin!(sleep_until(last_read + idle_timeout));
+        let idle_timeout = self.idle_timeout.unwrap_or(NO_TIMEOUT);
+        let mut silence = std::pin::pin!(sleep_until(self.last_read + idle_timeout));
         loop {
             // These are checked first, because the branches below are biased towards traffic.
             if revoked.is_cancelled() {
@@ -133,7 +136,7 @@ impl Connection {
             tokio::select! {
                 biased;
                 is_read = self.wire.transfer(reads) => if is_read.map_err(CloseReason::Lost)? {
-                    last_read = Instant::now();
+                    self.last_read = Instant::now();
                 },
                 answer = self.incoming.acknowledgement() => self.put(answer?),
                 release = self.outgoing.written() => self.on_written(release)?,
@@ -143,12 +146,12 @@ impl Connection {
                 () = &mut silence => {
                     // The client is not silent if the gateway has stopped reading because it waits for the broker.
                     if !reads && !self.wire.is_backlogged() {
-                        last_read = Instant::now();
+                        self.last_read = Instant::now();
                     }
-                    if last_read + idle_timeout <= Instant::now() {
+                    if self.last_read + idle_timeout <= Instant::now() {
                         return Err(Malformed::new(Reason::KeepAliveTimeout, "keep-alive timeout").into());
                     }
-                    silence.as_mut().reset(last_read + idle_timeout);
+                    silence.as_mut().reset(self.last_read + idle_timeout);
                 }
                 error = ended_by_rules(client) => return Err(Malformed::new(Reason::NotAuthorized, error).into()),
                 interruption = self.session.interrupted() => return Err(interruption.into()),

@@ -5,7 +5,7 @@ use super::feed::{Arrival, Cause};
 use super::message;
 use super::outgoing::Source;
 use super::packet::{Publish, PublishProperties, QoS};
-use super::subscription::Subscription;
+use super::subscription::{Selection, Subscription};
 use enroute_filter::Event;
 use std::collections::HashMap;
 use std::num::NonZeroU16;
@@ -27,6 +27,12 @@ impl Connection {
     /// Sends or queues an event, unless it no longer applies to this client.
     pub(super) fn deliver(&mut self, Arrival { event, cause }: Arrival) {
         let (first, others) = self.copies(&event, &cause);
+        if let (None, Cause::Shared(number, Some(_))) = (&first, &cause)
+            && self.has_lost_rights(*number)
+        {
+            // The other members get the unacknowledged message when this one has left.
+            return self.caller.revoked().cancel();
+        }
         let is_retained = matches!(cause, Cause::Retained(_));
         let (source, is_redelivery) = match cause {
             Cause::Queued { sequence: Some(sequence), is_redelivery, .. } => {
@@ -54,6 +60,16 @@ impl Connection {
             self.outgoing.push(Publish { dup, ..publish }, source, needs_pin);
         }
         self.send_queued();
+    }
+
+    /// Returns whether a reload has changed the messages that a shared subscription selects. The client is then in the
+    /// queue of members who may read more than it.
+    fn has_lost_rights(&self, number: u32) -> bool {
+        let Some(Subscription { pattern, options, selection, .. }) = self.subscriptions.get(number) else {
+            return false;
+        };
+        let current = Selection::of(pattern, &options.conditions, &self.caller, &self.service.policy.get().views);
+        !current.is_ok_and(|current| (&current.filter, &current.denials) == (&selection.filter, &selection.denials))
     }
 
     /// Sends the queued messages that may go now.

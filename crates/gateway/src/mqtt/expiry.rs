@@ -5,12 +5,13 @@
 //! client. The gateway therefore needs no timers, and a will never follows a reconnect.
 
 use super::incoming::refusal;
+use super::lifecycle::limit_expiry;
 use super::service::Service;
 use super::shared;
 use super::stored::{self, ClientEntry, Entries, seconds};
 use super::will::Will;
-use crate::access::Caller;
-use enroute_session::{ClientError, OpenMode, OpenSession, SessionChange};
+use enroute_session::{ClientError, SessionChange, SessionInfo};
+use futures::{StreamExt, stream};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -24,7 +25,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(super) async fn run(service: Arc<Service>) {
     let permits = Arc::new(Semaphore::new(MAX_CONCURRENT));
     loop {
-        let Ok(names) = service.app.own().due_sessions().await else {
+        let Ok(names) = service.sessions.due(service.app.own()).await else {
             tokio::time::sleep(RETRY_DELAY).await; // sleep: an immediate retry would fail again
             continue;
         };
@@ -43,20 +44,57 @@ pub(super) async fn run(service: Arc<Service>) {
     }
 }
 
+/// Applies `max_session_expiry` to the sessions that were stored under a higher limit, at startup and after a reload.
+pub(super) async fn apply_limit(service: Arc<Service>) {
+    let (mut policies, mut applied) = (service.policy.subscribe(), Duration::MAX);
+    while service.sessions.are_stored() {
+        let limit = policies.borrow_and_update().limits.max_session_expiry;
+        if limit < std::mem::replace(&mut applied, limit)
+            && let Err(error) = shorten_expiries(&service, limit).await
+        {
+            tracing::warn!(%error, "cannot apply max_session_expiry to the stored MQTT sessions");
+        }
+        if policies.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn shorten_expiries(service: &Service, limit: Duration) -> Result<(), ClientError> {
+    // A session with a will is left to its alarm, which waits for news of its client from the other brokers.
+    let exceeds = |session: &SessionInfo| {
+        let has_will = session.entries.iter().any(|(key, _)| **key == *stored::WILL);
+        let client = stored::client(&session.entries);
+        session.holder.is_none() && !has_will && client.is_some_and(|client| seconds(client.expiry) > limit)
+    };
+    let mut after = None;
+    loop {
+        let mut page = service.app.own().list_sessions(after.as_deref()).await?;
+        page.sessions.retain(exceeds);
+        // A session that cannot be opened has a client again, or gets the limit when it is resumed.
+        let shorten = |session: SessionInfo| async move { drop(maintain(service, &session.name).await) };
+        stream::iter(page.sessions).for_each_concurrent(MAX_CONCURRENT, shorten).await;
+        after = page.next;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
 async fn maintain(service: &Service, name: &str) -> Result<(), ClientError> {
-    let mut options = OpenSession::default();
-    options.mode = OpenMode::Maintain;
-    let session = service.app.own().open_session(name, options).await?;
+    let session = service.sessions.maintain(service.app.own(), name).await?;
     let Entries { client, will, shares, .. } = Entries::read(&session.state().entries);
     // Any client can store such entries under a name of its own. Only the session's name proves the user.
     let client = client.filter(|client| client.session_name() == name);
-    let Some(client) = client else { return shared::expire(&session).await };
+    let Some(mut client) = client else { return shared::expire(&session).await };
+    client.expiry = limit_expiry(client.expiry, &service.policy.get().limits);
     let (idle, expiry) = (session.state().idle, seconds(client.expiry));
     let mut change = SessionChange::default();
+    change.put.push(client.entry());
     change.alarm = Some(Some(expiry));
     match will {
         Some(will) if idle >= will.due_after(client.expiry) => {
-            publish_will(service, &client, &will).await?;
+            publish_will(service, &client, &Will { silence: idle, ..will }).await?;
             change.remove.push(stored::WILL.into());
         }
         Some(will) => change.alarm = Some(Some(will.due_after(client.expiry))),
@@ -71,11 +109,15 @@ async fn maintain(service: &Service, name: &str) -> Result<(), ClientError> {
     session.delete(SessionChange::default()).await
 }
 
-/// Publishes a will under the access rule of its user. Fails only if a later attempt may succeed.
+/// Publishes a will under the current rights of its client. Fails only if a later attempt may succeed.
 async fn publish_will(service: &Service, client: &ClientEntry, will: &Will) -> Result<(), ClientError> {
-    let is_known = service.policy.get().may_exist(client.user.as_deref());
-    let Some(event) = will.event().filter(|_| is_known) else { return Ok(()) };
-    let caller = client.user.as_deref().map_or_else(Caller::default, |user| Caller::named(user.into()));
+    let Some(event) = will.event() else { return Ok(()) };
+    let callers = client.as_former_client().callers(&service.policy.get());
+    let Some(caller) = callers.into_iter().find(|caller| caller.authorize_publish(&event).is_ok()) else {
+        let reason = "its user has been removed, or has lost the right to the topic";
+        tracing::warn!(client = client.id, reason, "cannot publish an MQTT will");
+        return Ok(());
+    };
     let publish = async {
         let publisher = service.app.sessions(&caller).await?.publisher.clone();
         publisher.publish_as(service.mode(&will.publish), event).await

@@ -5,9 +5,10 @@
 
 use super::connection::CloseReason;
 use super::retained::Lookup;
+use super::session::Session;
 use super::shared::{Messages, Ticket};
 use enroute_filter::Event;
-use enroute_session::{Client, Delivery, SessionEvent, StoredSession};
+use enroute_session::{Client, Delivery, SessionEvent};
 use futures::future::{pending, poll_fn};
 use futures::{FutureExt, StreamExt};
 use std::collections::VecDeque;
@@ -21,7 +22,7 @@ pub(super) struct Feed {
     /// The connection's own broker client. A clean session connects it on the first subscription.
     pub(super) client: Option<Client>,
     /// The stored session, if it holds the subscriptions.
-    queue: Option<Arc<StoredSession>>,
+    queue: Option<Arc<Session>>,
     retained: VecDeque<RetainedFor>,
     /// The shared subscriptions, by number. They take turns.
     shares: VecDeque<(u32, Messages)>,
@@ -57,7 +58,7 @@ pub(super) enum Cause {
 }
 
 impl Feed {
-    pub(super) fn new(client: Option<Client>, queue: Option<Arc<StoredSession>>) -> Feed {
+    pub(super) fn new(client: Option<Client>, queue: Option<Arc<Session>>) -> Feed {
         Feed { client, queue, ..Feed::default() }
     }
 
@@ -78,9 +79,9 @@ impl Feed {
         self.shares.retain(|(other, _)| *other != number);
     }
 
-    /// Returns the subscriptions that may not have received all their retained messages.
-    pub(super) fn awaiting_retained(&self) -> impl Iterator<Item = u32> {
-        self.retained.iter().map(|retained| retained.number)
+    /// Returns the subscriptions that may not have received all their retained messages, each with its time.
+    pub(super) fn awaiting_retained(&self) -> impl Iterator<Item = (u32, i64)> {
+        self.retained.iter().map(|retained| (retained.number, retained.lookup.subscribed_at()))
     }
 
     /// Returns the next event, if one is available.
@@ -95,7 +96,7 @@ impl Feed {
             return Some(Ok(arrival));
         }
         match &self.queue {
-            Some(queue) => queue.try_next().map(queued),
+            Some(queue) => queue.try_next(),
             None => self.client.as_ref()?.try_next().map(live),
         }
     }
@@ -119,7 +120,7 @@ impl Feed {
         let Feed { queue, client, shares, .. } = self;
         let own = async {
             match (queue, client) {
-                (Some(queue), _) => queued(queue.next().await),
+                (Some(queue), _) => queue.next().await,
                 (None, Some(client)) => client.next().await.map_or(Err(CloseReason::Stopping), live),
                 (None, None) => pending().await,
             }
@@ -147,7 +148,7 @@ fn live(delivery: Delivery) -> Result<Arrival, CloseReason> {
     Ok(Arrival { event: delivery.event, cause: Cause::Live(delivery.subscriptions) })
 }
 
-fn queued(event: SessionEvent) -> Result<Arrival, CloseReason> {
+pub(super) fn queued(event: SessionEvent) -> Result<Arrival, CloseReason> {
     let SessionEvent::Message(message) = event else { return Err(event.into()) };
     let (is_durable, is_redelivery) = (message.is_durable, message.is_redelivery);
     let cause = Cause::Queued { sequence: message.sequence, age: message.age, is_durable, is_redelivery };

@@ -6,6 +6,7 @@
 use super::message::MessageConverter;
 use super::packet::{MAX_PAYLOAD_BYTES, Malformed, Packet, Publish, PublishAckReason, QoS, Reason, ack, ack_2};
 use super::service::Service;
+use super::session::Session;
 use super::stored;
 use crate::access::Caller;
 use crate::config::MqttLimits;
@@ -13,7 +14,7 @@ use crate::payload::Converted;
 use crate::topics;
 use enroute_filter::Event;
 use enroute_protocol::Refusal;
-use enroute_session::{Client, ClientError, Publication, SessionChange, StoredSession};
+use enroute_session::{Client, ClientError, Publication, SessionChange};
 use futures::future::BoxFuture;
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::num::NonZeroU16;
@@ -49,7 +50,7 @@ pub(super) struct Sender {
     /// The broker client that the connections of its user share.
     pub(super) publisher: Client,
     /// Its stored session, if that can be resumed.
-    pub(super) session: Option<Arc<StoredSession>>,
+    pub(super) session: Option<Arc<Session>>,
     /// Whether its protocol version can refuse a message.
     pub(super) has_reason_codes: bool,
 }
@@ -147,7 +148,12 @@ impl Incoming {
             change.publish = Some(event);
             return Ok(State::Storing(Box::pin(session.update(change))));
         }
-        let publication = self.sender.publisher.publish_as_nowait(self.sender.service.mode(publish), event).await;
+        let Sender { service, publisher, .. } = &self.sender;
+        if let Some(local) = service.sessions.local().filter(|_| publish.retain) {
+            let result = Box::pin(local.publish(publisher, event)).await;
+            return Ok(State::Storing(Box::pin(std::future::ready(result))));
+        }
+        let publication = publisher.publish_as_nowait(service.mode(publish), event).await;
         publication.map(State::Publishing).map_err(|error| Malformed::new(Reason::ServerShuttingDown, error))
     }
 

@@ -7,6 +7,7 @@ use super::incoming::{Incoming, Sender};
 use super::outgoing::Outgoing;
 use super::packet::{Connect, ConnectAck, ConnectAckReason, MAX_SAFE_PACKET_BYTES, Malformed, Packet, Reason};
 use super::service::Service;
+use super::session::Session;
 use super::shared;
 use super::stored::{self, ClientEntry, Entries, seconds};
 use super::system::SystemFeed;
@@ -18,7 +19,7 @@ use crate::auth::{Denied, Login};
 use crate::config::MqttLimits;
 use crate::devices::Device;
 use enroute_protocol::Refusal;
-use enroute_session::{Client, ClientError, OpenMode, OpenSession, SessionChange, SessionState, StoredSession};
+use enroute_session::{Client, ClientError, OpenMode, OpenSession, SessionChange, SessionState};
 use futures::stream::FuturesUnordered;
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -45,7 +46,8 @@ struct Applicant {
 
 /// A claimed session, with the broker clients that the connection uses.
 struct Claim {
-    session: StoredSession,
+    session: Session,
+    state: SessionState,
     publisher: Client,
     client: Option<Client>,
 }
@@ -117,9 +119,15 @@ async fn authenticate(service: &Service, wire: &mut Wire, peer: &Peer) -> Result
         Refused(reason, denied.detail().to_owned())
     })?;
     let caller = device.caller();
-    // The home that publishes a stored will knows only the user's name, so the rights are checked now.
+    // A will that is forbidden now is not worth storing. The rights are checked again when it is due.
     let will = will.filter(|will| will.authorized_event(caller).is_some());
-    let owner = ClientEntry { user: caller.name().map(str::to_owned), id: device.client_id().to_owned(), expiry };
+    let owner = ClientEntry {
+        user: caller.name().map(str::to_owned),
+        stated_user: device.stated_user().map(str::to_owned),
+        id: device.client_id().to_owned(),
+        expiry,
+        port: service.policy.get().port_of(peer.listener),
+    };
     let software = format!("mqtt{} {} {caller}", if wire.codec.is_5() { "5" } else { "3" }, owner.id);
     Ok(Applicant { connect, device, owner, software, will, limits })
 }
@@ -192,22 +200,37 @@ async fn open(service: &Service, applicant: &Applicant) -> Result<Claim, ClientE
     }
     change.max_queued = limits.max_queued_messages.map(|limit| u32::try_from(limit).unwrap_or(u32::MAX));
 
-    let (opener, name) = (client.as_ref().unwrap_or(&publisher), owner.session_name());
-    let session = match opener.open_session(&name, options).await {
+    let opener = client.as_ref().unwrap_or(&publisher);
+    let mut session = match service.sessions.open(opener, owner, options.clone()).await {
         // A failed disk should not lock out a clean session only because it has a will.
         Err(ClientError::Refused(Refusal::StorageFailed { .. })) if !may_have_queue => {
-            opener.open_session(&name, unstored).await?
+            service.sessions.open(opener, owner, unstored).await?
         }
         result => result?,
     };
-    Ok(Claim { session, publisher, client })
+    let mut state = session.take_state();
+    // After a restart, the home may not have got to deleting an expired session yet.
+    if state.is_present && has_expired(&state, limits) {
+        session.delete(SessionChange::default()).await?;
+        session = service.sessions.open(opener, owner, options).await?;
+        (state.is_present, state.backlog) = (false, 0);
+    }
+    // A session also resumes on a full disk, but a QoS 2 exchange may continue only from a state that is stored.
+    if state.is_present && state.entries.iter().any(|(key, value)| stored::is_exactly_once(key, value)) {
+        session.update(SessionChange::default()).await?;
+    }
+    Ok(Claim { session, state, publisher, client })
+}
+
+fn has_expired(state: &SessionState, limits: &MqttLimits) -> bool {
+    stored::client(&state.entries).is_some_and(|client| state.idle >= seconds(limit_expiry(client.expiry, limits)))
 }
 
 /// Restores the session's state and sends CONNACK.
 async fn start(service: Arc<Service>, mut wire: Wire, applicant: Applicant, claim: Claim) -> Box<Connection> {
     let Applicant { connect, device, owner, software, will, limits } = applicant;
-    let Claim { mut session, publisher, client } = claim;
-    let (state, caller) = (session.take_state(), device.caller().clone());
+    let Claim { session, state, publisher, client } = claim;
+    let caller = device.caller().clone();
     let mut entries = Entries::read(&state.entries);
     // The previous connection has ended without its will, as in a crash. It must precede what this one publishes.
     if let Some(will) = entries.will.take().filter(|will| !state.is_present || state.idle >= seconds(will.delay))
@@ -271,6 +294,7 @@ async fn start(service: Arc<Service>, mut wire: Wire, applicant: Applicant, clai
         pending: FuturesUnordered::new(),
         idle_timeout: (keep_alive > 0).then(|| seconds(keep_alive.into()) * 3 / 2),
         last_request: Instant::now(),
+        last_read: Instant::now(),
         since: Instant::now(),
         offline_backlog: state.backlog,
     });
@@ -283,7 +307,7 @@ async fn start(service: Arc<Service>, mut wire: Wire, applicant: Applicant, clai
 }
 
 /// Logs the messages that the session has lost since its last connection.
-fn log_lost(session: &StoredSession, state: &SessionState, logged: u64, client: &str) {
+fn log_lost(session: &Session, state: &SessionState, logged: u64, client: &str) {
     if state.is_present && state.lost > logged {
         tracing::warn!(client, events = state.lost - logged, "dropped messages of a persistent MQTT session");
         let mut change = SessionChange::default();

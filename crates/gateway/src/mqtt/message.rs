@@ -10,6 +10,8 @@
 //! | arrival time, if it is retained or expires | `mqtt.at`, in microseconds since 1970 |
 //! | all other properties, and the user properties in order | `mqtt.properties`, as JSON |
 //! | the sender, if it has a No Local subscription | `mqtt.client` |
+//!
+//! In the other direction, the W3C trace context of an event from another protocol becomes user properties.
 
 use super::packet::{Publish, PublishProperties, QoS};
 use crate::payload::Converted;
@@ -22,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub(crate) const QOS: &str = "mqtt.qos";
 pub(crate) const RETAIN: &str = "mqtt.retain";
@@ -30,6 +32,8 @@ pub(crate) const AT: &str = "mqtt.at";
 const CLIENT: &str = "mqtt.client";
 const PROPERTIES: &str = "mqtt.properties";
 const TTL: &str = "enroute.ttl";
+const TRACE_CONTEXT: [&str; 2] = ["traceparent", "tracestate"];
+const MAX_TRACE_BYTES: usize = 4_096;
 const SECOND: i64 = 1_000_000;
 
 /// The content of the `mqtt.properties` attribute.
@@ -54,6 +58,8 @@ struct Properties {
 pub(super) struct MessageConverter {
     /// The number that marks the client's events, if it has a No Local subscription.
     pub(super) client: Option<i64>,
+    /// The time by which messages are dated back.
+    pub(super) age: Duration,
     /// The last message without properties or payload fields. The next one usually differs only in its payload, and can
     /// reuse the encoded attributes.
     plain: Option<Box<(Publish, Event)>>,
@@ -101,7 +107,7 @@ impl MessageConverter {
             set(TTL, i64::from(expiry.get()).into());
         }
         if publish.retain || expiry.is_some() {
-            set(AT, now().into());
+            set(AT, now().saturating_sub(self.age.as_micros().try_into().unwrap_or_default()).into());
         }
         if let Some(properties) = &publish.properties {
             add_properties(properties, &mut attributes)?;
@@ -167,12 +173,26 @@ pub(super) fn publish(event: &Event, topic: Option<&str>) -> Option<Publish> {
         None if payload.is_empty() && has_own_attributes(event) => payload = event.to_json().into(),
         None => {}
     }
+    add_trace_context(event, &mut properties);
     if let Some(ttl) = event.get(TTL).and_then(ValueRef::as_i64) {
         let age = event.get(AT).and_then(ValueRef::as_i64).map_or(0, |at| now().saturating_sub(at).max(0) / SECOND);
         properties.message_expiry_interval = Some(NonZeroU32::new(u32::try_from(ttl.saturating_sub(age)).ok()?)?);
     }
     let retain = is_retained(event);
     Some(Publish { dup: false, retain, qos, topic, packet_id: None, payload, properties: Some(properties) })
+}
+
+/// Adds the event's trace context, unless the publisher has sent one in user properties itself.
+fn add_trace_context(event: &Event, properties: &mut PublishProperties) {
+    if properties.user_properties.iter().any(|(name, _)| **name == *TRACE_CONTEXT[0]) {
+        return;
+    }
+    for name in TRACE_CONTEXT {
+        // A client may close the connection if a string has control characters.
+        let is_valid = |text: &&str| text.len() <= MAX_TRACE_BYTES && text.bytes().all(|it| matches!(it, b' '..=b'~'));
+        let Some(text) = event.get(name).and_then(ValueRef::as_str).filter(is_valid) else { return };
+        properties.user_properties.push((name.into(), text.into()));
+    }
 }
 
 impl Properties {
@@ -204,7 +224,9 @@ pub(super) fn qos(event: &Event) -> QoS {
 
 /// Returns whether an event has attributes other than those of an empty MQTT message.
 fn has_own_attributes(event: &Event) -> bool {
-    event.attributes().any(|(name, _)| name != "topic" && name != TTL && !payload::is_reserved(name))
+    event.attributes().any(|(name, _)| {
+        !["topic", TTL].contains(&name) && !TRACE_CONTEXT.contains(&name) && !payload::is_reserved(name)
+    })
 }
 
 /// Returns whether a topic is valid in MQTT. Publishers that do not use MQTT can set any string.

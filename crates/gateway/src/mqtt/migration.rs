@@ -13,6 +13,7 @@ use crate::access::Caller;
 use crate::config::View;
 use crate::policy::Policy;
 use enroute_filter::Filter;
+use enroute_protocol::Refusal;
 use enroute_session::{Client, ClientError, DurableInfo, OpenMode, OpenSession, SessionChange};
 use futures::{StreamExt, stream};
 use std::collections::{BTreeMap, HashSet};
@@ -41,9 +42,14 @@ pub(super) async fn migrate(client: &Client, policy: &Policy) -> Result<HashSet<
     }
     let expiry = u32::try_from(policy.limits.max_session_expiry.as_secs()).unwrap_or(u32::MAX);
     let conversions = stream::iter(sessions).map(|((user, id), subscriptions)| async move {
-        let owner = ClientEntry { user: Some(user).filter(|user| !user.is_empty()), id, expiry };
-        if let Err(error) = convert(client, &owner, subscriptions, &policy.views).await {
-            tracing::warn!(client = owner.id, %error, "cannot convert an MQTT session; the next start tries again");
+        let owner =
+            ClientEntry { user: Some(user).filter(|user| !user.is_empty()), id, expiry, ..ClientEntry::default() };
+        match convert(client, &owner, subscriptions, &policy.views).await {
+            // The client has another session in the network, and the broker has reported the loss of this one.
+            Ok(()) | Err(ClientError::Refused(Refusal::TakenOver { .. })) => {}
+            Err(error) => {
+                tracing::warn!(client = owner.id, %error, "cannot convert an MQTT session; the next start tries again");
+            }
         }
     });
     conversions.buffer_unordered(MAX_CONCURRENT).collect::<()>().await;
@@ -133,7 +139,7 @@ mod tests {
     #[test]
     fn names_are_read_as_they_were_written() {
         for text in ["", "plain", "a\" \"b", "back\\slash\\", "\n\r\t\0'", "Zürich \u{7f}\u{301}\u{200b}"] {
-            let owner = ClientEntry { user: Some(text.to_owned()), id: text.to_owned(), expiry: 0 };
+            let owner = ClientEntry { user: Some(text.to_owned()), id: text.to_owned(), ..ClientEntry::default() };
             assert_eq!(parse_name(&owner.legacy_name(text)), Some([text; 3].map(str::to_owned)), "{text:?}");
             assert_eq!(parse_name(&owner.session_name()), None);
         }

@@ -13,6 +13,7 @@
 //! | `feed.rs`, `delivery.rs` | the sources of a client's events, and the packets that these become |
 //! | `message.rs` | conversion between messages and events |
 //! | `subscription.rs`, `shared.rs` | topic filters and views as filters; shared subscriptions |
+//! | `session.rs`, `local/` | access to a session; the substitute for a broker that stores none |
 //! | `stored.rs`, `migration.rs` | the stored format of a session, and its conversion from release 0.1.1 |
 //! | `will.rs`, `expiry.rs` | wills, and the work that is due for disconnected sessions |
 //! | `retained.rs`, `system.rs` | retained messages; the `$SYS` topics |
@@ -26,6 +27,7 @@ mod feed;
 mod incoming;
 mod layout;
 mod lifecycle;
+mod local;
 mod losses;
 mod message;
 mod migration;
@@ -34,6 +36,7 @@ mod packet;
 mod refusals;
 mod retained;
 mod service;
+mod session;
 mod shared;
 mod stored;
 mod subscribe;

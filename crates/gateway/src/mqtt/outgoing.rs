@@ -6,12 +6,14 @@
 //! 1. The packet id of a message from the session's queue follows from its sequence number, so sending needs no write.
 //! 2. Any other QoS 2 message is **pinned** first: it is stored as an entry of the session, with its packet id. So are
 //!    retained messages, and those that the queue might not repeat because they expire or their subscription changes.
+//!    Pinned messages are repeated before the queue, so the earlier messages from the queue are pinned with them.
 //! 3. PUBREL is sent only after the message has been replaced by a note that PUBREL is due.
 
 use super::packet::{Packet, Publish, QoS, ack_2};
+use super::session::Session;
 use super::shared::Ticket;
 use super::stored::{self, OutboundEntry};
-use enroute_session::{ClientError, SessionChange, StoredSession};
+use enroute_session::{ClientError, SessionChange};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
 use std::collections::{HashMap, VecDeque};
@@ -45,7 +47,7 @@ pub(super) enum Source {
 #[derive(Default)]
 pub(super) struct Outgoing {
     /// The stored session, if it can be resumed.
-    session: Option<Arc<StoredSession>>,
+    session: Option<Arc<Session>>,
     /// The QoS 1 and 2 messages, sent or not.
     messages: HashMap<NonZeroU16, Message>,
     unsent: VecDeque<Unsent>,
@@ -56,6 +58,8 @@ pub(super) struct Outgoing {
     pinned_bytes: usize,
     last_id: u16,
     last_order: u64,
+    /// Whether a message from the session's queue has been added since all of those were pinned.
+    has_unpinned: bool,
     /// The writes that messages and PUBREL packets are waiting for.
     writes: FuturesOrdered<BoxFuture<'static, Result<Written, ClientError>>>,
     /// The acknowledgements that have not been passed to the broker yet.
@@ -87,7 +91,7 @@ pub(super) enum Written {
 }
 
 impl Outgoing {
-    pub(super) fn new(session: Option<Arc<StoredSession>>, limit: u16) -> Outgoing {
+    pub(super) fn new(session: Option<Arc<Session>>, limit: u16) -> Outgoing {
         Outgoing { session, limit: usize::from(limit).min(MAX_IN_FLIGHT), ..Outgoing::default() }
     }
 
@@ -139,6 +143,7 @@ impl Outgoing {
             Source::Queue(sequence) => NonZeroU16::new((sequence.wrapping_sub(1) % u64::from(SEQUENCE_IDS)) as u16 + 1),
             Source::Memory | Source::Shared(_) | Source::Pinned => None,
         };
+        self.has_unpinned |= derived.is_some();
         let derived = derived.filter(|id| !self.messages.contains_key(id));
         let (id, bytes) = (derived.unwrap_or_else(|| self.free_id()), size(&publish));
         let is_exactly_once = publish.qos == QoS::ExactlyOnce;
@@ -148,6 +153,7 @@ impl Outgoing {
         self.messages.insert(id, Message { publish, source, order, bytes, is_sent: false, is_waiting: false });
         self.unsent.push_back(Unsent::Message(id));
         if needs_pin || is_exactly_once && derived.is_none() {
+            self.pin_queued();
             self.pin(id);
         }
         // No other member of a group may receive a QoS 2 message that this client may have (MQTT 5, section 4.8.2).
@@ -231,8 +237,15 @@ impl Outgoing {
         }
     }
 
+    /// Pins the messages from the session's queue.
+    pub(super) fn pin_queued(&mut self) {
+        if std::mem::take(&mut self.has_unpinned) {
+            self.pin_all(|source| matches!(source, Source::Queue(_)));
+        }
+    }
+
     /// Pins the messages whose source passes a test, oldest first.
-    pub(super) fn pin_all(&mut self, test: impl Fn(&Source) -> bool) {
+    fn pin_all(&mut self, test: impl Fn(&Source) -> bool) {
         let chosen = self.messages.iter().filter(|(_, message)| test(&message.source));
         let mut chosen: Vec<_> = chosen.map(|(id, message)| (message.order, *id)).collect();
         chosen.sort_unstable();

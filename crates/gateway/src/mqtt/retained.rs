@@ -1,12 +1,11 @@
 //! Lookups of retained messages. The broker stores them, so the gateway has no copy and nothing to write.
 
+use super::local::RetainedCopy;
 use super::message;
 use crate::access::Caller;
 use crate::app::App;
-use crate::topics;
 use enroute_filter::{Event, Filter, Limits, ValueRef};
-use enroute_session::{Client, ClientError, RetainedQuery};
-use std::collections::BTreeMap;
+use enroute_session::{ClientError, RetainedQuery};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -14,19 +13,17 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 /// Maximum time that startup waits for the broker to catch up with the retained messages of other brokers.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum pages that are requested at a time. It limits the memory for replies when many clients subscribe together.
 const MAX_CONCURRENT_PAGES: usize = 32;
-/// Reaches back beyond any log.
-const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The source of retained messages. Cloning is cheap.
 #[derive(Clone, Debug)]
 pub(super) struct Retained {
     app: App,
     pages: Arc<Semaphore>,
-    /// False for a broker of an earlier release, which an application can put behind this gateway.
-    has_map: bool,
+    /// The substitute for the map of a broker that has none.
+    copy: Option<Arc<RetainedCopy>>,
 }
 
 /// The retained messages for one subscription, a page at a time.
@@ -34,6 +31,9 @@ pub(super) struct Retained {
 pub(super) struct Lookup {
     retained: Retained,
     caller: Caller,
+    started_at: i64,
+    /// In a resumed session, the time of the subscription. The queue has the messages that were published after it.
+    until: Option<i64>,
     /// The query for the next page, or `None` after the last one.
     query: Option<RetainedQuery>,
     /// The request runs in its own task, so that a connection which stops polling holds no permit.
@@ -46,33 +46,36 @@ type Page = (Vec<Event>, Option<u64>);
 impl Retained {
     /// Makes the broker keep retained messages, and gives it some time to catch up.
     pub(super) async fn start(app: &App) -> Result<Retained, ClientError> {
-        let has_map = match timeout(CATCH_UP_TIMEOUT, app.own().keep_retained()).await {
-            Ok(Ok(())) => true,
-            Ok(Err(ClientError::Unsendable(_))) => {
-                tracing::warn!("the broker's release does not store retained messages; they are read from its log");
-                false
-            }
-            Ok(Err(error)) => return Err(error),
-            Err(_) => {
-                tracing::info!("serving MQTT while the broker still catches up with retained messages");
-                true
-            }
-        };
-        Ok(Retained { app: app.clone(), pages: Arc::new(Semaphore::new(MAX_CONCURRENT_PAGES)), has_map })
+        match timeout(CATCH_UP_TIMEOUT, app.own().keep_retained()).await {
+            Ok(result) => result?,
+            Err(_) => tracing::info!("serving MQTT while the broker still catches up with retained messages"),
+        }
+        Ok(Retained { app: app.clone(), pages: Arc::new(Semaphore::new(MAX_CONCURRENT_PAGES)), copy: None })
     }
 
-    /// Prepares a lookup of the messages that match `filter` and the caller's access rule. `pattern` is the topic filter
-    /// that `filter` stands for, if there is one.
-    pub(super) fn lookup(&self, caller: &Caller, pattern: Option<&str>, filter: &Filter) -> Lookup {
+    /// Looks messages up in the gateway's own copy.
+    pub(super) fn of_copy(app: &App, copy: Arc<RetainedCopy>) -> Retained {
+        Retained { app: app.clone(), pages: Arc::new(Semaphore::new(MAX_CONCURRENT_PAGES)), copy: Some(copy) }
+    }
+
+    /// Prepares a lookup of the messages that match `filter` and the caller's access rule. `pattern` is the topic
+    /// filter that `filter` stands for, if there is one.
+    pub(super) fn lookup(&self, caller: &Caller, pattern: Option<&str>, filter: &Filter, until: Option<i64>) -> Lookup {
         let query = Some(RetainedQuery::new(filter.clone(), pattern));
-        Lookup { retained: self.clone(), caller: caller.clone(), query, request: None }
+        Lookup {
+            retained: self.clone(),
+            caller: caller.clone(),
+            started_at: message::now(),
+            until,
+            query,
+            request: None,
+        }
     }
 
     async fn page(self, caller: Caller, query: RetainedQuery) -> Result<Page, ClientError> {
         let _permit = self.pages.acquire().await;
-        if !self.has_map {
-            let client = self.app.client(caller.behalf(), "mqtt retained messages", 256).await?;
-            return Ok((replay_latest(&client, &query.filter).await?, None));
+        if let Some(copy) = &self.copy {
+            return Ok((copy.find(&self.app, &caller, &query).await?, None));
         }
         // The caller publishes through the same client, so the lookup follows its own messages.
         let page = self.app.sessions(&caller).await?.publisher.find_retained(query).await?;
@@ -82,6 +85,11 @@ impl Retained {
 }
 
 impl Lookup {
+    /// Returns the time of the subscription, in microseconds since 1970.
+    pub(super) fn subscribed_at(&self) -> i64 {
+        self.until.unwrap_or(self.started_at)
+    }
+
     /// Returns the next messages, or `None` at the end. This method is cancel safe.
     pub(super) async fn next_page(&mut self) -> Result<Option<Vec<Event>>, ClientError> {
         while let Some(query) = &mut self.query {
@@ -90,10 +98,14 @@ impl Lookup {
                 .get_or_insert_with(|| tokio::spawn(self.retained.clone().page(self.caller.clone(), query.clone())));
             let page = request.await;
             self.request = None;
-            let (events, next) = page.map_err(|error| ClientError::Disconnected { reason: error.to_string() })??;
+            let (mut events, next) =
+                page.map_err(|error| ClientError::Disconnected { reason: error.to_string() })??;
             match next {
                 Some(next) => query.from = next,
                 None => self.query = None,
+            }
+            if self.until.is_some() {
+                events.retain(|event| event.get(message::AT).and_then(ValueRef::as_i64) <= self.until);
             }
             if !events.is_empty() {
                 return Ok(Some(events));
@@ -101,21 +113,4 @@ impl Lookup {
         }
         Ok(None)
     }
-}
-
-/// Reads the latest retained message of each topic from the logs.
-async fn replay_latest(client: &Client, filter: &Filter) -> Result<Vec<Event>, ClientError> {
-    let retained = Filter::parse(&format!("{} = TRUE", message::RETAIN)).unwrap_or_else(|_| Filter::never());
-    let mut past = client.replay("retained", retained, FOREVER, None).await?;
-    let time = |event: &Event| event.get(message::AT).and_then(ValueRef::as_i64);
-    let mut latest: BTreeMap<String, Event> = BTreeMap::new();
-    while let Some(delivery) = past.next_past().await {
-        let event = delivery.event;
-        if let Some(topic) = event.get("topic").and_then(ValueRef::as_str).filter(|_| topics::is_consistent(&event))
-            && latest.get(topic).is_none_or(|earlier| time(earlier) <= time(&event))
-        {
-            latest.insert(topic.to_owned(), event.unshared());
-        }
-    }
-    Ok(latest.into_values().filter(|event| !event.payload().is_empty() && filter.matches(event)).collect())
 }

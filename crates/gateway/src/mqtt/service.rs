@@ -1,9 +1,11 @@
 //! State shared by all MQTT connections.
 
+use super::local::LocalSessions;
 use super::losses::log_losses;
 use super::packet::{Publish, QoS};
 use super::refusals::Refusals;
 use super::retained::Retained;
+use super::session::Sessions;
 use super::stored::ClientEntry;
 use super::will::Will;
 use super::{expiry, migration};
@@ -19,11 +21,14 @@ use std::sync::Arc;
 
 /// Events buffered in a client's session. The broker queues the rest, within its limits.
 const DELIVERY_WINDOW: usize = 256;
+/// A listing that starts after this name is empty.
+const LAST_NAME: &str = "\u{10ffff}";
 
 /// The MQTT part of a gateway.
 pub(super) struct Service {
     pub(super) app: App,
     pub(super) policy: SharedPolicy,
+    pub(super) sessions: Sessions,
     pub(super) retained: Retained,
     pub(super) refusals: Refusals,
     /// Whether the broker accepts durable events.
@@ -34,12 +39,24 @@ pub(super) struct Service {
 
 impl Service {
     pub(super) async fn start(app: App, policy: SharedPolicy) -> Result<Arc<Service>, ClientError> {
-        // No subscription has this name, but a broker without storage reports that first.
-        let probe = app.own().forget_durable("mqtt").await;
-        let has_log = !matches!(probe, Err(ClientError::Refused(Refusal::NothingStored)));
-        let legacy = Mutex::new(migration::migrate(app.own(), &policy.get()).await?);
-        let (retained, stopping) = (Retained::start(&app).await?, app.stopping());
-        let service = Arc::new(Service { app, policy, retained, refusals: Refusals::default(), has_log, legacy });
+        let mut has_log = app.has_log().await;
+        let (sessions, retained, legacy) = match app.own().list_sessions(Some(LAST_NAME)).await {
+            Ok(_) => {
+                let legacy = migration::migrate(app.own(), &policy.get()).await?;
+                (Sessions::Stored, Retained::start(&app).await?, legacy)
+            }
+            Err(error @ (ClientError::Unsendable(_) | ClientError::Refused(Refusal::NotPermitted(_)))) => {
+                tracing::warn!(%error, "the broker cannot store MQTT sessions, so they end with this gateway");
+                let local = Arc::new(LocalSessions::start(&app, has_log).await?);
+                has_log = local.mode == Mode::Durable;
+                let retained = Retained::of_copy(&app, Arc::clone(&local.retained));
+                (Sessions::Local(local), retained, HashSet::new())
+            }
+            Err(error) => return Err(error),
+        };
+        let (stopping, refusals, legacy) = (app.stopping(), Refusals::default(), Mutex::new(legacy));
+        let service = Arc::new(Service { app, policy, sessions, retained, refusals, has_log, legacy });
+        tokio::spawn(stopping.clone().run_until_cancelled_owned(expiry::apply_limit(Arc::clone(&service))));
         tokio::spawn(stopping.run_until_cancelled_owned(expiry::run(Arc::clone(&service))));
         Ok(service)
     }

@@ -9,6 +9,7 @@
 
 use super::message;
 use super::service::Service;
+use super::session::Session;
 use super::stored::{self, seconds};
 use super::subscription::Selection;
 use enroute_filter::{Event, Filter, Limits};
@@ -46,6 +47,8 @@ pub(super) struct Member {
     pub(super) session: String,
     /// The seconds for which the group stores messages for it while it is disconnected.
     pub(super) expiry: u32,
+    /// Whether the broker has shared queues. If not, all messages go through the queue group.
+    pub(super) has_queue: bool,
 }
 
 impl Ticket {
@@ -64,7 +67,11 @@ pub(super) async fn join(
     selection: &Selection,
 ) -> Result<(String, Messages), ClientError> {
     let client = member.client.clone();
-    let live = client.join_group(group, with_qos(&selection.filter, "IS NULL"), GroupOptions::new()).await?;
+    let filter = if member.has_queue { with_qos(&selection.filter, "IS NULL") } else { selection.filter.clone() };
+    let live = client.join_group(group, filter, GroupOptions::new()).await?.map(|it| (it.event.clone(), None));
+    if !member.has_queue {
+        return Ok((String::new(), live.boxed()));
+    }
     // A queue has one filter. A member that may not or does not want to read all of it would lose messages that others
     // want, so each distinct filter has its own queue.
     let own = Some(&selection.filter).filter(|_| selection.is_narrowed).map(Filter::to_string);
@@ -83,17 +90,19 @@ pub(super) async fn join(
     }
     let mut queue = Queue { client, name: name.clone(), change, session: None };
     match queue.open().await {
-        Err(ClientError::Refused(refusal))
-            if refusal.rejection().is_some_and(|it| it.kind == RejectionKind::HomeUnreachable) => {}
+        Err(error) if is_rejection(&error, RejectionKind::HomeUnreachable) => {}
         result => result?,
     }
     let queued = stream::unfold(queue, |mut queue| async move { Some((queue.next().await, queue)) });
-    Ok((name, stream::select(live.map(|message| (message.event.clone(), None)), queued).boxed()))
+    Ok((name, stream::select(live, queued).boxed()))
 }
 
 /// Removes a persistent session from the members of a queue, in the background. If the queue's home is unreachable, the
 /// membership ends with the session's expiry interval instead.
 pub(super) fn leave(service: &Service, queue: String, session: &str) {
+    if !service.sessions.are_stored() {
+        return;
+    }
     let (client, mut change) = (service.app.own().clone(), SessionChange::default());
     change.remove.push(stored::key(MEMBER, session));
     tokio::spawn(async move {
@@ -104,7 +113,7 @@ pub(super) fn leave(service: &Service, queue: String, session: &str) {
 }
 
 /// Deletes a queue without connected members, unless the session of a member may still exist.
-pub(super) async fn expire(queue: &StoredSession) -> Result<(), ClientError> {
+pub(super) async fn expire(queue: &Session) -> Result<(), ClientError> {
     let state = queue.state();
     let has_kind = |key: &str, kind| key.split('/').next() == Some(kind);
     // Applications can have stored sessions too. An empty queue results from leaving one that no longer exists.
@@ -151,10 +160,19 @@ impl Queue {
                     let ticket = message.sequence.map(|sequence| Ticket { queue: Arc::clone(session), sequence });
                     return (message.event, ticket);
                 }
+                // The member's rule has been narrowed, which also ends its connection. Opening the queue again could
+                // replace the filter of the other members.
+                SessionEvent::Ended(error) if is_rejection(&error, RejectionKind::NotOwner) => {
+                    std::future::pending().await
+                }
                 SessionEvent::TakenOver { .. } | SessionEvent::Ended(_) => self.session = None,
             }
         }
     }
+}
+
+fn is_rejection(error: &ClientError, kind: RejectionKind) -> bool {
+    matches!(error, ClientError::Refused(refusal) if refusal.rejection().is_some_and(|it| it.kind == kind))
 }
 
 async fn open(client: &Client, name: &str, change: SessionChange) -> Result<StoredSession, ClientError> {

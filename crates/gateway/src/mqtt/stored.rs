@@ -2,11 +2,11 @@
 //!
 //! | key | value |
 //! | --- | --- |
-//! | `client` | the user, the client id and the session expiry, as JSON |
+//! | `client` | the user, the client id, the session expiry and the listener's port, as JSON |
 //! | `will` | the will delay, then the will as an MQTT 5 PUBLISH |
 //! | `sub/FILTER` | the options of a subscription, as JSON |
 //! | `share/FILTER` | the name of the queue behind a shared subscription |
-//! | `retained/FILTER` | nothing; the subscription has not received all its retained messages |
+//! | `retained/FILTER` | the time of a subscription that has not received all its retained messages |
 //! | `in/ID` | nothing; the client has not released this QoS 2 message |
 //! | `out/ID` | a number that orders these entries, then the unacknowledged PUBLISH, or nothing after PUBREC |
 //! | `lost` | the number of lost messages that have been logged |
@@ -14,8 +14,9 @@
 //! Numbers are big-endian in binary values, and decimal in keys. These entries are in the log, so readers must keep
 //! accepting them.
 
-use super::packet::{self, Publish};
+use super::packet::{self, Publish, QoS};
 use super::will::Will;
+use crate::auth::FormerClient;
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use enroute_filter::Filter;
@@ -49,9 +50,15 @@ pub(super) type Put = (Arc<str>, SessionEntry);
 pub(super) struct ClientEntry {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) user: Option<String>,
+    /// The user name that an anonymous client has stated to a listener which trusts it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) stated_user: Option<String>,
     pub(super) id: String,
     /// The session expiry interval in seconds.
     pub(super) expiry: u32,
+    /// The configured port of the client's listener, whose ACL file applies to the will. The main listener has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) port: Option<u16>,
 }
 
 /// A subscription as the client has requested it.
@@ -90,7 +97,8 @@ pub(super) struct Entries {
     pub(super) subscriptions: Vec<(String, SubscriptionEntry)>,
     /// Topic filters, each with the name of its shared queue.
     pub(super) shares: Vec<(String, String)>,
-    pub(super) retained: Vec<String>,
+    /// Topic filters, each with the time of its subscription in microseconds since 1970.
+    pub(super) retained: Vec<(String, i64)>,
     pub(super) inbound: BTreeSet<NonZeroU16>,
     pub(super) outbound: Vec<OutboundEntry>,
     pub(super) lost: u64,
@@ -108,9 +116,9 @@ pub(crate) struct SessionSummary {
 /// Describes a listed session. Returns `None` if it is not that of an MQTT client.
 pub(crate) fn describe_session(info: &SessionInfo) -> Option<SessionSummary> {
     let Entries { client, subscriptions, .. } = Entries::read(&info.entries);
-    let ClientEntry { user, id, .. } = client?;
+    let ClientEntry { user, stated_user, id, .. } = client?;
     Some(SessionSummary {
-        user,
+        user: user.or(stated_user),
         // A listing omits long values.
         client_id: if id.is_empty() { info.name.to_string() } else { id },
         subscriptions: subscriptions.into_iter().map(|(pattern, entry)| (pattern, entry.qos)).collect(),
@@ -130,7 +138,9 @@ impl Entries {
                     all.subscriptions.push((name.to_owned(), serde_json::from_slice(value).unwrap_or_default()));
                 }
                 SHARE => all.shares.push((name.to_owned(), String::from_utf8_lossy(value).into_owned())),
-                RETAINED => all.retained.push(name.to_owned()),
+                RETAINED => all
+                    .retained
+                    .push((name.to_owned(), value.first_chunk().copied().map_or(i64::MAX, i64::from_be_bytes))),
                 INBOUND => all.inbound.extend(name.parse::<NonZeroU16>()),
                 OUTBOUND => all.outbound.extend(read_outbound(name, value)),
                 LOST => all.lost = value.first_chunk().copied().map_or(0, u64::from_be_bytes),
@@ -147,9 +157,15 @@ impl Entries {
     }
 }
 
+/// Decodes only the owner among the entries of a session.
+pub(super) fn client(entries: &[(Arc<str>, Bytes)]) -> Option<ClientEntry> {
+    serde_json::from_slice(&entries.iter().find(|(key, _)| **key == *CLIENT)?.1).ok()
+}
+
 fn read_will(value: &[u8]) -> Option<Will> {
     let (delay, publish) = value.split_first_chunk()?;
-    Some(Will { delay: u32::from_be_bytes(*delay), publish: packet::decode_publish(publish)?, sender: None })
+    let (delay, publish) = (u32::from_be_bytes(*delay), packet::decode_publish(publish)?);
+    Some(Will { delay, publish, sender: None, silence: Duration::ZERO })
 }
 
 fn read_outbound(id: &str, value: &[u8]) -> Option<OutboundEntry> {
@@ -161,16 +177,38 @@ fn read_outbound(id: &str, value: &[u8]) -> Option<OutboundEntry> {
     })
 }
 
+/// Returns whether an entry is a step of a QoS 2 exchange.
+pub(super) fn is_exactly_once(key: &str, value: &[u8]) -> bool {
+    match key.split_once('/') {
+        Some((INBOUND, _)) => true,
+        Some((OUTBOUND, id)) => {
+            read_outbound(id, value).is_some_and(|entry| entry.publish.is_none_or(|it| it.qos == QoS::ExactlyOnce))
+        }
+        _ => false,
+    }
+}
+
 impl ClientEntry {
     /// Returns the name of the stored session. The broker reserves the names that start like this for the user.
     pub(super) fn session_name(&self) -> String {
-        // Quoting keeps one client from forging the name of another.
-        shorten(format!("mqtt {:?} {:?}", self.user.as_deref().unwrap_or_default(), self.id))
+        shorten(self.full_name())
+    }
+
+    /// Quoting keeps one client from forging the name of another. A stated user name proves nothing, so it must not
+    /// lead to the sessions of the authenticated user of that name.
+    fn full_name(&self) -> String {
+        let stated = self.stated_user.as_ref().map(|user| format!(" as {user:?}")).unwrap_or_default();
+        format!("mqtt {:?} {:?}{stated}", self.user.as_deref().unwrap_or_default(), self.id)
+    }
+
+    pub(super) fn as_former_client(&self) -> FormerClient<'_> {
+        let (user, stated_user) = (self.user.as_deref(), self.stated_user.as_deref());
+        FormerClient { client_id: &self.id, user, stated_user, port: self.port }
     }
 
     /// Returns the name of the durable subscription in which release 0.1.1 stored the messages for a topic filter.
     pub(super) fn legacy_name(&self, pattern: &str) -> String {
-        shorten(format!("mqtt {:?} {:?} {pattern:?}", self.user.as_deref().unwrap_or_default(), self.id))
+        shorten(format!("{} {pattern:?}", self.full_name()))
     }
 
     /// Returns the number that marks the client's messages for No Local. It is the same for every connection of the
@@ -203,6 +241,10 @@ pub(super) fn will_entry(will: &Will) -> Put {
 pub(super) fn outbound_entry(id: NonZeroU16, order: u64, publish: Option<&Publish>) -> Put {
     let value = [&order.to_be_bytes()[..], &publish.map(packet::encode_publish).unwrap_or_default()].concat();
     (key(OUTBOUND, id), SessionEntry::value(value))
+}
+
+pub(super) fn retained_entry(pattern: &str, subscribed_at: i64) -> Put {
+    (key(RETAINED, pattern), SessionEntry::value(subscribed_at.to_be_bytes().to_vec()))
 }
 
 pub(super) fn lost_entry(lost: u64) -> Put {

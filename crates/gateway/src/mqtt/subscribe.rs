@@ -2,7 +2,6 @@
 //! If that takes long, other packets are processed meanwhile.
 
 use super::connection::{CloseReason, Connection};
-use super::outgoing::Source;
 use super::packet::{
     Malformed, Packet, QoS, Reason, RetainHandling, Subscribe, SubscribeAck, SubscribeAckReason, Unsubscribe,
     UnsubscribeAck, UnsubscribeAckReason,
@@ -75,7 +74,7 @@ impl Connection {
                 let subscription = Subscription::new(pattern.to_string(), entry, selection);
                 let (number, previous) = self.add(Subscription { is_pending: true, ..subscription.clone() });
                 if previous.as_ref().is_some_and(|previous| previous.options != subscription.options) {
-                    self.outgoing.pin_all(|source| matches!(source, Source::Queue(_)));
+                    self.outgoing.pin_queued();
                 }
                 (number, previous, self.place(&client, number, subscription))
             });
@@ -92,7 +91,7 @@ impl Connection {
 
     pub(super) async fn unsubscribe(&mut self, unsubscribe: Unsubscribe) -> Result<(), CloseReason> {
         self.await_earlier(unsubscribe.topic_filters.iter().map(|pattern| &**pattern).collect()).await?;
-        self.outgoing.pin_all(|source| matches!(source, Source::Queue(_)));
+        self.outgoing.pin_queued();
         let (mut status, mut withdrawing) = (Vec::new(), Vec::new());
         for pattern in &unsubscribe.topic_filters {
             let Some(number) = self.subscriptions.number(pattern) else {
@@ -110,7 +109,7 @@ impl Connection {
     }
 
     /// Restores the subscriptions of a resumed session. `retained` lists those that lack some retained messages.
-    pub(super) async fn resume(&mut self, entries: Vec<(String, SubscriptionEntry)>, retained: Vec<String>) {
+    pub(super) async fn resume(&mut self, entries: Vec<(String, SubscriptionEntry)>, retained: Vec<(String, i64)>) {
         let Some(client) = self.feed.client.clone() else { return };
         let (policy, mut placing) = (self.service.policy.get(), Vec::new());
         for (pattern, options) in entries {
@@ -126,12 +125,12 @@ impl Connection {
                 placing.push((number, self.place(&client, number, subscription)));
             }
         }
-        for pattern in retained {
+        for (pattern, subscribed_at) in retained {
             let mut change = SessionChange::default();
             change.remove.push(stored::key(stored::RETAINED, &pattern));
             drop(self.session.update(change));
             if let Some(number) = self.subscriptions.number(&pattern) {
-                self.send_retained(number);
+                self.send_retained(number, Some(subscribed_at));
             }
         }
         let mut placing = place_all(placing);
@@ -220,7 +219,8 @@ impl Connection {
             return Box::pin(session.update(change).map_ok(|()| None));
         };
         let expiry = if subscription.qos() == QoS::AtMostOnce { 0 } else { self.owner.expiry };
-        let member = Member { client, session: self.owner.session_name(), expiry };
+        let has_queue = self.service.sessions.are_stored();
+        let member = Member { client, session: self.owner.session_name(), expiry, has_queue };
         Box::pin(async move {
             let (queue, messages) = shared::join(member, &group, &subscription.selection).await?;
             if let Some(session) = session {
@@ -271,10 +271,10 @@ impl Connection {
         match retain_handling {
             RetainHandling::AtSubscribe if previous.is_some() => {
                 self.feed.remove_retained(number);
-                self.send_retained(number);
+                self.send_retained(number, None);
             }
             RetainHandling::AtSubscribe | RetainHandling::AtSubscribeNew if previous.is_none() => {
-                self.send_retained(number);
+                self.send_retained(number, None);
             }
             _ => {}
         }
@@ -315,11 +315,12 @@ impl Connection {
     }
 
     /// Queues the retained messages for a subscription. A shared one receives none.
-    fn send_retained(&mut self, number: u32) {
+    fn send_retained(&mut self, number: u32, until: Option<i64>) {
         let Some(Subscription { pattern, selection, .. }) = self.subscriptions.get(number) else { return };
         if selection.group.is_none() {
             let pattern = Some(pattern.as_str()).filter(|_| !selection.is_view);
-            self.feed.add_retained(number, self.service.retained.lookup(&self.caller, pattern, &selection.filter));
+            self.feed
+                .add_retained(number, self.service.retained.lookup(&self.caller, pattern, &selection.filter, until));
         }
     }
 }

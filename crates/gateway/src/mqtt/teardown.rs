@@ -4,12 +4,13 @@ use super::connection::{CloseReason, Connection};
 use super::lifecycle::limit_expiry;
 use super::packet::{Disconnect, Packet, QoS, Reason};
 use super::service::Service;
+use super::session::Session;
 use super::shared;
 use super::stored::{self, ClientEntry, seconds};
 use super::will::Will;
 use crate::access::Caller;
 use enroute_protocol::Refusal;
-use enroute_session::{ClientError, SessionChange, StoredSession};
+use enroute_session::{ClientError, SessionChange};
 use futures::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +27,7 @@ impl Connection {
         let is_held = !matches!(reason, CloseReason::SessionLost(_));
         let is_discarded = matches!(reason, CloseReason::TakenOver { is_clean: true });
         let disconnect = self.note_reason(reason);
+        self.owner.expiry = limit_expiry(self.owner.expiry, &self.service.policy.get().limits);
         if is_held {
             let _ = timeout(DRAIN_TIMEOUT, self.drain()).await;
         }
@@ -33,7 +35,7 @@ impl Connection {
             self.put(Packet::Disconnect(disconnect));
         }
         if let Some(will) = &mut self.will {
-            will.sender = self.incoming.converter.client;
+            (will.sender, will.silence) = (self.incoming.converter.client, self.last_read.elapsed());
         }
         let ends = self.owner.expiry == 0 || is_discarded;
         let change = if is_held { Some(self.last_change(ends)) } else { None };
@@ -69,9 +71,10 @@ impl Connection {
             return SessionChange::default();
         }
         let mut change = std::mem::take(&mut self.outgoing).suspend();
-        let awaiting = self.feed.awaiting_retained().filter_map(|number| self.subscriptions.get(number));
-        let awaiting = awaiting.filter(|subscription| subscription.qos() > QoS::AtMostOnce);
-        change.put.extend(awaiting.map(|subscription| stored::marker(stored::RETAINED, &subscription.pattern)));
+        for (number, subscribed_at) in self.feed.awaiting_retained() {
+            let subscription = self.subscriptions.get(number).filter(|it| it.qos() > QoS::AtMostOnce);
+            change.put.extend(subscription.map(|it| stored::retained_entry(&it.pattern, subscribed_at)));
+        }
         change
     }
 
@@ -82,9 +85,7 @@ impl Connection {
                 if reason_code == Reason::NormalDisconnection {
                     self.will = None;
                 }
-                if let Some(expiry) = session_expiry_interval_secs {
-                    self.owner.expiry = limit_expiry(expiry, &self.service.policy.get().limits);
-                }
+                self.owner.expiry = session_expiry_interval_secs.unwrap_or(self.owner.expiry);
                 return None;
             }
             CloseReason::Lost(error) => {
@@ -112,7 +113,7 @@ impl Connection {
 /// A session whose connection has ended.
 struct Departure {
     service: Arc<Service>,
-    session: Arc<StoredSession>,
+    session: Arc<Session>,
     owner: ClientEntry,
     caller: Caller,
     /// Whether the session ends with the connection.

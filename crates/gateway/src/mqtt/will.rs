@@ -10,6 +10,9 @@ use enroute_filter::Event;
 use std::num::NonZeroU16;
 use std::time::Duration;
 
+/// The time within which a client's last packet is assumed to have been published.
+const PUBLICATION_TIME: Duration = Duration::from_millis(250);
+
 /// A message to publish when a connection ends without DISCONNECT.
 #[derive(Clone, Debug)]
 pub(super) struct Will {
@@ -18,6 +21,8 @@ pub(super) struct Will {
     pub(super) delay: u32,
     /// The mark of its session, if that has a No Local subscription.
     pub(super) sender: Option<i64>,
+    /// The time since its client was last heard.
+    pub(super) silence: Duration,
 }
 
 impl Will {
@@ -32,7 +37,7 @@ impl Will {
             Err(problem) => Err(Malformed::new(Reason::TopicNameInvalid, problem.detail())),
         };
         match check(&publish).and_then(converts) {
-            Ok(()) => Ok(Will { publish, delay, sender: None }),
+            Ok(()) => Ok(Will { publish, delay, sender: None, silence: Duration::ZERO }),
             Err(Malformed { reason, detail, .. }) => {
                 let is_topic = reason == Reason::TopicNameInvalid;
                 let refusal =
@@ -42,10 +47,16 @@ impl Will {
         }
     }
 
-    /// Converts the will to an event, whose retain time and expiry count from now.
+    /// Converts the will to an event.
+    ///
+    /// A retained will is dated to its client's last packet. If the client has connected on the other side of a
+    /// partition since, its messages there replace the will when the brokers meet. An expiry has to count from now.
     pub(super) fn event(&self) -> Option<Event> {
         let mut converter = MessageConverter::default();
         converter.client = self.sender;
+        if self.publish.properties.as_ref().is_none_or(|properties| properties.message_expiry_interval.is_none()) {
+            converter.age = self.silence.saturating_sub(PUBLICATION_TIME);
+        }
         converter.event(&self.publish).ok().map(|converted| converted.event)
     }
 

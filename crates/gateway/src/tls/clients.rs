@@ -5,7 +5,8 @@
 //! validity period and a configured authority has signed it directly.
 //!
 //! rustls lets every trusted certificate sign others. A device's own certificate among them must admit only that
-//! device, so any other client needs a chain to a certificate that is marked as an authority.
+//! device, so any other client needs a chain to a certificate that is marked as an authority. rustls also
+//! ignores the dates of a trusted certificate. Here an authority counts only within its validity period, as in OpenSSL.
 //!
 //! Revocation lists are checked here for both versions. Their signatures are not, because they come from the operator.
 
@@ -13,6 +14,7 @@ use super::x509::{Certificate, RevocationList};
 use super::{certificate_error, read_pem};
 use crate::config::{CertificateName, Listener};
 use crate::server::GatewayError;
+use parking_lot::Mutex;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
@@ -29,8 +31,10 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     standard: Arc<dyn ClientCertVerifier>,
-    /// As `standard`, with only the certificates that may sign others. It is `None` if there are none.
-    issuers: Option<Arc<dyn ClientCertVerifier>>,
+    /// The certificates that may sign others.
+    issuers: Vec<CertificateDer<'static>>,
+    current: Mutex<CurrentIssuers>,
+    provider: Arc<CryptoProvider>,
     algorithms: WebPkiSupportedAlgorithms,
     authorities: Vec<CertificateDer<'static>>,
     /// Identifies the set of authorities.
@@ -38,6 +42,14 @@ pub(super) struct ClientVerifier {
     /// The revocations by issuer, if there is a file of them.
     revocations: Option<HashMap<Vec<u8>, Revocations>>,
     is_required: bool,
+}
+
+/// The issuers that were valid at the latest handshake.
+#[derive(Debug, Default)]
+struct CurrentIssuers {
+    indices: Vec<usize>,
+    /// It trusts only those, and is `None` if there are none.
+    verifier: Option<Arc<dyn ClientCertVerifier>>,
 }
 
 #[derive(Debug, Default)]
@@ -73,21 +85,21 @@ impl ClientVerifier {
         listener: &Listener,
         provider: &Arc<CryptoProvider>,
     ) -> Result<ClientVerifier, GatewayError> {
-        let (mut roots, mut issuers, mut digest) = (RootCertStore::empty(), RootCertStore::empty(), Sha256::new());
+        let (mut roots, mut issuers, mut digest) = (RootCertStore::empty(), Vec::new(), Sha256::new());
         let authorities = read_authorities(path)?;
         for authority in &authorities {
             roots.add(authority.clone()).map_err(|error| certificate_error(path, error))?;
             if Certificate::parse(authority).is_some_and(|it| it.is_authority()) {
-                issuers.add(authority.clone()).map_err(|error| certificate_error(path, error))?;
+                issuers.push(authority.clone());
             }
             digest.update(authority);
         }
-        let verifier = |roots: RootCertStore| {
-            WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider)).build()
-        };
         Ok(ClientVerifier {
-            standard: verifier(roots).map_err(|_| certificate_error(path, "no PEM certificate was found"))?,
-            issuers: verifier(issuers).ok(),
+            standard: verifier(roots, provider)
+                .ok_or_else(|| certificate_error(path, "no PEM certificate was found"))?,
+            issuers,
+            current: Mutex::default(),
+            provider: Arc::clone(provider),
             algorithms: provider.signature_verification_algorithms,
             authorities,
             digest: digest.finalize().into(),
@@ -131,9 +143,21 @@ impl ClientVerifier {
         }
     }
 
+    /// Returns a verifier that trusts the issuers which are valid now, if there are any.
+    fn issuers_at(&self, now: Duration) -> Option<Arc<dyn ClientCertVerifier>> {
+        let is_valid = |index: &usize| Certificate::parse(&self.issuers[*index]).is_some_and(|it| it.is_valid_at(now));
+        let indices: Vec<usize> = (0..self.issuers.len()).filter(is_valid).collect();
+        let mut current = self.current.lock();
+        if current.indices != indices {
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(indices.iter().map(|index| self.issuers[*index].clone()));
+            *current = CurrentIssuers { indices, verifier: verifier(roots, &self.provider) };
+        }
+        current.verifier.clone()
+    }
+
     fn check_v1(&self, certificate: &Certificate<'_>, now: Duration) -> Result<(), CertificateError> {
-        let trusted = self.authorities.iter().filter_map(|authority| Certificate::parse(authority));
-        let mut authorities = trusted.filter(Certificate::is_authority);
+        let mut authorities = self.issuers.iter().filter_map(|issuer| Certificate::parse(issuer));
         if !authorities.any(|it| it.is_valid_at(now) && certificate.is_signed_by(&it, self.algorithms.all)) {
             return Err(CertificateError::UnknownIssuer);
         }
@@ -162,7 +186,7 @@ impl ClientCertVerifier for ClientVerifier {
         } else if self.authorities.iter().any(|trusted| trusted[..] == leaf[..]) {
             self.standard.verify_client_cert(leaf, intermediates, now)?;
         } else {
-            let issuers = self.issuers.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+            let issuers = self.issuers_at(since_epoch).ok_or(CertificateError::UnknownIssuer)?;
             issuers.verify_client_cert(leaf, intermediates, now)?;
         }
         self.check_list(&certificate, since_epoch)?;
@@ -201,6 +225,10 @@ impl ClientCertVerifier for ClientVerifier {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.standard.supported_verify_schemes()
     }
+}
+
+fn verifier(roots: RootCertStore, provider: &Arc<CryptoProvider>) -> Option<Arc<dyn ClientCertVerifier>> {
+    WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider)).build().ok()
 }
 
 fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<Certificate<'a>, CertificateError> {

@@ -58,9 +58,13 @@ impl Site {
     }
 
     pub(crate) async fn of(node: NodeBuilder, settings: &str) -> Site {
+        Site::in_front_of(Arc::new(node.start().await.unwrap()), settings, None).await
+    }
+
+    /// Starts a gateway, which itself has the rights of the user `own`, or else all.
+    pub(crate) async fn in_front_of(node: Arc<Node>, settings: &str, own: Option<&'static str>) -> Site {
         let mut config: GatewayConfig = toml::from_str(settings).unwrap();
         config.http.get_or_insert("127.0.0.1:0".parse().unwrap());
-        let node = Arc::new(node.start().await.unwrap());
         let broker = Arc::clone(&node);
         let connect = move |behalf, options| {
             let broker = Arc::clone(&broker);
@@ -68,6 +72,7 @@ impl Site {
                 match behalf {
                     Behalf::User(name) => broker.client_for(Some(&name), options).await,
                     Behalf::Anybody => broker.client_for(None, options).await,
+                    _ if own.is_some() => broker.client_for(own, options).await,
                     _ => broker.client_with(options).await,
                 }
             }

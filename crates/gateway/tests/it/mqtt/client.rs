@@ -159,7 +159,7 @@ pub(super) fn persistent(client: &str) -> Connect {
 }
 
 /// A retained QoS 1 will with the payload `offline`.
-pub(super) fn will(topic: &str, delay: u32) -> LastWill {
+pub(crate) fn will(topic: &str, delay: u32) -> LastWill {
     LastWill {
         qos: QoS::AtLeastOnce,
         retain: true,

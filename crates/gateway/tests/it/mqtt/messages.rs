@@ -47,6 +47,28 @@ async fn properties_arrive_as_they_were_sent() {
 }
 
 #[tokio::test]
+async fn a_trace_context_travels_in_user_properties() {
+    let context = [("traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"), ("tracestate", "a=1")];
+    let site = Site::mqtt("").await;
+    let (mut client, native) = (Client::new(&site, "a").await, site.node.client().await.unwrap());
+    client.subscribe("t", with_qos(QoS::AtMostOnce)).await;
+    native.subscribe("all", "topic = 't'".parse().unwrap()).await.unwrap();
+    let user_properties = context.map(|(name, value)| (name.into(), value.into())).to_vec();
+    let properties = Some(PublishProperties { user_properties, ..PublishProperties::default() });
+    let traced = Publish { properties, ..message("t", "", QoS::AtMostOnce) };
+    client.send(traced.clone()).await;
+    assert_eq!(client.message().await, traced);
+    let received = soon(native.next()).await.unwrap().event;
+    let mut event = enroute_filter::Event::builder().attribute("topic", "t").attribute("topic.l1", "t");
+    for (name, value) in context {
+        assert_eq!(received.get(name).and_then(|it| it.as_str()), Some(value));
+        event = event.attribute(name, value);
+    }
+    native.publish(event.build().unwrap()).await.unwrap();
+    assert_eq!(client.message().await, traced);
+}
+
+#[tokio::test]
 async fn each_quality_of_service_has_its_packets() {
     let site = Site::mqtt("").await;
     let (mut sender, mut reader) = (Client::new(&site, "a").await, Client::new(&site, "b").await);

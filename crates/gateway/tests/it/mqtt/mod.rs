@@ -3,6 +3,7 @@
 pub(crate) mod client;
 mod documents;
 mod hostile;
+mod local;
 mod messages;
 mod recovery;
 mod rights;

@@ -1,9 +1,10 @@
 //! Permissions also apply to retained messages and persistent sessions.
 
 use super::client::{Client, id, message, with_qos};
-use crate::site::{Site, Stream, scratch};
+use crate::site::{Site, Stream, scratch, soon};
 use enroute_filter::Event;
 use enroute_node::{AccessRules, Node, NodeBuilder};
+use enroute_session::{OpenMode, OpenSession, SessionEntry, SessionEvent};
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{Connect, Packet, Subscribe};
 use std::sync::{Arc, Mutex};
@@ -83,4 +84,23 @@ async fn a_persistent_session_continues_with_a_narrower_rule_or_filter() {
     // That message is unacknowledged, and the new filter does not match it.
     assert_eq!(reader.subscribe_where("a/+", with_qos(QoS::AtLeastOnce), &["value > 1"]).await.0, [1]);
     site.node.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_holder_of_a_shared_queue_leaves_the_events_that_it_may_no_longer_read_to_the_others() {
+    let rights = Arc::new(Mutex::new("subscribe = 'TRUE'"));
+    let node = node(&rights).start().await.unwrap();
+    let mut options = OpenSession::default();
+    (options.mode, options.change.is_persistent) = (OpenMode::Shared, Some(true));
+    options.change.put.push(("all".into(), SessionEntry::subscription("", "n > 0".parse().unwrap(), true)));
+    let (member, own) = (node.client_for(None, Default::default()).await.unwrap(), node.client().await.unwrap());
+    let narrowed = member.open_session("jobs", options.clone()).await.unwrap();
+    member.subscribe("probe", "probe = 1".parse().unwrap()).await.unwrap();
+    *rights.lock().unwrap() = "subscribe = 'n > 1'";
+    node.reload_access().unwrap();
+    soon(member.next_notice()).await;
+    own.publish(Event::builder().attribute("n", 1).attribute("mqtt.qos", 1).build().unwrap()).await.unwrap();
+    assert!(matches!(soon(narrowed.next()).await, SessionEvent::Ended(_)));
+    let other = own.open_session("jobs", options).await.unwrap();
+    assert!(matches!(soon(other.next()).await, SessionEvent::Message(it) if it.sequence == Some(1)));
 }

@@ -5,7 +5,8 @@ use crate::site::{Site, scratch, soon};
 use enroute_node::{Node, NodeBuilder};
 use enroute_session::{OpenSession, SessionChange, SessionEntry};
 use rmqtt_codec::types::{Publish, QoS};
-use rmqtt_codec::v5::{Connect, DisconnectReasonCode, LastWill, Packet, Unsubscribe};
+use rmqtt_codec::v5::{Connect, DisconnectReasonCode, LastWill, Packet, PublishProperties, Unsubscribe};
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 fn connect(client: &str, clean_start: bool, session_expiry_interval_secs: u32) -> Connect {
@@ -13,7 +14,7 @@ fn connect(client: &str, clean_start: bool, session_expiry_interval_secs: u32) -
 }
 
 /// Checks that messages published while a client is disconnected are delivered when it resumes.
-async fn comes_back(site: &Site) {
+pub(super) async fn comes_back(site: &Site) {
     let (mut away, ack) = Client::connect(site, connect("a", true, 100)).await;
     assert!(!ack.session_present);
     away.subscribe("a/+", with_qos(QoS::AtLeastOnce)).await;
@@ -114,6 +115,52 @@ async fn a_delayed_will_is_cancelled_by_a_resume_and_due_when_the_session_ends()
 }
 
 #[tokio::test]
+async fn a_lower_expiry_limit_applies_to_stored_sessions() {
+    let site = Site::mqtt("").await;
+    Client::connect(&site, persistent("retired")).await.0.disconnect().await;
+    site.gateway.reload(&toml::from_str("[limits]\nmax_session_expiry = '1s'").unwrap()).unwrap();
+    let own = site.node.client().await.unwrap();
+    soon(async { while !own.list_sessions(None).await.unwrap().sessions.is_empty() {} }).await;
+}
+
+/// Leaves a session of the client `a` with these further entries. It has no alarm, as shortly after a restart.
+async fn store_session(site: &Site, expiry: u32, entries: Vec<(&str, SessionEntry)>) {
+    let mut options = OpenSession::default();
+    let client = ("client", SessionEntry::value(format!(r#"{{"id":"a","expiry":{expiry}}}"#)));
+    options.change.put.extend(entries.into_iter().chain([client]).map(|(key, entry)| (key.into(), entry)));
+    options.change.is_persistent = Some(true);
+    let session = site.node.client().await.unwrap().open_session(r#"mqtt "" "a""#, options).await.unwrap();
+    session.release(SessionChange::default()).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_expired_session_is_not_resumed_even_if_it_is_still_stored() {
+    for (expiry, is_present) in [(0, false), (1_000, true)] {
+        let site = Site::mqtt("").await;
+        store_session(&site, expiry, Vec::new()).await;
+        let (_, ack) = Client::connect(&site, persistent("a")).await;
+        assert_eq!((ack.reason_code as u8, ack.session_present), (0, is_present));
+    }
+}
+
+#[tokio::test]
+async fn a_resumed_session_gets_only_the_retained_messages_from_before_its_subscription() {
+    let site = Site::mqtt("").await;
+    let mut sender = Client::new(&site, "sender").await;
+    sender.publish(Publish { retain: true, ..message("t/before", "1", QoS::AtLeastOnce) }).await;
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_micros() as i64;
+    let subscription = SessionEntry::subscription(r#"{"qos":1}"#, "topic.l1 = 't'".parse().unwrap(), true);
+    let unfinished = SessionEntry::value(now.to_be_bytes().to_vec());
+    store_session(&site, 1_000, vec![("sub/t/#", subscription), ("retained/t/#", unfinished)]).await;
+    sender.publish(Publish { retain: true, ..message("t/after", "1", QoS::AtLeastOnce) }).await;
+    let (mut reader, _) = Client::connect(&site, persistent("a")).await;
+    for expected in [("t/before", true), ("t/after", false)] {
+        let publish = reader.take().await;
+        assert_eq!((&*publish.topic, publish.retain), expected);
+    }
+}
+
+#[tokio::test]
 async fn overlapping_subscriptions_share_one_ordered_queue() {
     let site = Site::mqtt("").await;
     let (mut reader, _) = Client::connect(&site, persistent("reader")).await;
@@ -155,6 +202,23 @@ async fn unacknowledged_messages_are_repeated_within_the_receive_maximum_even_af
     }
 }
 
+#[tokio::test]
+async fn a_resumed_session_repeats_its_messages_in_order_even_if_some_expire() {
+    let site = Site::mqtt("").await;
+    let ((mut reader, _), mut sender) = (Client::connect(&site, persistent("a")).await, Client::new(&site, "b").await);
+    reader.subscribe("a", with_qos(QoS::ExactlyOnce)).await;
+    for (number, expiry) in [(1, 0), (2, 1_000), (3, 0)] {
+        let properties = PublishProperties { message_expiry_interval: NonZeroU32::new(expiry), ..Default::default() };
+        let plain = message("a", &number.to_string(), QoS::ExactlyOnce);
+        sender.send(Publish { packet_id: Some(id(number)), properties: Some(properties), ..plain }).await;
+        reader.message().await;
+    }
+    let (mut reader, _) = Client::connect(&site, persistent("a")).await;
+    for payload in ["1", "2", "3"] {
+        assert_eq!(reader.message().await.payload, payload);
+    }
+}
+
 /// Starts two linked brokers without data directories.
 async fn pair() -> (Site, Site) {
     let node = || -> NodeBuilder { Node::builder().listen("/memory/0".parse().unwrap()) };
@@ -183,6 +247,54 @@ async fn a_client_takes_its_session_to_another_broker_after_the_will() {
     assert_eq!(new.take().await, Publish { dup: true, ..unacknowledged });
     new.publish(message("state", "online", QoS::AtLeastOnce)).await;
     assert_eq!([watcher.message().await.payload, watcher.message().await.payload], ["offline", "online"]);
+}
+
+#[tokio::test]
+async fn a_setting_gives_a_fresh_session_while_the_home_is_unreachable() {
+    let (home, other) = pair().await;
+    for site in [&home, &other] {
+        let (client, ack) = Client::connect(site, persistent("plug")).await;
+        assert_eq!(ack.session_present, std::ptr::eq(site, &other));
+        client.disconnect().await;
+    }
+    home.gateway.shutdown().await;
+    home.node.shutdown().await;
+    let (_, refusal) = Client::connect(&other, persistent("plug")).await;
+    assert_eq!(refusal.reason_code as u8, 0x88, "server unavailable");
+    other.gateway.reload(&toml::from_str("[limits]\nfresh_session_if_home_unreachable = true").unwrap()).unwrap();
+    for is_present in [false, true] {
+        let (_, ack) = Client::connect(&other, persistent("plug")).await;
+        assert_eq!((ack.reason_code as u8, ack.session_present), (0, is_present));
+    }
+}
+
+#[tokio::test]
+async fn a_will_from_a_partition_does_not_replace_what_its_client_has_retained_on_the_other_side() {
+    let node = || Node::builder().listen("/memory/0".parse().unwrap());
+    let [old, new] = [Site::of(node(), "mqtt = '127.0.0.1:0'").await, Site::of(node(), "mqtt = '127.0.0.1:0'").await];
+    let mut watcher = Client::new(&old, "watcher").await;
+    watcher.subscribe("#", with_qos(QoS::AtMostOnce)).await;
+    let device = |topic: &str| Connect { last_will: Some(will(topic, 0)), ..connect(topic, true, 0) };
+    let (silent, _) = Client::connect(&old, device("plug")).await;
+    // The keep-alive timeout of another client shows that some time has passed.
+    let _clock = Client::connect(&old, Connect { keep_alive: 1, ..device("clock") }).await;
+    assert_eq!(watcher.message().await.topic, "clock");
+    let (mut moved, _) = Client::connect(&new, device("plug")).await;
+    moved.publish(Publish { retain: true, ..message("plug", "online", QoS::AtLeastOnce) }).await;
+    drop(silent);
+    assert_eq!(watcher.message().await.payload, "offline");
+
+    new.node.connect(old.node.addresses()[0].clone()).await.unwrap();
+    soon(async {
+        loop {
+            watcher = Client::new(&old, "watcher").await;
+            watcher.subscribe("plug", with_qos(QoS::AtMostOnce)).await;
+            if watcher.message().await.payload == "online" {
+                break;
+            }
+        }
+    })
+    .await;
 }
 
 #[tokio::test]

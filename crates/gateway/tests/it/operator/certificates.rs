@@ -26,8 +26,12 @@ struct Fixture {
 }
 
 fn authority() -> CertifiedKey {
+    authority_until(2099)
+}
+
+fn authority_until(year: i32) -> CertifiedKey {
     let (mut params, key_pair) = (CertificateParams::default(), KeyPair::generate().unwrap());
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    (params.is_ca, params.not_after) = (IsCa::Ca(BasicConstraints::Unconstrained), date_time_ymd(year, 1, 1));
     CertifiedKey { cert: params.self_signed(&key_pair).unwrap(), key_pair }
 }
 
@@ -127,6 +131,17 @@ async fn a_client_without_an_optional_certificate_needs_a_password() {
     assert!(fixture.connect(Some(&issue(&ca, "ann", 1)), login("a", None, None)).await.is_ok());
     assert!(fixture.connect(None, login("a", Some("pbkdf2"), Some("secret"))).await.is_ok());
     assert_eq!(fixture.connect(None, login("a", None, None)).await.err(), Some(Some(NOT_AUTHORIZED)));
+}
+
+#[tokio::test]
+async fn an_expired_authority_admits_no_client() {
+    let (files, expired, valid) = (Files::new("expired-authority"), authority_until(2021), authority());
+    let trust = files.setting("client_ca", &format!("{}{}", expired.cert.pem(), valid.cert.pem()));
+    let fixture = Fixture::start(&files, &trust).await;
+    for (authority, is_accepted) in [(&expired, false), (&valid, true)] {
+        let result = fixture.connect(Some(&issue(authority, "ann", 1)), login("a", None, None)).await;
+        assert_eq!(result.is_ok(), is_accepted);
+    }
 }
 
 #[tokio::test]

@@ -1,8 +1,10 @@
 //! Password files and ACL files.
 
 use super::{Device, Files, NOT_AUTHORIZED, PASSWORDS, login, reload};
+use crate::mqtt::client::will;
 use crate::site::{Site, Stream, user};
 use rmqtt_codec::types::QoS;
+use rmqtt_codec::v5::Connect;
 
 const ACL: &str = "user sha512\ntopic #\n\npattern own/%c/#\npattern deny own/%c/secret\n";
 
@@ -60,6 +62,60 @@ async fn a_member_of_a_group_does_not_take_the_messages_that_it_is_denied() {
         assert_eq!(allowed.message().await.topic, "jobs/secret");
     }
     assert!(denied.is_connected().await, "its next packet answers the ping");
+}
+
+#[tokio::test]
+async fn a_member_of_a_group_that_loses_a_right_leaves_its_message_to_the_others() {
+    let files = Files::new("narrowed-member");
+    let acl = "user sha512\ntopic #\nuser pbkdf2\ntopic #\n";
+    let settings = files.setting("acl_file", acl) + &files.setting("password_file", PASSWORDS);
+    let site = Site::mqtt(&settings).await;
+    let mut narrowed = Device::new(&site, "narrowed", Some("pbkdf2")).await;
+    let mut allowed = Device::new(&site, "allowed", Some("sha512")).await;
+    let mut sender = Device::new(&site, "sender", Some("sha512")).await;
+    for member in [&mut narrowed, &mut allowed] {
+        member.subscribe(&["$share/workers/jobs/#"], QoS::AtLeastOnce).await;
+    }
+    files.setting("acl_file", &format!("{acl}topic deny jobs/secret\n"));
+    reload(&site, &settings);
+    for _ in 0..4 {
+        assert!(sender.publish("jobs/secret").await);
+        assert_eq!(allowed.message().await.topic, "jobs/secret");
+    }
+    assert!(!narrowed.is_connected().await);
+}
+
+#[tokio::test]
+async fn a_delayed_will_needs_the_right_when_it_is_due() {
+    let files = Files::new("delayed-will");
+    let settings = files.setting("acl_file", ACL) + &files.setting("password_file", PASSWORDS);
+    let site = Site::mqtt(&settings).await;
+    let (address, mut watcher) = (site.gateway.mqtt_address().unwrap(), Device::new(&site, "x", Some("sha512")).await);
+    watcher.subscribe(&["own/#"], QoS::AtMostOnce).await;
+    let mut devices = Vec::new();
+    for (id, delay) in [("denied", 1), ("allowed", 2)] {
+        let (last_will, login) = (Some(will(&format!("own/{id}"), delay)), login(id, Some("pbkdf2"), Some("secret")));
+        devices.push(Device::at(address, Connect { last_will, session_expiry_interval_secs: 9, ..login }).await);
+    }
+    files.setting("acl_file", &format!("{ACL}pattern deny own/denied"));
+    reload(&site, &settings);
+    drop(devices);
+    assert_eq!(watcher.message().await.topic, "own/allowed");
+}
+
+#[tokio::test]
+async fn stated_user_names_have_their_own_client_ids() {
+    let passwords = Files::new("stated").setting("password_file", PASSWORDS);
+    let listener = "[[listeners]]\naddress = '127.0.0.1:0'\n";
+    let site = Site::mqtt(&format!("{listener}anonymous = true\ntrust_user_names = true\n{listener}{passwords}")).await;
+    let mut devices = Vec::new();
+    for (listener, user) in [(1, "sha512"), (0, "sha512"), (0, "ann"), (0, "ann")] {
+        let address = site.gateway.listeners()[listener].1;
+        devices.push(Device::at(address, login("pump", Some(user), Some("secret"))).await.unwrap());
+    }
+    for (device, is_connected) in devices.iter_mut().zip([true, true, false, true]) {
+        assert_eq!(device.is_connected().await, is_connected);
+    }
 }
 
 #[tokio::test]

@@ -288,7 +288,9 @@ impl Storage {
     pub(crate) fn note_session_loss(&mut self, name: &str, count: u64, cause: &str, cx: &mut Context) {
         cx.counters_ext.session_dropped += count;
         if count > 0 {
-            self.warn_of_loss(format!("the session {name:?} has lost messages, because {cause}"), cx);
+            // The name of an MQTT session has quotes of its own, which would be hard to read if they were escaped.
+            let name = name.replace(char::is_control, "\u{fffd}");
+            self.warn_of_loss(format!("the session '{name}' has lost messages, because {cause}"), cx);
         }
     }
 

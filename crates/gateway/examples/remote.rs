@@ -1,0 +1,25 @@
+//! Runs a gateway in its own process, in front of a remote broker of any release.
+//!
+//!     cargo run -p enroute-gateway --example remote -- 127.0.0.1:7440 127.0.0.1:1883
+//!
+//! The broker sees all users as one client, so only the gateway's own settings can restrict them.
+
+use enroute_client::{Builder, parse_address};
+use enroute_gateway::{Gateway, GatewayConfig, parse_mqtt_address};
+use enroute_session::Options;
+use std::error::Error;
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let mut arguments = std::env::args().skip(1);
+    let broker = parse_address(&arguments.next().ok_or("give the address of a broker, such as 127.0.0.1:7440")?)?;
+    let mut config = GatewayConfig::default();
+    config.mqtt = Some(parse_mqtt_address(&arguments.next().ok_or("give the address at which to serve MQTT")?)?);
+    let connect = move |_, options: Options| {
+        let builder = Builder::new(broker.clone()).reconnect(options.reconnect);
+        builder.delivery_window(options.delivery_window).software(options.software).connect()
+    };
+    let gateway = Gateway::start(config, connect).await?;
+    println!("gateway mqtt://{}", gateway.address());
+    std::future::pending().await
+}

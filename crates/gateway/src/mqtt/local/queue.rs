@@ -1,0 +1,188 @@
+//! One queue for a session, from the separate subscriptions of its topic filters.
+
+use crate::mqtt::feed::{Arrival, Cause};
+use crate::mqtt::shared::with_qos;
+use crate::mqtt::stored::digest;
+use enroute_filter::{Event, Filter};
+use enroute_protocol::EventId;
+use enroute_session::{Client, ClientError, Delivery, DurableSubscription, Subscription};
+use futures::StreamExt;
+use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+/// Maximum events that wait for one subscription in memory.
+const MAX_BUFFERED: usize = 65_536;
+/// The number of latest events whose further copies are recognised.
+const MAX_RECENT: usize = 4_096;
+
+#[derive(Default)]
+pub(super) struct Queue {
+    /// The subscriptions with their keys. They take turns.
+    sources: VecDeque<(Arc<str>, Source)>,
+    unacknowledged: BTreeMap<u64, Event>,
+    last_sequence: u64,
+    /// The last sequence number that the current holder has received.
+    cursor: u64,
+    recent: VecDeque<EventId>,
+    recent_set: HashSet<EventId>,
+    /// The holder, which has to poll a new source.
+    waker: Option<Waker>,
+}
+
+/// The subscriptions at the broker for one topic filter.
+pub(super) struct Source {
+    filter: Filter,
+    /// The messages that only a connected client receives.
+    live: Subscription,
+    backlog: Option<Backlog>,
+}
+
+/// The QoS 1 and 2 messages of a subscription with such a QoS.
+enum Backlog {
+    Buffered(Subscription),
+    /// The consumer, and the sequence numbers of the events that it has not acknowledged.
+    Durable(DurableSubscription, VecDeque<(u64, EventId)>),
+}
+
+impl Source {
+    pub(super) async fn create(
+        client: &Client,
+        name: &str,
+        filter: &Filter,
+        is_queued: bool,
+        is_durable: bool,
+    ) -> Result<Source, ClientError> {
+        let subscribe = |kind: &str, filter: Filter| {
+            client.subscription(&format!("{kind} {:x}", digest(name)), filter).capacity(MAX_BUFFERED)
+        };
+        let queued = with_qos(filter, "IS NOT NULL");
+        let backlog = if is_durable {
+            let consumer = client.durable_handle_here(name).await?.force(true).consume(Some(queued)).await?;
+            Some(Backlog::Durable(consumer, VecDeque::new()))
+        } else if is_queued {
+            Some(Backlog::Buffered(subscribe("queued", queued).await?))
+        } else {
+            None
+        };
+        let live = subscribe("live", if is_queued { with_qos(filter, "IS NULL") } else { filter.clone() }).await?;
+        Ok(Source { filter: filter.clone(), live, backlog })
+    }
+
+    /// Ends the subscriptions, and discards the backlog.
+    pub(super) async fn delete(source: Option<Source>) {
+        if let Some(Backlog::Durable(consumer, _)) = source.and_then(|source| source.backlog)
+            && let Err(error) = consumer.client().delete_durable(consumer.name()).await
+        {
+            tracing::warn!(subscription = consumer.name(), %error, "cannot delete the backlog of an MQTT session");
+        }
+    }
+
+    /// Returns the next event, and whether it is from the backlog.
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Option<(Delivery, bool)> {
+        let queued = match &mut self.backlog {
+            Some(Backlog::Buffered(subscription)) => subscription.poll_next_unpin(context),
+            Some(Backlog::Durable(consumer, _)) => consumer.poll_next_unpin(context),
+            None => Poll::Pending,
+        };
+        if let Poll::Ready(Some(delivery)) = queued {
+            return Some((delivery, true));
+        }
+        let Poll::Ready(delivery) = self.live.poll_next_unpin(context) else { return None };
+        Some((delivery?, false))
+    }
+
+    /// Acknowledges the events before the oldest that is still needed, because acknowledgements are cumulative.
+    fn acknowledge(&mut self, unacknowledged: &BTreeMap<u64, Event>) {
+        let Some(Backlog::Durable(consumer, open)) = &mut self.backlog else { return };
+        let done = open.iter().take_while(|(sequence, _)| !unacknowledged.contains_key(sequence)).count();
+        if let Some((_, id)) = open.drain(..done).next_back() {
+            consumer.ack_nowait(id);
+        }
+    }
+}
+
+impl Queue {
+    pub(super) fn has(&self, key: &str, filter: &Filter, is_queued: bool) -> bool {
+        let is_same = |source: &Source| source.filter == *filter && source.backlog.is_some() == is_queued;
+        self.sources.iter().any(|(other, source)| **other == *key && is_same(source))
+    }
+
+    pub(super) fn insert(&mut self, key: Arc<str>, source: Source) {
+        self.sources.push_back((key, source));
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: &str) -> Option<Source> {
+        let index = self.sources.iter().position(|(other, _)| **other == *key)?;
+        self.sources.remove(index).map(|(_, source)| source)
+    }
+
+    pub(super) fn into_sources(self) -> Vec<Source> {
+        self.sources.into_iter().map(|(_, source)| source).collect()
+    }
+
+    /// Prepares the queue for a new holder, which gets the unacknowledged events again and no missed live ones.
+    pub(super) fn rewind(&mut self) {
+        self.cursor = 0;
+        for (_, source) in &mut self.sources {
+            while source.live.try_next().is_some() {}
+        }
+    }
+
+    pub(super) fn acknowledge(&mut self, sequences: &[u64]) {
+        for sequence in sequences {
+            self.unacknowledged.remove(sequence);
+        }
+        for (_, source) in &mut self.sources {
+            source.acknowledge(&self.unacknowledged);
+        }
+    }
+
+    pub(super) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Arrival> {
+        if let Some((&sequence, event)) = self.unacknowledged.range(self.cursor + 1..).next() {
+            self.cursor = sequence;
+            return Poll::Ready(arrival(event.clone(), Some(sequence), true));
+        }
+        for _ in 0..self.sources.len() {
+            self.sources.rotate_left(1);
+            while let Some((delivery, is_queued)) = self.sources[0].1.poll_next(context) {
+                if let Some(arrival) = self.accept(delivery, is_queued) {
+                    return Poll::Ready(arrival);
+                }
+            }
+        }
+        self.waker = Some(context.waker().clone());
+        Poll::Pending
+    }
+
+    /// Takes an event from the first source, unless an overlapping subscription has brought it already.
+    fn accept(&mut self, Delivery { id, event, .. }: Delivery, is_queued: bool) -> Option<Arrival> {
+        let is_new = self.recent_set.insert(id);
+        self.recent.extend(is_new.then_some(id));
+        if self.recent.len() > MAX_RECENT
+            && let Some(oldest) = self.recent.pop_front()
+        {
+            self.recent_set.remove(&oldest);
+        }
+        if !is_queued {
+            return is_new.then(|| arrival(event, None, false));
+        }
+        self.last_sequence += 1;
+        self.cursor = self.last_sequence;
+        self.unacknowledged.extend(is_new.then(|| (self.cursor, event.clone())));
+        let source = &mut self.sources[0].1;
+        if let Some(Backlog::Durable(_, open)) = &mut source.backlog {
+            open.push_back((self.cursor, id));
+        }
+        source.acknowledge(&self.unacknowledged);
+        is_new.then(|| arrival(event, Some(self.cursor), false))
+    }
+}
+
+fn arrival(event: Event, sequence: Option<u64>, is_redelivery: bool) -> Arrival {
+    Arrival { event, cause: Cause::Queued { sequence, age: Duration::ZERO, is_durable: false, is_redelivery } }
+}
