@@ -60,12 +60,16 @@ fn included_files_are_read_in_order_and_each_starts_without_a_listener() {
     let scratch = Scratch::new("include");
     std::fs::create_dir(scratch.path("conf.d")).unwrap();
     scratch.write("conf.d/a.conf", "allow_anonymous true\nlistener 1884 127.0.0.1\nmax_inflight_messages 5");
+    scratch.write("conf.d/d.conf", "max_queued_messages 10");
     scratch.write("conf.d/B.conf", "allow_anonymous false\nprotocol websockets\npersistent_client_expiration 2m");
     scratch.write("conf.d/c.conf.disabled", "allow_anonymous true");
     let result = import(&scratch, "listener 1883 127.0.0.1\ninclude_dir conf.d\nmax_connections 5").succeeds();
     assert_eq!(listeners(&result.stdout), ["127.0.0.1:1883 max_connections", "127.0.0.1:1884"]);
     assert!(result.stderr.contains("B.conf:2: protocol"), "{result:?}");
-    assert!(result.stdout.contains("max_inflight = 5\nmax_session_expiry = \"60d\"\n"), "{result:?}");
+    assert!(
+        result.stdout.contains("max_inflight = 5\nmax_queued_messages = 15\nmax_session_expiry = \"60d\"\n"),
+        "{result:?}"
+    );
 }
 
 #[test]
@@ -89,4 +93,18 @@ fn an_imported_broker_admits_only_its_users_and_lists_them() {
     }
     assert_eq!(broker.run(&["status", "--json", "--devices"], "").json()["connection"]["version"], "3.1.1");
     assert_eq!(broker.run(&["status", "--devices", "valve"], "").succeeds().stdout, "");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_password_is_appended_on_a_line_of_its_own() {
+    let scratch = Scratch::new("append");
+    let (file, password) = (scratch.write("users", "# no line break"), scratch.write("password", "secret"));
+    for name in ["ann", "bob"] {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_enroute"));
+        command.args(["config", "password", name]).stdin(std::fs::File::open(&password).unwrap());
+        assert!(command.stdout(std::fs::File::options().append(true).open(&file).unwrap()).status().unwrap().success());
+    }
+    let text = std::fs::read_to_string(file).unwrap();
+    assert_eq!(text.lines().map(|line| &line[..3]).collect::<Vec<_>>(), ["# n", "ann", "bob"]);
 }

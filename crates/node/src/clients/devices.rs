@@ -22,7 +22,9 @@ pub(crate) async fn answer(
             let page = directory.page(search, after).await;
             page.map(ReplyExt::Devices).map_err(|reason| RejectionKind::InvalidArgument.refusal(reason))
         }
-        (CommandExt::ListDevices { .. }, None) => Err(RejectionKind::Unsupported.refusal("MQTT is not enabled")),
+        (CommandExt::ListDevices { .. }, None) => {
+            Err(RejectionKind::Unsupported.refusal("MQTT is not enabled, or is still starting"))
+        }
         _ => Ok(ReplyExt::Status(Box::new(context.status_ext().await.unwrap_or_default()))),
     };
     match reply {

@@ -253,6 +253,8 @@ fn parse_failure(source: impl Display, error: String) -> Failure {
         "the line has curly quotes: write strings between plain quotes, \" or '"
     } else if error.contains("```") {
         "the lines with ``` are Markdown: remove them"
+    } else if source.to_string().ends_with("mosquitto.conf") {
+        "convert a Mosquitto configuration with `enroute config import`"
     } else {
         "`enroute config example` prints every setting with an explanation"
     };

@@ -3,6 +3,7 @@
 use crate::failure::{Context, Failure};
 use crate::output::{print, tell};
 use std::io::{BufRead, IsTerminal, Read};
+use std::path::Path;
 
 /// The longest password that MQTT can carry.
 const MAX_PASSWORD_BYTES: usize = u16::MAX as usize;
@@ -29,5 +30,12 @@ pub(super) fn run(name: &str) -> Result<(), Failure> {
         return Err(Failure::new(format!("a password has 1 to {MAX_PASSWORD_BYTES} bytes"))
             .hint("pass it as the first line of standard input"));
     }
-    print(format_args!("{name}:{}", enroute_gateway::hash_password(password)))
+    let separator = if continues_a_line() { "\n" } else { "" };
+    print(format_args!("{separator}{name}:{}", enroute_gateway::hash_password(password)))
+}
+
+/// Returns whether the output is appended to a file whose last line has no line break.
+fn continues_a_line() -> bool {
+    let output = Path::new("/dev/stdout");
+    output.is_file() && std::fs::read(output).is_ok_and(|text| text.last().is_some_and(|last| *last != b'\n'))
 }

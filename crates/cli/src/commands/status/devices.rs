@@ -26,7 +26,7 @@ pub(super) async fn list(client: &Client, search: &str, is_json: bool) -> Result
     }
     match is_json {
         true => {}
-        false if table.is_empty() => tell("no MQTT client was found"),
+        false if table.is_empty() => tell("no MQTT client was found at this broker; other brokers list their own"),
         false => output.line(table)?,
     }
     output.flush()

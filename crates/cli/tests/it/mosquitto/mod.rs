@@ -55,7 +55,7 @@ impl View {
             }
         }
         // A server that stops may or may not send a last will before it closes the other connections. After a crash,
-        // Enroute does not know which messages it has sent.
+        // Enroute marks every queued message as one that it may have sent.
         for message in messages.iter_mut().filter(|_| is_after_restart) {
             message.dup = false;
         }
@@ -80,11 +80,18 @@ fn has_extra_copies(ours: &Seen, theirs: &Seen) -> bool {
     ours.messages.iter().any(|message| copies(ours, message) > copies(theirs, message))
 }
 
+/// Returns whether Enroute repeats a message without the DUP flag.
+fn lacks_dup_flag(ours: &Seen, theirs: &Seen) -> bool {
+    let has_flag = |message| ours.messages.iter().any(|copy| copy.dup && is_same(copy, message));
+    theirs.messages.iter().any(|message| message.dup && !has_flag(message))
+}
+
 /// Returns the number of messages that were compared, or the first difference with the steps that led to it.
 fn compare(mosquitto: &Path, seed: u64) -> Result<usize, String> {
     let mut reference = Server::new(Some(mosquitto.to_owned()), Scratch::new(&format!("mosquitto-{seed}")));
     let mut enroute = Server::new(None, Scratch::new(&format!("not-mosquitto-{seed}")));
     let (mut history, mut compared, mut is_after_restart) = (String::new(), 0, [false; CLIENTS]);
+    let mut is_after_shutdown = [false; CLIENTS];
     for (number, step @ (actor, operation)) in schedule(seed, STEPS).iter().enumerate() {
         history += &format!("{number:3} client{actor} {operation:?}\n");
         let failure = |what: String| format!("{history}seed {seed}, step {number}: {what}");
@@ -93,14 +100,16 @@ fn compare(mosquitto: &Path, seed: u64) -> Result<usize, String> {
         let ours = enroute.perform(step, &awaited).map_err(|error| failure(format!("Enroute: {error}")))?;
         for (client, (ours, theirs)) in ours.iter().zip(&theirs).enumerate() {
             let [our_view, their_view] = [ours, theirs].map(|seen| View::of(seen, operation, is_after_restart[client]));
-            if our_view != their_view || has_extra_copies(ours, theirs) {
+            let is_unmarked = !is_after_shutdown[client] && lacks_dup_flag(ours, theirs);
+            if our_view != their_view || has_extra_copies(ours, theirs) || is_unmarked {
                 return Err(failure(format!("client{client} differs\n  Enroute:   {ours:?}\n  Mosquitto: {theirs:?}")));
             }
             compared += our_view.messages.len();
         }
         match operation {
-            Operation::Restart { .. } => is_after_restart = [true; CLIENTS],
-            _ => is_after_restart[*actor] = false,
+            Operation::Restart { is_crash: true } => is_after_restart = [true; CLIENTS],
+            Operation::Restart { is_crash: false } => [is_after_restart, is_after_shutdown] = [[true; CLIENTS]; 2],
+            _ => (is_after_restart[*actor], is_after_shutdown[*actor]) = (false, false),
         }
     }
     Ok(compared)

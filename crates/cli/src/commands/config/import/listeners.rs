@@ -138,7 +138,9 @@ impl Import<'_> {
             self.note("without a password file, clients can claim any user name, as they can in Mosquitto".into());
         }
         if !is_anonymous && !has_passwords && !is_named_by_certificate && obstacles.is_empty() {
-            self.note("a listener has no password file and no `allow_anonymous true`, so it admits nobody".into());
+            self.note(
+                "a listener has no password file and no `allow_anonymous true`, so it refuses all clients".into(),
+            );
         }
         if is_id_from_user {
             settings.set("client_id_from_user", true);

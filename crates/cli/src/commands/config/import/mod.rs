@@ -2,7 +2,7 @@
 //!
 //! No listener is more open than the original. One whose restrictions cannot be converted refuses all clients. Access
 //! rules keep local programs from publishing and subscribing through the broker's own port, but leave them the admin
-//! right. The password file and the ACL file are used as they are.
+//! right, which gives no access to messages or sessions. The password file and the ACL file are used as they are.
 
 mod listeners;
 mod options;
@@ -22,12 +22,14 @@ use std::path::{Path, PathBuf};
 
 /// Mosquitto keeps sessions for ever by default.
 const NO_EXPIRY: &str = "36500d";
+/// Mosquitto's default of `max_inflight_messages`.
+const MOSQUITTO_MAX_INFLIGHT: i64 = 20;
 /// The directories of the two Debian packages. Neither service can write to that of the other.
 const MOSQUITTO_DATA: &str = "/var/lib/mosquitto";
 const ENROUTE_DATA: &str = "/var/lib/enroute";
 
 const ALLOW_LIST: &str = "\
-# Other brokers can read every message. This peer id belongs to nobody: replace it with those of your brokers.
+# Other brokers can read every message. This peer id is a placeholder: replace it with those of your brokers.
 allow = [\"QmNLei78zWmzUdbeRB3CiUfAizWUrbeeZh5K1rhAQKCh51\"]
 ";
 
@@ -161,6 +163,10 @@ impl Import<'_> {
                 }
                 Scope::Global => global.0.push(directive),
                 Scope::Unsupported(reason) => self.skip(&directive, reason),
+                Scope::Unknown => {
+                    let failure = directive.invalid("this is not a Mosquitto option");
+                    return Err(failure.hint("correct its name, or remove the line"));
+                }
             }
         }
         if listeners.len() > 1 && listeners[0].get("port").or(listeners[0].get("bind_address")).is_none() {
@@ -198,6 +204,11 @@ impl Import<'_> {
         ] {
             let Some(option) = global.get(name) else { continue };
             match option.number()? {
+                // Mosquitto does not count the messages in flight.
+                limit if name == "max_queued_messages" && limit > 0 => {
+                    let in_flight = global.positive("max_inflight_messages")?.unwrap_or(MOSQUITTO_MAX_INFLIGHT);
+                    limits.set(setting, limit.saturating_add(in_flight).min(largest));
+                }
                 limit if (1..=largest).contains(&limit) => limits.set(setting, limit),
                 _ if largest == payload => self.skip(option, "a message has at most 1 MiB"),
                 _ => self.skip(option, &format!("`{setting}` cannot be unlimited, so its default applies")),

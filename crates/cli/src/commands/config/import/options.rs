@@ -14,9 +14,11 @@ pub(super) enum Scope {
     Global,
     /// It has no equivalent, for this reason.
     Unsupported(&'static str),
+    /// Mosquitto has no such option. It may be a mistyped restriction, so it must not be skipped.
+    Unknown,
 }
 
-/// Options that restrict clients in a way that the gateway cannot. Their listeners must not admit anybody.
+/// Options that restrict clients in a way that the gateway cannot. Their listeners must refuse all clients.
 pub(super) const RESTRICTIONS: [(&str, &str); 7] = [
     ("plugin", PLUGINS),
     ("auth_plugin", PLUGINS),
@@ -26,6 +28,14 @@ pub(super) const RESTRICTIONS: [(&str, &str); 7] = [
     ("psk_hint", "TLS with pre-shared keys is not supported; use client certificates or passwords"),
     ("enable_proxy_protocol", "the PROXY protocol is not supported"),
 ];
+
+/// The remaining options of Mosquitto 1.4 to 2.1.
+const WITHOUT_EQUIVALENT: &str = "\
+    allow_duplicate_messages allow_zero_length_clientid auth_plugin_deny_special_chars auto_id_prefix \
+    check_retain_source disable_client_cert_date_checks enable_control_api ffdc_output global_max_clients \
+    listener_auto_id_prefix max_log_entries max_topic_alias_broker memory_limit packet_buffer_size \
+    proxy_protocol_v2_require_tls retain_expiry_interval retained_persistence retry_interval store_clean_interval \
+    tls_engine tls_engine_kpass_sha1 tls_keyform trace_level trace_output upgrade_outgoing_qos websockets_headers_size";
 
 const PLUGINS: &str = "plugins are not supported; move their users to a password file and an ACL file";
 const BRIDGES: &str = "bridges are not converted; connect Enroute brokers with `peers`, or let a Mosquitto bridge \
@@ -91,7 +101,9 @@ pub(super) fn scope(name: &str) -> Scope {
         _ if ["bridge_", "local_", "remote_", "notification"].iter().any(|start| name.starts_with(start)) => BRIDGES,
         _ if name.starts_with("auth_opt_") || name.starts_with("plugin_opt_") => PLUGINS,
         _ if name.starts_with("log_") => "the broker logs to standard error; see --log",
-        _ => "there is no such setting",
+        "accept_protocol_version" | "accept_protocol_versions" => "clients may use MQTT 3.1, 3.1.1 and 5",
+        _ if WITHOUT_EQUIVALENT.split_whitespace().any(|known| known == name) => "Enroute has no such setting",
+        _ => return Scope::Unknown,
     };
     Scope::Unsupported(reason)
 }
