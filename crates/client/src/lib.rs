@@ -55,7 +55,7 @@ pub use enroute_session::{
     Replay, RequestError, ResumeToken, SharedSubscription, Sharing, SlowSubscriber, StartPosition, StatusReport,
     Subscribe, Subscribed, Subscription, SubscriptionTrace, Task, Trace, Verdict, WaitingEvent, WhenFull, chain_digest,
 };
-pub use enroute_session::{KEEP_ALIVE_RANGE, LinkTraffic};
+pub use enroute_session::{DiskUsage, KEEP_ALIVE_RANGE, LinkTraffic, Resources};
 pub use enroute_session::{KeyedReceipt, TraceContext};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use enroute_wire::WireError;

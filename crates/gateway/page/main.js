@@ -32,6 +32,7 @@ function show(status, now) {
   showTroubles(now);
   showHeader();
   showRates();
+  showResources(status.resources, now);
   showMap();
   showChosen();
   showCovering();
@@ -87,6 +88,7 @@ function explainSilence(problem) {
     if (token) setText(byId("login-problem"), problem.detail);
     byId("login").hidden = false;
     byId("main").hidden = true;
+    durablePanel.close();
     byId("token").focus();
   }
   setText(byId("fresh"), shownAt ? `No response since ${clock(shownAt)}. The data below is stale.` : "No response");

@@ -4,7 +4,7 @@ const FEW_ROWS = 10;
 const REORDERED = 5000;
 
 class Table {
-  /** A column has a title, a value, and may have `text` for people, `go` for a broker's id, and `bad`. */
+  /** A column has a title, a value, and may have `text` for people, `go` for a broker's id, `open`, and `bad`. */
   constructor(title, columns, { key, none, sort = 0, isDown = true }) {
     Object.assign(this, {
       title,
@@ -106,7 +106,9 @@ class Table {
       const value = (column.text ?? column.value)(row);
       const text = typeof value === "number" ? number(value) : value;
       if (column.go && cell.textContent !== text) cell.replaceChildren(linkTo(column.go(row)));
-      else if (!column.go) setText(cell, text);
+      else if (column.open && cell.textContent !== text)
+        cell.replaceChildren(html("button", { class: "link", click: () => column.open(row) }, text));
+      else if (!column.go && !column.open) setText(cell, text);
       if (column.bad) cell.classList.toggle("bad", Boolean(column.bad(row)));
     });
   }
@@ -229,7 +231,7 @@ const tables = {
   durable: new Table(
     "Durable subscriptions",
     [
-      { title: "Name", value: (one) => one.name },
+      { title: "Name", value: (one) => one.name, open: (one) => durablePanel.open(one.name) },
       { title: "Filter", value: (one) => one.filter },
       count("Backlog", (one) => one.waiting),
       count(
@@ -272,6 +274,7 @@ const deviceSearch = html("input", {
   "aria-label": "Find an MQTT client",
   autocomplete: "off",
 });
+tables.durable.box.after(byId("durable"));
 tables.devices.heading.after(html("div", { class: "heading" }, deviceTotals, deviceSearch));
 
 /** The status lists only the largest backlogs, so the broker does the searching. */
@@ -296,6 +299,7 @@ function showTables() {
   tables.leaves.show([...network.leaves.values()]);
   tables.brokers.show([...network.brokers.values()]);
   tables.durable.show(network.status.extension?.durable ?? network.broker.durable.subscriptions);
+  durablePanel.update(tables.durable.rows);
   tables.groups.show(network.broker.groups);
   tables.refused.show(network.status.refused);
 }

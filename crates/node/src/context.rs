@@ -8,6 +8,7 @@ use crate::health::{HealthTracker, Problems};
 use crate::links::connection_limit::ConnectionLimit;
 use crate::links::swarm::{DialStatus, SwarmCommand};
 use crate::neighbours::LinkLimits;
+use crate::resources::ResourceMeter;
 use crate::security::access::Access;
 use crate::security::admission::Admission;
 use crate::security::signatures::VerifiedRecords;
@@ -62,6 +63,7 @@ pub(crate) struct Context {
     /// The source of the MQTT clients in the status.
     pub(crate) devices: Mutex<Option<Arc<dyn enroute_session::DeviceDirectory>>>,
     pub(crate) health: HealthTracker,
+    resources: ResourceMeter,
     pub(crate) remote_addresses: RemoteAddresses,
     pub(crate) admission: Admission,
     /// The invitation that this broker presents to others.
@@ -182,6 +184,7 @@ impl Context {
             problems: Problems::default(),
             devices: Mutex::default(),
             health: HealthTracker::new(),
+            resources: ResourceMeter::new(),
             remote_addresses: RemoteAddresses::default(),
             admission: parts.admission,
             invitation: parts.invitation,
@@ -407,6 +410,7 @@ impl Context {
                 report.client_addresses.insert(client.client, address);
             }
         }
+        report.resources = Some(self.resources.measure(self.config.data_dir.as_deref()).await);
         let devices = self.devices.lock().clone();
         if let Some(devices) = devices {
             report.mqtt = devices.status().await;

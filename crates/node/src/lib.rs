@@ -59,6 +59,7 @@ mod health;
 mod links;
 mod neighbours;
 mod node;
+mod resources;
 mod security;
 mod storage;
 
@@ -87,8 +88,8 @@ pub use enroute_session::{
     ConsumerOptions, DurableHandle, DurableInfo, DurableListing, DurableOptions, GroupMessage, GroupOptions,
     IncompleteReplay, InvalidResumeToken, Message, ResumeToken, StartPosition, WaitingEvent,
 };
+pub use enroute_session::{DiskUsage, LinkTraffic, ProducerInfo, Resources, chain_digest};
 pub use enroute_session::{KeyedReceipt, TraceContext};
-pub use enroute_session::{LinkTraffic, ProducerInfo, chain_digest};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use error::NodeError;
 pub use libp2p::identity::Keypair;

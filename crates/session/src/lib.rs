@@ -84,6 +84,7 @@ pub use status::node::{
     AccessStatus, ClientStatus, LinkQueueStatus, LinkReason, MemberStatus, NodeStatus, PeerStatus, RefusedStatus,
 };
 pub use status::report::{DroppedEvents, LinkCompression, LinkTraffic, StatusReport};
+pub use status::resources::{DiskUsage, Resources};
 pub use trace_context::TraceContext;
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! `enroute top`: a live view of a broker's problems and its slowest and busiest clients and links.
 
-use super::status::{Names, client_address, devices_summary, durable_table, health, no_status};
+use super::status::{Names, client_address, devices_summary, durable_table, health, no_status, resource_usage};
 use crate::connection::BrokerOption;
 use crate::failure::Failure;
 use crate::output::{Output, reader_gone};
@@ -8,7 +8,7 @@ use crate::runtime::{Interrupts, current_thread};
 use crate::table::{Table, count};
 use clap::Args;
 use enroute_broker::GroupStatus;
-use enroute_client::{Client, ClientStatus, LinkQueueStatus, NodeStatus, StatusReport};
+use enroute_client::{Client, ClientStatus, LinkQueueStatus, NodeStatus, Resources, StatusReport};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,23 +44,25 @@ async fn watch(client: &Client, once: bool) -> Result<(), Failure> {
     let once = once || !output.is_terminal();
     let mut pause = interval(REFRESH_INTERVAL);
     pause.tick().await;
-    let (mut before, mut then) = (client.status().await.map_err(no_status)?, Instant::now());
+    let (mut before, mut then) = (client.status_report().await.map_err(no_status)?, Instant::now());
     loop {
         pause.tick().await;
         let (report, now) = (client.status_report().await.map_err(no_status)?, Instant::now());
-        let rates = Rates { before: &before, seconds: now.duration_since(then).as_secs_f64() };
+        let seconds = now.duration_since(then).as_secs_f64();
+        let rates = Rates { before: &before.status, resources_before: before.resources, seconds };
         if once {
             output.line(rates.render(&report, usize::MAX))?;
             return output.flush();
         }
         output.redraw(&rates.render(&report, MAX_ROWS))?;
-        (before, then) = (report.status, now);
+        (before, then) = (report, now);
     }
 }
 
 /// Computes rates from two status samples.
 struct Rates<'a> {
     before: &'a NodeStatus,
+    resources_before: Option<Resources>,
     /// The time since `before` was sampled.
     seconds: f64,
 }
@@ -71,6 +73,14 @@ type Ranked = ([f64; 3], Vec<String>);
 impl Rates<'_> {
     fn of(&self, now: u64, before: u64) -> f64 {
         now.saturating_sub(before) as f64 / self.seconds
+    }
+
+    /// Returns the line about CPU, memory and disk with a line break before it, or nothing for an older broker.
+    fn resources(&self, report: &StatusReport) -> String {
+        let Some((now, before)) = report.resources.zip(self.resources_before) else { return String::new() };
+        let usage = resource_usage(&now, Some((&before, self.seconds)));
+        let parts: Vec<String> = usage.iter().map(|(label, value)| format!("{label}: {value}")).collect();
+        format!("\n{}", parts.join("; "))
     }
 
     fn render(&self, report: &StatusReport, rows: usize) -> String {
@@ -91,8 +101,9 @@ impl Rates<'_> {
             health += &format!("\n  and {more} more (`enroute status` shows all)");
         }
         let mqtt = report.mqtt.as_ref().map(|mqtt| format!("\nMQTT: {}", devices_summary(mqtt))).unwrap_or_default();
+        let resources = self.resources(report);
         let mut text = format!(
-            "{health}\nevents/s: {published} published, {delivered} delivered, {forwarded} forwarded{mqtt}\n\n\
+            "{health}{resources}\nevents/s: {published} published, {delivered} delivered, {forwarded} forwarded{mqtt}\n\n\
              {clients}\n\n{links}"
         );
         let groups = self.groups(&status.broker.groups);
@@ -190,7 +201,7 @@ mod tests {
         let status = |clients| NodeStatus { clients, ..NodeStatus::default() };
         let before = status(vec![client(1, 10, 5, 0), client(2, 10, 0, 0), client(3, 0, 0, 0), client(4, 0, 0, 0)]);
         let now = status(vec![client(1, 10, 5, 0), client(2, 2_010, 0, 0), client(3, 5, 50, 0), client(4, 0, 0, 64)]);
-        let text = Rates { before: &before, seconds: 2.0 }.render(&now.into(), 3);
+        let text = Rates { before: &before, resources_before: None, seconds: 2.0 }.render(&now.into(), 3);
         let expected = "
 clients, 1 more
   client  delivered/s  dropped/s  queued  name  address

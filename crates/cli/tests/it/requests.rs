@@ -50,4 +50,5 @@ fn top_prints_once_without_a_terminal() {
     let _subscriber = there.subscriber(&["TRUE"]);
     let top = there.run(&["top"], "");
     assert!(top.code == Some(0) && top.stdout.contains("\nclients\n") && top.stdout.contains(busy), "{top:?}");
+    assert!(top.stdout.contains("\nCPU: "), "{top:?}");
 }

@@ -11,7 +11,7 @@ use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::IntoResponse;
 use enroute_protocol::{DurableInfo, GroupStatus, MqttStatus};
-use enroute_session::{Health, NodeStatus, StatusReport};
+use enroute_session::{Health, NodeStatus, Resources, StatusReport};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -123,11 +123,29 @@ fn families(report: &StatusReport) -> Vec<Family> {
     families.push(of_problems(&report.health));
     families.extend(report.extension.iter().flat_map(|extension| of_durable(&extension.durable)));
     families.extend(report.mqtt.iter().flat_map(of_mqtt));
+    families.extend(report.resources.iter().flat_map(of_resources));
     families.extend(of_links(status));
     families.extend(of_groups(status));
     let software = [(label("software", &status.software), 1.0)];
     families.push(Family::new("build_info", "The broker's software version and name.", false, software));
     families
+}
+
+/// The CPU time, memory and disk space. A resource that the broker has not measured has no series.
+fn of_resources(resources: &Resources) -> [Family; 6] {
+    let Resources { start_time_seconds, cpu_time_us, memory_bytes, disk, .. } = *resources;
+    let gauge = |name, help, value: Option<u64>| {
+        Family::new(name, help, false, BTreeMap::from_iter(value.map(|value| (String::new(), value as f64))))
+    };
+    let cpu_time = BTreeMap::from_iter(cpu_time_us.map(|time| (String::new(), time as f64 / 1e6)));
+    [
+        Family::new("process_cpu_seconds", "User and system CPU time of the broker's process.", true, cpu_time),
+        gauge("process_resident_memory_bytes", "Resident memory of the broker's process.", memory_bytes),
+        gauge("process_start_time_seconds", "Unix time at which the broker started.", Some(start_time_seconds)),
+        gauge("log_size_bytes", "Size of the log's files, including reserved space.", disk.map(|it| it.log_bytes)),
+        gauge("disk_available_bytes", "Free space in the log's file system.", disk.map(|it| it.available_bytes)),
+        gauge("disk_size_bytes", "Size of the log's file system.", disk.map(|it| it.size_bytes)),
+    ]
 }
 
 /// Returns the series of each neighbour. A neighbour can briefly have two links, which are added up.

@@ -19,6 +19,7 @@ const SCRIPT: &str = concat!(
     include_str!("../../page/network.js"),
     include_str!("../../page/trouble.js"),
     include_str!("../../page/rates.js"),
+    include_str!("../../page/resources.js"),
     include_str!("../../page/places.js"),
     include_str!("../../page/labels.js"),
     include_str!("../../page/map.js"),
@@ -26,6 +27,7 @@ const SCRIPT: &str = concat!(
     include_str!("../../page/covering.js"),
     include_str!("../../page/filter.js"),
     include_str!("../../page/trace.js"),
+    include_str!("../../page/durable.js"),
     include_str!("../../page/tables.js"),
     include_str!("../../page/main.js"),
 );

@@ -1,6 +1,6 @@
 //! Health, status and metrics endpoints.
 
-use crate::site::{Site, soon, user};
+use crate::site::{Site, scratch, soon, user};
 use enroute_node::{Node, NodeStatus};
 
 #[tokio::test]
@@ -52,4 +52,29 @@ async fn status_and_metrics_count_events() {
         let published = format!("# TYPE {family} counter\nenroute_published_total 2\n");
         assert!(answer.body.contains(&published) && answer.body.contains(&out), "{}", answer.body);
     }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn metrics_measure_cpu_memory_and_disk() {
+    let value = |metrics: &str, name: &str| -> Option<f64> {
+        metrics.lines().find_map(|line| line.strip_prefix(&format!("enroute_{name} "))?.parse().ok())
+    };
+    let directory = scratch("resources");
+    let site = Site::of(Node::builder().data_dir(&directory), "").await;
+    let before = site.call("GET /metrics", "", "").await.body;
+    assert_eq!(site.call("POST /v1/topics/large?durable", "", vec![0xff; 500_000]).await.status, 200);
+    let after = site.call("GET /metrics", "", "").await.body;
+    let now = |name| value(&after, name).unwrap_or_else(|| panic!("{name} is not in {after}"));
+
+    assert!(now("process_cpu_seconds_total") > value(&before, "process_cpu_seconds_total").unwrap());
+    assert!(now("process_resident_memory_bytes") > 1e6);
+    assert_eq!(value(&before, "process_start_time_seconds"), Some(now("process_start_time_seconds")));
+    assert_eq!(value(&before, "log_size_bytes"), Some(0.0));
+    assert!(now("log_size_bytes") > 500_000.0 && now("log_size_bytes") < now("disk_size_bytes"));
+    assert!(now("disk_available_bytes") > 0.0 && now("disk_available_bytes") < now("disk_size_bytes"));
+
+    let without_disk = Site::start().await.call("GET /metrics", "", "").await.body;
+    assert!(value(&without_disk, "process_resident_memory_bytes").is_some());
+    assert!(!without_disk.contains("enroute_disk_") && !without_disk.contains("enroute_log_size"), "{without_disk}");
 }

@@ -34,7 +34,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use writer::Writer;
 
-const LOG_DIRECTORY: &str = "log";
+pub(crate) const LOG_DIRECTORY: &str = "log";
 const STATE_FILE: &str = "log.state";
 /// The kind of [`Problem`] for a damaged, repaired or restored log.
 const LOG_DAMAGED: &str = "log_damaged";

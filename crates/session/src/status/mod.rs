@@ -4,4 +4,5 @@ pub(crate) mod devices;
 pub(crate) mod health;
 pub(crate) mod node;
 pub(crate) mod report;
+pub(crate) mod resources;
 pub(crate) mod revocations;

@@ -1,7 +1,7 @@
 //! The complete status of a broker: the released [`NodeStatus`] and the members that were added beside it.
 
 use crate::status::health::{Health, HealthMonitor};
-use crate::{Client, ClientError, ClientStatus, NodeStatus};
+use crate::{Client, ClientError, ClientStatus, NodeStatus, Resources};
 use enroute_filter::Event;
 use enroute_protocol::{MqttStatus, StatusExt};
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,8 @@ pub struct StatusReport {
     pub mqtt: Option<MqttStatus>,
     /// The compression of each link, by [`LinkQueueStatus::link`](crate::LinkQueueStatus::link).
     pub link_compression: BTreeMap<u64, LinkCompression>,
+    /// The CPU time, memory and disk space, or `None` if the broker is older than 0.1.2.
+    pub resources: Option<Resources>,
 }
 
 /// The compression of a link between brokers. The byte counts cover only the events that were compressed.
@@ -101,6 +103,7 @@ struct Additions {
     client_addresses: BTreeMap<u64, String>,
     mqtt: Option<MqttStatus>,
     link_compression: BTreeMap<u64, LinkCompression>,
+    resources: Option<Resources>,
 }
 
 impl StatusReport {
@@ -113,7 +116,7 @@ impl StatusReport {
     /// [`ClientError::Protocol`] if the text is not a broker's status.
     pub fn from_json(json: &str) -> Result<StatusReport, ClientError> {
         let status: NodeStatus = serde_json::from_str(json).map_err(ClientError::protocol)?;
-        let Additions { health, extension, dropped, client_addresses, link_compression, link_traffic, mqtt } =
+        let Additions { health, extension, dropped, client_addresses, link_compression, link_traffic, mqtt, resources } =
             serde_json::from_str(json).map_err(ClientError::protocol)?;
         let (health, dropped) = match health {
             Some(health) => (health, dropped),
@@ -127,6 +130,7 @@ impl StatusReport {
             link_compression,
             link_traffic,
             mqtt,
+            resources,
             ..StatusReport::from(status)
         })
     }
@@ -214,6 +218,7 @@ mod tests {
         report.health = Health::new(vec![Problem::new("from_a_later_release", "a cause", "a remedy")]);
         report.extension = Some(StatusExt::default());
         report.dropped.links = 3;
+        report.resources = Some(Resources { memory_bytes: Some(1 << 20), ..Resources::default() });
         report.client_addresses.insert(7, "192.0.2.1:4000".into());
         assert_eq!(report.client_names.values().collect::<Vec<_>>(), ["billing", "mqtt5 this as that"]);
 

@@ -3,6 +3,7 @@
 mod devices;
 mod health;
 mod names;
+mod resources;
 mod summary;
 mod tables;
 
@@ -16,6 +17,7 @@ pub(crate) use devices::devices_summary;
 use enroute_client::{ClientError, StatusReport};
 pub(crate) use health::health;
 pub(crate) use names::Names;
+pub(crate) use resources::resource_usage;
 pub(crate) use tables::{client_address, durable_table};
 
 /// The most rows of each table without `--details`.

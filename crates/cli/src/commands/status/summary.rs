@@ -63,6 +63,9 @@ pub(super) fn summary(report: &StatusReport, names: &Names<'_>, details: bool) -
     if let Some(mqtt) = &report.mqtt {
         lines.add("MQTT", super::devices_summary(mqtt));
     }
+    for (label, value) in report.resources.iter().flat_map(|resources| super::resource_usage(resources, None)) {
+        lines.add(label, value);
+    }
     add_counters(&mut lines, report);
     if details {
         add_details(&mut lines, status);

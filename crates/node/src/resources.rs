@@ -1,0 +1,82 @@
+//! Measures the CPU time, memory and disk space for the status.
+
+use crate::clock::unix_seconds;
+use enroute_session::{DiskUsage, Resources};
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout};
+
+/// After this time the status omits the disk. An operator needs the status most when the disk hangs.
+const DISK_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(crate) struct ResourceMeter {
+    started: Instant,
+    start_time_seconds: u64,
+    /// Held by the thread that reads the disk, so that a hanging disk blocks only one thread.
+    disk_lock: Arc<Mutex<()>>,
+}
+
+impl ResourceMeter {
+    pub(crate) fn new() -> ResourceMeter {
+        ResourceMeter { started: Instant::now(), start_time_seconds: unix_seconds(), disk_lock: Arc::default() }
+    }
+
+    pub(crate) async fn measure(&self, data_dir: Option<&Path>) -> Resources {
+        let mut resources = Resources::default();
+        if let Some(data_dir) = data_dir {
+            resources.disk = timeout(DISK_TIMEOUT, self.measure_disk(data_dir)).await.ok().flatten();
+        }
+        resources.start_time_seconds = self.start_time_seconds;
+        resources.uptime_seconds = self.started.elapsed().as_secs();
+        resources.cpu_time_us = cpu_time().and_then(|time| time.as_micros().try_into().ok());
+        resources.memory_bytes = fs::read("/proc/self/status").ok().and_then(|status| resident_bytes(&status));
+        resources
+    }
+
+    async fn measure_disk(&self, data_dir: &Path) -> Option<DiskUsage> {
+        let (guard, data_dir) = (Arc::clone(&self.disk_lock).lock_owned().await, data_dir.to_owned());
+        let measure = move || {
+            let _guard = guard;
+            disk_usage(&data_dir)
+        };
+        spawn_blocking(measure).await.ok()?
+    }
+}
+
+fn cpu_time() -> Option<Duration> {
+    #[cfg(any(target_os = "linux", target_os = "macos"))]
+    return rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().ok();
+    #[cfg(not(any(target_os = "linux", target_os = "macos")))]
+    None
+}
+
+/// Parses Linux's `/proc/self/status`, which need not be UTF-8 because it contains the program's name.
+fn resident_bytes(status: &[u8]) -> Option<u64> {
+    let line = status.split(|&byte| byte == b'\n').find_map(|line| line.strip_prefix(b"VmRSS:"))?;
+    let kibibytes: u64 = str::from_utf8(line).ok()?.split_whitespace().next()?.parse().ok()?;
+    kibibytes.checked_mul(1024)
+}
+
+#[cfg(unix)]
+fn disk_usage(data_dir: &Path) -> Option<DiskUsage> {
+    use rustix::fs::statvfs;
+    // The log's directory can be on another file system. It does not exist until the broker stores something.
+    let log = data_dir.join(crate::storage::LOG_DIRECTORY);
+    let file_system = statvfs(&log).or_else(|_| statvfs(data_dir)).ok()?;
+    let mut usage = DiskUsage::default();
+    usage.available_bytes = file_system.f_bavail.saturating_mul(file_system.f_frsize);
+    usage.size_bytes = file_system.f_blocks.saturating_mul(file_system.f_frsize);
+    // Retention can delete a segment after it has been listed.
+    let files = fs::read_dir(log).into_iter().flatten().filter_map(|entry| entry.ok()?.metadata().ok());
+    usage.log_bytes = files.map(|file| file.len()).sum();
+    Some(usage)
+}
+
+#[cfg(not(unix))]
+fn disk_usage(_: &Path) -> Option<DiskUsage> {
+    None
+}
