@@ -1,0 +1,61 @@
+"""A client and an embedded broker for Enroute, a content-based publish/subscribe system.
+
+    import enroute_pubsub as enroute
+
+    with enroute.connect("localhost:7440") as client:
+        late = client.subscribe("dep_delay >= 60")
+        client.publish({"flight": "UA1545", "dep_delay": 75})
+        print(late.next().data)
+
+`enroute_pubsub.aio` has the same API for asyncio.
+"""
+
+from . import _native, aio
+from ._blocking import Client, Delivery, Node, Publisher, Subscription, connect, node
+from ._errors import (
+    AccessDeniedError,
+    ClosedError,
+    EnrouteError,
+    EventError,
+    FilterError,
+    ForkedError,
+    IncompleteHistoryError,
+    InvalidArgumentError,
+    NodeError,
+    NoRespondersError,
+    RefusedError,
+    TimedOutError,
+    UnavailableError,
+)
+from ._model import Connection, Event, Gap, Message, Receipt
+
+__version__ = _native.VERSION
+
+__all__ = [
+    "AccessDeniedError",
+    "Client",
+    "ClosedError",
+    "Connection",
+    "Delivery",
+    "EnrouteError",
+    "Event",
+    "EventError",
+    "FilterError",
+    "ForkedError",
+    "Gap",
+    "IncompleteHistoryError",
+    "InvalidArgumentError",
+    "Message",
+    "NoRespondersError",
+    "Node",
+    "NodeError",
+    "Publisher",
+    "Receipt",
+    "RefusedError",
+    "Subscription",
+    "TimedOutError",
+    "UnavailableError",
+    "aio",
+    "connect",
+    "node",
+]

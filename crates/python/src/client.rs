@@ -1,0 +1,386 @@
+//! A session, with the broker that it may have embedded.
+
+use crate::consumer::{Consumer, ConsumerState, GapFields, Message, Source, gap_fields};
+use crate::encode;
+use crate::event::Event;
+use crate::failure::Failure;
+use crate::filter::Filter;
+use crate::operation::{Operation, spawn};
+use crate::outbox::Outbox;
+use crate::runtime::{ProcessBound, runtime};
+use enroute_client::{
+    Answers, ConnectionState, ConsumerOptions, DurableOptions, GroupOptions, Mode, Publication, Publisher, Receipt,
+    ResumeToken, StartPosition, WhenFull,
+};
+use enroute_node::Node;
+use futures::FutureExt;
+use futures::future::join_all;
+use parking_lot::Mutex;
+use pyo3::prelude::*;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, UNIX_EPOCH};
+use tokio::sync::Mutex as AsyncMutex;
+
+/// The values of `Route` in `_options.py`. The only other one stands for the idempotent producer.
+const MODES: [Mode; 3] = [Mode::BestEffort, Mode::Reliable, Mode::Durable];
+
+struct Session {
+    client: enroute_client::Client,
+    node: Option<Node>,
+    outbox: Outbox,
+    producer: AsyncMutex<Option<Publisher>>,
+    /// Separate from `outbox`, so that the code which numbers the events is the one that learns of a failure.
+    producer_outbox: Outbox,
+    consumers: Mutex<Vec<Weak<ConsumerState>>>,
+    is_closed: AtomicBool,
+}
+
+impl Session {
+    fn outbox(&self, route: usize) -> &Outbox {
+        if route < MODES.len() { &self.outbox } else { &self.producer_outbox }
+    }
+
+    async fn send(&self, route: usize, event: enroute_client::Event) -> Result<Publication, Failure> {
+        self.outbox(route).check()?;
+        if let Some(mode) = MODES.get(route) {
+            return Ok(self.client.publish_as_nowait(*mode, event).await?);
+        }
+        let mut producer = self.producer.lock().await;
+        let producer = producer.as_mut().ok_or_else(|| Failure::new("closed", "the publisher has been replaced"))?;
+        Ok(producer.publish_nowait(event).await?)
+    }
+
+    fn attach(&self, source: Source) -> Consumer {
+        let state = ConsumerState::new(self.client.clone(), source);
+        let mut consumers = self.consumers.lock();
+        if consumers.len() == consumers.capacity() {
+            consumers.retain(|consumer| consumer.strong_count() > 0);
+        }
+        consumers.push(Arc::downgrade(&state));
+        Consumer::new(state)
+    }
+
+    fn node(&self) -> Result<&Node, Failure> {
+        self.node.as_ref().ok_or_else(|| Failure::new("internal", "this client has no embedded broker"))
+    }
+}
+
+pub(crate) fn duration(seconds: f64) -> Result<Duration, Failure> {
+    Duration::try_from_secs_f64(seconds).map_err(Failure::invalid)
+}
+
+fn receipt_fields(receipt: Receipt) -> (String, u32, bool) {
+    (receipt.id.to_string(), receipt.destinations, receipt.complete)
+}
+
+/// A position in the log: seconds before now, or a text such as an event id.
+#[derive(FromPyObject)]
+enum Position {
+    Text(String),
+    Ago(f64),
+}
+
+impl Position {
+    fn for_replay(self) -> Result<ResumeToken, Failure> {
+        match self {
+            Position::Ago(seconds) => Ok(ResumeToken::ago(duration(seconds)?)),
+            Position::Text(text) if text == "start" => Ok(ResumeToken::at(UNIX_EPOCH)),
+            Position::Text(text) => match text.parse() {
+                Ok(id) => Ok(ResumeToken::ago(Duration::ZERO).after(id)),
+                Err(_) => text.parse().map_err(|_| {
+                    Failure::invalid(format_args!(
+                        "since is {text:?}, and not \"start\", an event id or a resume token"
+                    ))
+                }),
+            },
+        }
+    }
+
+    fn for_durable(self) -> Result<StartPosition, Failure> {
+        match self {
+            Position::Ago(seconds) => Ok(StartPosition::Ago(duration(seconds)?)),
+            Position::Text(text) if text == "start" => Ok(StartPosition::Start),
+            Position::Text(text) if text == "end" => Ok(StartPosition::End),
+            Position::Text(text) => text.parse().map(StartPosition::Event).map_err(|_| {
+                Failure::invalid(format_args!("start is {text:?}, and not \"start\", \"end\" or an event id"))
+            }),
+        }
+    }
+}
+
+#[pyclass(frozen, module = "enroute_pubsub._native")]
+pub(crate) struct Client(ProcessBound<Arc<Session>>);
+
+impl Client {
+    pub(crate) fn new(client: enroute_client::Client, node: Option<Node>) -> Client {
+        Client(ProcessBound::new(Arc::new(Session {
+            client,
+            node,
+            outbox: Outbox::default(),
+            producer: AsyncMutex::default(),
+            producer_outbox: Outbox::default(),
+            consumers: Mutex::default(),
+            is_closed: AtomicBool::new(false),
+        })))
+    }
+
+    fn session(&self) -> Result<Arc<Session>, Failure> {
+        let session = self.0.get()?;
+        if session.is_closed.load(Ordering::Relaxed) {
+            return Err(Failure::new("closed", "the client has been closed"));
+        }
+        Ok(session.clone())
+    }
+}
+
+#[pymethods]
+impl Client {
+    fn publish(&self, route: usize, data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult<Operation> {
+        let (session, event) = (self.session()?, encode::event(data, payload)?);
+        Ok(Operation::new(async move { Ok(receipt_fields(session.send(route, event).await?.await?)) }))
+    }
+
+    /// Queues an event. Returns an operation only if the queue is full, which saves most calls the cost of waiting.
+    fn queue(&self, route: usize, data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult<Option<Operation>> {
+        let (session, event) = (self.session()?, encode::event(data, payload)?);
+        let mut queueing = Box::pin(async move {
+            let publication = session.send(route, event).await?;
+            session.outbox(route).push(publication);
+            Ok::<_, Failure>(())
+        });
+        let _runtime = runtime()?.enter();
+        match queueing.as_mut().now_or_never() {
+            Some(result) => Ok(result.map(|()| None)?),
+            None => Ok(Some(Operation::unit(queueing))),
+        }
+    }
+
+    fn flush(&self, route: usize) -> Result<Operation, Failure> {
+        let session = self.session()?;
+        Ok(Operation::unit(async move { session.outbox(route).flush().await }))
+    }
+
+    /// Claims a producer id in place of the previous one, and returns the number of its stored events.
+    fn publisher(&self, name: String, allow_failover: bool) -> Result<Operation, Failure> {
+        let session = self.session()?;
+        Ok(Operation::new(async move {
+            let mut slot = session.producer.lock().await;
+            session.producer_outbox.flush().await?;
+            *slot = None;
+            let producer = slot.insert(session.client.publisher(&name).await?);
+            if allow_failover {
+                producer.allow_failover();
+            }
+            Ok(producer.last())
+        }))
+    }
+
+    fn subscribe(&self, name: &str, filter: &Filter, capacity: usize, when_full: &str) -> Result<Operation, Failure> {
+        let when_full = match when_full {
+            "drop_oldest" => WhenFull::DropOldest,
+            "drop_newest" => WhenFull::DropNewest,
+            "block" => WhenFull::HoldUp,
+            _ => return Err(Failure::invalid("when_full must be drop_oldest, drop_newest or block")),
+        };
+        let session = self.session()?;
+        let subscribing = session.client.subscription(name, filter.parsed()?).capacity(capacity).when_full(when_full);
+        Ok(Operation::new(async move { Ok(session.attach(Source::Plain(subscribing.await?))) }))
+    }
+
+    fn replay(&self, name: String, filter: &Filter, since: Position) -> Result<Operation, Failure> {
+        let (session, filter, token) = (self.session()?, filter.parsed()?, since.for_replay()?);
+        Ok(Operation::new(async move {
+            Ok(session.attach(Source::Replay(session.client.resume(&name, filter, &token).await?)))
+        }))
+    }
+
+    fn durable(&self, name: String, filter: Option<&Filter>, force: bool) -> Result<Operation, Failure> {
+        let (session, filter) = (self.session()?, filter.map(Filter::parsed).transpose()?);
+        Ok(Operation::new(async move {
+            let handle = session.client.durable_handle(&name).await?.force(force);
+            Ok(session.attach(Source::Durable(handle.consume(filter).await?)))
+        }))
+    }
+
+    fn shared(
+        &self,
+        name: String,
+        filter: Option<&Filter>,
+        force: bool,
+        max_in_flight: u16,
+        ack_wait: Option<f64>,
+        key: Option<&str>,
+    ) -> Result<Operation, Failure> {
+        let (session, filter) = (self.session()?, filter.map(Filter::parsed).transpose()?);
+        let mut options = ConsumerOptions::new().max_in_flight(max_in_flight);
+        if let Some(seconds) = ack_wait {
+            options = options.ack_wait(duration(seconds)?);
+        }
+        if let Some(key) = key {
+            options = options.key(key);
+        }
+        Ok(Operation::new(async move {
+            let handle = session.client.durable_handle(&name).await?.force(force);
+            Ok(session.attach(Source::Shared(handle.consume_shared(filter, options).await?)))
+        }))
+    }
+
+    fn group(
+        &self,
+        name: String,
+        filter: &Filter,
+        max_in_flight: u16,
+        key: Option<&str>,
+    ) -> Result<Operation, Failure> {
+        let (session, filter) = (self.session()?, filter.parsed()?);
+        let mut options = GroupOptions::new().max_in_flight(max_in_flight);
+        if let Some(key) = key {
+            options = options.key(key);
+        }
+        Ok(Operation::new(async move {
+            Ok(session.attach(Source::Group(session.client.join_group(&name, filter, options).await?)))
+        }))
+    }
+
+    fn create_durable(
+        &self,
+        name: String,
+        filter: &Filter,
+        start: Position,
+        key: Option<&str>,
+        max_attempts: Option<u8>,
+        backoff: (Option<f64>, Option<f64>),
+    ) -> Result<Operation, Failure> {
+        let (session, filter, start) = (self.session()?, filter.parsed()?, start.for_durable()?);
+        let mut options = DurableOptions::default();
+        options.key = key.map(Into::into);
+        options.max_attempts = max_attempts;
+        options.backoff = backoff.0.map(duration).transpose()?;
+        options.max_backoff = backoff.1.map(duration).transpose()?;
+        Ok(Operation::unit(async move {
+            session.client.durable_handle(&name).await?.create(filter, start, options).await?;
+            Ok(())
+        }))
+    }
+
+    fn durable_info(&self, name: String) -> Result<Operation, Failure> {
+        let session = self.session()?;
+        Ok(Operation::new(async move {
+            let info = session.client.durable_handle(&name).await?.show().await?;
+            serde_json::to_string(&info).map_err(|error| Failure::new("internal", error))
+        }))
+    }
+
+    fn delete_durable(&self, name: String) -> Result<Operation, Failure> {
+        let session = self.session()?;
+        Ok(Operation::unit(async move { Ok(session.client.delete_durable(&name).await?) }))
+    }
+
+    fn request(&self, data: &Bound<'_, PyAny>, payload: Option<&[u8]>, timeout: f64) -> PyResult<Operation> {
+        let (session, event, timeout) = (self.session()?, encode::event(data, payload)?, duration(timeout)?);
+        Ok(Operation::new(async move { Ok(Event(session.client.request(event, timeout).await?.unshared())) }))
+    }
+
+    fn request_all(&self, data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult<Operation> {
+        let (session, event) = (self.session()?, encode::event(data, payload)?);
+        Ok(Operation::new(async move {
+            Ok(Replies(ProcessBound::new(Arc::new(AsyncMutex::new(session.client.request_all(event).await?)))))
+        }))
+    }
+
+    fn reply(&self, request: &Message, data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult<Operation> {
+        let (session, event, request) = (self.session()?, encode::event(data, payload)?, request.delivery.clone());
+        if !request.is_request() {
+            return Err(Failure::invalid("the message is not a request: test is_request before replying").into());
+        }
+        Ok(Operation::unit(async move { Ok(session.client.reply(&request, event).await.map(drop)?) }))
+    }
+
+    fn advertise(&self, name: String, filter: &Filter) -> Result<Operation, Failure> {
+        let (session, filter) = (self.session()?, filter.parsed()?);
+        Ok(Operation::unit(async move { Ok(session.client.advertise(&name, filter).await.map(drop)?) }))
+    }
+
+    fn unadvertise(&self, name: String) -> Result<Operation, Failure> {
+        let session = self.session()?;
+        Ok(Operation::unit(async move { Ok(session.client.unadvertise(&name).await?) }))
+    }
+
+    fn status(&self) -> Result<Operation, Failure> {
+        let session = self.session()?;
+        Ok(Operation::new(async move { Ok(session.client.status_json().await?) }))
+    }
+
+    fn connected(&self) -> Result<Operation, Failure> {
+        let session = self.session()?;
+        Ok(Operation::unit(async move { Ok(session.client.connected().await.map(drop)?) }))
+    }
+
+    /// The fields of `Connection` in `_model.py`.
+    fn connection(&self) -> Result<ConnectionFields, Failure> {
+        let status = self.0.get()?.client.connection().borrow().clone();
+        let state = match status.state() {
+            ConnectionState::Connected => "connected",
+            ConnectionState::Closed => "closed",
+            _ => "connecting",
+        };
+        let (broker, error) = (status.broker().map(|id| id.to_string()), status.last_error().map(ToString::to_string));
+        Ok((state, broker, status.interruptions(), status.lost(), error))
+    }
+
+    /// The gaps that no subscription has returned.
+    fn take_gaps(&self) -> Result<Vec<GapFields>, Failure> {
+        let client = &self.0.get()?.client;
+        Ok(std::iter::from_fn(|| client.try_next_gap()).map(gap_fields).collect())
+    }
+
+    fn addresses(&self) -> Result<Vec<String>, Failure> {
+        Ok(self.0.get()?.node()?.addresses().iter().map(ToString::to_string).collect())
+    }
+
+    fn peer_id(&self) -> Result<String, Failure> {
+        Ok(self.0.get()?.node()?.peer_id().to_string())
+    }
+
+    fn joined(&self, brokers: usize) -> Result<Operation, Failure> {
+        let session = self.session()?;
+        Ok(Operation::unit(async move { Ok(session.node()?.joined(brokers).await?) }))
+    }
+
+    /// Starts to close in the background. The operation waits for the end, and reports the events that have failed.
+    fn close(&self) -> Result<Operation, Failure> {
+        let session = self.0.get()?.clone();
+        session.is_closed.store(true, Ordering::Relaxed);
+        let consumers = std::mem::take(&mut *session.consumers.lock());
+        let acks: Vec<_> = consumers.iter().filter_map(Weak::upgrade).map(|consumer| consumer.close()).collect();
+        let closing = session.clone();
+        let closing = spawn(Box::pin(async move {
+            join_all(acks).await;
+            closing.client.close().await;
+            if let Some(node) = &closing.node {
+                node.shutdown().await;
+            }
+        }))?;
+        Ok(Operation::unit(async move {
+            closing.await?;
+            session.outbox.flush().await?;
+            session.producer_outbox.flush().await
+        }))
+    }
+}
+
+type ConnectionFields = (&'static str, Option<String>, u64, u64, Option<String>);
+
+/// The replies to one request.
+#[pyclass(frozen, module = "enroute_pubsub._native")]
+pub(crate) struct Replies(ProcessBound<Arc<AsyncMutex<Answers>>>);
+
+#[pymethods]
+impl Replies {
+    /// Waits for a reply. The result is `None` when every recipient has replied.
+    fn next(&self) -> Result<Operation, Failure> {
+        let answers = self.0.get()?.clone();
+        Ok(Operation::new(async move { Ok(answers.lock().await.next().await?.map(|event| Event(event.unshared()))) }))
+    }
+}

@@ -1,0 +1,328 @@
+//! Subscriptions of every kind, and the acknowledgement of their messages.
+
+use crate::event::Event;
+use crate::failure::Failure;
+use crate::operation::{Operation, spawn};
+use crate::runtime::{ProcessBound, runtime};
+use crate::waker::Waiters;
+use enroute_client::{
+    Client, ClientError, Delivery, DurableSubscription, Gap, GroupMessage, Member, Replay, SharedSubscription,
+    Subscribed, Subscription,
+};
+use futures::future::{BoxFuture, Shared};
+use futures::{FutureExt, StreamExt};
+use parking_lot::Mutex;
+use pyo3::prelude::*;
+use std::collections::HashMap;
+use std::future::{poll_fn, ready};
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How long closing waits for the broker to confirm acknowledgements. Unconfirmed events may be redelivered.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
+
+pub(crate) enum Source {
+    Plain(Subscription),
+    Replay(Replay),
+    Durable(DurableSubscription),
+    Shared(SharedSubscription),
+    Group(Member),
+}
+
+/// A message whose drop would settle it.
+enum Unsettled {
+    Shared(enroute_client::Message),
+    Group(GroupMessage),
+}
+
+/// The broker's confirmation of an acknowledgement.
+type Confirmation = Shared<BoxFuture<'static, Result<(), ClientError>>>;
+
+/// The state that a consumer shares with its messages and its client.
+pub(crate) struct ConsumerState {
+    client: Client,
+    inner: Mutex<Inner>,
+    waiters: Waiters,
+    /// Each unconfirmed acknowledgement holds a receiver.
+    acks: watch::Sender<()>,
+}
+
+#[derive(Default)]
+struct Inner {
+    /// `None` once the consumer is closed.
+    source: Option<Source>,
+    /// The messages are kept here and not in Python's objects, so that closing can return them to the broker.
+    unsettled: HashMap<u64, Unsettled>,
+    /// The number of messages so far, which identifies the latest one.
+    received: u64,
+    /// The events that a plain subscription's buffer had dropped when it was closed.
+    dropped: u64,
+    /// A replay's position when it was closed.
+    resume_token: Option<String>,
+}
+
+impl Source {
+    fn ended(&self) -> Option<ClientError> {
+        match self {
+            Source::Plain(source) => source.ended(),
+            Source::Replay(source) => source.ended(),
+            Source::Durable(source) => source.ended(),
+            Source::Shared(source) => source.ended(),
+            Source::Group(source) => source.ended(),
+        }
+    }
+
+    fn subscribed(&self) -> &Subscribed {
+        match self {
+            Source::Plain(source) => source.subscribed(),
+            Source::Replay(source) => source.subscribed(),
+            Source::Durable(source) => source.subscribed(),
+            Source::Shared(source) => source.subscribed(),
+            Source::Group(source) => source.subscribed(),
+        }
+    }
+}
+
+impl Inner {
+    fn dropped(&self) -> u64 {
+        if let Some(Source::Plain(source)) = &self.source { source.lost() } else { self.dropped }
+    }
+
+    fn resume_token(&self) -> Option<String> {
+        match &self.source {
+            Some(Source::Replay(replay)) => Some(replay.resume_token().to_string()),
+            _ => self.resume_token.clone(),
+        }
+    }
+
+    /// Returns the next event with its number of earlier deliveries, or `None` after a close or the end of the history.
+    fn poll(&mut self, context: &mut Context<'_>, history: bool) -> Poll<Result<Option<(Delivery, u8)>, Failure>> {
+        let Some(source) = &mut self.source else { return Poll::Ready(Ok(None)) };
+        let (number, mut redeliveries) = (self.received + 1, 0);
+        let delivery = match source {
+            Source::Replay(replay) if history => {
+                let delivery = ready!(pin!(replay.next_past()).poll(context));
+                if delivery.is_none() && replay.is_caught_up() {
+                    return Poll::Ready(check_complete(&replay.gaps()).map(|()| None));
+                }
+                delivery
+            }
+            _ if history => return Poll::Ready(Err(Failure::invalid("only a subscription with since= has a history"))),
+            Source::Plain(source) => ready!(source.poll_next_unpin(context)),
+            Source::Replay(source) => ready!(source.poll_next_unpin(context)),
+            Source::Durable(source) => ready!(source.poll_next_unpin(context)),
+            Source::Shared(source) => ready!(source.poll_next_unpin(context)).map(|message| {
+                let delivery = Delivery::clone(&message);
+                redeliveries = message.redeliveries();
+                self.unsettled.insert(number, Unsettled::Shared(message));
+                delivery
+            }),
+            Source::Group(source) => ready!(source.poll_next_unpin(context)).map(|message| {
+                let delivery = Delivery::clone(&message);
+                self.unsettled.insert(number, Unsettled::Group(message));
+                delivery
+            }),
+        };
+        let Some(delivery) = delivery else { return Poll::Ready(source.ended().map_or(Ok(None), |it| Err(it.into()))) };
+        self.received = number;
+        Poll::Ready(Ok(Some((delivery, redeliveries))))
+    }
+}
+
+fn check_complete(gaps: &[Gap]) -> Result<(), Failure> {
+    let Some(first) = gaps.first() else { return Ok(()) };
+    let others = if gaps.len() > 1 { format!(", and {} more", gaps.len() - 1) } else { String::new() };
+    Err(Failure::new("incomplete_history", format_args!("there is a gap: {first}{others}")))
+}
+
+impl ConsumerState {
+    pub(crate) fn new(client: Client, source: Source) -> Arc<ConsumerState> {
+        let inner = Mutex::new(Inner { source: Some(source), ..Inner::default() });
+        Arc::new(ConsumerState { client, inner, waiters: Waiters::default(), acks: watch::Sender::new(()) })
+    }
+
+    fn poll_next(self: &Arc<Self>, context: &mut Context<'_>, history: bool) -> Poll<Result<Option<Next>, Failure>> {
+        let mut inner = self.inner.lock();
+        let Some((delivery, redeliveries)) = ready!(inner.poll(context, history))? else {
+            return Poll::Ready(Ok(None));
+        };
+        let (number, dropped) = (inner.received, inner.dropped());
+        drop(inner);
+        Poll::Ready(Ok(Some(Next::Message(Message {
+            // An application that keeps the message should not keep the connection's read buffer too.
+            delivery: Delivery { event: delivery.event.unshared(), ..delivery },
+            redeliveries,
+            dropped: dropped + *self.client.lost().borrow(),
+            ticket: ProcessBound::new(Ticket { consumer: self.clone(), number, confirmation: Mutex::default() }),
+        }))))
+    }
+
+    /// Ends the subscription now. The future waits for the acknowledgements that are on their way.
+    pub(crate) fn close(&self) -> BoxFuture<'static, ()> {
+        let mut inner = self.inner.lock();
+        (inner.dropped, inner.resume_token) = (inner.dropped(), inner.resume_token());
+        let home = match inner.source.take() {
+            Some(Source::Durable(source)) => source.client().clone(),
+            Some(Source::Shared(source)) => source.client().clone(),
+            _ => self.client.clone(),
+        };
+        for (_, message) in inner.unsettled.drain() {
+            match message {
+                Unsettled::Shared(message) => message.release(),
+                Unsettled::Group(message) => drop(message),
+            }
+        }
+        drop(inner);
+        self.waiters.waker().wake();
+        let acks = self.acks.clone();
+        Box::pin(async move {
+            let mut connection = home.connection();
+            let disconnected = async { drop(connection.wait_for(|status| !status.is_connected()).await) };
+            tokio::select! {
+                () = acks.closed() => {}
+                _ = tokio::time::timeout(CLOSE_TIMEOUT, disconnected) => {}
+            }
+        })
+    }
+}
+
+/// A gap as its description, its first and last id, and whether its broker is unreachable.
+pub(crate) type GapFields = (String, String, String, bool);
+
+pub(crate) fn gap_fields(gap: Gap) -> GapFields {
+    (gap.to_string(), gap.after.to_string(), gap.until.to_string(), gap.is_unreachable())
+}
+
+#[derive(IntoPyObject)]
+enum Next {
+    Message(Message),
+    Gap(GapFields),
+}
+
+#[pyclass(frozen, module = "enroute_pubsub._native")]
+pub(crate) struct Consumer {
+    state: ProcessBound<Arc<ConsumerState>>,
+    /// Whether all reachable brokers had confirmed the subscription when it was created.
+    #[pyo3(get)]
+    confirmed: bool,
+}
+
+impl Consumer {
+    pub(crate) fn new(state: Arc<ConsumerState>) -> Consumer {
+        let confirmed =
+            matches!(state.inner.lock().source.as_ref().map(Source::subscribed), Some(Subscribed::InForce { .. }));
+        Consumer { state: ProcessBound::new(state), confirmed }
+    }
+}
+
+#[pymethods]
+impl Consumer {
+    /// Waits for a message, or for a gap of the session, which comes first.
+    fn next(&self, history: bool) -> Result<Operation, Failure> {
+        let state = self.state.get()?.clone();
+        Ok(Operation::new(async move {
+            let message = poll_fn(|context| state.waiters.poll(context, |context| state.poll_next(context, history)));
+            tokio::select! {
+                biased;
+                Some(gap) = state.client.next_gap() => Ok(Some(Next::Gap(gap_fields(gap)))),
+                message = message => message,
+            }
+        }))
+    }
+
+    fn dropped(&self) -> Result<u64, Failure> {
+        Ok(self.state.get()?.inner.lock().dropped())
+    }
+
+    fn resume_token(&self) -> Result<Option<String>, Failure> {
+        Ok(self.state.get()?.inner.lock().resume_token())
+    }
+
+    fn close(&self) -> Result<Operation, Failure> {
+        Ok(Operation::unit(spawn(self.state.get()?.close())?))
+    }
+}
+
+#[pyclass(frozen, module = "enroute_pubsub._native")]
+pub(crate) struct Message {
+    pub(crate) delivery: Delivery,
+    #[pyo3(get)]
+    redeliveries: u8,
+    /// The events that the subscription's buffer and the client's broker have dropped so far.
+    #[pyo3(get)]
+    dropped: u64,
+    ticket: ProcessBound<Ticket>,
+}
+
+/// A message's claim on its consumer.
+struct Ticket {
+    consumer: Arc<ConsumerState>,
+    number: u64,
+    confirmation: Mutex<Option<Confirmation>>,
+}
+
+impl Drop for Ticket {
+    /// Garbage collection never acknowledges. It rejects a shared subscription's message, which would otherwise occupy
+    /// its place in flight forever.
+    fn drop(&mut self) {
+        let mut inner = self.consumer.inner.lock();
+        if matches!(inner.unsettled.get(&self.number), Some(Unsettled::Shared(_))) {
+            inner.unsettled.remove(&self.number);
+        }
+    }
+}
+
+#[pymethods]
+impl Message {
+    fn id(&self) -> String {
+        self.delivery.id.to_string()
+    }
+
+    fn is_request(&self) -> bool {
+        self.delivery.is_request()
+    }
+
+    fn event(&self) -> Event {
+        Event(self.delivery.event.clone())
+    }
+
+    /// Acknowledges the message now. The operation waits for the confirmation, and need not be polled.
+    fn ack(&self) -> Result<Operation, Failure> {
+        let ticket = self.ticket.get()?;
+        let mut slot = ticket.confirmation.lock();
+        let confirmation = match &*slot {
+            Some(confirmation) => confirmation.clone(),
+            None => slot.insert(self.send_ack(ticket)?).clone(),
+        };
+        Ok(Operation::unit(async move { Ok(confirmation.await?) }))
+    }
+
+    fn nack(&self, reason: &str) -> Result<(), Failure> {
+        let ticket = self.ticket.get()?;
+        if let Some(Unsettled::Shared(message)) = ticket.consumer.inner.lock().unsettled.remove(&ticket.number) {
+            message.nack(reason);
+        }
+        Ok(())
+    }
+}
+
+impl Message {
+    fn send_ack(&self, ticket: &Ticket) -> Result<Confirmation, Failure> {
+        let mut inner = ticket.consumer.inner.lock();
+        let confirmation = match (inner.unsettled.remove(&ticket.number), &mut inner.source) {
+            (Some(Unsettled::Shared(message)), _) => message.ack().boxed().shared(),
+            (_, Some(Source::Durable(source))) => source.ack_pipelined(self.delivery.id).boxed().shared(),
+            (_, Some(Source::Shared(_))) => return Err(Failure::invalid("the message has already been rejected")),
+            // Dropping a group's message has acknowledged it, and the broker confirms nothing.
+            (_, Some(_)) => return Ok(ready(Ok(())).boxed().shared()),
+            (_, None) => return Err(Failure::new("closed", "the subscription was closed before the acknowledgement")),
+        };
+        // The future repeats the acknowledgement after a reconnect, but only while it is polled.
+        let (repeating, unconfirmed) = (confirmation.clone(), ticket.consumer.acks.subscribe());
+        runtime()?.spawn(repeating.map(move |_| drop(unconfirmed)).boxed());
+        Ok(confirmation)
+    }
+}

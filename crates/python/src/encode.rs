@@ -1,0 +1,202 @@
+//! Converts a dict to an event that subscribers can restore as the same document.
+
+use crate::failure::Failure;
+use enroute_client::filter::{JsonEvents, JsonReader, Limit};
+use enroute_client::{Event, Limits, Timestamp, Value};
+use pyo3::prelude::*;
+use pyo3::sync::PyOnceLock;
+use pyo3::types::{PyBool, PyDict, PyFloat, PyInt, PyList, PyMapping, PyString, PyTuple};
+use std::fmt::{Display, Write};
+
+pub(crate) fn event(data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult<Event> {
+    let Some(dict) = as_dict(data)? else {
+        return Err(invalid(format_args!("an event must be a dict, not {}", data.get_type().name()?)));
+    };
+    let event = match flat_event(&dict) {
+        Some(event) => event,
+        None => document_event(&dict)?,
+    };
+    match payload.filter(|payload| !payload.is_empty()) {
+        None => Ok(event),
+        Some(payload) if event.payload().is_empty() => event.with_payload(payload, &Limits::default()).map_err(invalid),
+        Some(_) => {
+            Err(invalid("the dict does not fit in the attributes of an event, so it cannot also have a payload"))
+        }
+    }
+}
+
+/// Converts a value that an attribute can hold exactly. Returns `None` for any other value.
+pub(crate) fn scalar(value: &Bound<'_, PyAny>) -> PyResult<Option<Value>> {
+    static NANOSECONDS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+    Ok(if let Ok(flag) = value.cast::<PyBool>() {
+        Some(Value::Bool(flag.is_true()))
+    } else if value.is_instance_of::<PyInt>() {
+        value.extract().ok().map(Value::Int)
+    } else if let Ok(text) = value.cast::<PyString>() {
+        text.to_str().ok().map(Value::from)
+    } else if let Ok(float) = value.cast::<PyFloat>() {
+        Some(float.value()).filter(|float| float.is_finite()).map(Value::Float)
+    } else if value.is_instance_of::<PyDict>() || value.is_instance_of::<PyList>() {
+        None
+    } else {
+        let convert = NANOSECONDS.import(value.py(), "enroute_pubsub._values", "nanoseconds")?;
+        convert.call1((value,))?.extract::<Option<i64>>()?.map(|nanoseconds| Value::Time(Timestamp(nanoseconds)))
+    })
+}
+
+fn invalid(cause: impl Display) -> PyErr {
+    Failure::new("invalid_event", cause).into()
+}
+
+fn as_dict<'py>(value: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyDict>>> {
+    if let Ok(dict) = value.cast_exact::<PyDict>() {
+        return Ok(Some(dict.clone()));
+    }
+    let Ok(mapping) = value.cast::<PyMapping>() else { return Ok(None) };
+    let dict = PyDict::new(value.py());
+    dict.update(mapping)?;
+    Ok(Some(dict))
+}
+
+/// Encodes a dict of scalars without the detour through JSON text. The result is the same as [`document_event`] gives.
+/// Returns `None` for any other dict, and leaves the errors to that function.
+fn flat_event(dict: &Bound<'_, PyDict>) -> Option<Event> {
+    Limits::default().check(Limit::Attributes, dict.len()).ok()?;
+    // The shape lists the members in order: a null by its key, and an attribute by its position among the sorted names.
+    let mut members = Vec::with_capacity(dict.len());
+    let mut attributes = Vec::with_capacity(dict.len());
+    for (key, value) in dict {
+        let key = key.cast::<PyString>().ok()?.to_str().ok().filter(|key| !key.ends_with(Event::ARRAY_SUFFIX))?;
+        if value.is_none() {
+            members.push(Member::Null(serde_json::to_string(key).ok()?));
+        } else {
+            attributes.push((key.to_owned(), scalar(&value).ok()??, members.len()));
+            members.push(Member::Attribute(0));
+        }
+    }
+    attributes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+    let mut builder = Event::builder();
+    for (position, (name, value, member)) in attributes.into_iter().enumerate() {
+        members[member] = Member::Attribute(position);
+        builder = builder.attribute(name, value);
+    }
+    let mut shape = String::with_capacity(2 + 3 * members.len());
+    shape.push('[');
+    for member in &members {
+        if shape.len() > 1 {
+            shape.push(',');
+        }
+        match member {
+            Member::Attribute(position) => write!(shape, "{position}").ok()?,
+            Member::Null(key) => shape.push_str(key),
+        }
+    }
+    shape.push(']');
+    builder.attribute(Event::SHAPE, shape).build().ok()
+}
+
+/// An entry of the shape of a flat dict.
+enum Member {
+    Attribute(usize),
+    /// The key as JSON.
+    Null(String),
+}
+
+fn document_event(dict: &Bound<'_, PyDict>) -> PyResult<Event> {
+    let mut writer = JsonWriter::default();
+    writer.object(dict, 1)?;
+    let mut reader = JsonEvents::new(JsonReader { times: writer.times, ..JsonReader::default() });
+    reader.read_document(&writer.text).map(|read| read.event).map_err(invalid)
+}
+
+/// Writes a dict as JSON, and refuses every value that would not come back unchanged.
+#[derive(Default)]
+struct JsonWriter {
+    text: String,
+    /// The dotted name of the current value.
+    path: String,
+    /// The number of lists around the current value.
+    lists: usize,
+    /// The dotted names of the timestamps.
+    times: Vec<String>,
+    limits: Limits,
+}
+
+impl JsonWriter {
+    fn object(&mut self, dict: &Bound<'_, PyDict>, depth: usize) -> PyResult<()> {
+        self.limits.check(Limit::Nesting, depth).map_err(invalid)?;
+        let outer = self.path.len();
+        self.text.push('{');
+        for (index, (key, value)) in dict.iter().enumerate() {
+            let Some(name) = key.cast::<PyString>().ok().and_then(|key| key.to_str().ok()) else {
+                return Err(invalid(format_args!("the key {} is not a valid string", key.repr()?)));
+            };
+            if index > 0 {
+                self.text.push(',');
+            }
+            self.string(name)?;
+            self.text.push(':');
+            self.path.extend([if depth > 1 { "." } else { "" }, name]);
+            self.value(&value, depth)?;
+            self.path.truncate(outer);
+        }
+        self.text.push('}');
+        Ok(())
+    }
+
+    fn list(&mut self, list: &Bound<'_, PyAny>, depth: usize) -> PyResult<()> {
+        self.limits.check(Limit::Nesting, depth).map_err(invalid)?;
+        self.lists += 1;
+        self.text.push('[');
+        for (index, element) in list.try_iter()?.enumerate() {
+            if index > 0 {
+                self.text.push(',');
+            }
+            self.value(&element?, depth)?;
+        }
+        self.text.push(']');
+        self.lists -= 1;
+        Ok(())
+    }
+
+    fn value(&mut self, value: &Bound<'_, PyAny>, depth: usize) -> PyResult<()> {
+        // Lists that contain each other many times would otherwise fill the memory.
+        self.limits.check(Limit::Payload, self.text.len()).map_err(invalid)?;
+        if value.is_none() {
+            self.text.push_str("null");
+            return Ok(());
+        }
+        match scalar(value)? {
+            Some(Value::Bool(flag)) => self.text.push_str(if flag { "true" } else { "false" }),
+            Some(Value::Int(int)) => self.text.push_str(&int.to_string()),
+            Some(Value::Float(float)) => self.text.push_str(&serde_json::to_string(&float).map_err(invalid)?),
+            Some(Value::String(text)) => self.string(&text)?,
+            Some(Value::Time(_)) if self.lists > 0 => {
+                return Err(invalid(format_args!("{:?} has a datetime inside a list", self.path)));
+            }
+            Some(Value::Time(time)) => {
+                self.times.push(self.path.clone());
+                self.string(&time.to_string())?;
+            }
+            None if value.is_instance_of::<PyInt>() => self.text.push_str(value.str()?.to_str()?),
+            None if value.is_instance_of::<PyList>() || value.is_instance_of::<PyTuple>() => {
+                self.list(value, depth + 1)?
+            }
+            None => match as_dict(value)? {
+                Some(dict) => self.object(&dict, depth + 1)?,
+                None => return Err(invalid(format_args!("{:?} is {}", self.path, describe(value)?))),
+            },
+        }
+        Ok(())
+    }
+
+    fn string(&mut self, text: &str) -> PyResult<()> {
+        self.text.push_str(&serde_json::to_string(text).map_err(invalid)?);
+        Ok(())
+    }
+}
+
+/// Says why a value is not a [`scalar`].
+pub(crate) fn describe(value: &Bound<'_, PyAny>) -> PyResult<String> {
+    value.py().import("enroute_pubsub._values")?.call_method1("describe", (value,))?.extract()
+}

@@ -1,0 +1,31 @@
+//! A received event, which Python decodes on first use.
+
+use pyo3::prelude::*;
+use pyo3::types::PyBytes;
+
+#[pyclass(frozen, module = "enroute_pubsub._native")]
+pub(crate) struct Event(pub(crate) enroute_client::Event);
+
+#[pymethods]
+impl Event {
+    fn document(&self) -> String {
+        self.0.to_document()
+    }
+
+    fn attributes(&self) -> String {
+        self.0.to_json()
+    }
+
+    /// The names of the timestamp attributes, each with its nanoseconds since the epoch.
+    fn times(&self) -> Vec<(&str, i64)> {
+        self.0.attributes().filter_map(|(name, value)| Some((name, value.as_time()?.0))).collect()
+    }
+
+    fn string(&self, name: &str) -> Option<&str> {
+        self.0.get(name)?.as_str()
+    }
+
+    fn payload<'py>(&self, py: Python<'py>) -> Bound<'py, PyBytes> {
+        PyBytes::new(py, &self.0.payload())
+    }
+}

@@ -1,0 +1,192 @@
+"""Publishing and consuming with the blocking API."""
+
+import gc
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from conftest import WAIT, numbers
+
+import enroute_pubsub as enroute
+
+
+def publish_numbers(client, values, **options):
+    for n in values:
+        client.publish_nowait({"n": n}, **options)
+    client.flush(WAIT)
+
+
+def test_every_mode_is_delivered_and_only_durable_events_are_replayed(client):
+    live = client.subscribe("n > 0")
+    receipts = [
+        client.publish({"n": 1}),
+        client.publish({"n": 2}, reliable=True),
+        client.publish({"n": 3}, durable=True),
+    ]
+    assert [live.next(WAIT).id for _ in receipts] == [receipt.id for receipt in receipts]
+    assert [message.data["n"] for message in client.subscribe("n > 0", since="start").history()] == [3]
+
+
+def test_a_replay_resumes_from_a_token_or_an_id(client):
+    publish_numbers(client, range(3), durable=True)
+    with client.subscribe("TRUE", since=3600) as replay:
+        first = replay.next(WAIT)
+    for since in (replay.resume_token, first.id):
+        assert numbers(client.subscribe("TRUE", since=since), 2) == [1, 2]
+
+
+def test_an_unreachable_source_is_reported_as_a_gap(start_broker):
+    source = start_broker()
+    gaps = []
+    with enroute.node(peers=source.address, on_gap=gaps.append) as node:
+        node.wait_joined(1, WAIT)
+        with enroute.connect(source.address) as client, node.subscribe("TRUE") as live:
+            client.publish({"n": 1}, durable=True)
+            live.next(WAIT)
+        source.kill()
+        with pytest.raises(enroute.IncompleteHistoryError):
+            list(node.subscribe("TRUE", since="start").history())
+    assert gaps[0].unreachable
+
+
+def test_a_full_buffer_drops_counts_and_warns(client, caplog):
+    small, last = client.subscribe("n < 10", capacity=3), client.subscribe("n = 10")
+    publish_numbers(client, range(11))
+    last.next(WAIT)
+    assert (numbers(small, 3), small.dropped) == ([7, 8, 9], 7)
+    assert "7 events have been dropped" in caplog.text
+
+
+def test_failures_of_queued_events_are_raised_once():
+    with enroute.node() as node:
+        node.publish_nowait({"n": 1}, durable=True)
+        with pytest.raises(enroute.RefusedError, match="1 earlier event from publish_nowait") as raised:
+            node.flush(WAIT)
+        assert raised.value.code == "no_storage"
+        node.flush(WAIT)
+        node.publish_nowait({"n": 2}, durable=True)
+        with pytest.raises(enroute.RefusedError):
+            node.close()
+
+
+def test_an_advertisement_restricts_publishing(client):
+    client.advertise("small", "n < 5")
+    with pytest.raises(enroute.RefusedError, match="not advertised"):
+        client.publish({"n": 5})
+    client.unadvertise("small")
+    client.publish({"n": 5})
+
+
+def test_only_acknowledged_events_leave_a_durable_subscription(broker, client):
+    with client.durable("orders", "TRUE") as orders:
+        publish_numbers(client, range(4), durable=True)
+        with orders.next(WAIT):
+            pass
+        with pytest.raises(KeyError), orders.next(WAIT):
+            raise KeyError
+        orders.next(WAIT)
+        gc.collect()
+    broker.kill()
+    assert broker.start()
+    with enroute.connect(broker.address) as later:
+        assert numbers(later.durable("orders"), 3) == [1, 2, 3]
+
+
+def test_a_publisher_stores_each_event_once_across_a_crash(broker, client):
+    publisher = client.publisher("meter")
+    for n in range(600):
+        if n == 300:
+            broker.kill()
+            assert broker.start()
+        publisher.publish_nowait({"n": n})
+    publisher.flush(WAIT)
+    assert client.publisher("meter").last == 600
+    assert [message.data["n"] for message in client.subscribe("TRUE", since="start").history()] == list(range(600))
+    with pytest.raises(enroute.ClosedError):
+        publisher.publish({"n": 600})
+
+
+def test_an_exception_rejects_a_shared_event_until_it_is_a_dead_letter(client):
+    client.create_durable("jobs", "n > 0", max_attempts=2, backoff=0.001)
+    dead_letters, jobs = client.subscribe("enroute.failed = 'jobs'"), client.shared("jobs")
+    client.publish({"n": 1}, durable=True)
+    for attempt in (1, 2):
+        with pytest.raises(KeyError), jobs.next(WAIT) as job:
+            job.data["customer"]
+        assert job.attempts == attempt
+    assert dead_letters.next(WAIT).attributes["enroute.reason"] == "KeyError: 'customer'"
+
+
+def test_a_forgotten_shared_event_is_redelivered(client):
+    jobs = client.shared("jobs", "TRUE")
+    client.publish({"n": 1}, durable=True)
+    jobs.next(WAIT)
+    assert jobs.next(WAIT).attempts == 2
+
+
+def test_closing_a_shared_consumer_returns_the_events_that_the_program_still_holds(broker, client):
+    with client.shared("jobs", "TRUE") as jobs:
+        publish_numbers(client, range(3), durable=True)
+        held = jobs.next(WAIT)
+    with enroute.connect(broker.address) as other:
+        assert sorted(numbers(other.shared("jobs"), 3)) == [0, 1, 2]
+    with pytest.raises(enroute.ClosedError):
+        held.ack()
+
+
+def test_a_consumer_that_is_taken_over_or_deleted_raises(broker, client):
+    first = client.durable("orders", "n > 0")
+    with enroute.connect(broker.address) as other:
+        client.publish({"n": 1}, durable=True)
+        with pytest.raises(enroute.RefusedError, match="force=True"):
+            other.durable("orders", "n > 5")
+        second = other.durable("orders", "n > 5", force=True)
+        with pytest.raises(enroute.RefusedError, match="taken over"):
+            list(first)
+        client.delete_durable("orders")
+        with pytest.raises(enroute.RefusedError):
+            list(second)
+    with pytest.raises(enroute.RefusedError, match="unknown"):
+        client.durable("orders")
+
+
+def test_a_group_member_makes_room_by_asking_for_the_next_event(client):
+    member = client.group("resize", "TRUE", max_in_flight=1)
+    publish_numbers(client, range(3))
+    assert numbers(member, 3) == [0, 1, 2]
+
+
+def test_without_auto_ack_only_an_acknowledgement_makes_room(client):
+    member = client.group("resize", "TRUE", max_in_flight=1, auto_ack=False)
+    publish_numbers(client, range(3))
+    member.next(WAIT).ack()
+    member.next(WAIT)
+    gc.collect()
+    with pytest.raises(TimeoutError):
+        member.next(0.2)
+
+
+def test_requests(local):
+    first, second = local.subscribe("kind = 'ping'"), local.subscribe("kind = 'ping'")
+    with ThreadPoolExecutor() as threads:
+        replies = threads.submit(lambda: [reply.data for reply in local.request_all({"kind": "ping"}, timeout=WAIT)])
+        local.reply(first.next(WAIT), {"n": 1})
+        assert replies.result() == [{"n": 1}]
+    assert second.next(WAIT).is_request
+    with pytest.raises(enroute.TimedOutError):
+        local.request({"kind": "ping"}, timeout=0.05)
+    with pytest.raises(enroute.NoRespondersError):
+        list(local.request_all({"kind": "unknown"}, timeout=WAIT))
+
+
+def test_threads_share_a_subscription_and_a_close_ends_their_loops(client):
+    subscription = client.subscribe("TRUE")
+    with ThreadPoolExecutor(8) as threads:
+        readers = [threads.submit(numbers, subscription, 500) for _ in range(4)]
+        for start in range(0, 2000, 500):
+            threads.submit(publish_numbers, client, range(start, start + 500))
+        assert sorted(n for reader in readers for n in reader.result()) == list(range(2000))
+        loops = [threads.submit(list, subscription) for _ in range(2)]
+        client.close()
+        assert [loop.result() for loop in loops] == [[], []]
+    with pytest.raises(enroute.ClosedError):
+        client.publish({})

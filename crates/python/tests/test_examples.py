@@ -1,0 +1,37 @@
+"""The example program, and the examples of the manual."""
+
+import gzip
+import json
+import re
+
+import pytest
+from conftest import ROOT
+
+PAGE = (ROOT / "docs/python.md").read_text(encoding="utf-8")
+EXAMPLES = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+
+
+@pytest.mark.parametrize("example", EXAMPLES, ids=range(len(EXAMPLES)))
+def test_an_example_of_the_manual_prints_what_its_comments_say(broker, tmp_path, example):
+    expected = re.findall(r"print\(.*\)  # (.*)", example)
+    result = broker.python("-c", f"import enroute_pubsub as enroute\n{example}", cwd=tmp_path)
+    assert expected
+    assert (result.stdout.splitlines(), result.stderr) == (expected, "")
+
+
+def test_january_is_published_and_consumed_exactly_once(broker, tmp_path):
+    data = ROOT / "examples/data/nyc-2013-01.jsonl.gz"
+    with gzip.open(data) as lines:
+        records = [json.loads(line) for line in lines]
+    flights = [record for record in records if record["kind"] == "flight"]
+    late = [flight for flight in flights if flight.get("dep_delay", 0) >= 60]
+
+    first, second = (broker.python(ROOT / "crates/python/examples/flights.py", data, cwd=tmp_path) for _ in range(2))
+    assert first.stdout.splitlines()[:2] == [
+        f"published {len(records)} events; the broker already had 0",
+        f"consumed {len(flights)} flights, of which {len(late)} left an hour late or more",
+    ]
+    assert second.stdout.splitlines() == [
+        f"published 0 events; the broker already had {len(records)}",
+        "consumed 0 flights, of which 0 left an hour late or more",
+    ]

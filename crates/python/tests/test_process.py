@@ -1,0 +1,158 @@
+"""Ctrl-C, fork and exit."""
+
+import os
+import signal
+import sys
+import threading
+
+import pytest
+from conftest import WAIT, numbers
+
+import enroute_pubsub as enroute
+
+
+def interrupt(call):
+    """Sends SIGINT once the main thread waits in the call, and expects KeyboardInterrupt."""
+    main, is_over = threading.main_thread().ident, threading.Event()
+
+    def press_ctrl_c():
+        while not is_over.wait(0.005):
+            if sys._current_frames()[main].f_code.co_name == "block":
+                return os.kill(os.getpid(), signal.SIGINT)
+
+    # A shell starts background jobs with SIGINT ignored.
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
+    thread = threading.Thread(target=press_ctrl_c)
+    thread.start()
+    try:
+        with pytest.raises(KeyboardInterrupt):
+            call()
+    finally:
+        is_over.set()
+        thread.join()
+        signal.signal(signal.SIGINT, previous)
+
+
+def test_ctrl_c_ends_every_wait_and_leaves_the_client_usable(broker, client, local):
+    closing = enroute.connect(broker.address)
+    quiet, orders, publisher = client.subscribe("n = 2"), client.durable("orders", "n = 1"), client.publisher("meter")
+    publisher.publish({"n": 1})
+    order = orders.next(WAIT)
+    broker.freeze()
+    offline = enroute.connect(broker.address, retry_initial_connect=True)
+
+    def flood():
+        while True:
+            client.publish_nowait({"filler": "x" * 2000})
+
+    closing.publish_nowait({})
+    client.publish_nowait({})
+    for call in [
+        lambda: list(quiet),
+        lambda: quiet.next(WAIT),
+        lambda: client.publish({}),
+        client.flush,
+        lambda: publisher.publish({}),
+        lambda: client.subscribe("TRUE"),
+        lambda: client.shared("jobs", "TRUE"),
+        lambda: client.request({}, timeout=WAIT),
+        lambda: list(client.request_all({}, timeout=WAIT)),
+        client.status,
+        order.ack,
+        orders.close,
+        flood,
+        closing.close,
+        offline.wait_connected,
+        lambda: enroute.connect(broker.address),
+        local.wait_joined,
+    ]:
+        interrupt(call)
+    broker.thaw()
+    order.ack(WAIT)
+    client.publish({"n": 2})
+    assert numbers(quiet, 1) == [2]
+    offline.close()
+
+
+def test_ctrl_c_ends_an_asyncio_program(broker):
+    program = """
+import asyncio, os, signal
+from enroute_pubsub import aio
+
+async def main():
+    async with aio.connect() as client:
+        subscription = await client.subscribe("TRUE")
+        asyncio.get_running_loop().call_soon(os.kill, os.getpid(), signal.SIGINT)
+        await subscription.next()
+
+signal.signal(signal.SIGINT, signal.default_int_handler)
+try:
+    asyncio.run(main())
+except KeyboardInterrupt:
+    print("interrupted")
+"""
+    result = broker.python("-c", program)
+    assert (result.stdout, result.stderr) == ("interrupted\n", "")
+
+
+def test_a_child_works_if_it_is_forked_before_the_first_connection(broker):
+    program = """
+import os, sys
+import enroute_pubsub as enroute
+
+if os.fork() == 0:
+    print(enroute.connect().connection.state)
+    sys.exit()
+sys.exit(os.wait()[1] != 0)
+"""
+    assert broker.python("-c", program).stdout == "connected\n"
+
+
+def test_a_later_child_gets_errors_and_does_not_disturb_its_parent(broker):
+    program = """
+import gc, os, sys
+import enroute_pubsub as enroute
+
+with enroute.connect() as client, enroute.node() as node, client.shared("jobs", "TRUE") as jobs:
+    client.publish({"n": 1}, durable=True)
+    job = jobs.next()
+    if os.fork() == 0:
+        for call in (lambda: client.publish({}), jobs.next, job.ack, node.status, enroute.connect, enroute.node):
+            try:
+                call()
+            except enroute.ForkedError:
+                print("forked", end=" ")
+        print(job.data, flush=True)
+        del job, call
+        gc.collect()
+        sys.exit()
+    assert os.wait()[1] == 0
+    job.ack()
+    client.publish({"n": 2}, durable=True)
+    print(jobs.next().data)
+"""
+    result = broker.python("-W", "ignore::DeprecationWarning", "-c", program)
+    assert (result.stdout, result.stderr) == ("forked " * 6 + "{'n': 1}\n{'n': 2}\n", "")
+
+
+@pytest.mark.parametrize("ending", ["", "del client, subscription"])
+def test_exit_without_close_sends_the_queued_events(broker, client, ending):
+    program = f"""
+import threading
+import enroute_pubsub as enroute
+
+threading.Thread(target=list, args=[enroute.node().subscribe("TRUE")], daemon=True).start()
+client = enroute.connect()
+subscription = client.subscribe("n < 0")
+for n in range(2000):
+    client.publish_nowait(dict(n=n), durable=True)
+{ending}
+"""
+    client.create_durable("all", "TRUE")
+    assert broker.python("-c", program).stderr == ""
+    assert client.durable_info("all")["waiting"] == 2000
+
+
+def test_events_that_fail_at_exit_are_reported(broker):
+    program = "import enroute_pubsub; enroute_pubsub.node().publish_nowait({}, durable=True)"
+    assert "1 earlier event from publish_nowait failed" in broker.python("-c", program).stderr

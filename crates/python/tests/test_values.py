@@ -1,0 +1,179 @@
+"""Dicts come out as they went in, or are refused."""
+
+import json
+import pickle
+import random
+from collections import OrderedDict
+from datetime import datetime, timedelta, timezone
+from types import MappingProxyType
+
+import pytest
+from conftest import PROGRAM, WAIT, run
+
+import enroute_pubsub as enroute
+
+NOON = datetime(2013, 1, 1, 12, 0, 0, 123456, tzinfo=timezone.utc)
+TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+
+
+def round_trip(client, data, filter="TRUE", **options):
+    with client.subscribe(filter) as subscription:
+        client.publish(data, **options)
+        return subscription.next(WAIT)
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        {},
+        {"z": 1, "a": 2.0, "m": True, "none": None, 'quo"te': None, "text": "Zoë \0 \U0001f680"},
+        {"least": -(2**63), "most": 2**63 - 1, "tiny": 5e-324, "zero": -0.0},
+        {"a": {"b": {"c": [1, [2.0], {"d": None}]}, "empty": {}}, "list": []},
+        {"huge": 2**70, "in_list": [-(2**70)], "beyond_floats": 10**400},
+        {"a.b": 1, "a": {"b": 2}},
+        {"": 1},
+        {"tags[]": "[1]"},
+        {"enroute.shape": "[0]", "n": 1},
+        {"k" * 300: 1},
+        {"text": "x" * 500_000, "at": NOON},
+        {f"key{n}": n for n in range(3000)},
+        {"at": NOON, "before": datetime(1900, 1, 1, 0, 0, 0, 1, tzinfo=timezone.utc)},
+        {"x.y": {"z.at": NOON}, "x": {"looks_like_one": "2013-01-01T12:00:00Z"}},
+    ],
+    ids=lambda data: ",".join(data)[:20],
+)
+def test_a_dict_is_unchanged(local, data):
+    # Unlike ==, repr distinguishes the order of keys, and 1 from 1.0 and True.
+    assert repr(round_trip(local, data).data) == repr(data)
+
+
+def test_random_dicts_are_unchanged(local):
+    rng = random.Random(1)
+    keys = ["a", "b", "a.b", "ä", "B", "", ".", "a[]", "\n", "enroute.shape", "zz", "10", "9"]
+
+    def value(depth, in_list):
+        scalars = [None, True, rng.getrandbits(rng.choice([8, 63, 65])), rng.random() * 1e20, rng.choice(keys)]
+        match rng.randrange(8) if depth else None:
+            case 0:
+                return document(depth - 1, in_list)
+            case 1:
+                return [value(depth - 1, True) for _ in range(rng.randrange(3))]
+        return rng.choice(scalars)
+
+    def document(depth, in_list=False):
+        return {key: value(depth, in_list) for key in rng.sample(keys, rng.randrange(6))}
+
+    documents = [document(depth=n % 4) for n in range(1000)]
+    with local.subscribe("TRUE") as subscription:
+        for data in documents:
+            local.publish_nowait(data)
+        for data in documents:
+            assert repr(subscription.next(WAIT).data) == repr(data)
+
+
+def test_other_mappings_tuples_and_time_zones_are_converted(local):
+    ordered = OrderedDict(a=1, b=2)
+    ordered.move_to_end("a")
+    eastern = NOON.astimezone(timezone(timedelta(hours=-5)))
+    data = MappingProxyType({"ordered": ordered, "pair": (1, 2), "at": eastern})
+    assert repr(round_trip(local, data).data) == repr({"ordered": {"b": 2, "a": 1}, "pair": [1, 2], "at": NOON})
+
+
+def test_filters_see_nested_values_lists_and_times(local):
+    filter = "customer.tier = :tier AND 'rush' IN tags AND at >= :since"
+    with local.subscribe(filter, params={"tier": "o'gold", "since": NOON}) as subscription:
+        for at in (NOON - timedelta(microseconds=1), NOON):
+            local.publish({"customer": {"tier": "o'gold"}, "tags": ["rush"], "at": at}, payload=b"\xff\0")
+        message = subscription.next(WAIT)
+    assert message.attributes == {"at": NOON, "customer.tier": "o'gold", "tags": ["rush"]}
+    assert message.payload == b"\xff\0"
+
+
+def test_the_command_line_reads_the_same_documents(broker, client):
+    documents = [{"z": 1, "none": None, "a": "flat"}, {"z": {"y": [1]}, "none": None, "a": "nested"}]
+    for data in documents:
+        client.publish(data, durable=True)
+    options = ["--broker", broker.address, "--document", "--since", "1h", "--count", "2"]
+    lines = run(PROGRAM, "sub", *options, "TRUE").stdout.splitlines()
+    assert lines == [json.dumps(data, separators=(",", ":")) for data in documents]
+
+
+def test_a_trace_context_is_added_unless_it_is_invalid_or_the_event_has_one(local):
+    assert round_trip(local, {}, traceparent=TRACEPARENT).traceparent == TRACEPARENT
+    assert round_trip(local, {}, traceparent="nonsense").traceparent is None
+    assert round_trip(local, {"traceparent": "own"}, traceparent=TRACEPARENT).traceparent == "own"
+
+
+def cyclic():
+    data = {}
+    data["self"] = data
+    return data
+
+
+def exponential():
+    value = [0]
+    for _ in range(50):
+        value = [value, value]
+    return {"value": value}
+
+
+@pytest.mark.parametrize(
+    ("data", "cause"),
+    [
+        ([1], "must be a dict, not list"),
+        ({"a": {"b": float("nan")}}, '"a.b" is nan'),
+        ({"a": b"bytes"}, '"a" is of the unsupported type bytes'),
+        ({"a": {1}}, "unsupported type set"),
+        ({1: 2}, "the key 1 is not"),
+        ({"a": "\ud800"}, "unpaired surrogate"),
+        ({"at": datetime(2013, 1, 1)}, "without a time zone"),
+        ({"at": datetime(3000, 1, 1, tzinfo=timezone.utc)}, "outside 1678 to 2261"),
+        ({"at": [NOON]}, "datetime inside a list"),
+        ({"a": "x" * 2_000_000}, "1048576"),
+        (cyclic(), "64"),
+        (exponential(), "1048576"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_an_unrepresentable_value_is_refused(local, data, cause):
+    with pytest.raises(enroute.EventError) as raised:
+        local.publish(data)
+    assert cause in raised.value.cause
+
+
+def test_a_dict_that_needs_the_payload_cannot_have_another(local):
+    with pytest.raises(enroute.EventError, match="cannot also have a payload"):
+        local.publish({"text": "x" * 100_000}, payload=b"more")
+
+
+@pytest.mark.parametrize(
+    ("call", "cause"),
+    [
+        (lambda client: client.subscribe("a >"), "a >\n"),
+        (lambda client: client.subscribe("a = :b"), "no parameters are bound"),
+        (lambda client: client.subscribe("a = :b", params={"b": [1]}), ":b is of the unsupported type list"),
+        (lambda client: client.subscribe("TRUE", when_full="wait"), "when_full must be"),
+        (lambda client: client.subscribe("TRUE", since="yesterday"), 'since is "yesterday"'),
+        (lambda client: client.subscribe("TRUE", since=60, capacity=1), "excludes capacity"),
+        (lambda client: client.subscribe("TRUE").next(-1), "timeout must be"),
+        (lambda client: next(client.subscribe("TRUE").history()), "since="),
+        (lambda client: client.group("g", "TRUE", max_in_flight=0), "max_in_flight must be"),
+        (lambda client: client.reply(round_trip(client, {}), {}), "not a request"),
+        (lambda client: enroute.connect("no address"), "no address"),
+        (lambda client: enroute.connect([]), "empty"),
+        (lambda client: enroute.node(data_directory="typo"), "data_directory"),
+        (lambda client: enroute.node(gateway="127.0.0.1:0"), "gateway"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_an_invalid_argument_is_a_value_error_with_cause_and_hint(local, call, cause):
+    with pytest.raises(ValueError, match="\n  hint: ") as raised:
+        call(local)
+    assert cause in raised.value.cause
+
+
+def test_an_error_survives_pickling(local):
+    with pytest.raises(TimeoutError) as raised:
+        local.subscribe("TRUE").next(0)
+    copy = pickle.loads(pickle.dumps(raised.value))
+    assert (type(copy), copy.code, str(copy)) == (enroute.TimedOutError, "timeout", str(raised.value))
