@@ -1,0 +1,272 @@
+/** Consumers of durable subscriptions, members of queue groups, and responders. */
+
+import { type Abortable, Condition, Scope, abortable, onAbort } from "./async.js";
+import { Attachment, type Fetched, type NumberedEvent, isExpired } from "./attachment.js";
+import { ConnectionError, InvalidInputError, checkOptions, closedError } from "./errors.js";
+import {
+  type Delivery,
+  type Gap,
+  type ReceiveOptions,
+  type Receiver,
+  type TraceContext,
+  deliveryOf,
+  iterate,
+  warnAboutGap,
+} from "./event.js";
+import { type JsonObject, stringify, stringifyEvent } from "./json.js";
+import { type Transport, durationText } from "./transport.js";
+
+export interface ConsumerOptions extends ReceiveOptions {
+  /** The broker ends a consumer whose process is silent for this many milliseconds. Default: 30,000. */
+  ackWait?: number;
+}
+
+export interface DurableOptions extends ConsumerOptions {
+  /** The most unacknowledged events. Default: 16 for shared consumers and groups, otherwise 4,096. */
+  maxInFlight?: number;
+  /** Accepts a change of the filter or the key that discards waiting events or affects other consumers. */
+  force?: boolean;
+}
+
+export interface SharedOptions extends DurableOptions {
+  /** The ordering key: events with the same value of this attribute are processed in order. */
+  key?: string;
+}
+
+export type GroupOptions = Omit<SharedOptions, "force">;
+
+/** An event of a durable subscription. */
+export interface DurableMessage<T = JsonObject> extends Delivery<T> {
+  /**
+   * Acknowledges the event. If the subscription is not shared, this acknowledges all earlier events too.
+   *
+   * Resolves to `true` when the broker has confirmed it, and to `false` if the consumer has ended or reconnected in the
+   * meantime, so that the event may be redelivered. Only the signal can make it reject, so you need not await it.
+   */
+  ack(options?: Abortable): Promise<boolean>;
+}
+
+/** An event of a shared durable subscription. */
+export interface SharedMessage<T = JsonObject> extends DurableMessage<T> {
+  /** The number of earlier deliveries. */
+  redeliveries: number;
+  /** Rejects the event, which is redelivered after a delay or becomes a dead letter. Resolves like `ack`. */
+  nack(reason?: string, options?: Abortable): Promise<boolean>;
+}
+
+/** A request. */
+export interface RequestMessage<T = JsonObject> extends Delivery<T> {
+  /** Sends the reply, which also acknowledges the request. Resolves to `false` if the connection was lost before. */
+  reply(event: object, options?: Abortable & TraceContext): Promise<boolean>;
+}
+
+/** An event of a queue group. It counts against `maxInFlight` until you acknowledge it or reply. */
+export interface GroupMessage<T = JsonObject> extends DurableMessage<T>, RequestMessage<T> {
+  isRequest: boolean;
+}
+
+type Message<T> = SharedMessage<T> & GroupMessage<T>;
+
+/** The source of a consumer's events. Without `durable` or `group`, the consumer receives only requests. */
+export interface Target {
+  filter: string | undefined;
+  durable?: string;
+  shared?: boolean;
+  group?: string;
+}
+
+const DEFAULT_ACK_WAIT = 30_000;
+const FETCH_EVENTS = 1_000;
+/** `close` waits this long for the broker to confirm the remaining acknowledgements. */
+const CLOSE_TIMEOUT = 10_000;
+/** A nack's reason is cut to this length, because an error's text can be very long. */
+const MAX_REASON_LENGTH = 1_000;
+
+function messageOf<T>(event: NumberedEvent, attachment: Attachment, target: Target): Message<T> {
+  const { number, redeliveries = 0, request: isRequest = false } = event;
+  return {
+    ...deliveryOf<T>(event),
+    redeliveries,
+    isRequest,
+    ack: ({ signal } = {}) => abortable(attachment.ack(number), signal),
+    async nack(reason, { signal } = {}) {
+      if (!target.shared) throw new InvalidInputError("not_shared", "this event cannot be rejected", "use shared()");
+      // The cut can split a surrogate pair, which the broker would refuse.
+      const text = reason === undefined ? reason : String(reason).slice(0, MAX_REASON_LENGTH);
+      return abortable(attachment.nack(number, text?.replace(/\p{Surrogate}/gu, "\ufffd")), signal);
+    },
+    async reply(reply, options = {}) {
+      checkOptions(options, ["signal", "traceparent", "tracestate"]);
+      if (!isRequest) throw new InvalidInputError("not_a_request", "the event is not a request", "check `isRequest`");
+      stringifyEvent(reply);
+      return attachment.reply(number, reply, options);
+    },
+  };
+}
+
+/** Fetches events on demand, and attaches again when the gateway has forgotten the consumer. */
+export class Consumer<T> implements Receiver<Message<T>> {
+  warnings: readonly string[] = [];
+  unconfirmedBrokers: readonly string[] = [];
+  readonly #transport: Transport;
+  readonly #target: Target;
+  readonly #options: SharedOptions;
+  readonly #scope: Scope;
+  readonly #onClosed: () => void;
+  readonly #releaseConnection: () => void;
+  readonly #changed = new Condition();
+  readonly #queue: Message<T>[] = [];
+  #attachment: Attachment | undefined;
+  /** Whether a fetch or an attempt to attach is running. */
+  #isBusy = false;
+  #lost = 0;
+  /** The gaps of the last response, which the next one can repeat. */
+  #recentGaps = new Set<string>();
+  #end: { error: unknown } | "closed" | undefined;
+  #closing: Promise<void> | undefined;
+  #removeAbortCallback = (): void => undefined;
+
+  constructor(transport: Transport, target: Target, options: SharedOptions, onClosed: () => void) {
+    this.#releaseConnection = transport.reserveConnection();
+    this.#transport = transport;
+    this.#target = target;
+    this.#options = options;
+    this.#scope = new Scope(transport.signal);
+    this.#onClosed = onClosed;
+  }
+
+  /** Attaches for the first time. */
+  async start(): Promise<void> {
+    const { signal } = this.#options;
+    this.#removeAbortCallback = onAbort(signal, () => void this.#finish({ error: signal?.reason }));
+    try {
+      await this.#attach(true);
+    } catch (error) {
+      void this.#finish({ error });
+      signal?.throwIfAborted();
+      throw error;
+    }
+  }
+
+  async next({ signal }: Abortable = {}): Promise<Message<T> | null> {
+    for (;;) {
+      signal?.throwIfAborted();
+      if (this.#end === "closed") return null;
+      if (this.#end) throw this.#end.error;
+      const message = this.#queue.shift();
+      if (message) return message;
+      // The fetch outlives this call, so that an abort loses nothing.
+      void this.#advance();
+      await this.#changed.wait(signal);
+    }
+  }
+
+  close({ signal }: Abortable = {}): Promise<void> {
+    return abortable(this.#finish("closed"), signal);
+  }
+
+  [Symbol.asyncIterator](): AsyncIterator<Message<T>> {
+    return iterate(this);
+  }
+
+  /** Attaches if necessary, and otherwise fetches. */
+  async #advance(): Promise<void> {
+    if (this.#isBusy) return;
+    this.#isBusy = true;
+    try {
+      const attachment = this.#attachment;
+      if (attachment && !attachment.hasEnded) {
+        // A group loses the events that a leaving member has fetched, so a member fetches only what it will start.
+        const fetched = await attachment.fetch(this.#target.group === undefined ? FETCH_EVENTS : 1);
+        if (fetched && !attachment.hasEnded) this.#accept(fetched, attachment);
+      } else {
+        await this.#attach(false);
+      }
+    } catch (error) {
+      void this.#finish({ error });
+    } finally {
+      this.#isBusy = false;
+      this.#changed.notifyAll();
+    }
+  }
+
+  async #attach(isFirst: boolean): Promise<void> {
+    const { params, maxInFlight, key, force, ackWait = DEFAULT_ACK_WAIT } = this.#options;
+    // A returning consumer must neither undo an administrator's changes nor create a deleted subscription again.
+    const isReturning = !isFirst && this.#target.durable !== undefined;
+    const body = stringify({
+      ...this.#target,
+      ...(isReturning ? { filter: undefined } : { params, key, force }),
+      max_in_flight: maxInFlight,
+      ack_wait: durationText("ackWait", ackWait),
+      document: true,
+    });
+    const created = await this.#transport.json<{ id: string; missing: string[]; warnings: string[] }>({
+      method: "POST",
+      path: "v1/consumers",
+      body,
+      isIdempotent: true,
+      retryTimeout: isFirst ? this.#transport.retryTimeout : Infinity,
+      signal: this.#scope.signal,
+    });
+    if (isFirst) [this.warnings, this.unconfirmedBrokers] = [created.warnings, created.missing];
+    this.#lost = 0;
+    this.#attachment = new Attachment(this.#transport, created.id, ackWait, (error) => this.#onDetached(error));
+  }
+
+  #onDetached(error: unknown): void {
+    if (this.#end) return;
+    if (!isExpired(error)) return void this.#finish({ error });
+    // A durable subscription redelivers the queued events, and queued requests can no longer be answered.
+    if (this.#target.group === undefined) this.#queue.length = 0;
+    if (this.#target.durable !== undefined) return;
+    const cause = new ConnectionError(
+      "connection",
+      error.message,
+      "use a durable subscription to lose no event",
+      error,
+    );
+    try {
+      this.#reportGap({ kind: "disconnected", cause });
+    } catch (thrown) {
+      void this.#finish({ error: thrown });
+    }
+  }
+
+  #accept({ events, gaps, lost }: Fetched, attachment: Attachment): void {
+    const known = this.#recentGaps;
+    this.#recentGaps = new Set(gaps.map((gap) => JSON.stringify(gap)));
+    for (const gap of gaps) {
+      if (!known.has(JSON.stringify(gap))) this.#reportGap({ kind: "missing", ...gap });
+    }
+    if (lost > this.#lost) this.#reportGap({ kind: "dropped", count: lost - this.#lost });
+    this.#lost = lost;
+    const wantsAll = this.#target.durable !== undefined || this.#target.group !== undefined;
+    for (const event of events) {
+      if (wantsAll || event.request) this.#queue.push(messageOf(event, attachment, this.#target));
+    }
+  }
+
+  #reportGap(gap: Gap): void {
+    (this.#options.onGap ?? warnAboutGap)(gap);
+  }
+
+  #finish(end: { error: unknown } | "closed"): Promise<void> {
+    this.#end ??= end;
+    this.#changed.notifyAll();
+    return (this.#closing ??= this.#leave());
+  }
+
+  async #leave(): Promise<void> {
+    this.#removeAbortCallback();
+    this.#queue.length = 0;
+    this.#scope.abort(closedError());
+    this.#scope.release();
+    try {
+      await this.#attachment?.leave(AbortSignal.timeout(CLOSE_TIMEOUT));
+    } finally {
+      this.#releaseConnection();
+      this.#onClosed();
+    }
+  }
+}

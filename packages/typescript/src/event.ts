@@ -1,0 +1,98 @@
+/** Received events, and notifications about lost ones. */
+
+import type { Abortable } from "./async.js";
+import type { ConnectionError } from "./errors.js";
+import type { JsonObject } from "./json.js";
+
+/** A W3C trace context. */
+export interface TraceContext {
+  traceparent?: string | undefined;
+  tracestate?: string | undefined;
+}
+
+/** The content of an event or a reply. The type `T` is not checked at run time. */
+export interface Content<T = JsonObject> extends TraceContext {
+  /** The published object. Dates arrive as strings in RFC 3339. */
+  data: T;
+  /** The body of an MQTT message or of `publishTopic`. */
+  payload?: Uint8Array;
+}
+
+/** A received event. */
+export interface Delivery<T = JsonObject> extends Content<T> {
+  /** The event's unique id. A redelivered event keeps it. */
+  id: string;
+}
+
+/** A notification that a receiver may have missed events. */
+export type Gap =
+  /** Reliable or durable events between two ids are lost, or their broker is unreachable. */
+  | { kind: "missing"; after: string; until: string; unreachable: boolean }
+  /** Events were dropped because the receiver was too slow. */
+  | { kind: "dropped"; count: number }
+  /** The connection has failed. A subscription then receives the durable events that it has missed, but no others. */
+  | { kind: "disconnected"; cause: ConnectionError };
+
+/** Values for the `:name` parameters of a filter. They are never parsed as filter text. */
+export type Params = Record<string, string | number | bigint | boolean>;
+
+/** The options of every subscription and consumer. Their `signal` closes them. */
+export interface ReceiveOptions extends Abortable {
+  params?: Params;
+  /** Receives gap notifications, which otherwise go to `console.warn`. If it throws, `next` throws that error. */
+  onGap?: (gap: Gap) => void;
+}
+
+export function warnAboutGap(gap: Gap): void {
+  const described = gap.kind === "disconnected" ? { ...gap, cause: gap.cause.message } : gap;
+  console.warn(`enroute-pubsub: events may have been missed: ${JSON.stringify(described)}`);
+}
+
+/** An event in a response of the HTTP API. */
+export interface WireEvent extends TraceContext {
+  id: string;
+  document: unknown;
+  payload?: string;
+  payload_base64?: string;
+}
+
+/** A gap in a response of the HTTP API. */
+export interface WireGap {
+  after: string;
+  until: string;
+  unreachable: boolean;
+}
+
+export function contentOf<T>(wire: Omit<WireEvent, "id">): Content<T> {
+  const content: Content<T> = { data: wire.document as T };
+  if (wire.payload !== undefined) content.payload = new TextEncoder().encode(wire.payload);
+  if (wire.payload_base64 !== undefined) {
+    content.payload = Uint8Array.from(atob(wire.payload_base64), (character) => character.charCodeAt(0));
+  }
+  if (wire.traceparent !== undefined) content.traceparent = wire.traceparent;
+  if (wire.tracestate !== undefined) content.tracestate = wire.tracestate;
+  return content;
+}
+
+export function deliveryOf<T>(wire: WireEvent): Delivery<T> {
+  return { id: wire.id, ...contentOf<T>(wire) };
+}
+
+/** A source of events. Leaving a `for await` loop over it closes it. */
+export interface Receiver<M> extends AsyncIterable<M> {
+  /** Likely mistakes in the filter, such as a string without quotes. */
+  readonly warnings: readonly string[];
+  /** The brokers that had not confirmed the filter when it was registered. Their first events may be missed. */
+  readonly unconfirmedBrokers: readonly string[];
+  /** Waits for the next event, and returns `null` after `close`. Aborting the wait loses no event. */
+  next(options?: Abortable): Promise<M | null>;
+  close(options?: Abortable): Promise<void>;
+}
+
+export async function* iterate<M>(receiver: Receiver<M>): AsyncGenerator<M, void> {
+  try {
+    for (let message = await receiver.next(); message !== null; message = await receiver.next()) yield message;
+  } finally {
+    await receiver.close();
+  }
+}

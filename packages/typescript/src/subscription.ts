@@ -1,0 +1,141 @@
+/** A plain subscription: the queue between a feed and the application. */
+
+import { type Abortable, Condition, onAbort } from "./async.js";
+import { closedError } from "./errors.js";
+import {
+  type Delivery,
+  type Gap,
+  type ReceiveOptions,
+  type Receiver,
+  type WireEvent,
+  deliveryOf,
+  iterate,
+  warnAboutGap,
+} from "./event.js";
+
+export interface SubscribeOptions extends ReceiveOptions {
+  /** First replays the durable events since a time, a duration such as `"2h"`, an event id or a `resumeToken`. */
+  since?: Date | string | undefined;
+}
+
+/** A plain subscription. It reconnects by itself, and then receives the durable events that it has missed. */
+export interface Subscription<T> extends Receiver<Delivery<T>> {
+  /** The position after the last event that `next` has returned. Pass it as `since` to continue from there. */
+  readonly resumeToken: string;
+}
+
+/** With this many unread events, a feed stops reading, or drops events if it serves other subscriptions too. */
+const MAX_QUEUED_EVENTS = 10_000;
+/** A new stream can repeat recent events. This many ids are remembered to recognize them. */
+const REMEMBERED_IDS = 4_096;
+
+export class QueuedSubscription<T = unknown> implements Subscription<T> {
+  readonly filter: string;
+  readonly warnings: readonly string[];
+  unconfirmedBrokers: readonly string[] = [];
+  resumeToken = "";
+  /** Whether a stream has included the filter. */
+  isActive = false;
+  readonly #onGap: (gap: Gap) => void;
+  readonly #onEnd: () => void;
+  readonly #changed = new Condition();
+  readonly #queue: (WireEvent & { position: string })[] = [];
+  #recentIds = new Set<string>();
+  #olderIds = new Set<string>();
+  #end: { error: unknown } | "closed" | undefined;
+  #removeAbortCallback = (): void => undefined;
+
+  constructor(filter: string, warnings: string[], options: ReceiveOptions, onEnd: () => void) {
+    this.filter = filter;
+    this.warnings = warnings;
+    this.#onGap = options.onGap ?? warnAboutGap;
+    this.#onEnd = onEnd;
+  }
+
+  async next({ signal }: Abortable = {}): Promise<Delivery<T> | null> {
+    for (;;) {
+      signal?.throwIfAborted();
+      const event = this.#queue.shift();
+      if (event) {
+        this.resumeToken = event.position;
+        if (this.#queue.length === MAX_QUEUED_EVENTS / 2) this.#changed.notifyAll();
+        return deliveryOf<T>(event);
+      }
+      if (this.#end === "closed") return null;
+      if (this.#end) throw this.#end.error;
+      await this.#changed.wait(signal);
+    }
+  }
+
+  close(): Promise<void> {
+    this.#queue.length = 0;
+    this.#finish("closed");
+    return Promise.resolve();
+  }
+
+  [Symbol.asyncIterator](): AsyncIterator<Delivery<T>> {
+    return iterate(this);
+  }
+
+  /** Waits until the subscription is active. The signal ends it, now or later. */
+  async start(signal: AbortSignal | undefined): Promise<void> {
+    this.#removeAbortCallback = onAbort(signal, () => {
+      this.#queue.length = 0;
+      this.fail(signal?.reason);
+    });
+    while (!this.isActive && !this.#end) await this.#changed.wait();
+    if (this.#end) throw this.#end === "closed" ? closedError() : this.#end.error;
+  }
+
+  activate(position: string, unconfirmedBrokers: string[]): void {
+    if (this.isActive) return;
+    [this.isActive, this.resumeToken, this.unconfirmedBrokers] = [true, position, unconfirmedBrokers];
+    this.#changed.notifyAll();
+  }
+
+  hasReceived(id: string): boolean {
+    return this.#recentIds.has(id) || this.#olderIds.has(id);
+  }
+
+  get isFull(): boolean {
+    return this.#queue.length >= MAX_QUEUED_EVENTS;
+  }
+
+  /** Waits until the queue has room, or until `wake` is called. */
+  async waitForRoom(signal: AbortSignal): Promise<void> {
+    await this.#changed.wait(signal);
+  }
+
+  wake(): void {
+    this.#changed.notifyAll();
+  }
+
+  push(event: WireEvent & { position: string }): void {
+    if (this.#end || this.hasReceived(event.id)) return;
+    if (this.#recentIds.size === REMEMBERED_IDS) [this.#olderIds, this.#recentIds] = [this.#recentIds, new Set()];
+    this.#recentIds.add(event.id);
+    this.#queue.push(event);
+    this.#changed.notifyAll();
+  }
+
+  reportGap(gap: Gap): void {
+    try {
+      if (!this.#end) this.#onGap(gap);
+    } catch (error) {
+      this.fail(error);
+    }
+  }
+
+  /** Ends the subscription. `next` throws the error after the queued events. */
+  fail(error: unknown): void {
+    this.#finish({ error });
+  }
+
+  #finish(end: { error: unknown } | "closed"): void {
+    if (this.#end) return;
+    this.#end = end;
+    this.#removeAbortCallback();
+    this.#changed.notifyAll();
+    this.#onEnd();
+  }
+}

@@ -1,0 +1,101 @@
+// Runs the package in Chromium, on a page whose origin differs from the broker's.
+
+import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
+import { once } from "node:events";
+import { existsSync, readFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { delimiter, join } from "node:path";
+import { test } from "node:test";
+import { chromium } from "playwright-core";
+import { Broker, LONG, numbers } from "./support.mjs";
+
+const executablePath = ["chromium", "chromium-browser", "google-chrome"]
+  .flatMap((name) => process.env.PATH.split(delimiter).map((directory) => join(directory, name)))
+  .find(existsSync);
+const skip = !executablePath && !process.env.ENROUTE_REQUIRE_TOOLS && "Chromium is not installed";
+
+function serveFile(request, response) {
+  if (!/^\/\w+\.js$/.test(request.url)) return response.writeHead(200, { "content-type": "text/html" }).end();
+  const script = readFileSync(new URL(`../dist${request.url}`, import.meta.url));
+  response.writeHead(200, { "content-type": "text/javascript" }).end(script);
+}
+
+test("in Chromium", { skip }, async (t) => {
+  assert.ok(executablePath, "Chromium is not on the PATH");
+  const server = createServer(serveFile).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  t.after(() => server.close().closeAllConnections());
+  const { port } = server.address();
+  const user = `[[gateway.users]]\nname = "ann"\ntoken = "sha256:${createHash("sha256").update("a").digest("hex")}"`;
+  const broker = await Broker.start(t, `[gateway]\norigins = ["http://127.0.0.1:${port}"]\n${user}`);
+  const browser = await chromium.launch({ executablePath, args: ["--disable-quic"], timeout: 2 * LONG });
+  t.after(() => browser.close());
+  const page = await browser.newPage();
+  const uncaught = [];
+  page.on("pageerror", (error) => uncaught.push(error));
+
+  async function open(host) {
+    await page.goto(`http://${host}:${port}/`, { timeout: LONG });
+    await page.evaluate(
+      async ([url, timeout]) => {
+        const { connect } = await import("/index.js");
+        globalThis.client = connect(url, { token: "a", timeout, retryTimeout: timeout });
+      },
+      [broker.url, LONG],
+    );
+  }
+
+  await t.test("a page that the broker does not allow gets a hint", async () => {
+    await open("localhost");
+    const hint = await page.evaluate(() => globalThis.client.status().catch((error) => error.hint));
+    assert.match(hint, /origins/);
+  });
+
+  await t.test("twenty subscriptions and three consumers leave room for calls", async () => {
+    await open("127.0.0.1");
+    const results = await page.evaluate(async (all) => {
+      const { client } = globalThis;
+      const subscribe = (n) => client.subscribe("n = :n", { params: { n }, onGap: () => undefined });
+      const subscriptions = await Promise.all(all.map(subscribe));
+      const orders = await client.durable("orders", "kind = 'order'");
+      const images = await client.group("resize", "kind = 'image'", { onGap: () => undefined });
+      const quotes = await client.responder("kind = 'quote'", { onGap: () => undefined });
+      const fifth = await client.shared("jobs", "TRUE").catch((error) => error.kind);
+      const [order, image] = [orders.next(), images.next()];
+      void (async () => {
+        for await (const request of quotes) await request.reply({ n: request.data.of });
+      })();
+
+      await client.publishBatch(all.map((n) => ({ n })));
+      const received = await Promise.all(subscriptions.map(async (each) => (await each.next()).data.n));
+      const requests = all.map((of) => client.request({ kind: "quote", of }, { timeout: 60_000 }));
+      const replies = (await Promise.all(requests)).map((reply) => reply.data.n);
+      await client.publish({ kind: "image" });
+      await client.publish({ kind: "order", serial: 2n ** 62n }, { key: "first" });
+      const { duplicate } = await client.publish({ kind: "order", serial: 2n ** 62n }, { key: "first" });
+      const acks = [await (await order).ack(), await (await image).ack()];
+      Object.assign(globalThis, { orders, subscription: subscriptions[0] });
+      return { fifth, received, replies, duplicate, acks, serial: (await order).data.serial };
+    }, numbers(20));
+    const expected = { fifth: "too_many_connections", duplicate: true, acks: [true, true], serial: 2n ** 62n };
+    assert.deepEqual(results, { ...expected, received: numbers(20), replies: numbers(20) });
+  });
+
+  await t.test("the page carries on after a crash of the broker", async () => {
+    await broker.restart();
+    const results = await page.evaluate(async () => {
+      const { client, orders, subscription } = globalThis;
+      await client.publish({ kind: "order", n: 1, serial: 2 }, { durable: true });
+      const serials = [(await orders.next()).data.serial, (await subscription.next()).data.serial];
+      const handle = client.durableHandle("orders");
+      const { maxAttempts } = await handle.update({ maxAttempts: 3 });
+      await orders.close();
+      await handle.delete();
+      const remaining = await client.listDurable();
+      await client.close();
+      return { serials, maxAttempts, remaining };
+    });
+    assert.deepEqual([results, uncaught], [{ serials: [2, 2], maxAttempts: 3, remaining: [] }, []]);
+  });
+});
