@@ -147,6 +147,8 @@ impl Broker {
             Timer::CheckReplays => streams.on_replays_due(net),
             Timer::SourceUnreachable(origin) => streams.on_give_up_due(origin, local, net),
             Timer::RequestFeed => streams.restart_feed(net),
+            Timer::DropReadAhead(leaf) => streams.drop_read_ahead(leaf, &mut net.cx),
+            Timer::RecordContacts => streams.record_contacts(net),
             Timer::StoreOffsets => streams.on_store_cursors_due(&mut net.cx),
             Timer::LookupDeadline => streams.storage.on_lookup_due(net),
             Timer::Redelivery => streams.on_tasks_due(local, net),

@@ -137,4 +137,9 @@ pub enum OutputExt {
     },
     /// Log a warning for the operator.
     Warning(String),
+    /// Report that this leaf broker stops with acknowledged reliable events that it has not sent.
+    LostAtShutdown {
+        /// The number of events.
+        events: u64,
+    },
 }

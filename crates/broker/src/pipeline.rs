@@ -377,7 +377,6 @@ impl Broker {
             Envelope::Lookup(_) | Envelope::Unknown => return net.cx.report_unknown_message(frame.id.origin),
         }
         let Some(event) = self.decode_own_event(&frame) else { return self.on_bad_event(link) };
-        self.streams.note_from_parent(frame.id, false, &self.net.cx);
         if self.net.cx.is_new_event(frame.id) {
             self.deliver_arrived(frame.id, &event);
         } else {

@@ -107,6 +107,8 @@ pub(crate) struct Context {
     pub(crate) open_links: TaskTracker,
     /// Starts a graceful shutdown: accept nothing new, say goodbye, and drain the queues.
     pub(crate) stopping: CancellationToken,
+    /// The events that the shutdown could not send.
+    pub(crate) lost_at_shutdown: AtomicU64,
     /// Ends the tasks that are still draining.
     pub(crate) halt: CancellationToken,
     /// The internal error that stopped the node, if one did.
@@ -213,6 +215,7 @@ impl Context {
             tasks: TaskTracker::new(),
             open_links: TaskTracker::new(),
             stopping: CancellationToken::new(),
+            lost_at_shutdown: AtomicU64::new(0),
             halt: CancellationToken::new(),
             failure: OnceLock::new(),
             config: parts.config,

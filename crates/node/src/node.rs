@@ -221,6 +221,13 @@ impl Node {
         self.stopped().await;
     }
 
+    /// The number of events that a completed shutdown has lost because it could not send them: the best-effort and
+    /// reliable events in the queues of links, and the unsent reliable events of a leaf broker. Events in transit and
+    /// the best-effort events that an offline leaf buffers are not counted.
+    pub fn lost_at_shutdown(&self) -> u64 {
+        self.context.lost_at_shutdown.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// Waits until the node has stopped, and returns the reason. [`Node::failure`] describes a failure.
     pub async fn stopped(&self) -> StopReason {
         let mut finished = self.finished.clone();

@@ -69,6 +69,10 @@ pub(crate) enum Timer {
     SourceUnreachable(Origin),
     /// A leaf broker requests the feed for its changed durable subscriptions.
     RequestFeed,
+    /// The events that were fetched ahead for this leaf's feed are dropped.
+    DropReadAhead(BrokerId),
+    /// The log records which sources and homes are still in contact.
+    RecordContacts,
     /// The offsets in other brokers' durable streams are stored.
     StoreOffsets,
     /// A nacked event is due for redelivery, or a consumer's ack timeout expires.

@@ -55,7 +55,7 @@ mod tests {
             assert_eq!(lane(live.to_bytes(Stream::Durable, named)), Lane::Durable);
             assert_eq!(lane(live.encode(Stream::Reliable, named, true)), Lane::Reliable);
             assert_eq!(lane(live.encode(Stream::Durable, named, true)), Lane::Durable);
-            let gap = StreamMessage::FeedGap { feed: at, number: 1, after: at };
+            let gap = StreamMessage::FeedGap { feed: at, number: 1, after: at, age: Default::default() };
             assert_eq!(lane(gap.to_bytes(Stream::Durable, named)), Lane::Durable);
         }
         assert_eq!(lane(LookupMessage::Query { number: 7, name: "orders".into() }.to_bytes()), Lane::Live);

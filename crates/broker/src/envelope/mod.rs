@@ -32,7 +32,7 @@ pub use retained::without_retained;
 pub(crate) use retained::{ChangeCursor, MapSummary, Offer, RetainedMessage};
 pub(crate) use signal::{Missed, Request, Signal};
 pub(crate) use stream::{
-    Age, FeedRequest, FetchResponse, FetchStatus, Origin, Stream, StreamEnvelope, StreamMessage, encode_durable_event,
+    Age, FeedRequest, FetchResponse, FetchStatus, Origin, Stream, StreamEnvelope, StreamMessage, encode_copy_for_leaf,
     is_durable_copy, is_packed, max_event_bytes,
 };
 pub use stream::{invites_to, is_control, is_parcel};
@@ -156,7 +156,7 @@ mod tests {
             (StreamMessage::ProxyEnded { invitation: a }, 30, &[1, 2], b""),
             (StreamMessage::Feed(request.clone()), 88, &[1, 2, 9, 1, 7, 3, 4], &all),
             (StreamMessage::FeedEvent { feed: a, number: 8, age, event: event.clone() }, 89, &[1, 2, 8, 9], b"e"),
-            (StreamMessage::FeedGap { feed: a, number: 8, after: b }, 90, &[1, 2, 3, 4, 8], b""),
+            (StreamMessage::FeedGap { feed: a, number: 8, after: b, age: Duration::ZERO }, 90, &[1, 2, 3, 4, 8], b""),
             (StreamMessage::Relay(request), 91, &[1, 2, 9, 1, 7, 3, 4], &all),
             (StreamMessage::RelayAck { feed: a, number: 8 }, 92, &[1, 2, 8], b""),
             (StreamMessage::RelayStatus { feed: a, number: 8, is_caught_up: true }, 93, &[1, 2, 8, 1], b""),

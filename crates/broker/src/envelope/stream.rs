@@ -16,7 +16,7 @@
 //! | offer | invitation, head |
 //! | feed, relay | feed, microseconds, number of sources; the id and position of each; then the filter |
 //! | feed event, shared feed event | feed, number, microseconds |
-//! | feed gap | feed, after, number |
+//! | feed gap | feed, after, number; in a relay also the microseconds of the lost events' least age |
 //! | relay ack | feed, number |
 //! | relay status | feed, number, 1 if the relay has caught up |
 //!
@@ -58,13 +58,14 @@ pub(crate) fn max_event_bytes() -> usize {
     parts.iter().map(|part| part.default_maximum()).sum::<usize>() - MAX_HEADER_BYTES
 }
 
-/// The body of a frame that carries a durable event down to a leaf broker.
-pub(crate) fn encode_durable_event(event: &Event) -> Bytes {
-    StreamMessage::Live { previous: Position::default(), event: event.as_bytes().clone() }
-        .to_bytes(Stream::Durable, None)
+/// The body of a frame that carries an event of a stream down to a leaf broker. Only leaves of release 0.1.2 or later
+/// accept a reliable event in this form, so it can be packed.
+pub(crate) fn encode_copy_for_leaf(event: &Event, stream: Stream) -> Bytes {
+    let message = StreamMessage::Live { previous: Position::default(), event: event.as_bytes().clone() };
+    message.encode(stream, None, stream == Stream::Reliable)
 }
 
-/// Whether a body on a link to a leaf broker comes from [`encode_durable_event`].
+/// Whether a body on a link to a leaf broker is a durable event from [`encode_copy_for_leaf`].
 pub(crate) fn is_durable_copy(body: &[u8]) -> bool {
     body.starts_with(&[CONTROL_MARKER, LIVE + DURABLE_FLAG])
 }
@@ -297,6 +298,8 @@ pub(crate) enum StreamMessage {
         feed: Position,
         number: u64,
         after: Position,
+        /// The least age of the lost events, or zero if it is unknown.
+        age: Duration,
     },
     /// A leaf broker requests a relay, which is served like a feed. A filter that matches nothing ends
     /// it.
@@ -375,7 +378,10 @@ impl StreamMessage {
             StreamMessage::SharedFeedEvent { feed, number, age, event } => {
                 head.write(SHARED_FEED_EVENT, &[*feed], [*number, micros(*age)], event)
             }
-            StreamMessage::FeedGap { feed, number, after } => head.write(FEED_GAP, &[*feed, *after], [*number], &[]),
+            StreamMessage::FeedGap { feed, number, after, age } => {
+                let age = (!age.is_zero()).then(|| micros(*age));
+                head.write(FEED_GAP, &[*feed, *after], [*number].into_iter().chain(age), &[])
+            }
             StreamMessage::Signal(signal) => {
                 let (kind, numbers) = signal.numbers();
                 let filter = match signal {
@@ -434,7 +440,8 @@ impl StreamMessage {
             },
             FEED_GAP => {
                 let (feed, after) = (numbers.position()?, numbers.position()?);
-                StreamMessage::FeedGap { feed, number: numbers.number()?, after }
+                let number = numbers.number()?;
+                StreamMessage::FeedGap { feed, number, after, age: numbers.duration().unwrap_or_default() }
             }
             RELAY_ACK => StreamMessage::RelayAck { feed: numbers.position()?, number: numbers.number()? },
             RELAY_STATUS => StreamMessage::RelayStatus {
@@ -590,7 +597,7 @@ mod tests {
             age: span,
             event: Bytes::from_static(b"event"),
         });
-        messages.push(StreamMessage::FeedGap { feed: a, number: 5, after: b });
+        messages.extend([Duration::ZERO, span].map(|age| StreamMessage::FeedGap { feed: a, number: 5, after: b, age }));
         let after = vec![(BrokerId(1), a), (BrokerId(2), b)];
         let request = FeedRequest { feed: a, since: span, after, filter: Filter::always() };
         messages.extend([StreamMessage::Feed(request.clone()), StreamMessage::Relay(request.clone())]);

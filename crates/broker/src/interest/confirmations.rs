@@ -91,6 +91,13 @@ impl Waits {
         Some(wait)
     }
 
+    fn postpone(&mut self, number: u64, until: Time) {
+        if let Some(wait) = self.waits.get_mut(&number) {
+            self.deadlines.remove(&(std::mem::replace(&mut wait.deadline, until), number));
+            self.deadlines.insert((until, number));
+        }
+    }
+
     /// Removes a wait from the index of a broker.
     fn unindex(&mut self, broker: BrokerId, number: u64) {
         if let Some(numbers) = self.by_missing.get_mut(&broker) {
@@ -349,12 +356,16 @@ impl Interests {
         }
     }
 
-    /// Ends all waits that have timed out.
+    /// Ends all waits that have timed out. A broker that is still starting cannot name the missing brokers, so it waits
+    /// on. Slow links lengthen the start phase, but it has its own timeout.
     pub(crate) fn on_confirmations_due(&mut self, router: &Router, cx: &mut Context) {
         while let Some(&(at, number)) = self.waits.deadlines.first()
             && at <= cx.now
         {
-            self.finish_wait(number, router, cx);
+            match router.is_starting() {
+                true => self.waits.postpone(number, answer_deadline(cx).max(cx.now + cx.config.starting)),
+                false => self.finish_wait(number, router, cx),
+            }
         }
         self.waits.schedule_deadline(cx);
     }

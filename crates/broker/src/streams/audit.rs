@@ -31,7 +31,7 @@ const MAX_CONJUNCTIONS: usize = 256;
 /// The audits of this leaf broker, or those that this core broker runs for its leaves.
 #[derive(Debug, Default)]
 pub(super) struct Audits {
-    /// The last event that has come down from each source, and when. Plain frames count for the reliable stream.
+    /// The last event that has come down from each source, and when.
     received: BTreeMap<Origin, (Position, Time)>,
     /// The outage of each kind of stream that has not been audited yet.
     outages: [Option<Outage>; 2],
@@ -68,13 +68,10 @@ struct AuditFetch {
 
 /// The leaf broker's side.
 impl Streams {
-    /// Records an event that has come from the parent.
-    pub(crate) fn note_from_parent(&mut self, id: EventId, is_durable: bool, cx: &Context) {
-        let (received, stream) =
-            (&mut self.audits.received, if is_durable { Stream::Durable } else { Stream::Reliable });
-        if !id.is_request() {
-            received.insert((id.origin, stream), (id.into(), cx.now));
-        }
+    /// Records an event of a stream that has come from the parent.
+    pub(super) fn note_from_parent(&mut self, id: EventId, stream: Stream, cx: &Context) {
+        let received = &mut self.audits.received;
+        received.insert((id.origin, stream), (id.into(), cx.now));
         if received.len() > cx.config.brokers {
             received.pop_first();
         }

@@ -248,6 +248,7 @@ impl Streams {
         self.end_replay(&key, net);
         if !filter.conjunctions().is_empty() {
             self.begin_replay(&key, Target::Feed(leaf, feed), filter, since, after, net);
+            self.replays.resend_read_ahead(&key, leaf, net);
             self.resume_replay(&key, net);
         }
     }
@@ -286,6 +287,11 @@ impl Streams {
     pub(super) fn on_feed_ack(&mut self, leaf: BrokerId, upto: Position, net: &mut Network) {
         let key = feed_key(leaf);
         let upto = Position { incarnation: key.0.0, ..upto };
+        self.replays.read_ahead.acknowledge(leaf, upto.number);
         self.acknowledge_replay(&key, upto, net);
+    }
+
+    pub(crate) fn drop_read_ahead(&mut self, leaf: BrokerId, cx: &mut Context) {
+        self.replays.read_ahead.forget(leaf, cx);
     }
 }

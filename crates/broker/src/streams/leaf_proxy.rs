@@ -73,20 +73,20 @@ impl Streams {
         let own = net.cx.own_stream(stream);
         let message = match message {
             StreamMessage::SharedFeedEvent { feed, number, age, event } => {
-                self.on_durable_from_parent(stream, frame.id, event.clone(), local, net);
+                self.on_copy_from_parent(stream, frame.id, event.clone(), local, net);
                 StreamMessage::FeedEvent { feed, number, age, event }
             }
             other => other,
         };
         match message {
             StreamMessage::Live { event, .. } if named.is_none() => {
-                self.on_durable_from_parent(stream, frame.id, event, local, net)
+                self.on_copy_from_parent(stream, frame.id, event, local, net)
             }
             StreamMessage::FeedEvent { feed, number, age, event } if is_relay(feed) => {
                 self.on_relayed(feed, number, Relayed::FeedEvent { id: frame.id, age, event }, net);
             }
-            StreamMessage::FeedGap { feed, number, after } if is_relay(feed) => {
-                self.on_relayed(feed, number, Relayed::FeedGap { after, until: frame.id }, net);
+            StreamMessage::FeedGap { feed, number, after, age } if is_relay(feed) => {
+                self.on_relayed(feed, number, Relayed::FeedGap { after, until: frame.id, age }, net);
             }
             StreamMessage::RelayStatus { feed, number, is_caught_up } => {
                 self.on_relayed(feed, number, Relayed::Status { is_caught_up }, net);
@@ -94,7 +94,7 @@ impl Streams {
             StreamMessage::FeedEvent { feed, number, age, event } => {
                 self.on_feed_event(frame.id, feed, number, age, event, net);
             }
-            StreamMessage::FeedGap { feed, number, after } => self.on_feed_gap(feed, number, after, frame.id, net),
+            StreamMessage::FeedGap { feed, number, after, .. } => self.on_feed_gap(feed, number, after, frame.id, net),
             StreamMessage::ReplayFetch { fetch_id, after, since, filter } => {
                 self.on_fetch_from_proxy(Response::new(from, own, fetch_id, Some(filter), after), since, net);
             }
@@ -186,6 +186,8 @@ impl Streams {
         let Some(hop_limit) = frame.hop_limit.checked_sub(1) else { return net.cx.counters.strays += 1 };
         if let StreamMessage::Feed(request) = message {
             return self.send_feed_request(frame.id, hop_limit, request.clone(), net);
+        } else if matches!(message, StreamMessage::Relay(_)) && !net.interest.has_extended_parent() {
+            return;
         }
         if let StreamMessage::Live { event, .. } = message
             && let Ok(event) = Event::from_bytes(event.clone(), &net.cx.config.limits)
@@ -345,7 +347,7 @@ mod tests {
         let event = Event::builder().build().expect("an event").as_bytes().clone();
         assert!(net.cx.is_new_event(id(1_000_000)));
         let seen_again = [1, 1, 1_000_000, 2_000_000].map(|number| {
-            streams.on_durable_from_parent(Stream::Durable, id(number), event.clone(), &mut local, &mut net);
+            streams.on_copy_from_parent(Stream::Durable, id(number), event.clone(), &mut local, &mut net);
             net.cx.counters.seen_again
         });
         assert_eq!(seen_again, [0, 1, 2, 2]);

@@ -56,7 +56,7 @@ impl Streams {
         net: &mut Network,
     ) {
         let id = net.cx.next_event_id();
-        let here = self.deliver(id, event, None, local, net);
+        let here = self.deliver_now(id, Some(Stream::Reliable), event, None, local, net);
         let beyond = self.publish_in_stream(Stream::Reliable, id, event, net)
             + local.groups.assign(id, event, &mut local.requests, net).copies;
         net.cx.send_receipt(publisher, id, here.leaves.copies + beyond, true);
@@ -67,10 +67,24 @@ impl Streams {
         self.publications.len()
     }
 
-    /// Delivers an event to the matching clients and leaves, except over the link that it came from.
+    /// Delivers a best-effort event to the matching clients and leaves, except over the link that it came from.
+    #[inline]
     pub(crate) fn deliver(
         &mut self,
         id: EventId,
+        event: &Event,
+        from: Option<LinkId>,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) -> DeliveryCounts {
+        self.deliver_now(id, None, event, from, local, net)
+    }
+
+    /// As [`Streams::deliver`], also for a reliable event that no cursor of this broker tracks.
+    fn deliver_now(
+        &mut self,
+        id: EventId,
+        stream: Option<Stream>,
         event: &Event,
         from: Option<LinkId>,
         local: &mut Recipients,
@@ -83,7 +97,7 @@ impl Streams {
             }
             false => 0,
         };
-        DeliveryCounts { durable, ..local.clients.deliver_published_by(id, None, event, from, ANY_TIME, net) }
+        DeliveryCounts { durable, ..local.clients.deliver_published_by(id, stream, event, from, ANY_TIME, net) }
     }
 
     /// Whether this broker has durable subscriptions or replays.
@@ -101,17 +115,31 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
-        if !net.cx.is_new_stream_event(id, stream) {
-        } else if stream == Stream::Durable {
-            local.clients.deliver_published_by(id, Some(stream), event, Some(link), ANY_TIME, net);
-            self.offer_to_relays(id, event, net);
-        } else {
-            self.deliver(id, event, Some(link), local, net);
+        if net.cx.is_new_stream_event(id, stream) {
+            self.deliver_at_leaf(id, stream, event, Some(link), local, net);
         }
     }
 
-    /// Handles a durable event from the parent. Durable subscriptions get their copy from the [feed](super::feed).
-    pub(crate) fn on_durable_from_parent(
+    /// Delivers an event of another broker's stream at a leaf. Durable subscriptions get their copy of a durable event
+    /// from the [feed](super::feed).
+    fn deliver_at_leaf(
+        &mut self,
+        id: EventId,
+        stream: Stream,
+        event: &Event,
+        from: Option<LinkId>,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) -> DeliveryCounts {
+        if stream == Stream::Reliable {
+            return self.deliver_now(id, Some(stream), event, from, local, net);
+        }
+        let reached = local.clients.deliver_published_by(id, Some(stream), event, from, ANY_TIME, net);
+        DeliveryCounts { durable: self.offer_to_relays(id, event, net), ..reached }
+    }
+
+    /// Handles a reliable or durable event from the parent.
+    pub(crate) fn on_copy_from_parent(
         &mut self,
         stream: Stream,
         id: EventId,
@@ -119,12 +147,13 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
-        self.note_from_parent(id, true, &net.cx);
+        self.note_from_parent(id, stream, &net.cx);
         let event = Event::from_bytes(event, &net.cx.config.limits).ok();
         if let Some(event) = event.filter(|_| net.cx.is_new_stream_event(id, stream)) {
-            let mut reached = local.clients.deliver_published_by(id, Some(stream), &event, None, ANY_TIME, net);
-            reached.durable = self.offer_to_relays(id, &event, net);
-            net.cx.count_arrival(reached.total());
+            if stream == Stream::Durable || net.interest.is_authorized(id.origin, &event, &mut net.cx) {
+                let reached = self.deliver_at_leaf(id, stream, &event, None, local, net);
+                net.cx.count_arrival(reached.total());
+            }
         } else {
             net.cx.counters.seen_again += 1;
         }

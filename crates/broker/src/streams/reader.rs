@@ -52,6 +52,8 @@ pub(super) struct Cursor {
     has_been_live: bool,
     /// Whether the source has been reported as unreachable since it was last read to its end.
     pub(super) is_given_up: bool,
+    /// The running time of that report, or of a later invitation.
+    pub(super) given_up_at: Time,
     /// Whether that outage has been counted as a gap.
     pub(super) is_outage_counted: bool,
 }
@@ -115,13 +117,15 @@ impl Streams {
         if !self.cursors.contains_key(&origin) && self.cursors.len() >= 2 * net.cx.config.brokers {
             return;
         }
+        let is_new = !self.cursors.contains_key(&origin) || self.is_source_retired(origin.0, &net.cx);
         if origin.1 == Stream::Durable && origin.0 != net.cx.identity.id {
             self.storage.note_source(origin.0, &mut net.cx);
         }
-        if origin.1 == Stream::Durable && !self.cursors.contains_key(&origin) {
+        if origin.1 == Stream::Durable && is_new {
             self.add_replay_source(origin.0, net);
         }
         let cursor = self.cursors.entry(origin).or_insert_with(|| Cursor::after(Position::default()));
+        cursor.given_up_at = net.cx.uptime();
         let before = cursor.invited_in;
         cursor.invited_in = before.max(invitation.incarnation);
         if invitation.incarnation < cursor.invitation.incarnation

@@ -83,7 +83,7 @@ pub(super) enum Relayed {
     /// See [`StreamMessage::FeedEvent`].
     FeedEvent { id: EventId, age: Duration, event: Bytes },
     /// See [`StreamMessage::FeedGap`].
-    FeedGap { after: Position, until: EventId },
+    FeedGap { after: Position, until: EventId, age: Duration },
     /// See [`StreamMessage::RelayStatus`].
     Status { is_caught_up: bool },
 }
@@ -107,6 +107,13 @@ pub(super) fn is_relay(feed: Position) -> bool {
 /// The time after which a request for a relay counts as unanswered. Other events may be queued before the answer.
 fn request_timeout(net: &Network) -> Duration {
     net.cx.config.publish_wait + 4 * net.uplink_round_trip()
+}
+
+/// Sends the request for a relay, unless the parent is too old for it and would log it as unreadable.
+fn send_request(request: FeedRequest, net: &mut Network) {
+    if net.interest.has_extended_parent() {
+        net.interest.send_stream_message_up(StreamMessage::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
+    }
 }
 
 /// The key of a relay among the core broker's replays.
@@ -150,7 +157,7 @@ impl Streams {
         let after = relay.offset.iter().map(|(source, at)| (*source, *at)).collect();
         self.cancel_relay(previous, net);
         let request = FeedRequest { feed: net.cx.own_position(number), since, after, filter };
-        net.interest.send_stream_message_up(StreamMessage::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
+        send_request(request, net);
         self.replays.check_replay_soon(key, &mut net.cx);
     }
 
@@ -163,8 +170,7 @@ impl Streams {
         if self.relays.keys.remove(&number).is_some() {
             let (feed, filter) = (net.cx.own_position(number), Filter::never());
             let request = FeedRequest { feed, since: Duration::ZERO, after: Vec::new(), filter };
-            net.interest
-                .send_stream_message_up(StreamMessage::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
+            send_request(request, net);
         }
     }
 
@@ -204,8 +210,9 @@ impl Streams {
                 let gap = relay.unreachable(until.origin);
                 net.cx.out.push(Output::Gap { client: key.0, gap });
             }
-            Relayed::FeedGap { after, until } => {
+            Relayed::FeedGap { after, until, age } => {
                 relay.offset.insert(until.origin, until.into());
+                self.storage.note_age_of_loss(key.0, until, age, &net.cx);
                 net.cx.counters.gaps += 1;
                 net.cx.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
             }
@@ -254,12 +261,13 @@ impl Streams {
         let Some(replay) = self.replays.replays.get(key) else { return };
         let Some(relay) = &replay.relay else { return };
         let silence = net.cx.now.since(relay.active_at);
+        let is_unanswered = silence >= request_timeout(net) || !net.interest.has_extended_parent();
         match relay.state {
             State::Unavailable => {}
             // A full window holds the relay up. The client's next acknowledgement resumes the checks.
             State::Running if relay.is_done || !replay.window.has_room() => {}
             _ if !has_path && !expects_path => self.on_relay_unavailable(key, net),
-            State::Requested if has_path && silence >= request_timeout(net) => self.on_relay_unavailable(key, net),
+            State::Requested if has_path && is_unanswered => self.on_relay_unavailable(key, net),
             State::Running if has_path && silence >= STALL_TIMEOUT => self.query_relay(key, net),
             State::Requested | State::Running => self.replays.check_replay_soon(key, &mut net.cx),
         }

@@ -95,9 +95,10 @@ impl Response {
         self.size - self.credited >= MAX_RESPONSE_SIZE
     }
 
-    /// Records credit, and returns whether the response may continue.
-    pub(super) fn grant(&mut self, size: u64) -> bool {
-        self.credited = size.clamp(self.credited, self.size);
+    /// Records credit, and returns whether the response may continue. Credit cannot cover the `unsent` size, which is
+    /// still in the outbox.
+    pub(super) fn grant(&mut self, size: u64, unsent: u64) -> bool {
+        self.credited = size.min(self.size.saturating_sub(unsent)).max(self.credited);
         !self.is_full()
     }
 

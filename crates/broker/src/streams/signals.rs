@@ -27,6 +27,10 @@ pub(super) fn size_of_event(bytes: usize) -> u64 {
     bytes.max(256) as u64
 }
 
+fn size_of_part(part: &FetchResponse) -> u64 {
+    if part.event.is_empty() { 0 } else { size_of_event(part.event.len()) }
+}
+
 /// A requester's record of a response that has not ended.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Incoming {
@@ -39,9 +43,7 @@ pub(super) struct Incoming {
 impl Incoming {
     pub(super) fn note(&mut self, part: &FetchResponse, now: Time) {
         self.heard_at = Some(now);
-        if !part.event.is_empty() {
-            self.received += size_of_event(part.event.len());
-        }
+        self.received += size_of_part(part);
     }
 
     /// The credit to grant now, if any.
@@ -133,7 +135,13 @@ impl Streams {
     }
 
     fn on_credit(&mut self, to: BrokerId, origin: Origin, request: Request, size: u64, net: &mut Network) {
-        if self.find_response(to, origin, request).is_some_and(|response| response.grant(size))
+        let queued = self.pacer.outbox((to, origin.1)).into_iter().flat_map(|it| it.queued(flow_of(origin, request)));
+        let sizes = queued.map(|message| match message {
+            StreamMessage::FetchResponse(part) | StreamMessage::ReplayResponse(part) => size_of_part(part),
+            _ => 0,
+        });
+        let unsent = sizes.sum();
+        if self.find_response(to, origin, request).is_some_and(|response| response.grant(size, unsent))
             && let Some(outbox) = self.pacer.outbox_mut((to, origin.1))
             && let Some(response) = outbox.paused.remove(&flow_of(origin, request))
         {
@@ -158,5 +166,31 @@ impl Streams {
         } else if net.router.topology().route(proxy).is_some() {
             self.send_signal(proxy, origin, Signal::Cancel(request), net);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::envelope::Stream;
+    use crate::{Config, Position};
+    use enroute_filter::{Event, Filter};
+
+    #[test]
+    fn credit_without_echoes_does_not_fill_the_outbox() {
+        let (mut streams, mut net) = (Streams::default(), Network::for_test("source", Config::default()));
+        let (peer, origin, event) = (BrokerId(7), net.cx.own_stream(Stream::Reliable), Event::builder().build());
+        let event = event.expect("an event");
+        for _ in 0..20_000 {
+            streams.publish_in_stream(Stream::Reliable, net.cx.next_event_id(), &event, &mut net);
+        }
+        streams.pacer.assume(peer, Time(u64::MAX));
+        let (id, filter) = (Position { incarnation: 1, number: 1 }, Some(Filter::always().into()));
+        streams.begin_response(Response::new(peer, origin, id, filter, id), Duration::ZERO, &mut net);
+        for _ in 0..10 {
+            streams.on_credit(peer, origin, Request::Replay(id), u64::MAX, &mut net);
+        }
+        let queued = streams.pacer.outbox((peer, origin.1)).expect("an outbox").queued(Flow::Replay(id)).count();
+        assert_eq!(queued as u64, MAX_RESPONSE_SIZE / size_of_event(0));
     }
 }

@@ -511,7 +511,13 @@ impl Streams {
         net: &mut Network,
     ) {
         if let Some(reader) = self.sources[origin].readers.get_mut(&from) {
-            reader.acknowledge(upto);
+            let outbox = self.pacer.outbox((from, origin.1));
+            let previous_of = |message: &StreamMessage| match message {
+                StreamMessage::Live { previous, .. } => Some(*previous),
+                _ => None,
+            };
+            let last_sent = outbox.and_then(|outbox| outbox.queued(Flow::Stream(origin.0)).find_map(previous_of));
+            reader.acknowledge(last_sent.map_or(upto, |last_sent| last_sent.min(upto)));
             self.publish_queued(local, net);
         }
     }

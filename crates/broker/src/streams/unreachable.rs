@@ -50,6 +50,10 @@ impl Streams {
         if has_ended || std::mem::replace(&mut cursor.is_given_up, true) {
             return;
         }
+        cursor.given_up_at = net.cx.uptime();
+        if origin.1 == Stream::Durable && is_from_log {
+            self.storage.note_absent_source(origin.0, &mut net.cx);
+        }
         let gap = Gap::unreachable(event_id(origin.0, offset));
         let clients = if is_from_log { Vec::new() } else { local.clients.subscribed_by(net.cx.now) };
         if !is_from_log {

@@ -102,8 +102,7 @@ impl Streams {
         let source = &self.sources[net.cx.own_stream(Stream::Reliable)];
         let unsent = source.events.len() - source.first_unsent();
         if net.interest.uplink.is_some() && unsent > 0 {
-            let warning = format!("the broker is stopping, so its unsent reliable events are lost: {unsent}");
-            net.cx.emit(OutputExt::Warning(warning));
+            net.cx.emit(OutputExt::LostAtShutdown { events: unsent as u64 });
         }
     }
 

@@ -1,7 +1,7 @@
 //! Delivers an event at its destination, to the matching clients and leaves.
 
 use super::Clients;
-use crate::envelope::{Stream, encode_durable_event};
+use crate::envelope::{Stream, encode_copy_for_leaf};
 use crate::interest::Network;
 use crate::routing::SentCopies;
 use crate::{EventFrame, EventId, LinkId, Output, Time};
@@ -55,14 +55,18 @@ impl Clients {
         // The filters of a departed leaf may still be in the matcher.
         leaves.retain(|&link| Some(link) != from && net.interest.leaves.has_link(link));
         net.cx.counters.forwarded += leaves.len() as u64;
+        let mut in_stream = None;
         for link in leaves {
             let Some(leaf) = net.interest.leaves.count_event_sent(link) else { continue };
             reached.leaves.add(leaf.0);
-            let event = match stream {
-                Some(Stream::Durable) if net.interest.leaves.control_capable_leaf(link).is_some() => {
-                    encode_durable_event(event)
-                }
-                _ => event.as_bytes().clone(),
+            // A stream can lag far behind its source's other events, so a leaf must be able to tell them apart.
+            let is_understood = |stream: &Stream| match stream {
+                Stream::Reliable => net.interest.leaves.is_extended(link),
+                Stream::Durable => net.interest.leaves.control_capable_leaf(link).is_some(),
+            };
+            let event = match stream.filter(is_understood) {
+                Some(stream) => in_stream.get_or_insert_with(|| encode_copy_for_leaf(event, stream)).clone(),
+                None => event.as_bytes().clone(),
             };
             let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };
             net.cx.out.push(Output::Forward { link, frame });

@@ -176,3 +176,17 @@ fn a_request_waits_for_the_leaf_to_attach_and_holds_up_no_event() {
         assert_eq!(world.inboxes[&(leaf, ClientId(1))].answers.first(), Some(&(7, Some(event("y", 1)))));
     }
 }
+
+#[test]
+fn a_broker_that_is_still_joining_over_a_distant_link_confirms_nothing() {
+    let mut world = World::new();
+    let [near, far] = ["near", "far"].map(BrokerId::of_peer);
+    world.slow_down(near, far, 1_000, 3 * SECOND);
+    world.start("far");
+    world.start_as(crate::support::identity("near", 1), Config::default());
+    let request = world.advertise(near, "x > 0");
+    world.link(near, far);
+    world.input(near, Input::PeersTried);
+    assert_eq!(world.answer(near, 1, request), Reply::InForce { brokers: 1 });
+    assert!(world.status(near).complete);
+}

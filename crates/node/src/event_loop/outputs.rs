@@ -53,6 +53,10 @@ impl EventLoop {
                 outbox.backlog().dropped += events;
                 true
             }),
+            OutputExt::LostAtShutdown { events } => {
+                self.context.lost_at_shutdown.fetch_add(events, std::sync::atomic::Ordering::Relaxed);
+                tracing::warn!(events, "the broker is stopping, so its unsent reliable events are lost");
+            }
             OutputExt::Warning(warning) => tracing::warn!("{warning}"),
             _ => tracing::error!("the node does not know an output of its core, which is a bug"),
         }

@@ -36,7 +36,9 @@ use crate::neighbours::peers::LinkLoss;
 use crate::security::access::LeafAuthorizer;
 use crate::security::signatures::RecordCheck;
 use bytes::BytesMut;
-use enroute_broker::{BrokerId, CloseReason, ControlBatch, EventFrame, LinkId, Message, Neighbour, Role};
+use enroute_broker::{
+    BrokerId, CloseReason, ControlBatch, EventFrame, Lane, LinkId, Message, Neighbour, Role, event_of,
+};
 use enroute_session::{LinkCompression, LinkQueueStatus, LinkReason};
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{ControlFrame, DataFrame, Goodbye, LinkFeatures, ShortText, WireError};
@@ -299,8 +301,12 @@ fn report_backlog(context: &Shared, link: &Link, reason: &str) {
             context.health.record_lost_link(link, reason);
         }
     } else if link.has_backlog() {
+        let unsent = link.events.take_unsent();
+        let volatile = unsent.iter().filter(|frame| Lane::of(frame) != Lane::Durable);
+        let lost = volatile.filter(|frame| event_of(&frame.event, &context.limits).is_some()).count() as u64;
+        context.lost_at_shutdown.fetch_add(lost, Ordering::Relaxed);
         tracing::warn!(
-            unsent_events = link.events.waiting(),
+            unsent_events = lost,
             reason,
             "the broker is stopping with a backlog on this link, so best-effort and reliable events that are unsent or \
              in transit are lost; raise `shutdown_timeout` or publish durable events"

@@ -146,6 +146,14 @@ async fn a_shutdown_waits_for_the_backlog() {
     };
     within("shutdown", futures::future::join(leaf.shutdown(), link)).await;
     assert_eq!(take(&subscriber, 40).await, Vec::from_iter(1..=40));
+    assert_eq!(leaf.lost_at_shutdown(), 0);
+}
+
+#[tokio::test]
+async fn a_shutdown_counts_the_backlog_that_it_cannot_send() {
+    let Uplink { hub, leaf, .. } = Uplink::with_backlog().await;
+    futures::future::join(leaf.shutdown(), fast_forward(&hub, 40 * SECOND)).await;
+    assert!((1..=40).contains(&leaf.lost_at_shutdown()), "{}", leaf.lost_at_shutdown());
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Administration of durable subscriptions.
 
-use crate::{ConsumerLimits, EventId};
+use crate::{BrokerId, ConsumerLimits, EventId};
 use bytes::Bytes;
 use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
@@ -102,6 +102,10 @@ pub struct Attachment {
     pub filter: Option<Filter>,
     /// The limits of a consumer that shares the subscription. With `None`, this consumer replaces all others.
     pub shared: Option<ConsumerLimits>,
+    /// The most unacknowledged events of a consumer that does not share the subscription. It cannot raise the broker's
+    /// limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_in_flight: Option<u16>,
     /// The ordering key to set. Changing an existing key needs [`FilterChange::Force`].
     pub key: Option<Arc<str>>,
     /// The filter changes to accept.
@@ -178,6 +182,8 @@ pub struct DurablePage {
     pub subscriptions: Vec<DurableInfo>,
     /// The value of `after` that returns the next page, or `None` on the last page.
     pub next: Option<Arc<str>>,
+    /// The other brokers that have had durable subscriptions in the last seven days, and are unreachable.
+    pub absent_homes: Vec<BrokerId>,
 }
 
 /// An unacknowledged event of a durable subscription.

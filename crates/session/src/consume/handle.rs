@@ -38,6 +38,7 @@ pub struct DurableHandle {
     origin: Weak<Shared>,
     name: Arc<str>,
     force: bool,
+    prefetch: Option<u16>,
 }
 
 /// An unacknowledged event, as [`DurableHandle::peek`] returns it.
@@ -76,7 +77,7 @@ impl Client {
 
 impl DurableHandle {
     pub(crate) fn new(origin: &Client, home: Client, name: &str) -> DurableHandle {
-        DurableHandle { home, origin: Arc::downgrade(&origin.shared), name: name.into(), force: false }
+        DurableHandle { home, origin: Arc::downgrade(&origin.shared), name: name.into(), force: false, prefetch: None }
     }
 
     /// Overrides the refusals that protect events and consumers. A forced change of the filter or the ordering key may
@@ -84,6 +85,15 @@ impl DurableHandle {
     #[must_use]
     pub fn force(mut self, force: bool) -> DurableHandle {
         self.force = force;
+        self
+    }
+
+    /// Limits the unacknowledged events that the broker sends to [`consume`](DurableHandle::consume), which are 4,096
+    /// by default. Replies wait behind those events, so a consumer that needs few finishes sooner on a slow link.
+    /// Brokers of release 0.1.1 keep the default.
+    #[must_use]
+    pub fn prefetch(mut self, events: u16) -> DurableHandle {
+        self.prefetch = Some(events);
         self
     }
 
@@ -225,6 +235,7 @@ impl DurableHandle {
             let mut attachment = Attachment::default();
             attachment.must_exist = filter.is_none();
             attachment.filter = filter;
+            attachment.max_in_flight = self.prefetch.filter(|_| shared.is_none());
             attachment.shared = shared;
             attachment.key = key;
             attachment.change = self.change();

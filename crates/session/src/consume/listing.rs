@@ -37,14 +37,20 @@ impl Client {
     /// Lists the durable subscriptions of this client's broker. Check [`DurableListing::error`] before you rely on the
     /// list.
     pub async fn list_durable(&self) -> DurableListing {
+        self.list_with_absent_homes().await.0
+    }
+
+    /// Also returns the unreachable brokers that are known to have subscriptions.
+    async fn list_with_absent_homes(&self) -> (DurableListing, Vec<BrokerId>) {
         let mut subscriptions = Vec::new();
         let listed = match self.has_extensions() {
             true => self.list_pages(&mut subscriptions).await,
-            false => list_from_status(self, &mut subscriptions).await,
+            false => list_from_status(self, &mut subscriptions).await.map(|()| Vec::new()),
         };
+        let absent_homes = listed.clone().unwrap_or_default();
         let error = listed.err().filter(|error| *error != ClientError::Refused(Refusal::NothingStored));
         let broker_name = self.connection().borrow().broker_name.clone();
-        DurableListing { broker: self.broker(), broker_name, subscriptions, error }
+        (DurableListing { broker: self.broker(), broker_name, subscriptions, error }, absent_homes)
     }
 
     /// Lists the durable subscriptions of this client's broker and of every core broker that it knows, by connecting to
@@ -61,27 +67,37 @@ impl Client {
         for other in status.brokers.into_iter().filter(|other| other.id != status.id) {
             let broker = BrokerId(u64::from_str_radix(&other.id, 16).map_err(ClientError::protocol)?);
             if !other.reachable {
-                let reason = "the other brokers have no route to it".into();
                 let address = other.addresses.into_iter().next().unwrap_or(other.peer_id);
-                listings.push(DurableListing::failed(broker, ClientError::Unreachable { address, reason }));
+                listings.push(DurableListing::failed(broker, no_route(address)));
                 continue;
             }
             let (client, connections) = (self.clone(), connections.clone());
             asking.spawn(async move {
                 let _permit = connections.acquire().await;
                 match client.session_with(Home { peer_id: other.peer_id.into(), addresses: other.addresses }).await {
-                    Ok(session) => session.list_durable().await,
-                    Err(error) => DurableListing::failed(broker, error),
+                    Ok(session) => session.list_with_absent_homes().await,
+                    Err(error) => (DurableListing::failed(broker, error), Vec::new()),
                 }
             });
         }
-        listings.extend(asking.join_all().await);
+        let (own, mut absent_homes) = self.list_with_absent_homes().await;
+        for (listing, absent) in asking.join_all().await {
+            listings.push(listing);
+            absent_homes.extend(absent);
+        }
+        // The status lacks a broker that has been down for a minute, or since before this one started.
+        for broker in absent_homes {
+            if broker != own.broker && listings.iter().all(|listing| listing.broker != broker) {
+                listings.push(DurableListing::failed(broker, no_route(format!("broker {broker}"))));
+            }
+        }
         listings.sort_by_key(|listing| listing.broker);
-        listings.insert(0, self.list_durable().await);
+        listings.insert(0, own);
         Ok(listings)
     }
 
-    async fn list_pages(&self, subscriptions: &mut Vec<DurableInfo>) -> Result<(), ClientError> {
+    /// Returns the absent homes.
+    async fn list_pages(&self, subscriptions: &mut Vec<DurableInfo>) -> Result<Vec<BrokerId>, ClientError> {
         let mut after = None;
         loop {
             let page = match self.command_ext(CommandExt::ListDurable { after: after.clone() }).await? {
@@ -90,12 +106,16 @@ impl Client {
             };
             subscriptions.extend(page.subscriptions);
             match page.next {
-                None => return Ok(()),
+                None => return Ok(page.absent_homes),
                 next if next > after => after = next,
                 Some(_) => return Err(ClientError::protocol("the pages of a list do not advance")),
             }
         }
     }
+}
+
+fn no_route(address: String) -> ClientError {
+    ClientError::Unreachable { address, reason: "the other brokers have no route to it".into() }
 }
 
 /// Reads the subscriptions of an older broker from its status.

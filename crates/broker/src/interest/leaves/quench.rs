@@ -27,6 +27,10 @@ use std::time::Duration;
 /// The longest lease that a leaf can ask for.
 pub(crate) const MAX_LEASE: Duration = Duration::from_secs(3_600);
 
+/// The longest time for which any leaf may hold up an acknowledgement. A leaf controls its own round trip and the pace
+/// of its acknowledgements, so no timeout that follows those is a limit.
+const MAX_ACK_DELAY: Duration = Duration::from_secs(20);
+
 /// The duration that a lease request asks for.
 pub(crate) fn requested_lease(number: u64, config: &Config) -> Duration {
     Duration::from_secs(number >> LEASE_SECONDS_SHIFT).min(MAX_LEASE).max(config.lease)
@@ -95,14 +99,22 @@ impl DeferredAck {
     }
 }
 
+#[derive(Clone, Copy, Debug)]
+struct WaitingAck {
+    ack: DeferredAck,
+    /// The version of the interest that the leaves must have first.
+    version: u64,
+    since: Time,
+}
+
 /// The state that all quenched leaves share.
 #[derive(Debug, Default)]
 pub(super) struct Quench {
     /// The filters of all sources. It is `None` while no leaf is quenched.
     wanted: Option<BTreeMap<AnnouncedFilter, WantedFilter>>,
-    /// Each entry has the version that it waits for, in ascending order. One broker has at most [`CHANNEL_WINDOW`]
-    /// entries, since a correct sender waits for those before it sends more.
-    deferred_acks: VecDeque<(u64, DeferredAck)>,
+    /// In ascending order of their versions. One broker has at most [`CHANNEL_WINDOW`] entries, since a correct sender
+    /// waits for those before it sends more.
+    deferred_acks: VecDeque<WaitingAck>,
     /// Limits how long a leaf that does not acknowledge its steps is still granted leases.
     pub(super) response_deadlines: ResponseDeadlines,
 }
@@ -116,7 +128,7 @@ impl Quench {
 impl Leaves {
     /// Drops the deferred acknowledgements for a core broker.
     pub(crate) fn drop_deferred_acks(&mut self, broker: BrokerId) {
-        self.quench.deferred_acks.retain(|(_, ack)| !matches!(ack, DeferredAck::Channel { to, .. } if *to == broker));
+        self.quench.deferred_acks.retain(|it| !matches!(it.ack, DeferredAck::Channel { to, .. } if to == broker));
     }
 
     /// The longest lease that any leaf currently asks for.
@@ -268,23 +280,24 @@ impl Interests {
     /// Sends an acknowledgement as soon as all quenched leaves have the current version.
     pub(crate) fn ack_after_leaves(&mut self, ack: DeferredAck, router: &mut Router, cx: &mut Context) {
         let (version, all) = (self.version(), &mut self.leaves.quench.deferred_acks);
-        let same = (0..all.len()).filter(|&place| all[place].1.is_to_same(&ack));
+        let same = (0..all.len()).filter(|&place| all[place].ack.is_to_same(&ack));
         let (count, last) = same.fold((0, None), |(count, _), place| (count + 1, Some(place)));
+        let waiting = WaitingAck { ack, version, since: cx.now };
         match last {
             // This is a retransmission, and the earlier entry is sent sooner.
-            Some(place) if all[place].1 == ack => {}
-            Some(place) if all[place].0 == version => all[place].1 = ack,
+            Some(place) if all[place].ack == ack => {}
+            Some(place) if all[place].version == version => all[place].ack = ack,
             Some(place) if count == CHANNEL_WINDOW => {
                 all.remove(place);
-                all.push_back((version, ack));
+                all.push_back(waiting);
             }
-            Some(_) | None => all.push_back((version, ack)),
+            Some(_) | None => all.push_back(waiting),
         }
         self.send_deferred_acks(router, cx);
     }
 
     fn send_deferred_acks(&mut self, router: &mut Router, cx: &mut Context) {
-        while let Some(&(version, ack)) = self.leaves.quench.deferred_acks.front()
+        while let Some(&WaitingAck { ack, version, .. }) = self.leaves.quench.deferred_acks.front()
             && self.leaves.have_all_acked(version, cx)
         {
             self.leaves.quench.deferred_acks.pop_front();
@@ -304,11 +317,14 @@ impl Interests {
 
     /// Cancels the leases of the leaves that have held up acknowledgements for longer than a default lease could.
     pub(crate) fn cancel_stalled_leases(&mut self, router: &mut Router, cx: &mut Context) {
+        let overdue = self.leaves.quench.deferred_acks.iter().take_while(|it| it.since + MAX_ACK_DELAY <= cx.now);
+        let overdue_version = overdue.last().map(|it| it.version);
         for link in self.leaves.attached() {
             let Some(leaf) = self.leaves.by_link.get_mut(&link) else { continue };
             let Some(quenched) = leaf.quenched.as_mut().filter(|it| it.sender.in_flight() > 0) else { continue };
             let deadline = quenched.owes_since + ack_timeout(link, cx) + cx.config.lease_margin;
-            if deadline <= cx.now && cx.now < quenched.until {
+            let is_overdue = overdue_version.is_some_and(|version| !quenched.sender.has_acked(version));
+            if (deadline <= cx.now || is_overdue) && cx.now < quenched.until {
                 (quenched.until, quenched.granted) = (cx.now, false);
                 // The leaf relies on its lease until the revocation arrives, so its streams may skip events.
                 self.changes.unconfirmed.push(leaf.id);

@@ -80,11 +80,9 @@ impl Streams {
                 self.on_durable_command(Caller { client, request, name }, command, readable, local, net)?;
             }
             CommandExt::ListDurable { after } => {
-                net.cx.reply_ext(
-                    client,
-                    request,
-                    ReplyExt::DurablePage(self.storage.durable_page(after.as_deref(), readable, &net.cx)),
-                );
+                let mut page = self.storage.durable_page(after.as_deref(), readable, &net.cx);
+                page.absent_homes = self.storage.absent_homes(net);
+                net.cx.reply_ext(client, request, ReplyExt::DurablePage(page));
             }
             CommandExt::DescribeProducer { name } => self.describe_producer(client, request, &name, local, net)?,
             CommandExt::DeleteProducer { name } => self.storage.delete_producer(client, request, name, &mut net.cx)?,

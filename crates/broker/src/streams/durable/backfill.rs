@@ -10,6 +10,7 @@
 //! again.
 
 use super::{LogRecord, OnCommit, Storage};
+use crate::context::Context;
 use crate::envelope::reserved::LAST_BACKFILL_CLIENT;
 use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
@@ -39,14 +40,27 @@ struct Backfill {
     name: Arc<str>,
     /// The last position of the replay, if it has not been acknowledged because the disk is busy.
     unacknowledged: Option<Position>,
-    /// The position of each source when the backfill was requested. A restart forgets it.
-    requested_at: BTreeMap<BrokerId, Position>,
+    requested: Option<Requested>,
     /// The sources that the replay has reported as unreachable.
     unreachable: BTreeSet<BrokerId>,
     /// Whether one of those sources has answered since.
     has_source_returned: bool,
     /// Whether the replay has caught up with all other sources.
     is_caught_up: bool,
+}
+
+/// The moment at which a backfill was requested, if it replaces no unacknowledged events. A restart forgets it.
+#[derive(Clone, Debug)]
+struct Requested {
+    at: Time,
+    /// The positions that the sources are known to have reached by then.
+    positions: BTreeMap<BrokerId, Position>,
+}
+
+impl Backfill {
+    fn position_at_request(&self, source: BrokerId) -> Option<&Position> {
+        self.requested.as_ref()?.positions.get(&source)
+    }
 }
 
 fn client_of(output: &Output) -> Option<ClientId> {
@@ -69,6 +83,16 @@ impl Storage {
         LAST_BACKFILL_CLIENT - client.0 < self.backfills.started
     }
 
+    /// Learns from the age of lost events that a source had published them before a backfill was requested. A new
+    /// broker has no positions that would show this.
+    pub(crate) fn note_age_of_loss(&mut self, client: ClientId, until: EventId, age: Duration, cx: &Context) {
+        let requested = self.backfills.running.get_mut(&client).and_then(|backfill| backfill.requested.as_mut());
+        if let Some(requested) = requested.filter(|it| cx.latest_publish_time(age) < it.at) {
+            let position = requested.positions.entry(until.origin).or_default();
+            *position = Position::from(until).max(*position);
+        }
+    }
+
     /// Whether a backfill has all that is available, and only waits for an unreachable source.
     pub(super) fn is_backfill_waiting(&self, name: &str) -> bool {
         self.backfills.running.values().any(|backfill| *backfill.name == *name && backfill.is_caught_up)
@@ -79,12 +103,12 @@ impl Streams {
     /// Starts the replay that a subscription's ledger asks for, if it asks for one and none runs. With
     /// `is_harmless`, it replaces no unacknowledged events, so those that a source has deleted already are no loss.
     pub(super) fn resume_backfill(&mut self, name: &Arc<str>, is_harmless: bool, net: &mut Network) {
-        let sources = self.offsets().filter(|((_, stream), _)| is_harmless && *stream == Stream::Durable);
-        let requested_at = sources.map(|((source, _), at)| (source, at)).collect();
-        self.start_backfill(name, requested_at, net);
+        let sources = self.offsets().filter(|((_, stream), _)| *stream == Stream::Durable);
+        let positions = sources.map(|((source, _), at)| (source, at)).collect();
+        self.start_backfill(name, is_harmless.then_some(Requested { at: net.cx.now, positions }), net);
     }
 
-    fn start_backfill(&mut self, name: &Arc<str>, requested_at: BTreeMap<BrokerId, Position>, net: &mut Network) {
+    fn start_backfill(&mut self, name: &Arc<str>, requested: Option<Requested>, net: &mut Network) {
         let Some(subscription) = self.storage.ledger.subscriptions.get(name) else { return };
         let Some(reach) = &subscription.details.backfill else { return };
         if self.storage.backfills.running.values().any(|backfill| backfill.name == *name) {
@@ -102,7 +126,7 @@ impl Streams {
         let backfill = Backfill {
             name: name.clone(),
             unacknowledged: None,
-            requested_at,
+            requested,
             unreachable: BTreeSet::new(),
             has_source_returned: false,
             is_caught_up: false,
@@ -150,7 +174,7 @@ impl Streams {
                     } else {
                         backfill.has_source_returned |= backfill.unreachable.contains(&gap.until.origin);
                     }
-                    let requested_at = backfill.requested_at.get(&gap.until.origin);
+                    let requested_at = backfill.position_at_request(gap.until.origin);
                     let is_old = requested_at.is_some_and(|at| Position::from(gap.until) <= *at);
                     let details = self.storage.ledger.subscriptions.get(&name).map(|it| &it.details);
                     let is_from_start =
@@ -187,7 +211,7 @@ impl Streams {
             let has_found_path =
                 needs_path && net.interest.uplink.as_ref().is_some_and(|it| !it.last_path().is_empty());
             if backfill.has_source_returned || has_found_path || awaited.iter().copied().any(is_back) {
-                concluded.push((backfill.name.clone(), Some(backfill.requested_at.clone())));
+                concluded.push((backfill.name.clone(), Some(backfill.requested.clone())));
             } else if awaited.is_empty() && !needs_path {
                 concluded.push((backfill.name.clone(), None));
             }
@@ -197,7 +221,7 @@ impl Streams {
             self.stop_backfill(&name, net);
             match restart {
                 // A replay announces only once that it has caught up.
-                Some(requested_at) => self.start_backfill(&name, requested_at, net),
+                Some(requested) => self.start_backfill(&name, requested, net),
                 None => self.storage.append(&LogRecord::BackfillEnded { name }, None, OnCommit::Nothing, &mut net.cx),
             }
         }
@@ -208,7 +232,7 @@ impl Streams {
     fn awaited_sources(&self, backfill: &Backfill) -> Vec<BrokerId> {
         let Some(subscription) = self.storage.ledger.subscriptions.get(&backfill.name) else { return Vec::new() };
         let is_awaited = |((source, stream), read): &(Origin, Position)| {
-            let covered = backfill.requested_at.get(source).max(subscription.details.backfilled.get(source));
+            let covered = backfill.position_at_request(*source).max(subscription.details.backfilled.get(source));
             *stream == Stream::Durable
                 && backfill.unreachable.contains(source)
                 && *read > covered.copied().unwrap_or_default()

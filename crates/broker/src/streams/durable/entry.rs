@@ -84,6 +84,8 @@ pub(crate) enum LogRecord {
     Session(super::sessions::SessionRecord),
     /// As [`LogRecord::Published`], for an event with an idempotency key.
     PublishedOnce(super::keys::KeyRecord),
+    /// Another broker has durable subscriptions, and was in contact at this running time.
+    HomeSeen { home: BrokerId, at: Time },
 }
 
 /// The delivery options of a subscription. See [`DurableOptions`](crate::DurableOptions).

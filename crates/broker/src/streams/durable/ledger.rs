@@ -22,6 +22,7 @@ const EXTENSION_FORMAT: u8 = 1;
 const RETAINED_SECTION: u8 = 1;
 const SESSIONS_SECTION: u8 = 2;
 const KEYS_SECTION: u8 = 3;
+const HOMES_SECTION: u8 = 4;
 
 /// The most gaps that wait for a subscription's next consumer. Further ones are only counted.
 pub(super) const MAX_PENDING_GAPS: usize = 64;
@@ -213,6 +214,9 @@ pub(crate) struct Ledger {
     /// The other brokers that have durable events, each with the running time of the last contact.
     #[serde(skip)]
     pub(super) sources: BTreeMap<BrokerId, Time>,
+    /// The same for the other brokers that have durable subscriptions.
+    #[serde(skip)]
+    pub(super) homes: BTreeMap<BrokerId, Time>,
     #[serde(skip)]
     pub(super) retained: RetainedMap,
     #[serde(skip)]
@@ -244,6 +248,7 @@ impl Ledger {
                 KEYS_SECTION => {
                     (ledger.keys, rest) = decode(section).map(|(it, rest)| (KeyTable::from_entries(it), rest))?
                 }
+                HOMES_SECTION => (ledger.homes, rest) = decode(section)?,
                 _ => return None,
             }
         }
@@ -265,6 +270,9 @@ impl Ledger {
         }
         if !self.keys.entries().is_empty() {
             encode(&(KEYS_SECTION, self.keys.entries()), &mut bytes);
+        }
+        if !self.homes.is_empty() {
+            encode(&(HOMES_SECTION, &self.homes), &mut bytes);
         }
         bytes.into()
     }
@@ -343,6 +351,7 @@ impl Ledger {
                 self.digests.remove(name);
             }
             LogRecord::RemoteHome(broker) => _ = self.remote_homes.insert(*broker, at),
+            LogRecord::HomeSeen { home, at } => _ = self.homes.insert(*home, *at),
             LogRecord::SourceSeen { source, at } => _ = self.sources.insert(*source, *at),
             LogRecord::Retained(record) => self.retained.apply(record, event),
             LogRecord::PublishedOnce(key) => {

@@ -126,6 +126,7 @@ impl Storage {
                 }
                 if is_claim(number) {
                     self.note_remote_home(from, &mut net.cx);
+                    self.note_home_in_contact(from, &mut net.cx);
                 }
                 let answer = LookupMessage::Answer { number, location: self.location_of(&name, from, &net.cx) };
                 net.router.send_control(smallvec![from], answer.to_bytes(), &mut net.cx);

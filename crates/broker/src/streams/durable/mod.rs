@@ -527,7 +527,7 @@ impl Streams {
             let offsets: Vec<_> = self.offsets().collect();
             self.storage.ledger.offsets.extend(offsets);
             self.update_remote_homes(net);
-            self.refresh_sources(net);
+            self.drop_retired(&net.cx);
             net.cx.out.push(Output::Checkpoint(self.storage.ledger.to_checkpoint()));
         }
     }

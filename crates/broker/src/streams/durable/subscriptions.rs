@@ -124,16 +124,23 @@ impl Storage {
 
     /// Adds a consumer, which starts with the oldest unacknowledged event. It joins the others if all share the
     /// subscription, and otherwise replaces them.
-    fn begin_consuming(&mut self, name: &Arc<str>, client: ClientId, shared: Option<Portion>, net: &mut Network) {
+    fn begin_consuming(
+        &mut self,
+        name: &Arc<str>,
+        client: ClientId,
+        limits: Portion,
+        is_shared: bool,
+        net: &mut Network,
+    ) {
         self.detach_consumer(client, name, net);
-        if self.consumers.get(name).is_some_and(|consumer| !consumer.is_shared || shared.is_none()) {
+        if self.consumers.get(name).is_some_and(|consumer| !consumer.is_shared || !is_shared) {
             self.end_consumers(name, None, &mut net.cx);
         }
         let Some(subscription) = self.ledger.subscriptions.get(name) else { return };
         self.clients.entry(client).or_default().consumes.insert(name.clone());
-        let new = || ConsumerSet::new(shared.is_some(), subscription.cursor());
+        let new = || ConsumerSet::new(is_shared, subscription.cursor());
         let consumer = self.consumers.entry(name.clone()).or_insert_with(new);
-        consumer.add(client, shared.unwrap_or(Portion { at_once: u16::MAX, within: None }), net.cx.now);
+        consumer.add(client, limits, net.cx.now);
         let gaps = subscription.details.pending_gaps.iter().chain(consumer.gaps.iter().map(|(_, gap)| gap));
         net.cx.out.extend(gaps.map(|&gap| Output::Gap { client, gap }));
         self.check_ack_timeout(client, name, &mut net.cx);
@@ -205,9 +212,11 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) -> Result<(), Refusal> {
-        let Attachment { filter, shared, key, change, must_exist, .. } = attachment;
+        let Attachment { filter, shared, max_in_flight, key, change, must_exist, .. } = attachment;
+        let is_shared = shared.is_some();
+        let limits = shared.unwrap_or(Portion { at_once: max_in_flight.unwrap_or(u16::MAX), within: None });
         self.storage.check_log()?;
-        if key.is_some() && shared.is_none() {
+        if key.is_some() && !is_shared {
             let message = "an ordering key needs a shared subscription: a single consumer gets all events in order";
             return Err(RejectionKind::InvalidArgument.refusal(message));
         }
@@ -233,18 +242,18 @@ impl Streams {
         match existing.filter(|it| it.filter == filter && it.details.settings == settings) {
             // Nothing has to be written, so this works on a full disk too.
             Some(unchanged) if unchanged.defined_at <= self.storage.stored => {
-                self.storage.begin_consuming(name, client, shared, net);
+                self.storage.begin_consuming(name, client, limits, is_shared, net);
                 net.interest.await_propagation(Requester::Client(client, request), filter, &net.router, &mut net.cx);
             }
             Some(_) => {
-                self.storage.begin_consuming(name, client, shared, net);
+                self.storage.begin_consuming(name, client, limits, is_shared, net);
                 self.when_stored(OnCommit::Confirm(client, request, filter), local, net);
             }
             None => {
                 self.storage.check_room_for(name, &net.cx)?;
                 self.storage.detach_consumer(client, name, net);
                 self.define(name, &filter, settings, None, local, net);
-                self.storage.begin_consuming(name, client, shared, net);
+                self.storage.begin_consuming(name, client, limits, is_shared, net);
                 self.when_stored(OnCommit::Confirm(client, request, filter), local, net);
             }
         }

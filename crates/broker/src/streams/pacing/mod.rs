@@ -64,6 +64,11 @@ impl Outbox {
         self.queues.contains_key(&flow)
     }
 
+    /// The waiting messages of a flow, which its receiver cannot have yet, whatever it acknowledges.
+    pub(super) fn queued(&self, flow: Flow) -> impl Iterator<Item = &StreamMessage> {
+        self.queues.get(&flow).into_iter().flatten().map(|(outgoing, _)| &outgoing.message)
+    }
+
     pub(super) fn is_busy(&self) -> bool {
         !self.queues.is_empty()
     }

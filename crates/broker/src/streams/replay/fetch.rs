@@ -220,10 +220,12 @@ impl Streams {
             let (id, age) = (event_id(source, part.at), Age { running: part.age, downtime: progress.downtime });
             let is_too_old = progress.is_before_window && age.total() > window;
             progress.is_before_window &= is_too_old || part.event.is_empty();
+            let mut delivered = None;
             if is_too_old {
                 // The event or the loss precedes the window.
             } else if part.status == FetchStatus::Gap {
-                self.replays.report_gap(&key, before, id, net);
+                self.storage.note_age_of_loss(key.0, id, part.age, &net.cx);
+                self.replays.report_gap(&key, before, id, part.age, net);
             } else if part.event.is_empty() {
                 self.replays.send_mark(&key, id, Duration::ZERO);
             } else if let Ok(event) = Event::from_bytes(part.event, &net.cx.config.limits)
@@ -231,6 +233,10 @@ impl Streams {
                 && self.replays.replays.get(&key).is_some_and(|replay| replay.accepts(&event))
             {
                 self.replays.deliver(&key, id, &event, true, age, net);
+                delivered = Some((event, age));
+            }
+            if part.status != FetchStatus::Gap && source != net.cx.identity.id {
+                self.replays.keep_read_ahead(&key, before, id, delivered, &mut net.cx);
             }
         }
         if is_relay && part.status == FetchStatus::CaughtUp && part.at != Position::default() {
@@ -280,7 +286,7 @@ impl Streams {
         // The source has gone back to a lower position, and these replays already follow its new log. It cannot tell
         // them of the loss, because it knows their positions.
         for (key, offset) in ahead {
-            self.replays.report_gap(&key, read, event_id(source, until), net);
+            self.replays.report_gap(&key, read, event_id(source, until), Duration::ZERO, net);
             self.replays.send_mark(&key, event_id(source, offset.max(until)), Duration::ZERO);
         }
         self.replays.suspend_live_replays(source, read);

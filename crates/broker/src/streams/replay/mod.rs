@@ -10,6 +10,7 @@
 //! [barrier](super::leaf_proxy::barrier).
 
 mod fetch;
+mod read_ahead;
 mod resume;
 
 use super::pacing::{Flow, Outgoing};
@@ -23,6 +24,7 @@ use crate::interest::{Network, Requester};
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, OutputExt, Position, RequestId, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
+use read_ahead::ReadAhead;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +47,7 @@ pub(crate) struct Replays {
     last_fetch: u64,
     /// The messages of feeds and relays that go to their outboxes at the end of the current input.
     pub(super) unsent: Vec<Outgoing>,
+    pub(super) read_ahead: ReadAhead,
 }
 
 /// The receiver of a replay.
@@ -286,17 +289,24 @@ impl Replays {
             Target::Feed(..) if offset == nowhere => return false,
             Target::Feed(..) | Target::Relay(..) => {
                 let id = event_id(source, nowhere);
-                self.send_to_feed(key, id, 0, |feed, number| StreamMessage::FeedGap { feed, number, after: nowhere });
+                let (after, age) = (nowhere, Duration::ZERO);
+                self.send_to_feed(key, id, 0, |feed, number| StreamMessage::FeedGap { feed, number, after, age });
             }
         }
         true
     }
 
-    /// Reports to a replay that the events between two positions are lost.
-    fn report_gap(&mut self, key: &Key, after: Position, until: EventId, net: &mut Network) {
+    /// Reports to a replay that the events between two positions are lost. They have at least this age.
+    fn report_gap(&mut self, key: &Key, after: Position, until: EventId, mut age: Duration, net: &mut Network) {
         let Some(replay) = self.replays.get(key) else { return };
+        if let Target::Feed(leaf, _) = replay.target {
+            self.read_ahead.forget(leaf, &mut net.cx);
+            // A feed may go to a leaf of release 0.1.1, whose gaps have no age.
+            age = Duration::ZERO;
+        }
         if replay.target != Target::Client {
-            return self.send_to_feed(key, until, 0, |feed, number| StreamMessage::FeedGap { feed, number, after });
+            let gap = |feed, number| StreamMessage::FeedGap { feed, number, after, age };
+            return self.send_to_feed(key, until, 0, gap);
         }
         net.cx.counters.gaps += 1;
         net.cx.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
@@ -390,7 +400,7 @@ impl Streams {
         let others = self.cursors.keys().filter(|(_, stream)| *stream == Stream::Durable);
         let is_unmet = |source: &BrokerId| !self.cursors.contains_key(&(*source, Stream::Durable));
         let others = others.map(|(source, _)| *source).chain(self.storage.remembered_sources(cx).filter(is_unmet));
-        own.into_iter().chain(others.filter(|source| *source != cx.identity.id))
+        own.into_iter().chain(others.filter(|source| *source != cx.identity.id && !self.is_source_retired(*source, cx)))
     }
 
     fn is_reachable(&self, source: BrokerId, net: &Network) -> bool {
@@ -510,6 +520,13 @@ impl Streams {
     /// Handles the acknowledgement of a replay's deliveries up to a position. Returns false if there is no such replay.
     pub(crate) fn acknowledge_replay(&mut self, key: &Key, upto: Position, net: &mut Network) -> bool {
         let Some(replay) = self.replays.replays.get_mut(key) else { return false };
+        let mut upto = upto;
+        if let Some((leaf, feed)) = replay.target.leaf() {
+            // A leaf cannot have the messages that still wait in its outbox.
+            let outbox = self.pacer.outbox((leaf, Stream::Durable));
+            let queued = outbox.map_or(0, |outbox| outbox.queued(Flow::Feed(feed)).count());
+            upto.number = upto.number.min(replay.delivered.saturating_sub(queued as u64));
+        }
         replay.window.acknowledge(upto);
         self.acknowledge_relay(key, net);
         self.resume_replay(key, net);

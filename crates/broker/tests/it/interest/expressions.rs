@@ -28,6 +28,7 @@ fn event(x: i64) -> Event {
 /// A chain of a leaf, two core brokers and a leaf, all with logs.
 fn chain() -> (World, [BrokerId; 4]) {
     let mut world = World::new();
+    world.is_extended = true;
     let [a, b] = ["a", "b"].map(|name| world.start_with_log(name));
     let [left, right] = ["left", "right"].map(|name| world.start_leaf_with_log(name));
     world.link(a, b);

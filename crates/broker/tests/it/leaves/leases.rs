@@ -389,3 +389,24 @@ fn a_retransmission_does_not_delay_the_acknowledgement() {
     let acknowledged = [2, 3].map(|step| send_on(&mut world, core, SECOND_LINK, held(step)).matches("got 1:1").count());
     assert_eq!(acknowledged, [1, 0]);
 }
+
+#[test]
+fn a_leaf_that_keeps_responding_cannot_hold_up_an_acknowledgement_for_long() {
+    let mut world = World::new();
+    let core = world.start("core");
+    attach_publisher(&mut world, core, SECOND_LINK, "second");
+    world.input(core, Input::RoundTrip { link: SECOND_LINK, took: 30 * SECOND });
+    assert!(send_on(&mut world, core, SECOND_LINK, LeafMessage::Renew { number: 3_600 << 32 }).contains("lease"));
+    let (mute, link) = join_mute(&mut world, core);
+    let update = data(mute, core, 1, 1, Payload::Interest(full_interest(1, 1, &["x = 2"])));
+    world.input(core, Input::Message { link, message: Message::Routed(ControlBatch(vec![update])) });
+    let is_acknowledged_after = |world: &mut World, seconds| {
+        world.start_recording();
+        for _ in 0..seconds {
+            world.input(core, Input::Message { link: SECOND_LINK, message: Message::Leaf(held(1)) });
+            world.advance(SECOND);
+        }
+        world.take_recording().contains("got 1:1")
+    };
+    assert_eq!([15, 10].map(|seconds| is_acknowledged_after(&mut world, seconds)), [false, true]);
+}

@@ -1,6 +1,6 @@
 //! Durable events and subscriptions in fixed scenarios. `netsim explore` covers random ones.
 
-use crate::support::{HOUR, SECOND, SETTLE_TIME, World, durable_subscription, event, replay_command};
+use crate::support::{HOUR, SECOND, SETTLE_TIME, World, durable_subscription, event, parse, replay_command};
 use enroute_broker::*;
 use enroute_filter::{Event, Limits};
 use std::time::Duration;
@@ -520,4 +520,42 @@ fn a_broker_without_a_log_is_never_chosen_as_home() {
             world.names[&broker]
         );
     }
+}
+
+#[test]
+fn a_list_names_a_home_that_is_down_until_it_counts_as_retired() {
+    let mut world = World::new();
+    let [asked, home] = ["asked", "home"].map(|name| world.start_with_log(name));
+    world.link(asked, home);
+    world.subscribe_durably(home, 1);
+    world.advance(10 * 24 * HOUR);
+    let absent_homes = |world: &mut World| match world.call(asked, 1, CommandExt::ListDurable { after: None }) {
+        Ok(ReplyExt::DurablePage(page)) => page.absent_homes,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(absent_homes(&mut world), []);
+    world.kill(home);
+    world.kill(asked);
+    world.start("asked");
+    assert_eq!(absent_homes(&mut world), [home]);
+    world.advance(7 * 24 * HOUR);
+    assert_eq!(absent_homes(&mut world), []);
+}
+
+#[test]
+fn an_exclusive_consumer_can_limit_its_unacknowledged_events() {
+    let mut world = World::new();
+    let home = world.start_with_log("home");
+    let mut attachment = Attachment::default();
+    (attachment.filter, attachment.max_in_flight) = (Some(parse("x > 0")), Some(2));
+    let attach = CommandExt::Durable { name: "all".into(), command: DurableCommand::Attach(attachment) };
+    assert!(matches!(world.call(home, 1, attach), Err(Reply::InForce { .. })));
+    for value in 1..=5 {
+        publish(&mut world, home, value);
+    }
+    assert_eq!(world.consumed(home, 1), [1, 2]);
+    let upto = world.inboxes[&(home, ClientId(1))].durable[1].0;
+    world.command(home, 1, Command::Acknowledge { name: "all".into(), upto });
+    world.advance(SECOND);
+    assert_eq!(world.consumed(home, 1), [1, 2, 3, 4]);
 }

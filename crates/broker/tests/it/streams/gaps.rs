@@ -35,6 +35,7 @@ pub(crate) struct Site {
 impl Site {
     pub(crate) fn new(layout: Layout) -> Site {
         let mut world = World::new();
+        world.is_extended = true;
         let hub = world.start_with_log("hub");
         let [source, reader] = ["source", "reader"].map(BrokerId::of_peer);
         // This leaves room for a clock that goes back.

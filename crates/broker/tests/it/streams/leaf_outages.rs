@@ -78,3 +78,36 @@ fn a_gap_of_the_core_broker_reaches_the_subscribers_of_its_leaves() {
     assert_eq!(world.gaps(core, 1).len(), 1);
     assert_eq!([world.gaps(leaf, 1), world.gaps(below, 1)], [world.gaps(core, 1); 2]);
 }
+
+/// Publishes a reliable event that is lost between the core brokers, and after `others` unwanted events a best-effort
+/// one that overtakes it.
+fn overtake_reliable_event(world: &mut World, source: BrokerId, others: usize) {
+    world.publish_in(Mode::Reliable, source, 2);
+    world.drop_frames_in_flight();
+    for _ in 0..others {
+        world.publish(source, 9, event("x", 0));
+    }
+    world.publish(source, 9, event("x", 3));
+    world.run();
+}
+
+#[test]
+fn a_reliable_event_arrives_however_many_events_have_overtaken_it() {
+    let (mut world, [_, source, _], leaves) = network(Mode::Reliable);
+    overtake_reliable_event(&mut world, source, 66_000);
+    world.advance(SETTLE_TIME);
+    for leaf in leaves {
+        assert_eq!(world.values(leaf, 1)[3..], [3, 2]);
+    }
+}
+
+#[test]
+fn a_later_best_effort_event_does_not_hide_a_missed_reliable_one() {
+    let (mut world, [core, source, _], [leaf, _]) = network(Mode::Reliable);
+    overtake_reliable_event(&mut world, source, 0);
+    world.cut(leaf, core);
+    world.advance(SETTLE_TIME);
+    world.attach(leaf, core);
+    world.advance(SETTLE_TIME);
+    assert_eq!((&world.values(leaf, 1)[3..], world.gaps(leaf, 1).len()), (&[3][..], 1));
+}

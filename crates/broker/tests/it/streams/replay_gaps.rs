@@ -2,7 +2,7 @@
 
 use super::durable::{acknowledge_all, publish};
 use super::gaps::{LAYOUTS, Site};
-use crate::support::{HOUR, Inbox, SECOND, SETTLE_TIME, event, replay_command};
+use crate::support::{HOUR, Inbox, SECOND, SETTLE_TIME, event, parse, replay_command};
 use enroute_broker::*;
 use std::time::Duration;
 
@@ -115,7 +115,7 @@ fn a_leaf_whose_parent_cannot_relay_says_so_and_delivers_new_events() {
     site.world.subscribe(site.reader, 1, "s", "x > 0");
     site.world.advance(SETTLE_TIME);
     site.world.command(site.reader, CLIENT, replay_command(HOUR, vec![]));
-    // A parent of release 0.1.1 discards the request.
+    // A core broker of release 0.1.1 above the parent discards the request.
     site.world.drop_all_in_flight();
     site.publish([2]);
     site.publish([3]);
@@ -253,5 +253,69 @@ fn an_unreachable_source_is_counted_once_when_it_is_given_up() {
             replay(&mut site, 2 * HOUR, vec![]);
             assert_eq!((inbox(&site).gaps.len(), site.world.status(site.reader).counters.gaps), (1, 1));
         }
+    }
+}
+
+#[test]
+fn a_parent_of_release_0_1_1_is_not_asked_for_a_relay() {
+    let mut site = Site::new(LAYOUTS[2]);
+    site.publish([1]);
+    site.world.is_extended = false;
+    site.world.cut(site.reader, site.hub);
+    site.connect(site.reader);
+    site.world.crossings.clear();
+    replay(&mut site, HOUR, vec![]);
+    assert_eq!(replayed(&site), (vec![], vec![1]));
+    assert!(site.world.crossings.iter().all(|(from, ..)| *from != site.reader));
+}
+
+#[test]
+fn a_new_broker_that_starts_at_the_oldest_event_gets_no_gap_for_earlier_ones() {
+    for layout in LAYOUTS {
+        let mut site = Site::new(layout);
+        site.world.kill(site.reader);
+        site.publish([1]);
+        let disk = site.world.disks.get_mut(&site.source).expect("a log");
+        disk.released = disk.end();
+        site.restart(site.source);
+        site.publish([2]);
+        site.world.advance(HOUR);
+        site.world.disks.remove(&site.reader);
+        site.start(site.reader);
+        let mut call = |command| {
+            let reply = site.world.call(site.reader, CLIENT, CommandExt::Durable { name: "all".into(), command });
+            site.world.advance(SETTLE_TIME);
+            reply
+        };
+        let (filter, start, options) = (parse("x > 0"), StartPosition::Start, DurableOptions::default());
+        assert!(matches!(call(DurableCommand::Create { filter, start, options }), Err(Reply::InForce { .. })));
+        let Ok(ReplyExt::Durable(info)) = call(DurableCommand::Show) else { panic!("no subscription") };
+        assert_eq!((info.waiting, info.gaps), (1, 0), "{layout:?}");
+    }
+}
+
+#[test]
+fn a_source_is_no_longer_expected_after_a_week_without_contact() {
+    const DAY: Duration = Duration::from_secs(86_400);
+    for restarts in [false, true] {
+        let mut site = Site::new(LAYOUTS[0]);
+        site.world.subscribe_durably(site.reader, 1);
+        site.publish([1]);
+        // The time since the first contact does not count.
+        site.world.advance(8 * DAY);
+        site.world.kill(site.source);
+        for (absence, gaps) in [(HOUR, 1), (7 * DAY, 0)] {
+            site.world.advance(absence);
+            if restarts {
+                // This stores the running time.
+                publish(&mut site.world, site.reader, 0);
+                site.restart(site.reader);
+            }
+            replay(&mut site, HOUR, vec![]);
+            assert_eq!(replayed(&site), (vec![], vec![gaps]), "after {absence:?}");
+        }
+        site.start(site.source);
+        site.publish([2]);
+        assert_eq!(replayed(&site).0, [2]);
     }
 }

@@ -305,3 +305,25 @@ fn brokers_that_do_not_pace_still_catch_up() {
         assert!(site.world.consumed(site.reader, 2).into_iter().eq(1..=3_000), "{}", site.describe());
     }
 }
+
+#[test]
+fn the_backlog_for_a_leaf_crosses_the_core_once_although_the_uplink_keeps_failing() {
+    let mut site = Site::new(Direction::ToLeaf, (64, 100));
+    site.source = site.world.start_with_log("far");
+    site.world.slow_down(site.source, site.hub, 100_000, SECOND / 100);
+    site.world.link(site.source, site.hub);
+    site.world.advance(SETTLE_TIME);
+    site.publish(2..=2);
+    site.world.advance(SETTLE_TIME);
+    site.cut();
+    site.world.advance(SECOND);
+    site.publish(3..=500);
+    for _ in 0..6 {
+        site.connect();
+        site.world.advance(10 * SECOND);
+        site.cut();
+    }
+    site.expect_each_once(&[site.reader], 2, 500);
+    let sent = site.world.slow_link(site.source, site.hub).expect("a measured link").bytes;
+    assert!(sent * 10 <= site.needed * 12, "{sent} bytes for {}", site.needed);
+}

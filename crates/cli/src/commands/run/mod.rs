@@ -8,6 +8,7 @@ use crate::arguments;
 use crate::failure::{Context, Failure};
 use crate::output::{Output, tell};
 use crate::runtime::{Hangups, Interrupts, multi_thread};
+use crate::table::counted;
 use clap::Args;
 use enroute_node::{Multiaddr, Node, NodeConfig, PeerId};
 use reload::Reloader;
@@ -99,13 +100,24 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
                     node.shutdown().await;
                 };
                 tokio::select! {
-                    () = shutdown => Ok(()),
+                    () = shutdown => check_nothing_lost(&node),
                     () = interrupts.next() => Err(Failure::Interrupted),
                 }
             }
             Some(reason) => Err(Failure::new(format!("the broker stopped: {reason}"))),
         }
     })
+}
+
+fn check_nothing_lost(node: &Node) -> Result<(), Failure> {
+    match node.lost_at_shutdown() {
+        0 => Ok(()),
+        events => {
+            let events = counted(events, "event", "events");
+            Err(Failure::new(format!("the broker has stopped, and lost {events} that it could not send"))
+                .hint("raise `shutdown_timeout` for a slow link, or publish durable events"))
+        }
+    }
 }
 
 /// Lets the command line override the file and the variables.

@@ -29,6 +29,9 @@ use std::time::Duration;
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
 
+/// The fewest events that `--count` lets the broker send ahead.
+const MIN_PREFETCH: u16 = 16;
+
 /// One run of the command.
 struct Subscriber<'a> {
     options: &'a Options,
@@ -115,7 +118,11 @@ async fn subscribe(options: &Options, plain: Vec<Filter>, combined: Option<Filte
 async fn connect(options: &Options) -> Result<(Client, Option<DurableHandle>), Failure> {
     let client = options.broker.connect_persistent().await?;
     let Some(name) = &options.durable else { return Ok((client, None)) };
-    let handle = open(&client, name, options.here).await?.force(options.force_filter);
+    let mut handle = open(&client, name, options.here).await?.force(options.force_filter);
+    if let Some(count) = options.count {
+        // The last acknowledgement is confirmed only after all the events that the broker has sent ahead.
+        handle = handle.prefetch(u16::try_from(count).unwrap_or(u16::MAX).max(MIN_PREFETCH));
+    }
     if handle.client().broker() != client.broker() {
         tell(format_args!("connected to broker {}, the home of '{name}'", handle.client().broker()));
     }
