@@ -1,10 +1,10 @@
 //! Compares a network with a freshly built one that has the same links and subscriptions.
 
 use crate::{Settings, World, read_filter};
-use enroute_broker::{Counters, DurableSubscriptionStatus, NO_PUBLISHERS, ReliableStatus, Status};
+use enroute_broker::{Config, Counters, DurableSubscriptionStatus, NO_PUBLISHERS, ReliableStatus, Status};
 use enroute_filter::Event;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The scope in the status of a broker that may publish anything.
@@ -62,9 +62,21 @@ impl World {
         sources
     }
 
-    fn fresh(&self) -> World {
+    /// The costs that the two ends of a core link use.
+    fn costs_in_use(&mut self, edge: usize) -> [u32; 2] {
+        let (hosts, drawn) = (self.net.edges[edge].hosts, self.net.edges[edge].costs);
+        [0, 1].map(|side| {
+            let neighbour = self.hosts[hosts[1 - side]].id.to_string();
+            let status = if self.settings.link.measured { self.status(hosts[side]) } else { None };
+            let link = status.and_then(|status| status.links.into_iter().find(|link| link.neighbour == neighbour));
+            link.map_or(drawn[side], |link| link.cost)
+        })
+    }
+
+    fn fresh(&mut self) -> World {
         let up = self.net.connections.values().filter(|connection| connection.carries());
         let edges: BTreeSet<usize> = up.map(|connection| connection.edge).collect();
+        let costs: BTreeMap<usize, [u32; 2]> = edges.iter().map(|&edge| (edge, self.costs_in_use(edge))).collect();
         let of_core = |edge: usize| !self.net.edges[edge].uplink && !self.net.edges[edge].is_loop();
         let uplinks = self
             .settings
@@ -76,11 +88,13 @@ impl World {
             links: edges.iter().filter(|&&edge| of_core(edge)).map(|&edge| self.net.edges[edge].hosts).collect(),
             uplinks,
             link: crate::LinkSettings { self_dials: false, ..self.settings.link.clone() },
+            // Measured costs follow a change only if it is large, so the fresh build adopts them.
+            config: Config { measured: false, ..self.settings.config.clone() },
             ..self.settings.clone()
         };
         let mut fresh = World::new(settings);
         for (edge, &own) in fresh.net.edges.iter_mut().zip(edges.iter().filter(|&&edge| of_core(edge))) {
-            (edge.costs, edge.delay) = (self.net.edges[own].costs, self.net.edges[own].delay);
+            (edge.costs, edge.delay) = (costs[&own], self.net.edges[own].delay);
         }
         for host in self.brokers(true) {
             fresh.start(host);
@@ -141,6 +155,7 @@ fn plain(mut status: Status) -> Status {
     }
     for link in &mut status.links {
         (link.link, link.control_sent, link.control_received, link.events_sent, link.events_received) = (0, 0, 0, 0, 0);
+        link.round_trip_us = None;
     }
     for leaf in &mut status.leaves {
         leaf.scope = canonical_scope(&leaf.scope);

@@ -3,12 +3,15 @@
 
 use crate::World;
 use crate::world::network::link::EndState;
-use enroute_broker::{BrokerId, Counters, Time};
+use enroute_broker::{BrokerId, ClientId, Counters, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// An upper bound on the queueing and transit time of a message, in addition to the propagation time of a link.
 const MAX_TRANSIT_TIME: Duration = Duration::from_secs(2);
+/// Brokers lengthen their timeouts on paths whose links have this one-way delay or more, up to a limit.
+const DISTANT_DELAY_US: u64 = 100_000;
+const MAX_STRETCHED_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl World {
     /// Whether a broker has been down long enough for all others to notice, plus the grace period.
@@ -70,8 +73,16 @@ impl World {
     }
 
     /// Checks that a request was confirmed as soon as no broker was pending, rather than at its timeout.
-    pub(crate) fn check_prompt_reply(&mut self, what: &str, asked: Time, wait: Duration) {
-        if self.now.since(asked) >= wait {
+    pub(crate) fn check_prompt_reply(&mut self, client: ClientId, what: &str, asked: Time, wait: Duration) {
+        let waited = self.now.since(asked);
+        if waited < wait {
+            return;
+        }
+        let core = self.clients.of(client).and_then(|client| self.hosts[self.clients[client].host].core.as_ref());
+        let is_stretched = self.settings.link.measured && self.net.edges.iter().any(|it| it.delay >= DISTANT_DELAY_US);
+        if core.is_some_and(|core| core.status_ext().starting) {
+            self.complain(format!("{what} was confirmed after {waited:?} by a broker that was still starting"));
+        } else if !is_stretched || waited >= MAX_STRETCHED_TIMEOUT {
             self.complain(format!("{what} was confirmed only after the timeout of {wait:?}, with no broker pending"));
         }
     }

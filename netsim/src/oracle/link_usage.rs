@@ -12,8 +12,6 @@ use std::time::Duration;
 
 /// The limit on the bytes that cross a link in both directions, as a multiple of the needed bytes.
 const MAX_OVERHEAD: f64 = 1.2;
-/// The most bytes per second of a slow link.
-const MAX_SLOW_BANDWIDTH: u64 = 125_000;
 /// The bytes that each connection may use to synchronise link states, subscriptions and positions.
 const BYTES_PER_CONNECTION: u64 = 3_000;
 /// The limit on the time for which links are intact until the last delivery, as a multiple of the needed time.
@@ -108,12 +106,7 @@ impl World {
             needed_time = needed_time.max(transfer_time);
             let (needed, sent) = (directions[0] + directions[1], usage.bytes.get(&link).copied().unwrap_or(0));
             let connections = u64::from(usage.connections.get(&link).copied().unwrap_or(0).max(1));
-            // A parent reads ahead for its leaves and stores nothing, so it reads those events again after each cut.
-            let may_repeat = bandwidth > MAX_SLOW_BANDWIDTH && periods > 1;
-            if needed > 0
-                && !may_repeat
-                && sent > (needed as f64 * MAX_OVERHEAD) as u64 + connections * BYTES_PER_CONNECTION
-            {
+            if needed > 0 && sent > (needed as f64 * MAX_OVERHEAD) as u64 + connections * BYTES_PER_CONNECTION {
                 let name = self.link_name(link);
                 self.complain(format!("too many bytes crossed a slow link: {sent} on {name}, which needed {needed}"));
             }

@@ -24,9 +24,9 @@
 //! 3. A replay by time need not deliver an event that is outside its window after adding the forward steps of its
 //!    source's clock. No wall clock excuses anything for a durable subscription.
 //! 4. A restored broker whose clock is behind could pick an incarnation that it has used before, and then give old ids
-//!    to
-//!    new events. The simulator lets it start below its earlier incarnations, but never with the same number. Such a
-//!    broker does not know the higher incarnations either, so their events count as lost by a plain restore.
+//!    to new events. The simulator lets it start below its earlier incarnations, but never with the same number. Such a
+//!    broker does not know the higher incarnations either, so their events count as lost by a plain restore. Once it
+//!    hears of one, it must assume a clone, and may report the events that it has stored since its start as a gap.
 //!
 //! A restore or a lost tail also takes acknowledgements and producers' sequence numbers with it. The oracle accepts a
 //! redelivery only if its acknowledgement was in the lost part of the log, and lets a producer resume after the last
@@ -36,7 +36,7 @@ use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::world::storage::segments::Segments;
 use enroute_broker::{BrokerId, EventId, Gap, LogEntry, Position};
 use enroute_filter::Event;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The reason why a log has lost an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +94,8 @@ pub(crate) struct Log<'a> {
     pub(crate) losses: &'a Losses,
     /// Whether a clone has run under the same identity, so that readers may have followed another log.
     pub(crate) has_clone: bool,
+    /// The incarnations that the broker has left while it ran. It cannot tell their cause from a clone.
+    pub(crate) superseded: &'a BTreeSet<u64>,
     /// The current incarnation, if the broker is a leaf.
     pub(crate) leaf_incarnation: Option<u64>,
 }
@@ -128,7 +130,8 @@ impl Log<'_> {
         reliable: &ReliableOracle,
         received: impl Fn(usize) -> bool,
     ) -> Option<Excuse> {
-        let cause = self.lost(event).or(self.has_clone.then_some(Cause::Detectable))?;
+        let may_be_cloned = self.has_clone || event.id.is_some_and(|id| self.superseded.contains(&id.incarnation));
+        let cause = self.lost(event).or(may_be_cloned.then_some(Cause::Detectable))?;
         if gaps.iter().any(|gap| event.is_in(gap)) {
             return Some(Excuse::Reported);
         }

@@ -54,6 +54,7 @@ impl Host {
             segments: &self.disk.log,
             losses: &self.disk.losses,
             has_clone: self.has_clone,
+            superseded: &self.superseded,
             leaf_incarnation,
         }
     }

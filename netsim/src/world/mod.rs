@@ -100,6 +100,8 @@ pub(crate) struct Host {
     pub(crate) was_restored: bool,
     /// Whether another machine has run with its identity.
     pub(crate) has_clone: bool,
+    /// The incarnations that it has left while it ran, because others knew a higher one.
+    pub(crate) superseded: std::collections::BTreeSet<u64>,
     pub(crate) is_retention_scheduled: bool,
     /// Its clients that have a producer id.
     pub(crate) producers: BTreeSet<usize>,
@@ -169,6 +171,7 @@ impl Host {
             is_rolled_back: false,
             was_restored: false,
             has_clone: false,
+            superseded: Default::default(),
             is_retention_scheduled: false,
             producers: BTreeSet::new(),
             uplinks: Uplinks::default(),

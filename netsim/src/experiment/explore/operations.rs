@@ -2,7 +2,7 @@
 //! steps.
 
 use super::schedule::{ScheduleBuilder, broker_of};
-use crate::{Damage, Random, Step, StepExt, Traffic, pick, seeded};
+use crate::{Damage, Random, SeekTarget, Step, StepExt, Traffic, pick, seeded};
 use enroute_broker::RetentionPolicy;
 use rand::RngExt;
 use std::collections::BTreeSet;
@@ -19,6 +19,7 @@ enum Kind {
     Replay,
     ChangeFilter,
     Purge,
+    Seek,
     Backfill,
     OrderingKey,
     Retention,
@@ -32,7 +33,7 @@ enum Kind {
 }
 
 /// Each kind with its weight.
-const KINDS: [(Kind, usize); 12] = [
+const KINDS: [(Kind, usize); 13] = [
     (Kind::Produce, 8),
     (Kind::Replay, 2),
     (Kind::ChangeFilter, 3),
@@ -45,6 +46,7 @@ const KINDS: [(Kind, usize); 12] = [
     (Kind::Clone, 1),
     (Kind::Damage, 1),
     (Kind::Clock, 1),
+    (Kind::Seek, 2),
 ];
 
 /// The state for drawing operations. It has its own generators, so it does not change the schedule's other draws.
@@ -93,6 +95,12 @@ impl ScheduleBuilder {
             Kind::Purge => {
                 let name = operations.one_of(["g", "h", "j", KEYED, BACKFILLED]).to_owned();
                 self.steps.push(StepExt::Purge { client, name }.into());
+            }
+            Kind::Seek => {
+                let name = operations.one_of(["g", "h", "j", KEYED, BACKFILLED]).to_owned();
+                let event = SeekTarget::Event(operations.random.random_range(0..20));
+                let to = operations.one_of([SeekTarget::Start, SeekTarget::End, event]);
+                self.steps.push(StepExt::Seek { client, name, to }.into());
             }
             Kind::Backfill => {
                 let filter = Some(operations.traffic.broad_filter().to_string());

@@ -469,12 +469,12 @@ impl World {
         }
         match (&answer, &reply) {
             (&PendingRequest::Subscription { number, asked }, Reply::InForce { .. }) => {
-                self.check_prompt_reply("a subscription", asked, self.settings.config.subscribe_wait);
+                self.check_prompt_reply(client, "a subscription", asked, self.settings.config.subscribe_wait);
                 self.oracle.history.answer(number, true);
                 self.queue_probe(number);
             }
             (&PendingRequest::Advertisement { asked }, Reply::InForce { .. }) => {
-                self.check_prompt_reply("an advertisement", asked, self.settings.config.publish_wait);
+                self.check_prompt_reply(client, "an advertisement", asked, self.settings.config.publish_wait);
             }
             (PendingRequest::Withdrawal { client, name }, Reply::Withdrawn) => {
                 self.oracle.history.withdrawn(*client, name)

@@ -113,6 +113,13 @@ impl World {
         for edge in self.hosts[host].uplinks.edges.clone() {
             self.tried(host, edge);
         }
+        // The daemon redials sooner than `SLOW_REDIAL_DELAY`, which must not count against a catch-up.
+        if self.oracle.link_usage.is_some() {
+            let below = self.net.edges.iter().filter(|edge| edge.uplink && edge.hosts[1] == host);
+            for leaf in below.map(|edge| edge.hosts[0]).collect::<Vec<_>>() {
+                self.wake_leaf(leaf);
+            }
+        }
     }
 
     /// Handles the loss of a leaf's connection to an uplink.
@@ -126,9 +133,13 @@ impl World {
     /// Makes offline leaves retry promptly after a repair or a start.
     pub(crate) fn wake_leaves(&mut self) {
         for host in self.net.leaves.clone() {
-            self.hosts[host].uplinks.failed_dials = 0;
-            self.dial_uplink_later(host);
+            self.wake_leaf(host);
         }
+    }
+
+    fn wake_leaf(&mut self, host: usize) {
+        self.hosts[host].uplinks.failed_dials = 0;
+        self.dial_uplink_later(host);
     }
 
     /// The core ancestor of each leaf that has one.
