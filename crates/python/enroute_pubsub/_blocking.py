@@ -193,6 +193,7 @@ class Client(BaseClient):
         payload: bytes | None = None,
         reliable: bool = False,
         durable: bool = False,
+        idempotency_key: str | None = None,
         traceparent: str | None = None,
         timeout: Duration | None = None,
     ) -> Receipt:
@@ -203,10 +204,14 @@ class Client(BaseClient):
             payload: Bytes that travel with the event. Filters do not see them.
             reliable: Whether the event survives failed links and failed brokers along its route.
             durable: Whether the broker stores the event on disk before it confirms. This implies `reliable`.
+            idempotency_key: Lets this broker recognise a retry within ten minutes. This implies `durable`.
             traceparent: A W3C trace context, which is added to the data unless that has its own.
             timeout: The longest time to wait. After it, the event may or may not have been published.
         """
-        operation = self._native.publish(route(reliable, durable), traced(data, traceparent), payload)
+        if idempotency_key is None:
+            operation = self._native.publish(route(reliable, durable), traced(data, traceparent), payload)
+        else:
+            operation = self._native.publish_once(idempotency_key, traced(data, traceparent), data, payload)
         return Receipt(*block(operation, Deadline(timeout)))
 
     def publish_nowait(

@@ -159,6 +159,7 @@ _ERRORS: dict[str, tuple[type[EnrouteError], str, str]] = {
         "the durable subscription has another filter or key",
         "omit the filter to keep the current one, or pass force=True to discard the events that no longer match",
     ),
+    "key_reused": (RefusedError, "the idempotency key belongs to another event", "give each event its own key"),
     "out_of_sequence": (
         RefusedError,
         "the publisher's sequence is broken",

@@ -17,11 +17,13 @@ class Receipt:
         id: The event's id.
         destinations: The number of other brokers to which the event was sent.
         complete: Whether the broker knew the subscriptions of all reachable brokers.
+        duplicate: Whether the broker already had the event under its idempotency key.
     """
 
     id: str
     destinations: int
     complete: bool
+    duplicate: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,8 +90,8 @@ class Event:
 
     @property
     def traceparent(self) -> str | None:
-        """The W3C trace context, if the event has one."""
-        return self._event.string("traceparent")
+        """The W3C trace context, if the event has a valid one."""
+        return self._event.traceparent()
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._event.attributes()}>"

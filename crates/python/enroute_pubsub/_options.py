@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import logging
 import os
-import re
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -27,7 +26,6 @@ logger = logging.getLogger("enroute_pubsub")
 
 #: Longer durations, such as infinity, are cut to this many seconds, which every clock can still add.
 _MAX_SECONDS = 1e10
-_TRACEPARENT = re.compile(r"(?!ff)[0-9a-f]{2}-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2}(-[!-~]*)?")
 
 
 class Route:
@@ -87,7 +85,7 @@ def traced(data: Data, traceparent: str | None) -> Data:
     """Adds a W3C trace context, unless the event has its own. An invalid one is ignored, as the standard asks."""
     if traceparent is None or not isinstance(data, Mapping) or "traceparent" in data:
         return data
-    return {**data, "traceparent": traceparent} if _TRACEPARENT.fullmatch(traceparent) else data
+    return {**data, "traceparent": traceparent} if _native.is_traceparent(traceparent) else data
 
 
 def client_name() -> str:

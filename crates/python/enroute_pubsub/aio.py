@@ -188,11 +188,15 @@ class Client(BaseClient):
         payload: bytes | None = None,
         reliable: bool = False,
         durable: bool = False,
+        idempotency_key: str | None = None,
         traceparent: str | None = None,
         timeout: Duration | None = None,
     ) -> Receipt:
         """Publishes an event, and waits for the broker's receipt. By default, delivery is at-most-once."""
-        operation = self._native.publish(route(reliable, durable), traced(data, traceparent), payload)
+        if idempotency_key is None:
+            operation = self._native.publish(route(reliable, durable), traced(data, traceparent), payload)
+        else:
+            operation = self._native.publish_once(idempotency_key, traced(data, traceparent), data, payload)
         return Receipt(*await suspend(operation, Deadline(timeout)))
 
     async def publish_nowait(

@@ -10,7 +10,7 @@ use crate::outbox::Outbox;
 use crate::runtime::{ProcessBound, runtime};
 use enroute_client::{
     Answers, ConnectionState, ConsumerOptions, DurableOptions, GroupOptions, Mode, Publication, Publisher, Receipt,
-    ResumeToken, StartPosition, WhenFull,
+    ResumeToken, StartPosition, WhenFull, chain_digest,
 };
 use enroute_node::Node;
 use futures::FutureExt;
@@ -70,8 +70,8 @@ pub(crate) fn duration(seconds: f64) -> Result<Duration, Failure> {
     Duration::try_from_secs_f64(seconds).map_err(Failure::invalid)
 }
 
-fn receipt_fields(receipt: Receipt) -> (String, u32, bool) {
-    (receipt.id.to_string(), receipt.destinations, receipt.complete)
+fn receipt_fields(receipt: Receipt, is_duplicate: bool) -> (String, u32, bool, bool) {
+    (receipt.id.to_string(), receipt.destinations, receipt.complete, is_duplicate)
 }
 
 /// A position in the log: seconds before now, or a text such as an event id.
@@ -138,7 +138,25 @@ impl Client {
 impl Client {
     fn publish(&self, route: usize, data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult<Operation> {
         let (session, event) = (self.session()?, encode::event(data, payload)?);
-        Ok(Operation::new(async move { Ok(receipt_fields(session.send(route, event).await?.await?)) }))
+        Ok(Operation::new(async move { Ok(receipt_fields(session.send(route, event).await?.await?, false)) }))
+    }
+
+    /// Publishes with an idempotency key. `untraced` identifies the content, because a retry has a new trace context.
+    fn publish_once(
+        &self,
+        key: &str,
+        data: &Bound<'_, PyAny>,
+        untraced: &Bound<'_, PyAny>,
+        payload: Option<&[u8]>,
+    ) -> PyResult<Operation> {
+        let (session, event) = (self.session()?, encode::event(data, payload)?);
+        let fingerprint = chain_digest(0, encode::event(untraced, payload)?.as_bytes());
+        session.outbox.check()?;
+        let storing = session.client.publish_once_with(key, fingerprint, event);
+        Ok(Operation::new(async move {
+            let stored = storing.await?;
+            Ok(receipt_fields(stored.receipt, stored.is_duplicate))
+        }))
     }
 
     /// Queues an event. Returns an operation only if the queue is full, which saves most calls the cost of waiting.

@@ -1,5 +1,6 @@
 //! A received event, which Python decodes on first use.
 
+use enroute_client::TraceContext;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
@@ -21,11 +22,16 @@ impl Event {
         self.0.attributes().filter_map(|(name, value)| Some((name, value.as_time()?.0))).collect()
     }
 
-    fn string(&self, name: &str) -> Option<&str> {
-        self.0.get(name)?.as_str()
+    fn traceparent(&self) -> Option<String> {
+        TraceContext::of(&self.0).map(|context| context.traceparent().to_owned())
     }
 
     fn payload<'py>(&self, py: Python<'py>) -> Bound<'py, PyBytes> {
         PyBytes::new(py, &self.0.payload())
     }
+}
+
+#[pyfunction]
+pub(crate) fn is_traceparent(text: &str) -> bool {
+    TraceContext::parse(text, None).is_some()
 }

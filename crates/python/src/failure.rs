@@ -60,6 +60,7 @@ fn refusal_code(refusal: &Refusal) -> &'static str {
         (_, Some(RejectionKind::InvalidArgument)) => "invalid_argument",
         (_, Some(RejectionKind::AlreadyExists)) => "already_exists",
         (_, Some(RejectionKind::FilterChange)) => "filter_change",
+        (_, Some(RejectionKind::KeyReused)) => "key_reused",
         (_, Some(RejectionKind::OutOfSequence)) => "out_of_sequence",
         (_, Some(RejectionKind::HomeUnreachable)) => "home_unreachable",
         _ => "refused",

@@ -35,6 +35,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<operation::Operation>()?;
     module.add_class::<waker::LoopSignal>()?;
     module.add_class::<waker::Waker>()?;
+    module.add_function(wrap_pyfunction!(event::is_traceparent, module)?)?;
     module.add_function(wrap_pyfunction!(runtime::after_fork, module)?)?;
     module.add_function(wrap_pyfunction!(start::connect, module)?)?;
     module.add_function(wrap_pyfunction!(start::start_node, module)?)

@@ -39,13 +39,15 @@ def test_every_kind_of_publishing_and_consuming(broker):
                 await client.shared("shared"),
             ]
             publisher = await client.publisher("meter")
-            await client.publish({"n": 1}, durable=True)
+            await client.publish({"n": 1}, idempotency_key="first")
             await client.publish_nowait({"n": 2}, durable=True)
             await client.flush()
             await publisher.publish({"n": 3})
             await publisher.publish_nowait({"n": 4})
             await publisher.flush()
-            received = [[await subscription.next(WAIT) for _ in range(4)] for subscription in subscriptions]
+            received = []
+            for subscription in subscriptions:
+                received.append([await subscription.next(WAIT) for _ in range(4)])
             assert [[message.data["n"] for message in messages] for messages in received] == [[1, 2, 3, 4]] * 4
             await received[2][-1].ack(WAIT)
             for message in received[3]:

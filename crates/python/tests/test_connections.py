@@ -37,12 +37,12 @@ def test_a_client_fails_over_and_finds_the_home_of_a_durable_subscription(start_
     dead.kill()
     with enroute.connect(home.address) as creator:
         creator.create_durable("orders", "TRUE")
+        creator.publish({"n": 1}, durable=True)
     with enroute.node(listen="127.0.0.1:0", peers=home.address) as node:
         node.wait_joined(1, WAIT)
         with enroute.connect([dead.address, *node.addresses], name="shipping") as client:
             assert "shipping" in str(client.status())
             orders = client.durable("orders")
-            node.publish({"n": 1}, reliable=True)
             with orders.next(WAIT) as order:
                 assert order.data == {"n": 1}
     with enroute.connect(home.address) as inspector:

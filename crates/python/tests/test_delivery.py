@@ -105,6 +105,15 @@ def test_a_publisher_stores_each_event_once_across_a_crash(broker, client):
         publisher.publish({"n": 600})
 
 
+def test_a_retry_with_an_idempotency_key_is_stored_once_even_in_another_trace(client):
+    traces = [f"00-{digit * 32}-{digit * 16}-01" for digit in "12"]
+    first, retry = (client.publish({"n": 1}, idempotency_key="order-1", traceparent=trace) for trace in traces)
+    assert (first.duplicate, retry.duplicate, retry.id) == (False, True, first.id)
+    with pytest.raises(enroute.RefusedError, match="its own key"):
+        client.publish({"n": 2}, idempotency_key="order-1")
+    assert [message.traceparent for message in client.subscribe("TRUE", since="start").history()] == traces[:1]
+
+
 def test_an_exception_rejects_a_shared_event_until_it_is_a_dead_letter(client):
     client.create_durable("jobs", "n > 0", max_attempts=2, backoff=0.001)
     dead_letters, jobs = client.subscribe("enroute.failed = 'jobs'"), client.shared("jobs")

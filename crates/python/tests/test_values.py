@@ -100,8 +100,8 @@ def test_the_command_line_reads_the_same_documents(broker, client):
 
 def test_a_trace_context_is_added_unless_it_is_invalid_or_the_event_has_one(local):
     assert round_trip(local, {}, traceparent=TRACEPARENT).traceparent == TRACEPARENT
-    assert round_trip(local, {}, traceparent="nonsense").traceparent is None
-    assert round_trip(local, {"traceparent": "own"}, traceparent=TRACEPARENT).traceparent == "own"
+    assert round_trip(local, {}, traceparent="nonsense").data == {}
+    assert round_trip(local, {"traceparent": "own"}, traceparent=TRACEPARENT).data == {"traceparent": "own"}
 
 
 def cyclic():
