@@ -162,7 +162,7 @@ fn refused(refusal: &enroute_protocol::Refusal) -> (StatusCode, &'static str) {
             Some(RejectionKind::FilterChange) => (StatusCode::CONFLICT, "filter_change"),
             Some(RejectionKind::InUse) => (StatusCode::CONFLICT, "in_use"),
             Some(RejectionKind::KeyReused) => (StatusCode::UNPROCESSABLE_ENTITY, "key_reused"),
-            Some(RejectionKind::Unsupported) => (StatusCode::NOT_IMPLEMENTED, "unsupported"),
+            Some(RejectionKind::Unsupported) => (StatusCode::CONFLICT, "unsupported"),
             Some(RejectionKind::HomeUnreachable) => (StatusCode::SERVICE_UNAVAILABLE, "home_unreachable"),
             Some(RejectionKind::LogFull) => (StatusCode::SERVICE_UNAVAILABLE, "log_full"),
             _ => (StatusCode::SERVICE_UNAVAILABLE, "broker_full"),

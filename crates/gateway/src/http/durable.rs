@@ -3,8 +3,9 @@
 //! The broker applies its access rules and the owners of names. It does not know the filters of gateway users or the
 //! ACL file, so the gateway checks those against each subscription's filter.
 
+use super::consumers::Prefetched;
 use super::filters::{Params, Values};
-use super::input::{check_name, check_range, duration, parse_duration, read_options};
+use super::input::{Count, check_name, check_range, count, duration, parse_duration, read_options};
 use super::json;
 use super::output::{Content, encode};
 use super::parameters::Parameters;
@@ -46,7 +47,7 @@ struct Definition {
     params: Option<Params>,
     from: Option<String>,
     key: Option<String>,
-    max_attempts: Option<u8>,
+    max_attempts: Option<Count>,
     backoff: Option<String>,
     max_backoff: Option<String>,
     force: Option<bool>,
@@ -154,7 +155,7 @@ impl Definition {
         }
         let mut options = DurableOptions::default();
         options.key = self.key.as_deref().map(Into::into);
-        options.max_attempts = self.max_attempts.map(|it| check_range("max_attempts", it, 1..=u8::MAX)).transpose()?;
+        options.max_attempts = count("max_attempts", self.max_attempts, 1..=u8::MAX)?;
         options.backoff = backoff("backoff", &self.backoff)?;
         options.max_backoff = backoff("max_backoff", &self.max_backoff)?;
         Ok(options)
@@ -206,7 +207,11 @@ pub(crate) async fn create(target: Target, headers: HeaderMap, body: Body) -> Re
     let (filter, options) = (definition.filter(&target.caller)?.ok_or_else(Problem::no_filter)?, definition.options()?);
     let start = definition.from.as_deref().map(position).transpose()?.unwrap_or_default();
     let handle = target.handle(true).await?;
-    let status = if show_if_exists(&handle).await?.is_some() { StatusCode::OK } else { StatusCode::CREATED };
+    // A PUT can be repeated, so `from` does not apply to a subscription that already has a position.
+    let (status, start) = match show_if_exists(&handle).await? {
+        Some(_) => (StatusCode::OK, StartPosition::End),
+        None => (StatusCode::CREATED, start),
+    };
     handle.create(filter, start, options).await?;
     Ok((status, json(&handle.show().await?)).into_response())
 }
@@ -250,7 +255,10 @@ pub(crate) async fn peek(target: Target) -> Result<Response, Problem> {
 }
 
 pub(crate) async fn purge(target: Target) -> Result<Response, Problem> {
-    let purged = target.handle(false).await?.purge().await?;
+    let handle = target.handle(false).await?;
+    let prefetched = Prefetched::of(&target.app, &target.name).await;
+    let purged = handle.purge().await?;
+    prefetched.discard(&target.app).await;
     Ok(json(&json!({ "purged": purged })))
 }
 

@@ -45,6 +45,8 @@ impl Parts {
 
 pub(crate) async fn explain(parameters: Parameters) -> Result<Response, Problem> {
     parameters.only(&["filter", ":NAME", "event", "time", "document"])?;
+    // Without an event, nothing else would check this value.
+    parameters.flag("document")?;
     let values = Values::of(&parameters)?;
     let Some(text) = parameters.all("filter").last() else {
         return Err(Problem::bad("no_filter", "the parameter `filter` is missing").hint("add ?filter=dep_delay >= 60"));

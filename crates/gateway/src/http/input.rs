@@ -42,6 +42,19 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
     }
 }
 
+/// An integer that is not negative. JSON has only one type of number, so `16.0` counts too.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Count(pub(super) u64);
+
+impl<'de> Deserialize<'de> for Count {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Count, D::Error> {
+        let number = serde_json::Number::deserialize(from)?;
+        let whole = || number.as_f64().filter(|it| *it >= 0.0 && it.fract() == 0.0).map(|it| it as u64);
+        let invalid = || serde::de::Error::custom(format!("expected a whole number of at least 0, found {number}"));
+        number.as_u64().or_else(whole).map(Count).ok_or_else(invalid)
+    }
+}
+
 /// Reads a whole body. `what` names the limit in the error.
 pub(super) async fn read_bytes(mut body: Body, what: &str, limit: usize) -> Result<Bytes, Problem> {
     let mut read = Vec::new();
@@ -109,6 +122,16 @@ pub(super) fn check_range<T: PartialOrd + fmt::Debug>(
     }
     let (least, most) = range.into_inner();
     Err(Problem::bad("out_of_range", format!("{name} must be between {least:?} and {most:?}, not {value:?}")))
+}
+
+/// Checks the option `name`, if it is set, and converts it to the type of its range.
+pub(super) fn count<T: Copy + Into<u64> + TryFrom<u64>>(
+    name: &str,
+    value: Option<Count>,
+    range: RangeInclusive<T>,
+) -> Result<Option<T>, Problem> {
+    let Some(Count(value)) = value else { return Ok(None) };
+    Ok(check_range(name, value, (*range.start()).into()..=(*range.end()).into())?.try_into().ok())
 }
 
 /// The trace context of a request.

@@ -17,7 +17,7 @@ mod source;
 mod state;
 mod task;
 
-use super::input::{Object, TraceHeaders, check_range, duration, read_options};
+use super::input::{Count, Object, TraceHeaders, count, duration, read_options};
 use super::parameters::Parameters;
 use super::{header_text, json, output, publish};
 use crate::access::Caller;
@@ -35,14 +35,14 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use source::Definition;
-use state::{Consumer, Fetch, Nack, Settlement};
+use state::{Consumer, Fetch, Settlement};
 use std::collections::HashMap;
 use std::time::Duration;
 use task::Call;
 use tokio::sync::{mpsc, oneshot};
 
-const DEFAULT_FETCH_EVENTS: usize = 100;
-const MAX_FETCH_EVENTS: usize = 1_000;
+const DEFAULT_FETCH_EVENTS: u16 = 100;
+const MAX_FETCH_EVENTS: u16 = 1_000;
 /// Proxies commonly give up on a response after 30 s.
 const MAX_WAIT: Duration = Duration::from_secs(25);
 
@@ -55,6 +55,8 @@ pub(crate) struct Consumers(Mutex<HashMap<String, Handle>>);
 struct Handle {
     /// The name of the only user who may call it, or `None` for anonymous clients.
     owner: Option<String>,
+    /// The name of its durable subscription.
+    durable: Option<String>,
     as_documents: bool,
     calls: mpsc::Sender<Call>,
 }
@@ -63,19 +65,26 @@ struct Handle {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct CallBody {
-    ack: Option<Vec<u64>>,
+    ack: Option<Vec<Count>>,
     nack: Option<Vec<Object<Nack>>>,
     replies: Option<Vec<Object<Reply>>>,
-    after: Option<u64>,
-    max: Option<usize>,
+    after: Option<Count>,
+    max: Option<Count>,
     wait: Option<String>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Reply {
-    number: u64,
+    number: Count,
     event: Box<RawValue>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Nack {
+    number: Count,
+    reason: Option<String>,
 }
 
 impl Handle {
@@ -93,6 +102,32 @@ impl Handle {
         answer
             .await
             .map_err(|_| if app.stopping().is_cancelled() { Problem::shutting_down() } else { no_consumer() })?
+    }
+}
+
+/// The events that the consumers of one durable subscription have received from the broker, as the last number of each.
+/// The broker cannot take them back when it purges the backlog, so the gateway does.
+pub(super) struct Prefetched(Vec<(Handle, u64)>);
+
+impl Prefetched {
+    /// Call this before the purge, so that no later event is included.
+    pub(super) async fn of(app: &App, name: &str) -> Prefetched {
+        let is_attached = |handle: &&Handle| handle.durable.as_deref() == Some(name);
+        let handles: Vec<Handle> = app.consumers().0.lock().values().filter(is_attached).cloned().collect();
+        let mut prefetched = Vec::new();
+        for handle in handles {
+            if let Ok(number) = handle.call(app, Call::LastPrefetched).await {
+                prefetched.push((handle, number));
+            }
+        }
+        Prefetched(prefetched)
+    }
+
+    pub(super) async fn discard(self, app: &App) {
+        for (handle, upto) in self.0 {
+            // A consumer that has ended has nothing to discard.
+            let _ = handle.call(app, |answer| Call::Discard(upto, answer)).await;
+        }
     }
 }
 
@@ -118,7 +153,10 @@ pub(crate) async fn create(
     let id = format!("{:032x}", rand::random::<u128>());
     let (sender, calls) = mpsc::channel(1);
     let owner = caller.name().map(str::to_owned);
-    app.consumers().0.lock().insert(id.clone(), Handle { owner, as_documents: settings.as_documents, calls: sender });
+    app.consumers().0.lock().insert(
+        id.clone(),
+        Handle { owner, durable: definition.durable, as_documents: settings.as_documents, calls: sender },
+    );
     let body = serde_json::json!({ "id": id, "missing": output::missing([subscribed]), "warnings": warnings });
     let location = format!("/v1/consumers/{id}");
     tokio::spawn(async move {
@@ -139,21 +177,22 @@ pub(crate) async fn call(
 ) -> Result<Response, Problem> {
     parameters.only(&[])?;
     let body: CallBody = read_options(&headers, body).await?;
-    let after = body.after.unwrap_or(0);
-    let max = check_range("max", body.max.unwrap_or(DEFAULT_FETCH_EVENTS), 0..=MAX_FETCH_EVENTS)?;
+    let Count(after) = body.after.unwrap_or_default();
+    let max = count("max", body.max, 0..=MAX_FETCH_EVENTS)?.unwrap_or(DEFAULT_FETCH_EVENTS).into();
     let wait = duration("wait", body.wait.as_deref(), Duration::ZERO..=MAX_WAIT)?.unwrap_or_default();
     let handle = Handle::of(&app, &caller, id)?;
 
     let (trace, mut replies, mut warnings) = (TraceHeaders::of(&headers), Vec::new(), Vec::new());
-    for Object(Reply { number, event }) in body.replies.into_iter().flatten() {
+    for Object(Reply { number: Count(number), event }) in body.replies.into_iter().flatten() {
         let in_reply = |problem: Problem| problem.with("number", number);
         let mut event = read_reply(event.get(), handle.as_documents, &mut warnings).map_err(in_reply)?;
         warnings.extend(trace.apply(&mut event));
         publish::authorize(&caller, &event).map_err(in_reply)?;
         replies.push((number, event));
     }
-    let nacks = body.nack.into_iter().flatten().map(|Object(nack)| nack).collect();
-    let settlement = Settlement { acks: body.ack.unwrap_or_default(), nacks, replies, after };
+    let nacks = body.nack.into_iter().flatten().map(|Object(nack)| (nack.number.0, nack.reason)).collect();
+    let acks = body.ack.into_iter().flatten().map(|Count(number)| number).collect();
+    let settlement = Settlement { acks, nacks, replies, after };
     // The task must stay free for other calls, so the confirmations are awaited here.
     let confirmations = handle.call(&app, |answer| Call::Settle(settlement, answer)).await?;
     join_all(confirmations).await.into_iter().collect::<Result<(), _>>()?;

@@ -3,7 +3,7 @@
 use crate::access::Caller;
 use crate::http::durable;
 use crate::http::filters::{Params, Values};
-use crate::http::input::{check_name, check_range, duration};
+use crate::http::input::{Count, check_name, count, duration};
 use crate::problem::Problem;
 use enroute_filter::Filter;
 use enroute_session::{Client, ClientError, ConsumerOptions, Delivery, DurableSubscription, GroupMessage};
@@ -16,6 +16,8 @@ const MAX_ACK_WAIT: Duration = Duration::from_secs(3_600);
 /// The default of `max_in_flight` for a consumer that shares its events with others.
 const DEFAULT_SHARED_IN_FLIGHT: u16 = 16;
 const MAX_IN_FLIGHT: u16 = 4_096;
+/// The broker's limit on a group's name and key together. Its own refusal would look like a temporary one.
+const MAX_GROUP_BYTES: usize = 200;
 
 /// The body that creates a consumer.
 #[derive(Deserialize)]
@@ -23,10 +25,10 @@ const MAX_IN_FLIGHT: u16 = 4_096;
 pub(super) struct Definition {
     filter: Option<String>,
     params: Option<Params>,
-    durable: Option<String>,
+    pub(super) durable: Option<String>,
     group: Option<String>,
     shared: Option<bool>,
-    max_in_flight: Option<u16>,
+    max_in_flight: Option<Count>,
     key: Option<String>,
     ack_wait: Option<String>,
     force: Option<bool>,
@@ -81,10 +83,14 @@ impl Definition {
         for (what, name) in names {
             name.as_deref().map(|name| check_name(what, name)).transpose()?;
         }
+        if is_group && self.group.iter().chain(&self.key).map(String::len).sum::<usize>() > MAX_GROUP_BYTES {
+            let detail = format!("a group's name and key must not exceed {MAX_GROUP_BYTES} bytes together");
+            return Err(Problem::bad("name", detail));
+        }
         let in_flight = if self.is_shared() || is_group { DEFAULT_SHARED_IN_FLIGHT } else { MAX_IN_FLIGHT };
         let ack_wait = duration("ack_wait", self.ack_wait.as_deref(), Duration::from_secs(1)..=MAX_ACK_WAIT)?;
         Ok(Settings {
-            max_in_flight: check_range("max_in_flight", self.max_in_flight.unwrap_or(in_flight), 1..=MAX_IN_FLIGHT)?,
+            max_in_flight: count("max_in_flight", self.max_in_flight, 1..=MAX_IN_FLIGHT)?.unwrap_or(in_flight),
             ack_wait: ack_wait.unwrap_or(DEFAULT_ACK_WAIT),
             as_documents: self.document == Some(true),
         })

@@ -10,7 +10,7 @@ use enroute_protocol::{EventId, Gap};
 use enroute_session::{Client, ClientError, Delivery};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -32,17 +32,11 @@ pub(super) type Confirmation = BoxFuture<'static, Result<(), ClientError>>;
 /// The outcomes that a client reports, by event number.
 pub(super) struct Settlement {
     pub(super) acks: Vec<u64>,
-    pub(super) nacks: Vec<Nack>,
+    /// The rejected events, each with its reason.
+    pub(super) nacks: Vec<(u64, Option<String>)>,
     pub(super) replies: Vec<(u64, Event)>,
     /// The last number that the client has received.
     pub(super) after: u64,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Nack {
-    number: u64,
-    reason: Option<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -161,7 +155,7 @@ impl Consumer {
         self.gaps.retain(|(before, _)| highest <= *before);
         let mut confirmations: Vec<_> =
             replies.into_iter().filter_map(|(number, event)| self.reply(number, event)).collect();
-        for Nack { number, reason } in nacks {
+        for (number, reason) in nacks {
             if let Some(Received::Shared(message)) = self.unsettled.remove(&number) {
                 let reason = reason.as_deref().unwrap_or("the consumer rejected the event");
                 message.nack(&reason[..reason.floor_char_boundary(MAX_REASON_BYTES)]);
@@ -189,7 +183,7 @@ impl Consumer {
     /// Refuses a settlement that this consumer cannot apply. Returns its highest number.
     fn check(&self, Settlement { acks, nacks, replies, after }: &Settlement) -> Result<u64, Problem> {
         let conflict = |kind: &str, detail: String| Problem::new(StatusCode::CONFLICT, kind, detail);
-        let numbers = acks.iter().chain(nacks.iter().map(|nack| &nack.number)).chain(replies.iter().map(|it| &it.0));
+        let numbers = acks.iter().chain(nacks.iter().map(|it| &it.0)).chain(replies.iter().map(|it| &it.0));
         let highest = *numbers.fold(after, Ord::max);
         if highest > self.last_number {
             return Err(conflict("unknown_number", format!("this consumer has not returned the number {highest}"))
@@ -232,6 +226,32 @@ impl Consumer {
         }
         while self.open_requests.len() > MAX_OPEN_REQUESTS {
             self.open_requests.pop_first();
+        }
+    }
+
+    /// The number that the last event of a durable subscription that has arrived here has or will get.
+    pub(super) fn last_prefetched(&self) -> u64 {
+        let buffered = match &self.source {
+            Source::Durable(consumer) => consumer.buffered_len(),
+            Source::Shared(consumer) => consumer.buffered_len(),
+            Source::Plain(_) | Source::Group(_) => 0,
+        };
+        self.last_number + buffered as u64
+    }
+
+    /// Drops the events of a durable subscription up to a number, because the broker has purged them.
+    pub(super) fn discard(&mut self, upto: u64) {
+        while self.last_number < upto
+            && let Some(received) = self.source.try_next()
+        {
+            self.last_number += 1;
+            self.unsettled.insert(self.last_number, received);
+        }
+        let later = self.unsettled.split_off(&(upto + 1));
+        for received in std::mem::replace(&mut self.unsettled, later).into_values() {
+            if let Received::Shared(message) = received {
+                message.release();
+            }
         }
     }
 

@@ -20,6 +20,10 @@ pub(super) type Answer<T> = oneshot::Sender<Result<T, Problem>>;
 pub(super) enum Call {
     Settle(Settlement, Answer<Vec<Confirmation>>),
     Fetch(Fetch, Answer<Fetched>),
+    /// Asks for the number that the last event from the broker has or will get.
+    LastPrefetched(Answer<u64>),
+    /// Discards the events up to a number.
+    Discard(u64, Answer<()>),
     Leave(Answer<()>),
 }
 
@@ -71,6 +75,7 @@ async fn report(problem: Problem, mut calls: mpsc::Receiver<Call>) {
         match call {
             Call::Settle(_, answer) => drop(answer.send(Err(problem.clone()))),
             Call::Fetch(_, answer) => drop(answer.send(Err(problem.clone()))),
+            Call::LastPrefetched(_) | Call::Discard(..) => {}
             Call::Leave(answer) => return drop(answer.send(Ok(()))),
         }
     }
@@ -121,8 +126,15 @@ impl Task {
     }
 
     fn on_call(&mut self, call: Call) -> Result<Option<End>, Problem> {
-        self.last_activity = Instant::now();
+        if matches!(call, Call::Settle(..) | Call::Fetch(..)) {
+            self.last_activity = Instant::now();
+        }
         match call {
+            Call::LastPrefetched(answer) => drop(answer.send(Ok(self.consumer.last_prefetched()))),
+            Call::Discard(upto, answer) => {
+                self.consumer.discard(upto);
+                let _ = answer.send(Ok(()));
+            }
             Call::Leave(answer) => return Ok(Some(End::Left(answer))),
             Call::Settle(settlement, answer) => {
                 if let Err(problem) = self.check_source() {
