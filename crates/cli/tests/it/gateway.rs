@@ -1,6 +1,6 @@
 //! `enroute run --http`.
 
-use crate::manual::{page, run_examples};
+use crate::manual::{blocks, page, run_examples};
 use crate::support::{Broker, Running, Scratch, run};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -8,10 +8,15 @@ use std::process::Command;
 
 /// Sends a request such as `GET /path`, and returns the whole response.
 fn ask(address: &str, line: &str, body: &str) -> String {
+    ask_with(address, line, "", body)
+}
+
+/// As [`ask`], with further header lines.
+fn ask_with(address: &str, line: &str, headers: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     let length = body.len();
-    let head = format!("{line} HTTP/1.1\r\nhost: {address}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n");
-    stream.write_all((head + body).as_bytes()).unwrap();
+    let head = format!("{line} HTTP/1.1\r\nhost: {address}\r\ncontent-length: {length}\r\nconnection: close\r\n");
+    stream.write_all(format!("{head}{headers}\r\n{body}").as_bytes()).unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
     answer
@@ -37,6 +42,33 @@ fn posted_events_reach_subscribers() {
     assert_eq!(subscriber.line(), r#"{"n":2}"#);
     broker.running.interrupt();
     broker.running.end().succeeds();
+}
+
+#[test]
+fn an_idempotency_key_and_a_trace_context_survive_a_killed_broker() {
+    const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+    let scratch = Scratch::new("http-key");
+    let start = || Broker::start(&["--http", "127.0.0.1:0", "--data-dir", &scratch.path("data")]);
+    let publish = |gateway: &str| {
+        let headers = format!("idempotency-key: 1\r\ntraceparent: {TRACEPARENT}\r\n");
+        let response = ask_with(gateway, "POST /v1/events", &headers, r#"{"n":1}"#);
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        response.split_once("\r\n\r\n").unwrap().1.to_owned()
+    };
+    let mut broker = start();
+    broker.run(&["durable", "create", "all", "n > 0"], "").succeeds();
+    let first = publish(&gateway(&mut broker));
+    broker.running.kill();
+
+    let mut broker = start();
+    let gateway = gateway(&mut broker);
+    assert_eq!(publish(&gateway), first);
+    let traced = |n| format!("{{\"n\":{n},\"traceparent\":\"{TRACEPARENT}\"}}\n");
+    broker.run(&["pub", "--durable"], traced(2)).succeeds();
+    let waiting = ask(&gateway, "GET /v1/durable/all/events", "");
+    assert_eq!(waiting.matches(&format!(r#"}},"traceparent":"{TRACEPARENT}""#)).count(), 2, "{waiting}");
+    let printed = broker.run(&["sub", "--durable", "all", "--count", "2"], "").succeeds();
+    assert_eq!(printed.stdout, traced(1) + &traced(2));
 }
 
 #[test]
@@ -113,12 +145,20 @@ fn token_output_creates_a_user() {
 #[cfg(unix)]
 #[test]
 fn http_manual_and_examples_work() {
-    let mut broker = Broker::start(&["--http", "127.0.0.1:0"]);
+    let scratch = Scratch::new("http-manual");
+    let mut broker = Broker::start(&["--http", "127.0.0.1:0", "--data-dir", &scratch.path("data")]);
     let gateway = gateway(&mut broker);
-    run_examples(&page("http.md"), |command| command.replace("localhost:7480", &gateway));
+    for name in ["http.md", "http-consumers.md"] {
+        run_examples(&page(name), |command| command.replace("localhost:7480", &gateway));
+    }
+    let consumers = page("http-consumers.md");
+    let script = blocks(&consumers, "sh")[0].replace("localhost:7480", &gateway);
+    let printed = String::from_utf8(Command::new("sh").args(["-c", &script]).output().unwrap().stdout).unwrap();
+    assert!(blocks(&consumers, "json")[0].split('…').all(|part| printed.contains(part)), "{printed}");
     for (program, file, found) in [
         ("sh", "events.sh", r#""attributes":{"dep_delay":75,"dest":"SFO"}"#),
         ("python3", "events.py", "late: {'dep_delay': 75, 'dest': 'SFO'}"),
+        ("python3", "worker.py", "shipped 1\nshipped 2\nshipped 3\nbacklog 0"),
     ] {
         let file = format!("{}/../../examples/http/{file}", env!("CARGO_MANIFEST_DIR"));
         let output = Command::new(program).args([&file, &format!("http://{gateway}")]).output().unwrap();

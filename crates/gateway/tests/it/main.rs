@@ -1,5 +1,6 @@
 //! Tests a gateway and its broker through HTTP and MQTT clients.
 
+mod api;
 mod browser;
 mod documents;
 mod everywhere;

@@ -3,6 +3,7 @@
 mod administration;
 pub(crate) mod durable;
 mod gaps;
+mod keys;
 mod leaf_outages;
 mod leaves;
 mod reliable;

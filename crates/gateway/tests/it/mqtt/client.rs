@@ -30,7 +30,7 @@ pub(crate) fn message(topic: &str, payload: &str, qos: QoS) -> Publish {
     Publish { dup: false, retain: false, qos, topic, packet_id, payload, properties }
 }
 
-pub(super) fn with_qos(qos: QoS) -> SubscriptionOptions {
+pub(crate) fn with_qos(qos: QoS) -> SubscriptionOptions {
     SubscriptionOptions { qos, ..SubscriptionOptions::default() }
 }
 
@@ -94,7 +94,7 @@ impl Client {
     }
 
     /// Returns the next packet, which must be a PUBLISH.
-    pub(super) async fn message(&mut self) -> Publish {
+    pub(crate) async fn message(&mut self) -> Publish {
         match self.next().await {
             Packet::Publish(publish) => *publish,
             other => panic!("{other:?}"),
@@ -124,7 +124,7 @@ impl Client {
     }
 
     /// Subscribes and returns the reason codes.
-    pub(super) async fn subscribe(&mut self, pattern: &str, options: SubscriptionOptions) -> Vec<u8> {
+    pub(crate) async fn subscribe(&mut self, pattern: &str, options: SubscriptionOptions) -> Vec<u8> {
         self.subscribe_where(pattern, options, &[]).await.0
     }
 

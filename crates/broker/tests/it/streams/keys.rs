@@ -1,0 +1,90 @@
+//! Idempotency keys, across crashes, checkpoints and time.
+
+use crate::support::{SECOND, World};
+use enroute_broker::*;
+use enroute_filter::Event;
+use std::time::Duration;
+
+const PUBLISHER: u64 = 1;
+const CONSUMER: u64 = 2;
+
+fn keyed(owner: &str, x: i64, fingerprint: u64) -> CommandExt {
+    let event = Event::builder().attribute("x", x).build().unwrap();
+    let mut keyed = KeyedEvent::new(&format!("key-{x}"), fingerprint, event);
+    keyed.owner = owner.to_owned();
+    CommandExt::PublishOnce(keyed)
+}
+
+/// Returns the event's id, and whether the broker already had it.
+fn publish(world: &mut World, broker: BrokerId, command: CommandExt) -> (EventId, bool) {
+    match world.call(broker, PUBLISHER, command) {
+        Ok(ReplyExt::Duplicate(id)) => (id, true),
+        Err(Reply::Published(receipt)) => (receipt.id, false),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn send(world: &mut World, broker: BrokerId, request: u64, command: CommandExt) {
+    let (client, request) = (ClientId(PUBLISHER), RequestId(request));
+    world.input_ext(broker, InputExt::Command { client, request, command, readable: None });
+}
+
+#[test]
+fn retries_across_crashes_deliver_each_event_once() {
+    let mut world = World::new();
+    let (source, home) = (world.start_with_log("source"), world.start_with_log("home"));
+    world.link(source, home);
+    world.advance(3 * SECOND);
+    world.subscribe_durably(home, CONSUMER);
+    let mut ids = Vec::new();
+    // The simulated log takes a checkpoint every 50 entries, so keys come back from both.
+    for x in 1..=120 {
+        send(&mut world, source, (1 << 40) + x as u64, keyed("", x, 0));
+        if x % 7 < 2 {
+            // The crash comes before or after the write.
+            world.advance(if x % 7 == 0 { Duration::ZERO } else { SECOND });
+            world.kill(source);
+            world.start("source");
+            world.link(source, home);
+        }
+        let (id, is_duplicate) = publish(&mut world, source, keyed("", x, 0));
+        assert_eq!(is_duplicate, x % 7 != 0, "{x}");
+        ids.push(id);
+    }
+    for (x, id) in (1..).zip(ids) {
+        assert_eq!(publish(&mut world, source, keyed("", x, 0)), (id, true));
+    }
+    world.advance(30 * SECOND);
+    assert_eq!(world.consumed(home, CONSUMER), (1..=120).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_duplicate_is_confirmed_only_when_the_original_is_stored() {
+    let mut world = World::new();
+    let broker = world.start_with_log("a");
+    world.disks.get_mut(&broker).unwrap().is_full = true;
+    for request in [1, 2] {
+        send(&mut world, broker, request, keyed("", 1, 0));
+    }
+    world.advance(SECOND);
+    let inbox = world.inboxes.entry((broker, ClientId(PUBLISHER))).or_default();
+    assert!(inbox.replies.is_empty() && inbox.replies_ext.is_empty());
+}
+
+#[test]
+fn a_key_belongs_to_one_owner_and_content_for_ten_minutes_of_running_time() {
+    let mut world = World::new();
+    let broker = world.start_with_log("a");
+    let (first, _) = publish(&mut world, broker, keyed("ann", 1, 7));
+    assert!(!publish(&mut world, broker, keyed("bob", 1, 8)).1);
+    let Err(Reply::Refused(refusal)) = world.call(broker, PUBLISHER, keyed("ann", 1, 8)) else { panic!("accepted") };
+    assert_eq!(refusal.rejection().unwrap().kind, RejectionKind::KeyReused);
+
+    world.kill(broker);
+    world.advance(3_600 * SECOND);
+    world.start("a");
+    world.advance(590 * SECOND);
+    assert_eq!(publish(&mut world, broker, keyed("ann", 1, 7)), (first, true));
+    world.advance(20 * SECOND);
+    assert!(!publish(&mut world, broker, keyed("ann", 1, 8)).1);
+}

@@ -1,0 +1,145 @@
+//! Users, access rules and other origins.
+
+use super::{Api, listed, site, values};
+use crate::site::{Site, scratch, user};
+use enroute_node::{AccessRules, Node};
+use serde_json::{Value, json};
+use std::sync::{Arc, Mutex};
+
+const RULES: &str = "
+[[access.rule]]
+name = 'ann'
+who = ['user:ann']
+publish = 'n < 10'
+subscribe = 'n > 0'
+owns = ['ann-*']
+
+[[access.rule]]
+name = 'bob'
+who = ['user:bob']
+subscribe = 'n > 0'
+";
+
+/// Every operation on the subscription NAME.
+fn operations(name: &str) -> Vec<(String, Value)> {
+    let lines = [
+        ("GET /v1/durable/NAME", Value::Null),
+        ("GET /v1/durable/NAME/events", Value::Null),
+        ("PATCH /v1/durable/NAME", json!({ "max_attempts": 16 })),
+        ("POST /v1/durable/NAME/seek", json!({ "to": "end" })),
+        ("POST /v1/durable/NAME/purge", Value::Null),
+        ("POST /v1/durable/NAME/redeliver", Value::Null),
+        ("POST /v1/consumers", json!({ "durable": name })),
+        ("POST /v1/consumers", json!({ "durable": name, "filter": "n > 5", "force": true })),
+        ("PUT /v1/durable/NAME", json!({ "filter": "n > 5" })),
+        ("DELETE /v1/durable/NAME", Value::Null),
+    ];
+    lines.into_iter().map(|(line, body)| (line.replace("NAME", name), body)).collect()
+}
+
+fn ann_and_bob(site: &Site) -> [Api<'_>; 2] {
+    ["authorization: Bearer ann's", "authorization: Bearer bob's"].map(|headers| Api { site, headers })
+}
+
+#[tokio::test]
+async fn access_rules_decide_who_uses_a_name() {
+    let rules = Arc::new(Mutex::new(RULES.to_owned()));
+    let shared = Arc::clone(&rules);
+    let read = move || AccessRules::from_toml(&shared.lock().unwrap()).map_err(|error| error.to_string());
+    let node = Node::builder().data_dir(scratch("api-rules")).access(read);
+    let site = Site::of(node, &(user("ann", "ann's") + &user("bob", "bob's"))).await;
+    let [ann, bob] = ann_and_bob(&site);
+
+    ann.ok("PUT /v1/durable/ann-1", json!({ "filter": "n > 0" })).await;
+    for (line, body) in operations("ann-1") {
+        assert_eq!(bob.error(&line, body.clone()).await, "403 not_owner", "{line}");
+        ann.ok(&line, body).await;
+    }
+    bob.ok("PUT /v1/durable/free", json!({ "filter": "n > 0" })).await;
+    for line in ["POST /v1/durable/free/purge", "DELETE /v1/durable/free", "GET /v1/durable"] {
+        assert_eq!(bob.error(line, Value::Null).await, "403 not_allowed", "{line}");
+    }
+    assert_eq!(bob.error("POST /v1/consumers", json!({ "filter": "TRUE" })).await, "403 not_allowed");
+    assert_eq!(ann.error("POST /v1/requests", json!({ "n": 10 })).await, "403 not_allowed");
+    let keyed = Api { headers: "authorization: Bearer ann's\nidempotency-key: 1", ..ann };
+    assert_eq!(keyed.error("POST /v1/events", json!({ "n": 10 })).await, "403 not_allowed");
+    keyed.ok("POST /v1/events", json!({ "n": 9 })).await;
+
+    let mut consumer = bob.consumer(json!({ "durable": "free", "filter": "n > 0" })).await;
+    assert_eq!(ann.error(&format!("POST {}", consumer.path), Value::Null).await, "404 no_consumer");
+    assert_eq!(values(&consumer.take(1).await), [9]);
+    *rules.lock().unwrap() = RULES.replace("n > 0", "n > 3");
+    site.node.reload_access().unwrap();
+    assert_eq!(consumer.error(json!({ "after": 1, "wait": "25s" })).await, "403 not_allowed");
+}
+
+#[tokio::test]
+async fn a_restricted_user_cannot_use_a_wider_subscription() {
+    let users = user("ann", "ann's") + &user("bob", "bob's") + "subscribe = 'n > 5'\npublish = 'n > 5'";
+    let site = site("restricted", &users).await;
+    let [ann, bob] = ann_and_bob(&site);
+    ann.ok("PUT /v1/durable/wide", json!({ "filter": "n > 0" })).await;
+    for (line, body) in operations("wide") {
+        assert_eq!(bob.error(&line, body).await, "403 not_owner", "{line}");
+    }
+    let mut consumer = bob.consumer(json!({ "durable": "own", "filter": "TRUE" })).await;
+    let page = bob.ok("GET /v1/durable", Value::Null).await;
+    assert_eq!(
+        (page["subscriptions"].as_array().unwrap().len(), &page["subscriptions"][0]["filter"]),
+        (1, &json!("n > 5"))
+    );
+    ann.publish([1, 6]).await;
+    assert_eq!(values(&consumer.take(1).await), [6]);
+    assert_eq!(consumer.error(json!({ "replies": [{ "number": 1, "event": { "n": 1 } }] })).await, "403 not_allowed");
+
+    ann.ok("PATCH /v1/durable/own", json!({ "filter": "n > 0" })).await;
+    ann.publish([2]).await;
+    assert_eq!(consumer.error(json!({ "after": 1, "wait": "25s" })).await, "403 not_owner");
+    assert!(listed(&ann.ok("GET /v1/durable/own/events", Value::Null).await).ends_with(&[6, 2]));
+}
+
+#[tokio::test]
+async fn an_allowed_origin_can_use_every_method_and_header() {
+    let site = Site::with(&format!("origins = ['https://app.example']\n{}", user("ann", "ann's"))).await;
+    let origin = "origin: https://app.example";
+    let headers = "idempotency-key,traceparent,tracestate";
+    for (path, method) in
+        [("/v1/durable/a", "PATCH"), ("/v1/consumers/1", "DELETE"), ("/v1/events", "POST"), ("/readyz", "GET")]
+    {
+        let asked =
+            format!("{origin}\naccess-control-request-method: {method}\naccess-control-request-headers: {headers}");
+        let response = site.call(&format!("OPTIONS {path}"), &asked, "").await;
+        let allowed =
+            |what: &str| response.headers[&format!("access-control-allow-{what}")].to_str().unwrap().to_owned();
+        assert!(allowed("methods").contains(method), "{response:?}");
+        assert!(headers.split(',').all(|name| allowed("headers").contains(name)), "{response:?}");
+    }
+    // A page must be able to read why its token was refused.
+    let refused = site.call("GET /v1/durable", origin, "").await;
+    assert_eq!(
+        (refused.status, refused.headers["access-control-allow-origin"].as_bytes()),
+        (401, &b"https://app.example"[..])
+    );
+}
+
+#[tokio::test]
+async fn an_acl_file_limits_consumers() {
+    let file = scratch("api-acl-file").join("acl");
+    std::fs::write(&file, "user ann\ntopic #\nuser bob\ntopic read a/#\ntopic deny a/secret\n").unwrap();
+    let site = site("acl", &format!("acl_file = {file:?}\n{}{}", user("ann", "ann's"), user("bob", "bob's"))).await;
+    let [ann, bob] = ann_and_bob(&site);
+    ann.ok("PUT /v1/durable/all", json!({ "filter": "TRUE" })).await;
+    assert_eq!(bob.error("GET /v1/durable/all/events", Value::Null).await, "403 not_owner");
+    for options in [json!({ "filter": "TRUE", "group": "g" }), json!({ "filter": "topic.l1 = 'b'", "durable": "b" })] {
+        assert_eq!(bob.error("POST /v1/consumers", options).await, "403 not_allowed");
+    }
+    let plain = bob.consumer(json!({ "filter": "TRUE" })).await;
+    let durable = bob.consumer(json!({ "filter": "topic.l2 = 'open'", "durable": "open" })).await;
+    for (n, topic) in ["b/open", "a/secret", "a/open"].into_iter().enumerate() {
+        ann.ok(&format!("POST /v1/topics/{topic}"), json!({ "n": n })).await;
+    }
+    for mut consumer in [plain, durable] {
+        assert_eq!(values(&consumer.take(1).await), [2]);
+    }
+    bob.ok("DELETE /v1/durable/open", Value::Null).await;
+}
