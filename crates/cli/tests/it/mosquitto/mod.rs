@@ -80,6 +80,14 @@ fn has_extra_copies(ours: &Seen, theirs: &Seen) -> bool {
     ours.messages.iter().any(|message| copies(ours, message) > copies(theirs, message))
 }
 
+/// A QoS 0 subscription gets a queued message only from Enroute. With Retain As Published, it can add the retain flag
+/// to the one copy for all overlapping subscriptions, and this removes that flag.
+fn remove_added_retain_flags(ours: &mut Seen, theirs: &Seen) {
+    for message in ours.messages.iter_mut().filter(|_| theirs.is_resumption()) {
+        message.retain &= theirs.messages.iter().any(|copy| copy.retain && is_same(copy, message));
+    }
+}
+
 /// Returns whether Enroute repeats a message without the DUP flag.
 fn lacks_dup_flag(ours: &Seen, theirs: &Seen) -> bool {
     let has_flag = |message| ours.messages.iter().any(|copy| copy.dup && is_same(copy, message));
@@ -91,13 +99,18 @@ fn compare(mosquitto: &Path, seed: u64) -> Result<usize, String> {
     let mut reference = Server::new(Some(mosquitto.to_owned()), Scratch::new(&format!("mosquitto-{seed}")));
     let mut enroute = Server::new(None, Scratch::new(&format!("not-mosquitto-{seed}")));
     let (mut history, mut compared, mut is_after_restart) = (String::new(), 0, [false; CLIENTS]);
-    let mut is_after_shutdown = [false; CLIENTS];
+    let [mut is_after_shutdown, mut may_add_retain_flag] = [[false; CLIENTS]; 2];
     for (number, step @ (actor, operation)) in schedule(seed, STEPS).iter().enumerate() {
         history += &format!("{number:3} client{actor} {operation:?}\n");
         let failure = |what: String| format!("{history}seed {seed}, step {number}: {what}");
         let theirs = reference.perform(step, &[]).map_err(|error| failure(format!("Mosquitto: {error}")))?;
         let awaited: Vec<&str> = theirs[OBSERVER].messages.iter().map(|message| &*message.payload).collect();
-        let ours = enroute.perform(step, &awaited).map_err(|error| failure(format!("Enroute: {error}")))?;
+        let mut ours = enroute.perform(step, &awaited).map_err(|error| failure(format!("Enroute: {error}")))?;
+        match operation {
+            Operation::Subscribe(it) => may_add_retain_flag[*actor] |= it.qos == 0 && it.retain_as_published,
+            _ if may_add_retain_flag[*actor] => remove_added_retain_flags(&mut ours[*actor], &theirs[*actor]),
+            _ => {}
+        }
         for (client, (ours, theirs)) in ours.iter().zip(&theirs).enumerate() {
             let [our_view, their_view] = [ours, theirs].map(|seen| View::of(seen, operation, is_after_restart[client]));
             let is_unmarked = !is_after_shutdown[client] && lacks_dup_flag(ours, theirs);
