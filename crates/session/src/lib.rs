@@ -20,6 +20,7 @@ mod client;
 mod connection;
 mod consume;
 mod error;
+mod hint;
 mod mailbox;
 mod options;
 mod publish;
