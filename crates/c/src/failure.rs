@@ -2,25 +2,39 @@
 
 use crate::enroute_code;
 use crate::runtime::Runtime;
-use enroute_node::ClientError;
+use enroute_client::{ClientError, ParseError, Refusal, RejectionKind, RequestError};
 use std::cell::RefCell;
 use std::ffi::{CString, c_char};
 use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 thread_local! {
-    static LAST_ERROR: RefCell<CString> = RefCell::default();
+    static LAST_ERROR: RefCell<LastError> = RefCell::default();
+}
+
+/// The strings that describe a thread's last failure.
+#[derive(Default)]
+pub(crate) struct LastError {
+    pub(crate) message: CString,
+    pub(crate) hint: CString,
+    pub(crate) kind: CString,
 }
 
 /// The error of a call from C.
 pub(crate) struct Failure {
     code: enroute_code,
     text: String,
+    hint: &'static str,
+    kind: &'static str,
 }
 
 impl Failure {
     pub(crate) fn new(code: enroute_code, text: impl Display) -> Failure {
-        Failure { code, text: text.to_string() }
+        Failure { code, text: text.to_string(), hint: "", kind: "" }
+    }
+
+    pub(crate) fn hint(self, hint: &'static str) -> Failure {
+        Failure { hint, ..self }
     }
 
     pub(crate) fn invalid(text: impl Display) -> Failure {
@@ -48,7 +62,38 @@ impl From<ClientError> for Failure {
             ClientError::HelloRefused(_) | ClientError::Refused(_) => enroute_code::ENROUTE_REFUSED,
             ClientError::Protocol { .. } => enroute_code::ENROUTE_FAILED,
         };
-        Failure::new(code, error)
+        let kind = if let ClientError::Refused(refusal) = &error { kind_of(refusal) } else { "" };
+        Failure { code, text: error.to_string(), hint: error.hint().unwrap_or_default(), kind }
+    }
+}
+
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Failure {
+        let (code, kind) = match error {
+            RequestError::Nobody => (enroute_code::ENROUTE_REFUSED, "no_responders"),
+            RequestError::TimedOut => (enroute_code::ENROUTE_TIMEOUT, ""),
+            RequestError::Client(error) => return error.into(),
+        };
+        Failure { code, text: error.to_string(), hint: error.hint().unwrap_or_default(), kind }
+    }
+}
+
+impl From<ParseError> for Failure {
+    fn from(error: ParseError) -> Failure {
+        Failure::invalid(error).hint("`enroute filter explain FILTER` shows the position of the error")
+    }
+}
+
+fn kind_of(refusal: &Refusal) -> &'static str {
+    match (refusal, refusal.rejection().map(|rejection| rejection.kind)) {
+        (Refusal::NotPermitted(_), _) | (_, Some(RejectionKind::NotOwner)) => "not_permitted",
+        (Refusal::UnknownName { .. }, _) => "unknown_name",
+        (Refusal::TakenOver { .. }, _) => "taken_over",
+        (Refusal::NothingStored, _) => "no_storage",
+        (_, Some(RejectionKind::LogFull)) => "log_full",
+        (_, Some(RejectionKind::FilterChange)) => "filter_change",
+        (_, Some(RejectionKind::OutOfSequence)) => "out_of_sequence",
+        _ => "",
     }
 }
 
@@ -60,18 +105,19 @@ pub(crate) fn ffi_call(work: impl FnOnce(&Runtime) -> Result<(), Failure>) -> en
     });
     match result {
         Ok(()) => enroute_code::ENROUTE_OK,
-        Err(Failure { code, text }) => {
+        Err(Failure { code, text, hint, kind }) => {
+            let error = LastError { message: c_text(&text), hint: c_text(hint), kind: c_text(kind) };
             // In an `atexit` handler the thread's storage may be gone. The code still reports the failure.
-            let _ = LAST_ERROR.try_with(|last| last.replace(c_text(&text)));
+            let _ = LAST_ERROR.try_with(|last| last.replace(error));
             code
         }
     }
 }
 
-/// The text of this thread's last failure.
-pub(crate) fn last_error() -> *const c_char {
+/// One of the strings of this thread's last failure.
+pub(crate) fn last_error(part: fn(&LastError) -> &CString) -> *const c_char {
     let exiting = c"the error message is unavailable while the thread exits";
-    LAST_ERROR.try_with(|last| last.borrow().as_ptr()).unwrap_or(exiting.as_ptr())
+    LAST_ERROR.try_with(|last| part(&last.borrow()).as_ptr()).unwrap_or(exiting.as_ptr())
 }
 
 /// Converts a text to a C string, omitting any NUL characters, which would end it.
@@ -86,6 +132,6 @@ mod tests {
     #[test]
     fn a_panic_becomes_an_error() {
         assert_eq!(ffi_call(|_| panic!("a bug")), enroute_code::ENROUTE_FAILED);
-        LAST_ERROR.with_borrow(|last| assert_eq!(last.to_str(), Ok("internal error: a bug")));
+        LAST_ERROR.with_borrow(|last| assert_eq!(last.message.to_str(), Ok("internal error: a bug")));
     }
 }

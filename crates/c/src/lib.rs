@@ -1,11 +1,22 @@
-//! The C interface of Enroute. The header `include/enroute.h` is generated from this file and documents it.
+//! The C interface of Enroute. The header `include/enroute.h` is generated from this crate and documents it.
 
 // The whole crate is an interface to C and works with raw pointers. `pointers.rs` states their requirements.
 #![allow(unsafe_code, non_camel_case_types)]
 
+mod consumer;
+mod event;
 mod failure;
+mod identity;
 mod pointers;
+mod publish;
+mod request;
 mod runtime;
+
+pub use consumer::*;
+pub use event::*;
+pub use identity::*;
+pub use publish::*;
+pub use request::*;
 
 use ::enroute_client::{Builder, parse_address};
 use ::enroute_node::filter::JsonReader;
@@ -14,9 +25,8 @@ use failure::{Failure, ffi_call, last_error};
 use pointers::{bytes, handle, into_handle, optional_text, take_handle, text};
 use std::ffi::{CString, c_char};
 use std::path::Path;
-use std::sync::OnceLock;
-use std::time::Duration;
-use tokio::time::timeout;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// The number of publications that a client buffers while it is disconnected.
 const MAX_OFFLINE_PUBLICATIONS: usize = 1_000;
@@ -28,13 +38,13 @@ const MAX_OFFLINE_PUBLICATIONS: usize = 1_000;
 pub enum enroute_code {
     /// The call succeeded.
     ENROUTE_OK = 0,
-    /// No event arrived before the timeout.
+    /// No event, reply or confirmation arrived before the timeout.
     ENROUTE_TIMEOUT = 1,
-    /// The client is closed, or the node has stopped.
+    /// The client is closed, the node has stopped, or a request has no more replies.
     ENROUTE_CLOSED = 2,
     /// An argument is invalid, such as an address, a filter, an event or a configuration.
     ENROUTE_INVALID = 3,
-    /// The broker refused the request.
+    /// The broker refused the operation, or a request has no responders.
     ENROUTE_REFUSED = 4,
     /// No broker is reachable, or the connection was lost.
     ENROUTE_UNREACHABLE = 5,
@@ -53,23 +63,34 @@ pub struct enroute_node {
 #[derive(Debug)]
 pub struct enroute_client {
     client: Client,
+    /// Whether a publisher is open. A session has one producer id, so a second publisher would use the wrong numbers.
+    has_publisher: Arc<AtomicBool>,
 }
 
-/// A received event.
-#[derive(Debug)]
-pub struct enroute_event {
-    event: Event,
-    json: CString,
-    /// Created on first use.
-    document: OnceLock<CString>,
-    payload: Vec<u8>,
-    subscription: CString,
+impl enroute_client {
+    fn new(client: Client) -> enroute_client {
+        enroute_client { client, has_publisher: Arc::default() }
+    }
 }
 
 /// Returns the message of this thread's last failed call. The string is valid until the next failed call.
 #[unsafe(no_mangle)]
 pub extern "C" fn enroute_error() -> *const c_char {
-    last_error()
+    last_error(|error| &error.message)
+}
+
+/// Returns a suggested remedy for this thread's last failed call, or an empty string. It is valid as long as the message.
+#[unsafe(no_mangle)]
+pub extern "C" fn enroute_error_hint() -> *const c_char {
+    last_error(|error| &error.hint)
+}
+
+/// Tells programs why this thread's last failed call was refused: "no_responders", "not_permitted", "unknown_name",
+/// "taken_over", "no_storage", "log_full", "filter_change" or "out_of_sequence". For any other failure the string is
+/// empty. It is valid as long as the message.
+#[unsafe(no_mangle)]
+pub extern "C" fn enroute_error_kind() -> *const c_char {
+    last_error(|error| &error.kind)
 }
 
 /// Starts a node. `settings` is the text of a configuration file, such as "listen = ['0.0.0.0:7440']", or
@@ -115,7 +136,7 @@ pub unsafe extern "C" fn enroute_node_client(
         let node = unsafe { handle(node) }?;
         let started = runtime.block_on(node.node.client())?;
         // SAFETY: as the caller promises.
-        unsafe { into_handle(client, enroute_client { client: started }) }
+        unsafe { into_handle(client, enroute_client::new(started)) }
     })
 }
 
@@ -151,8 +172,8 @@ pub unsafe extern "C" fn enroute_connect(
 }
 
 /// Connects like enroute_connect(), with credentials for access rules and closed networks. `identity` is the
-/// directory of a key that `enroute key --data-dir DIR` has created, or NULL for a temporary identity. `invitation`
-/// is the line that `enroute invite` has printed for that key, or NULL.
+/// directory of a key that enroute_identity() or `enroute key` has created, or NULL for a temporary identity.
+/// `invitation` is the line that `enroute invite` has printed for that key, or NULL.
 ///
 /// # Safety
 /// `addresses` is a string, `identity` and `invitation` are strings or NULL, and `client` is writable.
@@ -175,8 +196,9 @@ pub unsafe extern "C" fn enroute_connect_as(
         }
         if let Some(directory) = identity {
             let keypair = read_keypair(Path::new(directory)).map_err(Failure::invalid)?;
-            let missing = || format!("{directory} has no key; create one with `enroute key --data-dir {directory}`");
-            builder = builder.keypair(keypair.ok_or_else(|| Failure::invalid(missing()))?);
+            let hint = "create one with enroute_identity() or `enroute key --data-dir DIR`";
+            let missing = || Failure::invalid(format_args!("{directory} has no key")).hint(hint);
+            builder = builder.keypair(keypair.ok_or_else(missing)?);
         }
         if let Some(line) = invitation {
             builder = builder.invitation(line);
@@ -185,7 +207,21 @@ pub unsafe extern "C" fn enroute_connect_as(
             builder.reconnect(true).offline(offline).waiting_publications(MAX_OFFLINE_PUBLICATIONS).connect();
         let connected = runtime.block_on(connecting)?;
         // SAFETY: as the caller promises.
-        unsafe { into_handle(client, enroute_client { client: connected }) }
+        unsafe { into_handle(client, enroute_client::new(connected)) }
+    })
+}
+
+/// Waits until the client is connected. Call it before you retry a call that has returned ENROUTE_UNREACHABLE.
+///
+/// # Safety
+/// `client` is a client that has not been closed.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_wait_connected(client: *const enroute_client, timeout_ms: i64) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let client = unsafe { handle(client) }?;
+        runtime.wait(timeout_ms, client.client.connected())??;
+        Ok(())
     })
 }
 
@@ -202,7 +238,7 @@ pub unsafe extern "C" fn enroute_subscribe(
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let (client, name, filter) = unsafe { (handle(client)?, text(name)?, text(filter)?) };
-        runtime.block_on(client.client.subscribe(name, filter.parse().map_err(Failure::invalid)?))?;
+        runtime.block_on(client.client.subscribe(name, filter.parse()?))?;
         Ok(())
     })
 }
@@ -239,7 +275,7 @@ pub unsafe extern "C" fn enroute_publish(
         let (client, json, payload) = unsafe { (handle(client)?, text(json)?, bytes(payload, payload_length)?) };
         let (event, _) = JsonReader::default().read(json).map_err(Failure::invalid)?;
         let event = event.with_payload(payload, &Limits::default()).map_err(Failure::invalid)?;
-        runtime.block_on(publish(&client.client, event))
+        runtime.block_on(publish_best_effort(&client.client, event))
     })
 }
 
@@ -253,12 +289,12 @@ pub unsafe extern "C" fn enroute_publish_document(client: *const enroute_client,
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let (client, json) = unsafe { (handle(client)?, text(json)?) };
-        runtime.block_on(publish(&client.client, Event::from_document(json).map_err(Failure::invalid)?))
+        runtime.block_on(publish_best_effort(&client.client, Event::from_document(json).map_err(Failure::invalid)?))
     })
 }
 
 /// Waits until the broker has accepted the event, or the client is disconnected and has buffered it.
-async fn publish(client: &Client, event: Event) -> Result<(), Failure> {
+async fn publish_best_effort(client: &Client, event: Event) -> Result<(), Failure> {
     let publication = client.publish_nowait(event).await?;
     let mut connection = client.connection();
     tokio::select! {
@@ -283,20 +319,8 @@ pub unsafe extern "C" fn enroute_next(
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let client = unsafe { handle(client) }?;
-        let next = runtime.block_on(async {
-            match u64::try_from(timeout_ms) {
-                Ok(limit) => timeout(Duration::from_millis(limit), client.client.next()).await,
-                Err(_) => Ok(client.client.next().await),
-            }
-        });
-        let delivery = next.map_err(|_| Failure::timeout())?.ok_or_else(Failure::closed)?;
-        let next = enroute_event {
-            json: failure::c_text(&delivery.event.to_json()),
-            document: OnceLock::new(),
-            payload: delivery.event.payload().to_vec(),
-            subscription: failure::c_text(delivery.subscriptions.first().map_or("", |name| name)),
-            event: delivery.event.unshared(),
-        };
+        let delivery = runtime.wait(timeout_ms, client.client.next())?.ok_or_else(Failure::closed)?;
+        let next = enroute_event::delivered(&delivery);
         // SAFETY: as the caller promises.
         unsafe { into_handle(event, next) }
     })
@@ -323,61 +347,6 @@ pub unsafe extern "C" fn enroute_losses(
         }
         Ok(())
     })
-}
-
-/// Returns the event's attributes as a flat JSON object. The string is valid until the event is freed.
-///
-/// # Safety
-/// `event` is an event that has not been freed.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn enroute_event_json(event: *const enroute_event) -> *const c_char {
-    // SAFETY: as the caller promises.
-    unsafe { handle(event) }.map_or(c"".as_ptr(), |event| event.json.as_ptr())
-}
-
-/// Returns the event as a nested JSON object: the published document, or else the payload if that is a JSON object, or
-/// else the attributes nested at their dots. The string is valid until the event is freed.
-///
-/// # Safety
-/// `event` is an event that has not been freed.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn enroute_event_document(event: *const enroute_event) -> *const c_char {
-    // SAFETY: as the caller promises.
-    let Ok(event) = (unsafe { handle(event) }) else { return c"".as_ptr() };
-    event.document.get_or_init(|| failure::c_text(&event.event.to_document())).as_ptr()
-}
-
-/// Returns the name of a subscription that the event matches. The string is valid until the event is freed.
-///
-/// # Safety
-/// `event` is an event that has not been freed.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn enroute_event_subscription(event: *const enroute_event) -> *const c_char {
-    // SAFETY: as the caller promises.
-    unsafe { handle(event) }.map_or(c"".as_ptr(), |event| event.subscription.as_ptr())
-}
-
-/// Returns the event's payload and sets its length. The bytes are valid until the event is freed.
-///
-/// # Safety
-/// `event` is an event that has not been freed. `length` is writable.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn enroute_event_payload(event: *const enroute_event, length: *mut usize) -> *const u8 {
-    // SAFETY: as the caller promises.
-    let payload = unsafe { handle(event) }.map_or(&[][..], |event| &event.payload);
-    // SAFETY: as the caller promises.
-    unsafe { pointers::write(length, payload.len()) };
-    payload.as_ptr()
-}
-
-/// Frees an event.
-///
-/// # Safety
-/// `event` is NULL, or an event that has not been freed.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn enroute_event_free(event: *mut enroute_event) {
-    // SAFETY: as the caller promises.
-    drop(unsafe { take_handle(event) });
 }
 
 /// Sends the pending events, closes the session and frees the client. If events are pending and no broker is

@@ -74,6 +74,28 @@ pub(crate) unsafe fn write<T>(to: *mut T, value: T) {
     }
 }
 
+/// Copies a text and a terminating NUL to a buffer.
+///
+/// # Safety
+/// `to` is null, or points to `size` writable bytes.
+pub(crate) unsafe fn write_text(to: *mut c_char, size: usize, text: &str) -> Result<(), Failure> {
+    required(to)?;
+    if size <= text.len() {
+        return Err(Failure::invalid(format_args!("the buffer has {size} bytes, and needs {}", text.len() + 1)));
+    }
+    // SAFETY: the pointer is not null, and the buffer has room for the text and one more byte.
+    unsafe {
+        to.copy_from_nonoverlapping(text.as_ptr().cast(), text.len());
+        to.add(text.len()).write(0);
+    }
+    Ok(())
+}
+
+/// Checks an output argument before a call that has effects.
+pub(crate) fn required<T>(pointer: *mut T) -> Result<(), Failure> {
+    if pointer.is_null() { Err(null()) } else { Ok(()) }
+}
+
 fn null() -> Failure {
     Failure::new(enroute_code::ENROUTE_INVALID, "a required pointer is NULL")
 }

@@ -3,6 +3,7 @@
 use crate::failure::Failure;
 use std::panic::resume_unwind;
 use std::sync::LazyLock;
+use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 
 static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
@@ -35,5 +36,19 @@ impl Runtime {
             return joined.unwrap_or_else(|panic| resume_unwind(panic));
         }
         self.threads.block_on(future)
+    }
+
+    /// Waits for a future for up to `timeout_ms` milliseconds, or indefinitely if that is negative.
+    pub(crate) fn wait<F>(&self, timeout_ms: i64, future: F) -> Result<F::Output, Failure>
+    where
+        F: Future<Output: Send> + Send,
+    {
+        let limit = u64::try_from(timeout_ms).map_or(Duration::MAX, Duration::from_millis);
+        self.block_on(async { tokio::time::timeout(limit, future).await }).map_err(|_| Failure::timeout())
+    }
+
+    /// Drops a value whose destructor talks to the broker, and may therefore need tokio's context.
+    pub(crate) fn dispose(&self, value: impl Send) {
+        self.block_on(async move { drop(value) });
     }
 }

@@ -1,5 +1,6 @@
 //! Checks that the header matches the code, and runs the examples in C and Python.
 
+use enroute_node::{AccessRules, Node};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -16,6 +17,25 @@ fn run(command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
+}
+
+fn empty_directory(name: &str) -> PathBuf {
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("c-{name}"));
+    let _ = std::fs::remove_dir_all(&directory);
+    std::fs::create_dir_all(&directory).unwrap();
+    directory
+}
+
+/// Links a program to the shared library, and returns the command that runs it in `directory`.
+fn compile(source: &Path, directory: &Path) -> Command {
+    let (program, library) = (directory.join("program"), libraries());
+    let mut compiler = Command::new("cc");
+    compiler.args(["-std=c99", "-Wall", "-Wextra", "-Werror", "-pthread", "-I"]).arg(here("include")).arg(source);
+    compiler.args([format!("-L{}", library.display()), format!("-Wl,-rpath,{}", library.display())]);
+    run(compiler.args(["-lenroute", "-o"]).arg(&program));
+    let mut command = Command::new(program);
+    command.current_dir(directory);
+    command
 }
 
 #[test]
@@ -58,14 +78,36 @@ fn c() {
 #[test]
 fn an_identity_a_fork_and_an_exit_handler() {
     let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let (program, identity, library) = (scratch.join("lifecycle"), scratch.join("identity"), libraries());
-    let node = enroute_node::Node::builder().data_dir(&identity);
+    let identity = scratch.join("identity");
+    let node = Node::builder().data_dir(&identity);
     tokio::runtime::Runtime::new().unwrap().block_on(async { node.start().await.unwrap().shutdown().await });
-    let mut compiler = Command::new("cc");
-    compiler.args(["-std=c99", "-Wall", "-Werror", "-I"]).arg(here("include")).arg(here("tests/it/lifecycle.c"));
-    compiler.args([format!("-L{}", library.display()), format!("-Wl,-rpath,{}", library.display())]);
-    run(compiler.args(["-lenroute", "-o"]).arg(&program));
-    assert_eq!(run(Command::new(program).arg(identity).arg(scratch.join("nothing"))), "{\"n\":1}\n");
+    let mut program = compile(&here("tests/it/lifecycle.c"), &empty_directory("lifecycle"));
+    assert_eq!(run(program.arg(identity).arg(scratch.join("nothing"))), "{\"n\":1}\n");
+}
+
+#[test]
+fn consumers_publishers_and_requests() {
+    let directory = empty_directory("delivery");
+    let mut program = compile(&here("tests/it/delivery.c"), &directory);
+    let peer = run(&mut program);
+    let rules = format!("[[access.rule]]\nname = 'device'\nwho = ['{peer}']\npublish = 'TRUE'\nsubscribe = 'TRUE'");
+    let builder = Node::builder().listen("/ip4/127.0.0.1/tcp/0".parse().unwrap()).data_dir(directory.join("data"));
+    let builder = builder.access(move || AccessRules::from_toml(&rules).map_err(|error| error.to_string()));
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let node = runtime.block_on(builder.start()).unwrap();
+    assert_eq!(run(program.arg(node.addresses()[0].to_string())), "passed\n");
+    runtime.block_on(node.shutdown());
+}
+
+#[test]
+fn the_example_in_the_manual() {
+    let page = std::fs::read_to_string(here("../../docs/c.md")).unwrap();
+    let block = |language| page.split(&format!("```{language}\n")).nth(1).unwrap().split("```").next().unwrap();
+    let directory = empty_directory("manual");
+    std::fs::write(directory.join("orders.c"), block("c")).unwrap();
+    let mut program = compile(&directory.join("orders.c"), &directory);
+    assert_eq!(run(&mut program), block("text"));
+    assert_eq!(run(&mut program), "", "the second run neither publishes nor receives an order again");
 }
 
 #[test]

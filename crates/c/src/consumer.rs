@@ -1,0 +1,292 @@
+//! Consumers of durable subscriptions and queue groups, and their acknowledgements.
+
+use crate::failure::{Failure, ffi_call};
+use crate::pointers::{handle, into_handle, optional_text, required, take_handle, text};
+use crate::{enroute_client, enroute_code, enroute_event};
+use ::enroute_client::{
+    Answers, ClientError, ConsumerOptions, DurableSubscription, EventId, Filter, GroupMessage, GroupOptions, Member,
+    Message, SharedSubscription,
+};
+use futures::{FutureExt, StreamExt};
+use std::ffi::c_char;
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+/// A source of events: a durable subscription, a queue group, or the replies to a request.
+#[derive(Debug)]
+pub struct enroute_consumer {
+    /// Never locked during a wait, so that other threads can acknowledge meanwhile.
+    source: Arc<Mutex<Source>>,
+    /// Held by the waiting thread, because a source wakes only one.
+    turn: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Source {
+    Durable(DurableSubscription),
+    Shared(SharedSubscription),
+    Group(Member),
+    Replies(Answers),
+}
+
+/// The means to acknowledge an event.
+#[derive(Debug)]
+pub(crate) enum Unsettled {
+    Durable(Weak<Mutex<Source>>, EventId),
+    Shared(Message),
+    Group(GroupMessage),
+}
+
+impl enroute_consumer {
+    pub(crate) fn new(source: Source) -> enroute_consumer {
+        enroute_consumer { source: Arc::new(Mutex::new(source)), turn: tokio::sync::Mutex::default() }
+    }
+
+    fn poll_next(&self, context: &mut Context<'_>) -> Poll<Result<enroute_event, Failure>> {
+        let (mut event, unsettled) = match &mut *lock(&self.source) {
+            Source::Durable(consumer) => {
+                let delivery = ready!(consumer.poll_next_unpin(context)).ok_or_else(|| ended(consumer.ended()))?;
+                (enroute_event::delivered(&delivery), Unsettled::Durable(Arc::downgrade(&self.source), delivery.id))
+            }
+            Source::Shared(consumer) => {
+                let message = ready!(consumer.poll_next_unpin(context)).ok_or_else(|| ended(consumer.ended()))?;
+                let mut event = enroute_event::delivered(&message);
+                event.redeliveries = message.redeliveries();
+                (event, Unsettled::Shared(message))
+            }
+            Source::Group(member) => {
+                let message = ready!(member.poll_next_unpin(context)).ok_or_else(|| ended(member.ended()))?;
+                (enroute_event::delivered(&message), Unsettled::Group(message))
+            }
+            Source::Replies(replies) => {
+                let complete = || Failure::new(enroute_code::ENROUTE_CLOSED, "there are no more replies");
+                let reply = ready!(replies.poll_next_unpin(context)).ok_or_else(complete)??;
+                return Poll::Ready(Ok(enroute_event::new(&reply)));
+            }
+        };
+        event.unsettled = Mutex::new(Some(unsettled));
+        Poll::Ready(Ok(event))
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A client reconnects by itself, so a consumer that ends as disconnected has been closed or replaced.
+fn ended(reason: Option<ClientError>) -> Failure {
+    match reason {
+        Some(ClientError::Disconnected { reason }) => Failure::new(enroute_code::ENROUTE_CLOSED, reason),
+        Some(error) => error.into(),
+        None => Failure::closed(),
+    }
+}
+
+/// # Safety
+/// As for [`optional_text`].
+unsafe fn optional_filter(filter: *const c_char) -> Result<Option<Filter>, Failure> {
+    // SAFETY: as the caller promises.
+    Ok(unsafe { optional_text(filter) }?.map(str::parse::<Filter>).transpose()?)
+}
+
+/// Attaches to the durable subscription `name` as its only consumer, replacing any other. With a filter, the call
+/// creates the subscription if needed; with NULL, it must exist. The broker stores matching events until you acknowledge
+/// them, also while no consumer is attached.
+///
+/// # Safety
+/// `client` is a client that has not been closed. `name` is a string, `filter` is a string or NULL, and `consumer` is
+/// writable.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_durable(
+    client: *const enroute_client,
+    name: *const c_char,
+    filter: *const c_char,
+    consumer: *mut *mut enroute_consumer,
+) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let (client, name, filter) = unsafe { (&handle(client)?.client, text(name)?, optional_filter(filter)?) };
+        required(consumer)?;
+        let attached = runtime.block_on(async { client.durable_handle(name).await?.consume(filter).await })?;
+        // SAFETY: as the caller promises.
+        unsafe { into_handle(consumer, enroute_consumer::new(Source::Durable(attached))) }
+    })
+}
+
+/// Like enroute_durable(), but as one of several consumers, each of which receives different events. The consumer has up
+/// to `max_in_flight` unacknowledged events, or 16 if that is 0. If it settles none for `ack_wait_ms`, the broker
+/// redelivers them to other consumers; 0 means no limit. Events with the same value of the attribute `key` are delivered
+/// one at a time, in order; NULL keeps the subscription's current key.
+///
+/// # Safety
+/// As for enroute_durable(). `key` is a string or NULL.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_durable_shared(
+    client: *const enroute_client,
+    name: *const c_char,
+    filter: *const c_char,
+    max_in_flight: u16,
+    ack_wait_ms: u32,
+    key: *const c_char,
+    consumer: *mut *mut enroute_consumer,
+) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let (client, name, filter, key) =
+            unsafe { (&handle(client)?.client, text(name)?, optional_filter(filter)?, optional_text(key)?) };
+        required(consumer)?;
+        let mut options = ConsumerOptions::new();
+        if max_in_flight > 0 {
+            options = options.max_in_flight(max_in_flight);
+        }
+        if ack_wait_ms > 0 {
+            options = options.ack_wait(Duration::from_millis(ack_wait_ms.into()));
+        }
+        if let Some(key) = key {
+            options = options.key(key);
+        }
+        let attached =
+            runtime.block_on(async { client.durable_handle(name).await?.consume_shared(filter, options).await })?;
+        // SAFETY: as the caller promises.
+        unsafe { into_handle(consumer, enroute_consumer::new(Source::Shared(attached))) }
+    })
+}
+
+/// Deletes a durable subscription and its backlog, and ends its consumers.
+///
+/// # Safety
+/// `client` is a client that has not been closed. `name` is a string.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_durable_delete(client: *const enroute_client, name: *const c_char) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let (client, name) = unsafe { (&handle(client)?.client, text(name)?) };
+        Ok(runtime.block_on(client.delete_durable(name))?)
+    })
+}
+
+/// Joins the queue group `name`. Each event goes to one member, at most once. The member has up to `max_in_flight`
+/// unacknowledged events, or 16 if that is 0. Events with the same value of the attribute `key` go to the same member.
+///
+/// # Safety
+/// `client` is a client that has not been closed. `name` and `filter` are strings, `key` is a string or NULL, and
+/// `consumer` is writable.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_group(
+    client: *const enroute_client,
+    name: *const c_char,
+    filter: *const c_char,
+    max_in_flight: u16,
+    key: *const c_char,
+    consumer: *mut *mut enroute_consumer,
+) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let (client, name, filter, key) = unsafe { (handle(client)?, text(name)?, text(filter)?, optional_text(key)?) };
+        required(consumer)?;
+        let mut options = GroupOptions::new();
+        if max_in_flight > 0 {
+            options = options.max_in_flight(max_in_flight);
+        }
+        if let Some(key) = key {
+            options = options.key(key);
+        }
+        let member = runtime.block_on(client.client.join_group(name, filter.parse()?, options))?;
+        // SAFETY: as the caller promises.
+        unsafe { into_handle(consumer, enroute_consumer::new(Source::Group(member))) }
+    })
+}
+
+/// Waits for the consumer's next event, which you free with enroute_event_free(). The consumer survives reconnects. It
+/// returns ENROUTE_REFUSED once another consumer has replaced it or the subscription has been deleted.
+///
+/// # Safety
+/// `consumer` is a consumer that has not been closed. `event` is writable.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_consumer_next(
+    consumer: *const enroute_consumer,
+    timeout_ms: i64,
+    event: *mut *mut enroute_event,
+) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let consumer = unsafe { handle(consumer) }?;
+        required(event)?;
+        let next = runtime.wait(timeout_ms, async {
+            let _turn = consumer.turn.lock().await;
+            poll_fn(|context| consumer.poll_next(context)).await
+        })??;
+        // SAFETY: as the caller promises.
+        unsafe { into_handle(event, next) }
+    })
+}
+
+/// Frees a consumer. A durable subscription remains, and its unacknowledged events are redelivered. A shared consumer
+/// stays attached until its unacknowledged events are freed too.
+///
+/// # Safety
+/// `consumer` is NULL, or a consumer that has not been closed and that no other call uses.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_consumer_close(consumer: *mut enroute_consumer) {
+    let _ = ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        runtime.dispose(unsafe { take_handle(consumer) });
+        Ok(())
+    });
+}
+
+/// Acknowledges an event of a consumer, and waits until the broker has stored that. For the only consumer of a durable
+/// subscription, this acknowledges all earlier events too. With a timeout of 0, the call returns ENROUTE_OK without
+/// waiting, and the event is redelivered if the connection fails at that moment. A queue group never waits.
+///
+/// # Safety
+/// `event` is an event that has not been freed.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_ack(event: *const enroute_event, timeout_ms: i64) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let unsettled = lock(&unsafe { handle(event) }?.unsettled).take();
+        let unsettled = unsettled.ok_or_else(|| {
+            Failure::invalid("the event is already settled, or is not from a durable subscription or a queue group")
+        })?;
+        runtime.wait(timeout_ms, async {
+            let confirmation = match unsettled {
+                Unsettled::Durable(source, id) => match source.upgrade().as_deref().map(lock).as_deref_mut() {
+                    Some(Source::Durable(consumer)) => consumer.ack_pipelined(id).boxed(),
+                    _ => return Err(Failure::new(enroute_code::ENROUTE_CLOSED, "the event's consumer is closed")),
+                },
+                Unsettled::Shared(message) => message.ack().boxed(),
+                Unsettled::Group(message) => {
+                    drop(message);
+                    return Ok(());
+                }
+            };
+            if timeout_ms != 0 {
+                confirmation.await?;
+            }
+            Ok(())
+        })?
+    })
+}
+
+/// Rejects an event of a shared durable subscription. The broker redelivers it after a backoff. After 16 attempts by
+/// default, it becomes a dead letter that carries the last reason.
+///
+/// # Safety
+/// `event` is an event that has not been freed. `reason` is a string.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_nack(event: *const enroute_event, reason: *const c_char) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let (event, reason) = unsafe { (handle(event)?, text(reason)?) };
+        let shared = lock(&event.unsettled).take_if(|unsettled| matches!(unsettled, Unsettled::Shared(_)));
+        let Some(Unsettled::Shared(message)) = shared else {
+            let failure = Failure::invalid("the event is already settled, or is not from a shared subscription");
+            return Err(failure.hint("only events from enroute_durable_shared() can be rejected"));
+        };
+        runtime.block_on(async { message.nack(reason) });
+        Ok(())
+    })
+}

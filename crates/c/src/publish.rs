@@ -1,0 +1,172 @@
+//! Publishing with a delivery guarantee.
+
+use crate::failure::{Failure, ffi_call};
+use crate::pointers::{bytes, handle, into_handle, required, take_handle, text};
+use crate::{enroute_client, enroute_code};
+use ::enroute_client::{Event, Limits, Mode, Publisher};
+use std::ffi::c_char;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::Mutex;
+
+/// An idempotent producer, which stores each durable event exactly once.
+#[derive(Debug)]
+pub struct enroute_publisher {
+    publisher: Mutex<Publisher>,
+    last: u64,
+    _slot: PublisherSlot,
+}
+
+/// The right to be a client's only publisher.
+#[derive(Debug)]
+struct PublisherSlot(Arc<AtomicBool>);
+
+impl Drop for PublisherSlot {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Release);
+    }
+}
+
+/// Builds an event from a JSON document and a payload.
+///
+/// # Safety
+/// As for [`text`] and [`bytes`].
+pub(crate) unsafe fn read_event(json: *const c_char, payload: *const u8, length: usize) -> Result<Event, Failure> {
+    // SAFETY: as the caller promises.
+    let (json, payload) = unsafe { (text(json)?, bytes(payload, length)?) };
+    let event = Event::from_document(json).map_err(Failure::invalid)?;
+    if payload.is_empty() {
+        return Ok(event);
+    }
+    if !event.payload().is_empty() {
+        let failure = Failure::invalid("the document does not fit in attributes, so it needs the payload itself");
+        return Err(failure.hint("shorten the document, or publish it without a payload"));
+    }
+    event.with_payload(payload, &Limits::default()).map_err(Failure::invalid)
+}
+
+/// Publishes a durable event, and waits until the broker has stored it. `json` is a document, as for
+/// enroute_publish_document(), and `payload` may be NULL if its length is 0. After ENROUTE_TIMEOUT or
+/// ENROUTE_UNREACHABLE the event may still be stored, so a retry can duplicate it. enroute_publisher_open() avoids that.
+///
+/// # Safety
+/// `client` is a client that has not been closed. `json` is a string. `payload` points to `payload_length` bytes.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_publish_durable(
+    client: *const enroute_client,
+    json: *const c_char,
+    payload: *const u8,
+    payload_length: usize,
+    timeout_ms: i64,
+) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let (client, event) = unsafe { (handle(client)?, read_event(json, payload, payload_length)?) };
+        runtime.wait(timeout_ms, client.client.publish_as(Mode::Durable, event))??;
+        Ok(())
+    })
+}
+
+/// Like enroute_publish_durable(), but the broker keeps the event in memory. It survives failed links, and not a failure
+/// of that broker.
+///
+/// # Safety
+/// As for enroute_publish_durable().
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_publish_reliable(
+    client: *const enroute_client,
+    json: *const c_char,
+    payload: *const u8,
+    payload_length: usize,
+    timeout_ms: i64,
+) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let (client, event) = unsafe { (handle(client)?, read_event(json, payload, payload_length)?) };
+        runtime.wait(timeout_ms, client.client.publish_as(Mode::Reliable, event))??;
+        Ok(())
+    })
+}
+
+/// Claims the producer id `name`, taking it over from any other client. A client has one publisher at a time.
+///
+/// # Safety
+/// `client` is a client that has not been closed. `name` is a string, and `publisher` is writable.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_publisher_open(
+    client: *const enroute_client,
+    name: *const c_char,
+    publisher: *mut *mut enroute_publisher,
+) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let (client, name) = unsafe { (handle(client)?, text(name)?) };
+        required(publisher)?;
+        if client.has_publisher.swap(true, Ordering::Acquire) {
+            let failure = Failure::invalid("this client already has a publisher");
+            return Err(failure.hint("close it first, or use another client"));
+        }
+        let _slot = PublisherSlot(Arc::clone(&client.has_publisher));
+        let opened = runtime.block_on(client.client.publisher(name))?;
+        let opened = enroute_publisher { last: opened.last(), publisher: Mutex::new(opened), _slot };
+        // SAFETY: as the caller promises.
+        unsafe { into_handle(publisher, opened) }
+    })
+}
+
+/// Returns the number of events that the broker had under the producer id when the publisher was opened. A program that
+/// restarts skips that many events of its input.
+///
+/// # Safety
+/// `publisher` is a publisher that has not been closed.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_publisher_last(publisher: *const enroute_publisher) -> u64 {
+    // SAFETY: as the caller promises.
+    unsafe { handle(publisher) }.map_or(0, |publisher| publisher.last)
+}
+
+/// Publishes the producer's next durable event, and waits until the broker has stored it. The arguments are those of
+/// enroute_publish_durable(). After ENROUTE_TIMEOUT, do not publish the event again: it is queued, and the client resends
+/// it until it is stored. After any other failure the event is not queued. That includes the failure of an earlier event
+/// that had timed out; open the publisher again to learn where to resume.
+///
+/// # Safety
+/// `publisher` is a publisher that has not been closed. `json` is a string. `payload` points to `payload_length` bytes.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_publisher_publish(
+    publisher: *const enroute_publisher,
+    json: *const c_char,
+    payload: *const u8,
+    payload_length: usize,
+    timeout_ms: i64,
+) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let (publisher, event) = unsafe { (handle(publisher)?, read_event(json, payload, payload_length)?) };
+        let mut is_queued = false;
+        let stored = runtime.wait(timeout_ms, async {
+            let publication = publisher.publisher.lock().await.publish_nowait(event).await?;
+            is_queued = true;
+            publication.await
+        });
+        if stored.is_err() && !is_queued {
+            let failure = Failure::new(enroute_code::ENROUTE_UNREACHABLE, "the event could not be queued in time");
+            return Err(failure.hint("publish it again when the broker has caught up"));
+        }
+        stored??;
+        Ok(())
+    })
+}
+
+/// Frees a publisher. The broker keeps the producer id.
+///
+/// # Safety
+/// `publisher` is NULL, or a publisher that has not been closed and that no other call uses.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_publisher_close(publisher: *mut enroute_publisher) {
+    let _ = ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        runtime.dispose(unsafe { take_handle(publisher) });
+        Ok(())
+    });
+}
