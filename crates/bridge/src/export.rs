@@ -1,0 +1,147 @@
+//! Sends the events of a durable subscription to another system.
+
+use crate::failure::Failure;
+use crate::message::Outgoing;
+use crate::route::Route;
+use enroute_client::{ConsumerOptions, Filter, Message};
+use std::convert::Infallible;
+use std::time::Duration;
+
+/// The events to export, and their form.
+pub(crate) struct Export {
+    pub(crate) filter: Filter,
+    pub(crate) max_in_flight: u16,
+    pub(crate) envelope: bool,
+}
+
+/// A connection to a system that accepts messages.
+pub(crate) trait Destination {
+    /// Sends the messages in order, and returns the outcome of each.
+    async fn send(&mut self, batch: &[&Outgoing]) -> Vec<Outcome>;
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Outcome {
+    /// The destination has confirmed the message.
+    Delivered,
+    /// The destination will never accept this message.
+    Rejected(String),
+    /// The cause may be the message or the destination.
+    Failed(Failure),
+    /// The destination accepts nothing now, and for at least this long.
+    Unavailable(Failure, Duration),
+}
+
+impl Outcome {
+    pub(crate) fn unavailable(failure: Failure) -> Outcome {
+        Outcome::Unavailable(failure, Duration::ZERO)
+    }
+}
+
+/// The events in flight. If the route ends, they are redelivered without counting as rejected.
+#[derive(Default)]
+struct Batch(Vec<(Message, Outgoing)>);
+
+impl Batch {
+    fn add(&mut self, message: Message, route: &Route<'_>, options: &Export) {
+        match Outgoing::new(&message, route.name, options.envelope) {
+            Some(outgoing) => self.0.push((message, outgoing)),
+            None => message.ack_nowait(),
+        }
+    }
+
+    /// Acknowledges or rejects the events whose outcome is final. Returns the reason to retry those that remain.
+    fn settle(&mut self, outcomes: Vec<Outcome>, route: &Route<'_>) -> Option<(Failure, Duration)> {
+        assert_eq!(outcomes.len(), self.0.len(), "every message has an outcome");
+        let is_working = outcomes.iter().any(|outcome| matches!(outcome, Outcome::Delivered));
+        let reject = |message: Message, reason: &str| {
+            route.log(format_args!("warning: event {} was rejected: {reason}", message.id));
+            message.nack(reason);
+        };
+        let mut retry: Option<(Failure, Duration)> = None;
+        for ((message, outgoing), outcome) in std::mem::take(&mut self.0).into_iter().zip(outcomes) {
+            let (failure, delay) = match outcome {
+                Outcome::Delivered => {
+                    message.ack_nowait();
+                    continue;
+                }
+                Outcome::Rejected(reason) => {
+                    reject(message, &reason);
+                    continue;
+                }
+                // The destination accepts other events, so the fault lies with this one.
+                Outcome::Failed(failure) if is_working => {
+                    reject(message, &failure.to_string());
+                    continue;
+                }
+                Outcome::Failed(failure) => (failure, Duration::ZERO),
+                Outcome::Unavailable(failure, delay) => (failure, delay),
+            };
+            self.0.push((message, outgoing));
+            if retry.as_ref().is_none_or(|(_, longest)| delay > *longest) {
+                retry = Some((failure, delay));
+            }
+        }
+        retry
+    }
+}
+
+impl Drop for Batch {
+    fn drop(&mut self) {
+        for (message, _) in self.0.drain(..) {
+            message.release();
+        }
+    }
+}
+
+/// Runs until the program stops or the subscription ends.
+pub(crate) async fn run<D: Destination>(
+    mut route: Route<'_>,
+    options: &Export,
+    connect: impl AsyncFn() -> Result<D, Failure>,
+) -> Result<Infallible, Failure> {
+    forward(&mut route, options, connect).await.map_err(|failure| failure.at(route.label()))
+}
+
+async fn forward<D: Destination>(
+    route: &mut Route<'_>,
+    options: &Export,
+    connect: impl AsyncFn() -> Result<D, Failure>,
+) -> Result<Infallible, Failure> {
+    // Subscribing comes first, so that the broker stores events even if the destination is down from the start.
+    let (client, name) = (route.client, route.subscription());
+    let attach = async || {
+        client.connected().await?;
+        let limits = ConsumerOptions::new().max_in_flight(options.max_in_flight);
+        Ok(client.durable_handle(&name).await?.consume_shared(Some(options.filter.clone()), limits).await?)
+    };
+    let mut consumer = route.connect(attach).await?;
+    let mut destination = route.connect(&connect).await?;
+    route.log("ready");
+    let mut batch = Batch::default();
+    loop {
+        while batch.0.is_empty() {
+            let Some(message) = route.unless_stopped(consumer.next()).await? else {
+                let ended = || Failure::permanent(format_args!("the subscription '{name}' has ended"));
+                return Err(consumer.ended().map_or_else(ended, Failure::from));
+            };
+            batch.add(message, route, options);
+        }
+        while batch.0.len() < options.max_in_flight.into()
+            && let Some(message) = consumer.try_next()
+        {
+            batch.add(message, route, options);
+        }
+        let outcomes = destination.send(&batch.0.iter().map(|(_, outgoing)| outgoing).collect::<Vec<_>>()).await;
+        let is_lost = outcomes.iter().any(|outcome| matches!(outcome, Outcome::Unavailable(..)));
+        // An outage must not use up delivery attempts, so the batch is retried here instead of being rejected.
+        match batch.settle(outcomes, route) {
+            Some((failure, delay)) => route.back_off(&failure, delay).await?,
+            None => route.recovered(),
+        }
+        if is_lost {
+            drop(destination);
+            destination = route.reconnect(&connect).await?;
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! `enroute-bridge` connects Enroute to webhooks, MQTT brokers and NATS.
+//!
+//! A bridge has up to two directions. `export` consumes a durable subscription and sends to a `Destination`, and
+//! `import` publishes what a `Source` receives. Both acknowledge a message only after the other side has confirmed it,
+//! so the program keeps no state, and it recovers from any failure by connecting again.
+
+mod config;
+mod export;
+mod failure;
+mod import;
+mod message;
+mod mqtt;
+mod nats;
+mod route;
+mod template;
+mod tls;
+mod webhook;
+
+use config::Config;
+use enroute_client::Client;
+use failure::{Context, Failure, log};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use route::Route;
+use std::io::Write;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+const USAGE: &str = "\
+Connects Enroute to webhooks, MQTT brokers and NATS, as the TOML file describes
+
+Usage: enroute-bridge [--check] FILE
+
+Options:
+      --check    Validate the file, and exit without connecting
+  -h, --help     Print help
+  -V, --version  Print version";
+
+/// The time for messages in flight after a signal, and then again for their acknowledgements.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(4);
+
+fn main() -> ExitCode {
+    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    let words: Vec<_> = arguments.iter().map(|argument| argument.to_str().unwrap_or("FILE")).collect();
+    let print = |text: &str| writeln!(std::io::stdout(), "{text}").context("cannot write to standard output");
+    let check = |file| Config::load(Path::new(file)).and_then(|_| print("the configuration is valid"));
+    let result = match words[..] {
+        ["-h" | "--help"] => print(USAGE),
+        ["-V" | "--version"] => print(concat!("enroute-bridge ", env!("CARGO_PKG_VERSION"))),
+        ["--check", _] => check(&arguments[1]),
+        [_, "--check"] => check(&arguments[0]),
+        [file] if !file.starts_with('-') => Config::load(Path::new(&arguments[0])).and_then(start),
+        _ => {
+            let _ = writeln!(std::io::stderr(), "{USAGE}");
+            return ExitCode::from(2);
+        }
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            failure.report();
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn start(config: Config) -> Result<(), Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start")?;
+    let result = runtime.block_on(run(config));
+    // A name lookup may still be blocking a thread.
+    runtime.shutdown_background();
+    result
+}
+
+/// Runs all bridges until a signal arrives or one of them fails for good.
+async fn run(config: Config) -> Result<(), Failure> {
+    let signal = stop_signal()?;
+    let client = config.enroute.connect().await.context("cannot use the broker's address")?;
+    let stop = CancellationToken::new();
+    let route = |name, direction| Route::new(name, direction, &client, &stop);
+    let mut routes = FuturesUnordered::new();
+    for hook in &config.webhooks {
+        routes.push(export::run(route(&hook.name, "export"), &hook.export, async move || Ok(hook)).boxed_local());
+    }
+    for bridge in &config.mqtt {
+        if let Some((options, topic)) = &bridge.export {
+            let connect = async move || bridge.exporter(topic).await;
+            routes.push(export::run(route(&bridge.name, "export"), options, connect).boxed_local());
+        }
+        if let Some(topics) = &bridge.import {
+            let connect = async move || bridge.importer(topics).await;
+            routes.push(import::run(route(&bridge.name, "import"), connect).boxed_local());
+        }
+    }
+    for bridge in &config.nats {
+        if let Some((options, subject)) = &bridge.export {
+            let connect = async move || bridge.exporter(subject).await;
+            routes.push(export::run(route(&bridge.name, "export"), options, connect).boxed_local());
+        }
+        if let Some(options) = &bridge.import {
+            let connect = async move || bridge.importer(options).await;
+            routes.push(import::run(route(&bridge.name, "import"), connect).boxed_local());
+        }
+    }
+    let result = tokio::select! {
+        Some(Err(failure)) = routes.next() => Err(failure),
+        failure = watch(&client) => Err(failure),
+        () = signal => Ok(()),
+    };
+    stop.cancel();
+    let _ = timeout(SHUTDOWN_TIMEOUT, routes.count()).await;
+    if client.connection().borrow().is_connected() {
+        let _ = timeout(SHUTDOWN_TIMEOUT, client.close()).await;
+    }
+    result
+}
+
+/// Logs gaps and the changes of the connection to Enroute. Returns if the broker refuses the first connection.
+async fn watch(client: &Client) -> Failure {
+    let mut connection = client.connection();
+    let (mut has_connected, mut logged) = (false, String::new());
+    loop {
+        let status = connection.borrow_and_update().clone();
+        has_connected |= status.is_connected();
+        let line = match status.last_error() {
+            _ if status.is_connected() => format!("connected to broker {}", client.broker()),
+            Some(error @ enroute_client::ClientError::HelloRefused(_)) if !has_connected => {
+                return error.clone().into();
+            }
+            Some(error) => format!("warning: {error}; retrying"),
+            None => String::new(),
+        };
+        if line != logged && !line.is_empty() {
+            log("enroute", &line);
+            logged = line;
+        }
+        tokio::select! {
+            Some(gap) = client.next_gap() => log("enroute", format_args!("error: events may not be exported: {gap}")),
+            changed = connection.changed() => if changed.is_err() {
+                return Failure::permanent("the session with the Enroute broker has ended");
+            },
+        }
+    }
+}
+
+#[cfg(unix)]
+fn stop_signal() -> Result<impl Future<Output = ()>, Failure> {
+    use tokio::signal::unix::{SignalKind, signal};
+    let mut interrupt = signal(SignalKind::interrupt()).context("cannot handle signals")?;
+    let mut terminate = signal(SignalKind::terminate()).context("cannot handle signals")?;
+    Ok(async move {
+        tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} }
+    })
+}
+
+#[cfg(not(unix))]
+fn stop_signal() -> Result<impl Future<Output = ()>, Failure> {
+    Ok(tokio::signal::ctrl_c().map(drop))
+}

@@ -1,0 +1,202 @@
+//! Conversions between events and the messages of other systems, and loop prevention.
+//!
+//! Each bridge adds its name to a list that travels with the message: in the attribute `enroute.via` within Enroute, and
+//! in the header `Enroute-Via` outside. A bridge skips every message that lists it, so no message crosses a bridge twice.
+
+use bytes::Bytes;
+use enroute_client::filter::{JsonEvents, JsonReader};
+use enroute_client::{Delivery, Event, EventBuilder, TraceContext, Value, ValueRef};
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+
+const VIA_ATTRIBUTE: &str = "enroute.via";
+const VIA_HEADER: &str = "Enroute-Via";
+const TRACEPARENT: &str = "traceparent";
+const TRACESTATE: &str = "tracestate";
+/// The following two limits are those of Enroute's own MQTT gateway, so that the same filters work for both.
+const MAX_LEVELS: usize = 32;
+const MAX_VALUE_BYTES: usize = 256;
+/// A durable event must leave room in a frame for its id and its idempotency key.
+const MAX_EVENT_BYTES: usize = (1024 + 63) * 1024;
+/// The length to which a dead letter shortens the texts that it copies.
+const MAX_REPORTED_CHARS: usize = 1024;
+
+type Attributes = BTreeMap<String, Value>;
+
+/// Returns whether a text can be the name of a bridge. Names appear in headers, client ids and NATS subjects.
+pub(crate) fn is_name(text: &str) -> bool {
+    (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+}
+
+fn bridges(via: &str) -> impl Iterator<Item = &str> {
+    via.split(',').map(str::trim).filter(|name| is_name(name))
+}
+
+fn extend(via: &str, bridge: &str) -> String {
+    bridges(via).chain([bridge]).collect::<Vec<_>>().join(",")
+}
+
+/// An event on its way out.
+pub(crate) struct Outgoing {
+    pub(crate) id: String,
+    pub(crate) event: Event,
+    pub(crate) body: Bytes,
+    pub(crate) is_json: bool,
+    /// The values consist of printable ASCII characters.
+    pub(crate) headers: Vec<(&'static str, String)>,
+}
+
+impl Outgoing {
+    /// Returns `None` if the event has crossed this bridge before.
+    pub(crate) fn new(delivery: &Delivery, bridge: &str, envelope: bool) -> Option<Outgoing> {
+        let (id, event) = (delivery.id.to_string(), delivery.event.clone());
+        let via = event.get(VIA_ATTRIBUTE).and_then(ValueRef::as_str).unwrap_or_default();
+        if bridges(via).any(|name| name == bridge) {
+            return None;
+        }
+        let mut headers = vec![(VIA_HEADER, extend(via, bridge))];
+        if let Some(trace) = TraceContext::of(&event) {
+            headers.push((TRACEPARENT, trace.traceparent().to_owned()));
+            headers.extend(trace.tracestate().map(|state| (TRACESTATE, state.to_owned())));
+        }
+        headers.retain(|(_, value)| value.bytes().all(|byte| (b' '..=b'~').contains(&byte)));
+        let (body, is_json) = match event.payload() {
+            _ if envelope => (to_envelope(&id, &event).into(), true),
+            payload if payload.is_empty() => (event.to_document().into(), true),
+            payload => (payload.clone(), serde_json::from_slice::<&RawValue>(&payload).is_ok()),
+        };
+        Some(Outgoing { id, event, body, is_json, headers })
+    }
+}
+
+/// Returns the whole event as JSON, with the field names of `enroute sub --full`.
+fn to_envelope(id: &str, event: &Event) -> String {
+    let payload = match std::str::from_utf8(&event.payload()) {
+        Ok("") => String::new(),
+        Ok(text) => format!(r#","payload":{}"#, serde_json::Value::from(text)),
+        Err(_) => format!(r#","payload_base64":"{}""#, data_encoding::BASE64.encode(&event.payload())),
+    };
+    format!(r#"{{"id":"{id}","attributes":{}{payload}}}"#, event.to_json())
+}
+
+/// The way in which a system addresses messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Addressing {
+    Topic,
+    Subject,
+}
+
+impl Addressing {
+    pub(crate) fn attribute(self) -> &'static str {
+        if self == Addressing::Topic { "topic" } else { "subject" }
+    }
+
+    fn separator(self) -> char {
+        if self == Addressing::Topic { '/' } else { '.' }
+    }
+}
+
+/// A message on its way in.
+pub(crate) struct Incoming {
+    pub(crate) addressing: Addressing,
+    pub(crate) address: String,
+    /// NATS headers, or MQTT user properties.
+    pub(crate) headers: Vec<(String, String)>,
+    pub(crate) payload: Bytes,
+    /// The idempotency key, if the source identifies its messages.
+    pub(crate) key: Option<String>,
+}
+
+impl Incoming {
+    fn header(&self, name: &str) -> Option<&str> {
+        self.headers.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+    }
+
+    pub(crate) fn has_crossed(&self, bridge: &str) -> bool {
+        bridges(self.header(VIA_HEADER).unwrap_or_default()).any(|name| name == bridge)
+    }
+
+    /// Builds the event, which has the payload byte for byte. The error is the reason why that is impossible.
+    pub(crate) fn to_event(&self, bridge: &str) -> Result<Event, String> {
+        let (own, mut fields) = (self.attributes(bridge), fields(&self.payload));
+        let mut build = |keep: fn(&str) -> bool| {
+            fields.retain(|name, _| keep(name));
+            let mut attributes = own.clone();
+            for (name, value) in &fields {
+                let is_taken = self.is_reserved(name) || own.contains_key(name.trim_end_matches(Event::ARRAY_SUFFIX));
+                attributes.insert(if is_taken { format!("payload.{name}") } else { name.clone() }, value.clone());
+            }
+            // The payload's own trace context takes precedence over that of the headers.
+            let trace = self.header(TRACEPARENT).and_then(|id| TraceContext::parse(id, self.header(TRACESTATE)));
+            if let Some(trace) = trace.filter(|_| !attributes.contains_key(TRACEPARENT)) {
+                attributes.insert(TRACEPARENT.into(), trace.traceparent().into());
+                attributes.extend(trace.tracestate().map(|state| (TRACESTATE.into(), state.into())));
+            }
+            match builder(attributes).payload(self.payload.clone()).build() {
+                Ok(event) if event.as_bytes().len() <= MAX_EVENT_BYTES => Ok(event),
+                Ok(_) => Err(format!("the event exceeds {MAX_EVENT_BYTES} bytes")),
+                Err(error) => Err(error.to_string()),
+            }
+        };
+        // Fields that do not fit remain in the payload.
+        build(|_| true).or_else(|_| build(|name| !name.ends_with(Event::ARRAY_SUFFIX))).or_else(|_| build(|_| false))
+    }
+
+    /// Builds the report of a message that cannot be imported, in the form of the broker's dead letters.
+    pub(crate) fn to_dead_letter(&self, bridge: &str, subscription: &str, reason: &str) -> Event {
+        let short = |text: &str| text.chars().take(MAX_REPORTED_CHARS).collect::<String>();
+        Event::builder()
+            .attribute("enroute.failed", subscription)
+            .attribute("enroute.reason", short(reason))
+            .attribute(VIA_ATTRIBUTE, bridge)
+            .attribute(format!("failed.{}", self.addressing.attribute()), short(&self.address))
+            .build()
+            .expect("four short attributes are within the limits")
+    }
+
+    /// The attributes that come from the address and the headers.
+    fn attributes(&self, bridge: &str) -> Attributes {
+        let is_carried = |name: &str| {
+            let has_own_handling = [VIA_HEADER, TRACEPARENT, TRACESTATE].iter().any(|it| name.eq_ignore_ascii_case(it));
+            !(name.is_empty() || has_own_handling || name.starts_with("Nats-") || self.is_reserved(name))
+        };
+        let headers = self.headers.iter().filter(|(name, _)| is_carried(name));
+        let mut attributes: Attributes = headers.map(|(name, value)| (name.clone(), value.as_str().into())).collect();
+        let (name, levels) = (self.addressing.attribute(), self.address.split(self.addressing.separator()));
+        if levels.clone().count() <= MAX_LEVELS {
+            attributes.extend(levels.zip(1..).map(|(text, level)| (format!("{name}.l{level}"), text.into())));
+        }
+        attributes.insert(name.into(), self.address.as_str().into());
+        attributes.insert(VIA_ATTRIBUTE.into(), extend(self.header(VIA_HEADER).unwrap_or_default(), bridge).into());
+        attributes
+    }
+
+    /// Returns whether a name is that of a level, or has a meaning to Enroute. A message must not forge those.
+    fn is_reserved(&self, name: &str) -> bool {
+        let level = name.strip_prefix(self.addressing.attribute()).and_then(|rest| rest.strip_prefix(".l"));
+        let is_level = level.is_some_and(|number| number.parse::<u8>().is_ok());
+        is_level
+            || ["enroute.", "mqtt."].iter().any(|prefix| name.starts_with(prefix))
+            || name.starts_with(char::is_control)
+    }
+}
+
+fn builder(attributes: Attributes) -> EventBuilder {
+    attributes.into_iter().fold(Event::builder(), |builder, (name, value)| builder.attribute(name, value))
+}
+
+/// Returns the members of a JSON object. A JSON array or a short text is the attribute `value`.
+fn fields(payload: &[u8]) -> Attributes {
+    let text = std::str::from_utf8(payload).unwrap_or_default().trim_start_matches('\u{feff}').trim();
+    let is_json = || serde_json::from_str::<&RawValue>(text).is_ok();
+    let object = match text.as_bytes().first() {
+        Some(b'{') => text.to_owned(),
+        Some(first) if (*first == b'[' || text.len() <= MAX_VALUE_BYTES) && is_json() => {
+            format!(r#"{{"value":{text}}}"#)
+        }
+        Some(_) if text.len() <= MAX_VALUE_BYTES => return Attributes::from([("value".into(), text.into())]),
+        Some(_) | None => return Attributes::new(),
+    };
+    let Ok(read) = JsonEvents::new(JsonReader::default()).read(&object) else { return Attributes::new() };
+    read.event.attributes().map(|(name, value)| (name.to_owned(), value.to_value())).collect()
+}

@@ -1,0 +1,124 @@
+//! Subscribes at an MQTT broker, with a persistent session.
+
+use super::Mqtt;
+use super::connection::{Connection, RESPONSE_TIMEOUT};
+use crate::failure::{Context, Failure, log};
+use crate::import::{MAX_BATCH, Source};
+use crate::message::{Addressing, Incoming};
+use crate::template::is_mqtt_text;
+use rmqtt_codec::types::QoS;
+use rmqtt_codec::v5::{
+    Connect, Packet, PublishAck, RetainHandling, Subscribe, SubscribeAckReason, SubscriptionOptions,
+};
+use std::num::NonZeroU16;
+use tokio::time::timeout;
+
+pub(crate) struct Importer<'a> {
+    connection: Connection,
+    topics: &'a [String],
+    /// The messages that `receive` has yet to return.
+    received: Vec<Incoming>,
+    unacknowledged: Vec<NonZeroU16>,
+}
+
+impl Mqtt {
+    pub(crate) async fn importer<'a>(&self, topics: &'a [String]) -> Result<Importer<'a>, Failure> {
+        let connect = Connect {
+            client_id: format!("{}-import", self.client_id).into(),
+            clean_start: false,
+            session_expiry_interval_secs: u32::MAX,
+            receive_max: NonZeroU16::new(MAX_BATCH),
+            ..Connect::default()
+        };
+        let connection = Connection::open(self, connect).await?;
+        let label = format!("{} import", self.name);
+        if !connection.connack.session_present {
+            log(&label, "the MQTT server has started a new session, so only retained and new messages will arrive");
+        }
+        let mut importer = Importer { connection, topics, received: Vec::new(), unacknowledged: Vec::new() };
+        let granted =
+            timeout(RESPONSE_TIMEOUT, importer.subscribe()).await.context("the MQTT server sent no SUBACK")??;
+        for (topic, reason) in topics.iter().zip(granted) {
+            match reason {
+                SubscribeAckReason::GrantedQos1 | SubscribeAckReason::GrantedQos2 => {}
+                SubscribeAckReason::GrantedQos0 => {
+                    log(&label, format_args!("warning: {topic} has only QoS 0, so messages may be lost"));
+                }
+                _ => return Err(Failure::permanent(format_args!("cannot subscribe to {topic}: {reason:?}"))),
+            }
+        }
+        Ok(importer)
+    }
+}
+
+impl Importer<'_> {
+    async fn subscribe(&mut self) -> Result<Vec<SubscribeAckReason>, Failure> {
+        // Without this retain handling, every reconnect would import the retained messages again.
+        let retain_handling = RetainHandling::AtSubscribeNew;
+        let options = SubscriptionOptions { qos: QoS::AtLeastOnce, retain_handling, ..SubscriptionOptions::default() };
+        let topic_filters = self.topics.iter().map(|topic| (topic.as_str().into(), options)).collect();
+        let subscribe = Subscribe { packet_id: NonZeroU16::MIN, id: None, user_properties: Vec::new(), topic_filters };
+        self.connection.send([Packet::Subscribe(subscribe)]).await?;
+        loop {
+            match self.connection.next().await? {
+                Packet::SubscribeAck(ack) => return Ok(ack.status),
+                packet => self.accept(packet),
+            }
+        }
+    }
+
+    fn accept(&mut self, packet: Packet) {
+        let Packet::Publish(publish) = packet else { return };
+        self.unacknowledged.extend(publish.packet_id);
+        // The session keeps the subscriptions of earlier configurations, and MQTT has no way to list them.
+        if self.topics.iter().any(|filter| matches(filter, &publish.topic)) {
+            let properties = publish.properties.unwrap_or_default().user_properties;
+            self.received.push(Incoming {
+                addressing: Addressing::Topic,
+                address: publish.topic.to_string(),
+                headers: properties.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+                payload: publish.payload,
+                key: None,
+            });
+        }
+    }
+}
+
+impl Source for Importer<'_> {
+    async fn receive(&mut self) -> Result<Vec<Incoming>, Failure> {
+        while self.received.is_empty() && self.unacknowledged.is_empty() {
+            let packet = self.connection.next().await?;
+            self.accept(packet);
+        }
+        while self.received.len() < MAX_BATCH.into()
+            && let Some(packet) = self.connection.try_next()?
+        {
+            self.accept(packet);
+        }
+        Ok(std::mem::take(&mut self.received))
+    }
+
+    async fn acknowledge(&mut self) -> Result<(), Failure> {
+        let ack = |packet_id| Packet::PublishAck(PublishAck { packet_id, ..PublishAck::default() });
+        self.connection.send(self.unacknowledged.drain(..).map(ack)).await
+    }
+}
+
+pub(super) fn is_topic_filter(filter: &str) -> bool {
+    let start = if filter == "#" { "" } else { filter.strip_suffix("/#").unwrap_or(filter) };
+    is_mqtt_text(filter) && start.split('/').all(|level| level == "+" || !level.contains(['+', '#']))
+}
+
+/// Matches a topic as in section 4.7 of MQTT 5, after the prefix of a shared subscription.
+fn matches(filter: &str, topic: &str) -> bool {
+    let shared = filter.strip_prefix("$share/").and_then(|rest| Some(rest.split_once('/')?.1));
+    let (mut filter, mut topic) =
+        (shared.or(filter.strip_prefix("$queue/")).unwrap_or(filter).split('/'), topic.split('/'));
+    loop {
+        match (filter.next(), topic.next()) {
+            (Some("#"), _) | (None, None) => return true,
+            (Some(expected), Some(level)) if expected == "+" || expected == level => {}
+            _ => return false,
+        }
+    }
+}

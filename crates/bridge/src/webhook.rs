@@ -1,0 +1,173 @@
+//! Posts events to a URL, with the signature of the Standard Webhooks specification.
+
+use crate::config::{self, Endpoint, Secret};
+use crate::export::{Destination, Export, Outcome};
+use crate::failure::{Context, Failure};
+use crate::message::Outgoing;
+use crate::tls::{self, TlsSettings};
+use bytes::Bytes;
+use data_encoding::BASE64;
+use futures::future::join_all;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT};
+use hyper::{HeaderMap, Request};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use ring::hmac;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+use tokio::time::{Instant, timeout_at};
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+const DEFAULT_IN_FLIGHT: u16 = 16;
+/// The limit of a request's timeout, and of the delay that a server can ask for.
+const MAX_WAIT: Duration = Duration::from_secs(3600);
+/// A response body up to this size is read, so that the connection can be reused.
+const MAX_RESPONSE_BYTES: usize = 64 * 1024;
+/// The headers that describe one message, and that the configuration therefore cannot set.
+const OWN_HEADERS: [&str; 9] = [
+    "content-length",
+    "enroute-via",
+    "idempotency-key",
+    "traceparent",
+    "tracestate",
+    "transfer-encoding",
+    "webhook-id",
+    "webhook-signature",
+    "webhook-timestamp",
+];
+
+/// A `[[webhook]]` table.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct WebhookSettings {
+    pub(crate) name: String,
+    url: Secret,
+    filter: String,
+    secret: Option<Secret>,
+    #[serde(default)]
+    headers: BTreeMap<String, Secret>,
+    #[serde(default, deserialize_with = "enroute_session::units::optional_duration")]
+    timeout: Option<Duration>,
+    max_in_flight: Option<u16>,
+    #[serde(default)]
+    envelope: bool,
+    tls: Option<TlsSettings>,
+}
+
+pub(crate) struct Webhook {
+    pub(crate) name: String,
+    pub(crate) export: Export,
+    endpoint: Endpoint,
+    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    headers: HeaderMap,
+    key: Option<hmac::Key>,
+    timeout: Duration,
+}
+
+impl WebhookSettings {
+    pub(crate) fn load(self, directory: &Path) -> Result<Webhook, Failure> {
+        let endpoint = Endpoint::load(&self.url.read(directory)?, ["http", "https"], self.tls, directory)?;
+        let timeout = self.timeout.unwrap_or(DEFAULT_TIMEOUT);
+        if timeout.is_zero() || timeout > MAX_WAIT {
+            return Err(Failure::permanent("`timeout` must be from 1ms to 1h"));
+        }
+        let mut headers = HeaderMap::new();
+        for (name, value) in self.headers {
+            let invalid = format!("invalid header {name:?}");
+            let name = HeaderName::try_from(name).context(&invalid)?;
+            if OWN_HEADERS.contains(&name.as_str()) {
+                return Err(Failure::permanent(format_args!("the bridge sets the header {name} itself")));
+            }
+            headers.insert(name, HeaderValue::try_from(value.read(directory)?).context(&invalid)?);
+        }
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        let connector =
+            HttpsConnectorBuilder::new().with_tls_config(endpoint.tls.clone().map_or_else(tls::unused, Ok)?);
+        let connector = connector.https_or_http().enable_http1().wrap_connector(tcp);
+        Ok(Webhook {
+            name: self.name,
+            export: config::export(&self.filter, self.max_in_flight.unwrap_or(DEFAULT_IN_FLIGHT), self.envelope)?,
+            endpoint,
+            client: Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector),
+            headers,
+            key: self.secret.map(|secret| signing_key(&secret.read(directory)?)).transpose()?,
+            timeout,
+        })
+    }
+}
+
+fn signing_key(secret: &str) -> Result<hmac::Key, Failure> {
+    let bytes = secret.strip_prefix("whsec_").and_then(|text| BASE64.decode(text.as_bytes()).ok());
+    match bytes.filter(|bytes| !bytes.is_empty()) {
+        Some(bytes) => Ok(hmac::Key::new(hmac::HMAC_SHA256, &bytes)),
+        None => Err(Failure::permanent("`secret` must be whsec_ followed by a key in base64")
+            .hint("create one with: echo whsec_$(openssl rand -base64 32)")),
+    }
+}
+
+impl Destination for &Webhook {
+    async fn send(&mut self, batch: &[&Outgoing]) -> Vec<Outcome> {
+        join_all(batch.iter().map(|message| self.post(message))).await
+    }
+}
+
+impl Webhook {
+    fn request(&self, message: &Outgoing) -> hyper::http::Result<Request<Full<Bytes>>> {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let mut builder = Request::post(&self.endpoint.url)
+            .header(USER_AGENT, concat!("enroute-bridge/", env!("CARGO_PKG_VERSION")))
+            .header(CONTENT_TYPE, if message.is_json { "application/json" } else { "application/octet-stream" })
+            .header("idempotency-key", &message.id)
+            .header("webhook-id", &message.id)
+            .header("webhook-timestamp", now);
+        if let Some(key) = &self.key {
+            let signature = hmac::sign(key, &[format!("{}.{now}.", message.id).as_bytes(), &message.body].concat());
+            builder = builder.header("webhook-signature", format!("v1,{}", BASE64.encode(signature.as_ref())));
+        }
+        for (name, value) in &message.headers {
+            builder = builder.header(*name, value);
+        }
+        let mut request = builder.body(Full::new(message.body.clone()))?;
+        request.headers_mut().extend(self.headers.clone());
+        Ok(request)
+    }
+
+    async fn post(&self, message: &Outgoing) -> Outcome {
+        let (server, deadline) = (self.endpoint.server(), Instant::now() + self.timeout);
+        let request = match self.request(message) {
+            Ok(request) => request,
+            Err(error) => return Outcome::Rejected(error.to_string()),
+        };
+        let (response, body) = match timeout_at(deadline, self.client.request(request)).await {
+            Ok(Ok(response)) => response.into_parts(),
+            Ok(Err(error)) => {
+                let failure = Failure::temporary(format_args!("cannot post to {server}")).because(&error);
+                return if error.is_connect() { Outcome::unavailable(failure) } else { Outcome::Failed(failure) };
+            }
+            Err(_) => {
+                let limit = self.timeout;
+                return Outcome::Failed(Failure::temporary(format_args!("{server} did not respond within {limit:?}")));
+            }
+        };
+        let _ = timeout_at(deadline, Limited::new(body, MAX_RESPONSE_BYTES).collect()).await;
+        let failure = Failure::temporary(format_args!("{server} responded with {}", response.status));
+        match response.status.as_u16() {
+            200..=299 => Outcome::Delivered,
+            300..=399 => Outcome::Failed(failure.hint("redirects are not followed; set `url` to the final address")),
+            429 | 503 => {
+                let seconds = response.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+                Outcome::Unavailable(failure, Duration::from_secs(seconds.unwrap_or(0)).min(MAX_WAIT))
+            }
+            400 | 409 | 413 | 415 | 422 => Outcome::Rejected(failure.to_string()),
+            // A wrong URL or an expired token fails every event, and must not turn the backlog into dead letters.
+            _ => Outcome::Failed(failure),
+        }
+    }
+}
