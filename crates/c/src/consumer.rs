@@ -92,8 +92,8 @@ unsafe fn optional_filter(filter: *const c_char) -> Result<Option<Filter>, Failu
 }
 
 /// Attaches to the durable subscription `name` as its only consumer, replacing any other. With a filter, the call
-/// creates the subscription if needed; with NULL, it must exist. The broker stores matching events until you acknowledge
-/// them, also while no consumer is attached.
+/// creates the subscription if needed; with NULL, it must exist. The broker stores matching events until you
+/// acknowledge them, also while no consumer is attached.
 ///
 /// # Safety
 /// `client` is a client that has not been closed. `name` is a string, `filter` is a string or NULL, and `consumer` is
@@ -115,10 +115,10 @@ pub unsafe extern "C" fn enroute_durable(
     })
 }
 
-/// Like enroute_durable(), but as one of several consumers, each of which receives different events. The consumer has up
-/// to `max_in_flight` unacknowledged events, or 16 if that is 0. If it settles none for `ack_wait_ms`, the broker
-/// redelivers them to other consumers; 0 means no limit. Events with the same value of the attribute `key` are delivered
-/// one at a time, in order; NULL keeps the subscription's current key.
+/// Like enroute_durable(), but as one of several consumers, each of which receives different events. The consumer has
+/// up to `max_in_flight` unacknowledged events, or 16 if that is 0. If it settles none for `ack_wait_ms`, the broker
+/// redelivers them to other consumers; 0 means no limit. Events with the same value of the attribute `key` are
+/// delivered one at a time, in order; NULL keeps the subscription's current key.
 ///
 /// # Safety
 /// As for enroute_durable(). `key` is a string or NULL.
@@ -154,7 +154,8 @@ pub unsafe extern "C" fn enroute_durable_shared(
     })
 }
 
-/// Deletes a durable subscription and its backlog, and ends its consumers.
+/// Deletes a durable subscription and its backlog, and ends the consumers of other clients. A consumer of this client
+/// receives nothing more, so close it.
 ///
 /// # Safety
 /// `client` is a client that has not been closed. `name` is a string.
@@ -200,7 +201,7 @@ pub unsafe extern "C" fn enroute_group(
 }
 
 /// Waits for the consumer's next event, which you free with enroute_event_free(). The consumer survives reconnects. It
-/// returns ENROUTE_REFUSED once another consumer has replaced it or the subscription has been deleted.
+/// returns ENROUTE_REFUSED once another consumer has replaced it or another client has deleted the subscription.
 ///
 /// # Safety
 /// `consumer` is a consumer that has not been closed. `event` is writable.

@@ -79,7 +79,8 @@ pub extern "C" fn enroute_error() -> *const c_char {
     last_error(|error| &error.message)
 }
 
-/// Returns a suggested remedy for this thread's last failed call, or an empty string. It is valid as long as the message.
+/// Returns a suggested remedy for this thread's last failed call, or an empty string. It is valid as long as the
+/// message.
 #[unsafe(no_mangle)]
 pub extern "C" fn enroute_error_hint() -> *const c_char {
     last_error(|error| &error.hint)

@@ -47,7 +47,8 @@ pub(crate) unsafe fn read_event(json: *const c_char, payload: *const u8, length:
 
 /// Publishes a durable event, and waits until the broker has stored it. `json` is a document, as for
 /// enroute_publish_document(), and `payload` may be NULL if its length is 0. After ENROUTE_TIMEOUT or
-/// ENROUTE_UNREACHABLE the event may still be stored, so a retry can duplicate it. enroute_publisher_open() avoids that.
+/// ENROUTE_UNREACHABLE the event may still be stored, so a retry can duplicate it. enroute_publisher_open() avoids
+/// that.
 ///
 /// # Safety
 /// `client` is a client that has not been closed. `json` is a string. `payload` points to `payload_length` bytes.
@@ -67,8 +68,8 @@ pub unsafe extern "C" fn enroute_publish_durable(
     })
 }
 
-/// Like enroute_publish_durable(), but the broker keeps the event in memory. It survives failed links, and not a failure
-/// of that broker.
+/// Like enroute_publish_durable(), but the broker keeps the event in memory. It survives failed links, and not a
+/// failure of that broker.
 ///
 /// # Safety
 /// As for enroute_publish_durable().
@@ -126,9 +127,9 @@ pub unsafe extern "C" fn enroute_publisher_last(publisher: *const enroute_publis
 }
 
 /// Publishes the producer's next durable event, and waits until the broker has stored it. The arguments are those of
-/// enroute_publish_durable(). After ENROUTE_TIMEOUT, do not publish the event again: it is queued, and the client resends
-/// it until it is stored. After any other failure the event is not queued. That includes the failure of an earlier event
-/// that had timed out; open the publisher again to learn where to resume.
+/// enroute_publish_durable(). After ENROUTE_TIMEOUT, do not publish the event again: it is queued, and the client
+/// resends it until it is stored. After any other failure the event is not queued. That includes the failure of an
+/// earlier event that had timed out; open the publisher again to learn where to resume.
 ///
 /// # Safety
 /// `publisher` is a publisher that has not been closed. `json` is a string. `payload` points to `payload_length` bytes.

@@ -36,8 +36,8 @@ pub unsafe extern "C" fn enroute_request(
     })
 }
 
-/// Sends a request, and returns a consumer of all its replies. enroute_consumer_next() returns ENROUTE_CLOSED once every
-/// recipient has replied. The timeout applies only to sending.
+/// Sends a request, and returns a consumer of all its replies. enroute_consumer_next() returns ENROUTE_CLOSED once
+/// every recipient has replied. The timeout applies only to sending.
 ///
 /// # Safety
 /// As for enroute_request(). `replies` is writable.

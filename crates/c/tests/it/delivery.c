@@ -10,7 +10,8 @@
 #include <unistd.h>
 
 #define WAIT 60000
-#define OK(call) ((call) == ENROUTE_OK ? (void)0 : (fprintf(stderr, "line %d: %s\n", __LINE__, enroute_error()), abort()))
+#define OK(call) \
+    ((call) == ENROUTE_OK ? (void)0 : (fprintf(stderr, "line %d: %s\n", __LINE__, enroute_error()), abort()))
 #define SAME(a, b) assert(strcmp(a, b) == 0)
 
 static enroute_client *client;
@@ -63,7 +64,7 @@ static void *receive_third(void *consumer) {
     return receive(consumer, "{\"d\":3}");
 }
 
-static void only_consumer(void) {
+static void only_consumer(const char *address) {
     enroute_consumer *consumer;
     enroute_event *none;
     assert(enroute_durable(client, "d", NULL, &consumer) == ENROUTE_REFUSED);
@@ -96,9 +97,12 @@ static void only_consumer(void) {
     SAME(enroute_event_id(again), enroute_event_id(second));
     assert(strcmp(enroute_event_id(again), enroute_event_id(first)) != 0);
     enroute_event_free(receive(consumer, "{\"d\":3}"));
-    OK(enroute_durable_delete(client, "d"));
-    enroute_code code = enroute_consumer_next(consumer, WAIT, &none);
-    assert(code == ENROUTE_REFUSED || code == ENROUTE_CLOSED);
+    enroute_client *other;
+    OK(enroute_connect_as(address, false, "identity", NULL, &other));
+    OK(enroute_durable_delete(other, "d"));
+    enroute_close(other);
+    assert(enroute_consumer_next(consumer, WAIT, &none) == ENROUTE_REFUSED);
+    SAME(enroute_error_kind(), "taken_over");
     enroute_consumer_close(consumer);
     enroute_event_free(first), enroute_event_free(second), enroute_event_free(third), enroute_event_free(again);
 }
@@ -156,7 +160,7 @@ int main(int count, char **arguments) {
     }
     connect_with_identity(arguments[1]);
     publisher_resumes();
-    only_consumer();
+    only_consumer(arguments[1]);
     shared_consumer();
     group_answers_requests();
     enroute_close(client);

@@ -90,7 +90,9 @@ fn consumers_publishers_and_requests() {
     let directory = empty_directory("delivery");
     let mut program = compile(&here("tests/it/delivery.c"), &directory);
     let peer = run(&mut program);
-    let rules = format!("[[access.rule]]\nname = 'device'\nwho = ['{peer}']\npublish = 'TRUE'\nsubscribe = 'TRUE'");
+    let rules = format!(
+        "[[access.rule]]\nname = 'device'\nwho = ['{peer}']\npublish = 'TRUE'\nsubscribe = 'TRUE'\nadmin = true"
+    );
     let builder = Node::builder().listen("/ip4/127.0.0.1/tcp/0".parse().unwrap()).data_dir(directory.join("data"));
     let builder = builder.access(move || AccessRules::from_toml(&rules).map_err(|error| error.to_string()));
     let runtime = tokio::runtime::Runtime::new().unwrap();
