@@ -1,7 +1,8 @@
 //! Conversions between events and the messages of other systems, and loop prevention.
 //!
-//! Each bridge adds its name to a list that travels with the message: in the attribute `enroute.via` within Enroute, and
-//! in the header `Enroute-Via` outside. A bridge skips every message that lists it, so no message crosses a bridge twice.
+//! Each bridge adds its name to a list that travels with the message: in the attribute `enroute.via` within Enroute,
+//! and in the header `Enroute-Via` outside. A bridge skips every message that lists it, so no message crosses a bridge
+//! twice.
 
 use bytes::Bytes;
 use enroute_client::filter::{JsonEvents, JsonReader};

@@ -65,7 +65,7 @@ class Case(unittest.TestCase):
     def create_certificates(self):
         """Writes ca.pem, an unrelated other.pem, and peer.pem with peer.key for both servers and clients."""
         self.require("openssl")
-        new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2"]
+        new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
         signed = "-CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
         for name, options in (("ca", ""), ("other", ""), ("peer", signed)):
             files = f"-subj /CN={name} -keyout {name}.key -out {name}.pem"
@@ -254,7 +254,8 @@ class Nats(Process):
         port = case.reserve_port()
         self.url, self.tls, self.stored = f"{'tls' if tls else 'nats'}://127.0.0.1:{port}", tls, {}
         if tls:
-            settings += '\ntls { cert_file: "peer.pem", key_file: "peer.key", ca_file: "ca.pem", verify: true }'
+            settings += '\ntls { cert_file: "peer.pem", key_file: "peer.key", ca_file: "ca.pem"'
+            settings += f", verify: true, timeout: {TIMEOUT} }}"
         (case.directory / "nats.conf").write_text(
             f'listen: "127.0.0.1:{port}"\njetstream {{ store_dir: "nats" }}\n'
             f'authorization {{ user: ann, password: "{PASSWORD}", timeout: {TIMEOUT} }}\n{settings}\n'

@@ -9,7 +9,7 @@ import signal
 import subprocess
 from unittest import mock
 
-from servers import BRIDGE, ENROUTE, PASSWORD, ROOT, TIMEOUT, Bridge, Case, Mosquitto, Nats, Nginx, run
+from servers import BRIDGE, ENROUTE, PASSWORD, ROOT, TIMEOUT, Bridge, Case, Mosquitto, Nats, Nginx, Process, run
 
 TRACE = {"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", "tracestate": "a=1"}
 TLS = "tls = { ca_file = 'ca.pem', certificate = 'peer.pem', key = 'peer.key' }"
@@ -165,6 +165,14 @@ class Mqtt(BothDirections, Case):
     def watch(self, server):
         return server.subscribe("in/#")
 
+    def test_an_event_that_ends_the_connection_does_not_block_the_others(self):
+        server = Mosquitto(self, "message_size_limit 1000")
+        messages = self.watch(server)
+        bridge = self.both(server, "{to}").ready(2)
+        self.broker.send([{"n": 1, "to": "in" + "/a" * 300}, {"n": 2, "to": "in/a", "x": "x" * 2000}])
+        self.broker.send([{"n": 3, "to": "in/a"}])
+        self.assertEqual(json.loads(first(bridge, 1, messages)[0][2])["n"], 3)
+
     def test_a_restart_neither_repeats_retained_messages_nor_keeps_old_topics(self):
         server, events = Mosquitto(self), self.broker.subscribe("all", "value > 0")
         server.publish("kept", b"1", retain=True)
@@ -187,6 +195,13 @@ class JetStream(BothDirections, Case):
 
     def test_a_missing_stream_ends_the_program(self):
         self.assertIn("stream not found", Bridge(self, table("nats", Nats(self), "import.stream = 'NONE'")).failure())
+
+    def test_a_token_is_accepted(self):
+        port = self.reserve_port()
+        Process(self, "nats", ["nats-server", "--addr", "127.0.0.1", "--port", port, "--auth", "t"], port).start()
+        text = f"[[nats]]\nname = 'b'\nurl = 'nats://127.0.0.1:{port}'\njetstream = false\nimport.subject = 'a'\n"
+        self.assertIn("authorization violation", Bridge(self, text + "token = 'wrong'").failure())
+        Bridge(self, text + "token = 't'").ready()
 
     def test_core_nats_connects_two_bridges_without_a_loop(self):
         server, events = Nats(self), self.broker.subscribe("all", "n > 0")

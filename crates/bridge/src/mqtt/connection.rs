@@ -4,7 +4,8 @@ use super::Mqtt;
 use crate::failure::{Context, Failure};
 use crate::tls;
 use futures::{SinkExt, StreamExt};
-use rmqtt_codec::v5::{Codec, Connect, ConnectAck, ConnectAckReason, Packet};
+use rmqtt_codec::error::DecodeError;
+use rmqtt_codec::v5::{Codec, Connect, ConnectAck, ConnectAckReason, DisconnectReasonCode, Packet};
 use rustls::pki_types::ServerName;
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,14 +112,26 @@ async fn dial(bridge: &Mqtt) -> Result<Box<dyn Socket>, Failure> {
     }
 }
 
+/// The failure is permanent if the server objects to a packet, so that sending it again would have the same effect.
 async fn read(reader: &mut Reader) -> Result<Packet, Failure> {
     let next = timeout(RESPONSE_TIMEOUT, reader.next()).await;
     let next = next.map_err(|_| Failure::temporary("the MQTT server does not respond"))?;
-    match next.ok_or_else(closed)?.context("cannot read from the MQTT server")? {
-        (Packet::Disconnect(packet), _) => {
-            Err(Failure::temporary(format_args!("the MQTT server disconnected: {:?}", packet.reason_code)))
+    match next.ok_or_else(closed)? {
+        Ok((Packet::Disconnect(packet), _)) => {
+            use DisconnectReasonCode::*;
+            let code = packet.reason_code;
+            let is_objection = matches!(
+                code,
+                MalformedPacket | ProtocolError | TopicNameInvalid | PacketTooLarge | PayloadFormatInvalid
+            );
+            Err(Failure::temporary(format_args!("the MQTT server disconnected: {code:?}")).permanent_if(is_objection))
         }
-        (packet, _) => Ok(packet),
+        Ok((packet, _)) => Ok(packet),
+        Err(DecodeError::Io(error)) => {
+            Err(Failure::temporary(format_args!("cannot read from the MQTT server: {error}")))
+        }
+        // Mosquitto 2.0 enforces `message_size_limit` with a reason code that PUBACK does not have.
+        Err(error) => Err(Failure::permanent("the MQTT server sent an invalid response").because(&error)),
     }
 }
 

@@ -38,6 +38,10 @@ impl Destination for Exporter<'_> {
         let mut lost = Failure::temporary("the message was not sent");
         for (messages, outcomes) in batch.chunks(window).zip(outcomes.chunks_mut(window)) {
             if let Err(failure) = self.send_window(messages, outcomes).await {
+                // The server works in order, so it has objected to the first unconfirmed message.
+                if let Some(culprit) = outcomes.iter_mut().find(|outcome| outcome.is_none() && failure.is_permanent) {
+                    *culprit = Some(Outcome::Rejected(failure.to_string()));
+                }
                 lost = failure;
                 break;
             }
@@ -59,7 +63,8 @@ impl Exporter<'_> {
                 Err(reason) => *outcome = Some(Outcome::Rejected(reason)),
             }
         }
-        self.connection.send(packets).await?;
+        // If writing fails, the reader has the cause, and the acknowledgements that preceded it.
+        let _ = self.connection.send(packets).await;
         while !unconfirmed.is_empty() {
             let next = timeout(RESPONSE_TIMEOUT, self.connection.next()).await;
             if let Packet::PublishAck(ack) = next.context("the MQTT server sent no PUBACK")??
