@@ -47,6 +47,7 @@ fn the_check_and_the_broker_refuse_the_same_variables() {
     }
     assert_eq!(check(&[("MESH", "false")]).succeeds().stdout, "ENROUTE_RUN_MESH: ok\n");
     assert_eq!(check(&[]).code, Some(2));
+    assert!(check(&[("CONFIG", "")]).stderr.contains("ENROUTE_RUN_CONFIG"));
     check(&[("GATEWAY_HTTP", "0.0.0.0:7480")]).fails("no users");
 }
 

@@ -8,7 +8,7 @@ mod password;
 mod secrets;
 mod table;
 
-pub(crate) use environment::{CONFIG_VARIABLE, Environment};
+pub(crate) use environment::{CONFIG_VARIABLE, Environment, path_parser};
 
 use super::run::DEFAULT_LISTEN;
 use super::{gateway, network};
@@ -32,7 +32,7 @@ pub(crate) enum ConfigCommand {
     /// Check a configuration file and the ENROUTE_RUN_ variables, including the certificate and invitation
     Check {
         /// The configuration file. It is optional if a variable is set
-        #[arg(value_name = "FILE", env = CONFIG_VARIABLE)]
+        #[arg(value_name = "FILE", env = CONFIG_VARIABLE, value_parser = path_parser())]
         file: Option<PathBuf>,
     },
     /// Print an example configuration with every setting and its default

@@ -24,7 +24,7 @@ pub(crate) const DEFAULT_LISTEN: &str = "/ip4/127.0.0.1/tcp/7440";
                         ENROUTE_RUN_GATEWAY_HTTP=7480.\nOptions override variables, which override the file.")]
 pub(crate) struct Options {
     /// The TOML configuration file, which options override. `enroute config example` prints one
-    #[arg(long, value_name = "FILE", env = config::CONFIG_VARIABLE)]
+    #[arg(long, value_name = "FILE", env = config::CONFIG_VARIABLE, value_parser = config::path_parser())]
     config: Option<PathBuf>,
     /// After each SIGHUP, write `ok` or the error to this file, so that a service manager can report a failed reload
     #[arg(long, value_name = "FILE", requires = "config")]

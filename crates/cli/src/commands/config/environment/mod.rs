@@ -10,11 +10,12 @@ mod value;
 
 use crate::failure::{Context, Failure};
 use crate::input::Source;
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use enroute_node::Settings;
 use schema::Setting;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use toml::{Table, Value};
 
 /// Clients and Kubernetes already use the shorter prefix, as in `ENROUTE_INVITATION` and `ENROUTE_PORT`.
@@ -86,6 +87,14 @@ impl Environment {
     }
 }
 
+/// Parses the path of the configuration file. The usual error for an empty one would not mention the variable.
+pub(crate) fn path_parser() -> impl TypedValueParser<Value = PathBuf> {
+    OsStringValueParser::new().try_map(|path| match path.is_empty() {
+        true => Err(format!("the path is empty, on the command line or in {CONFIG_VARIABLE}")),
+        false => Ok(PathBuf::from(path)),
+    })
+}
+
 /// Whether Kubernetes or a Docker link has injected this variable for a service whose name begins with `enroute-run`.
 fn is_service_link(name: &str, value: &str) -> bool {
     let is_url = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));
@@ -99,12 +108,13 @@ fn variable_name(path: &[&str]) -> String {
     format!("{PREFIX}{}", path.join("_").to_ascii_uppercase())
 }
 
-fn read_variable(name: &str, text: &OsString, settings: &[Setting]) -> Result<Override, Failure> {
+fn read_variable(name: &str, text: &OsStr, settings: &[Setting]) -> Result<Override, Failure> {
     let find = |name: &str| settings.iter().find(|setting| variable_name(&setting.path) == name);
     let invalid = |reason: &str| Failure::new(format!("{name} is not valid: {reason}"));
     // Some settings end in `_file` themselves.
     let of_file = name.strip_suffix(FILE_SUFFIX).filter(|_| find(name).is_none());
     let read = || match of_file {
+        Some(_) if text.is_empty() => Err(invalid("it is empty: name a file, or remove it")),
         Some(_) => read_file(Path::new(text)).map_err(|failure| failure.hint(format!("{name} names this file"))),
         None => text.to_str().map(str::to_owned).ok_or_else(|| invalid("it is not UTF-8")),
     };

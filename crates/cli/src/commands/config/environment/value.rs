@@ -3,9 +3,15 @@
 use super::schema::{Setting, Type};
 use toml::{Table, Value};
 
+/// The lists that restrict access only while they have an item.
+const ADMISSION_LISTS: [&[&str]; 3] = [&["allow"], &["access", "rule"], &["gateway", "users"]];
+
 pub(super) fn parse(text: &str, setting: &Setting) -> Result<Value, &'static str> {
     let text = clean(text);
     match setting.value_type {
+        Type::List if text.is_empty() && ADMISSION_LISTS.contains(&&setting.path[..]) => {
+            Err("it is empty, which could admit everybody: write [] if you mean that")
+        }
         Type::List => list(&text, &setting.path),
         // An empty variable usually comes from a failed substitution. Ignoring it could leave a broker open.
         _ if text.is_empty() => Err("it is empty: give it a value, or remove it"),
@@ -41,12 +47,14 @@ fn list(text: &str, path: &[&str]) -> Result<Value, &'static str> {
     match text.parse().ok().or_else(|| serde_json::from_str(text).ok()).or_else(from_document) {
         Some(array @ Value::Array(_)) => Ok(array),
         Some(table @ Value::Table(_)) => Ok(Value::Array(vec![table])),
-        _ if text.starts_with("[[") || text.trim_start_matches(['[', ' ', '\n']).starts_with(['{', '"', '\'']) => {
+        _ if text.starts_with("[[") || text.trim_start_matches(['[', ' ', '\n']).starts_with('{') => {
             Err("expected values with commas between them, or an array in TOML or JSON")
         }
         _ => {
-            let items = text.split([',', '\n']).map(str::trim).filter(|item| !item.is_empty());
-            Ok(Value::Array(items.map(Value::from).collect()))
+            // An IPv6 address also begins with a bracket, but it ends with a port.
+            let text = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
+            let items = text.split(|c: char| c == ',' || c.is_whitespace()).filter(|item| !item.is_empty());
+            Ok(Value::Array(items.map(|item| clean(item).into()).collect()))
         }
     }
 }
