@@ -40,7 +40,8 @@ groups:
           summary: "{{ $labels.instance }} has lost events within the last hour: {{ $labels.kind }}."
 
       - alert: EnrouteStorageFailing
-        expr: enroute_problem{kind=~"disk_full|storage_failed|retention_failed|log_damaged|log_unreadable|log_full"} == 1
+        expr: >-
+          enroute_problem{kind=~"disk_full|storage_failed|retention_failed|log_damaged|log_unreadable|log_full"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:

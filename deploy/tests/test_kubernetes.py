@@ -95,7 +95,7 @@ def cluster(image, network, tmp_path_factory):
 def test_three_pods_join(cluster):
     [(command, output)] = manual.examples("Kubernetes")
     name, inner, rest = re.fullmatch(r"kubectl -n enroute exec (\S+) -c broker -- (.*?)( \|.*)", command).groups()
-    assert manual.shell(shlex.join(cluster.pods[name].exec_command(*inner.split())) + rest) == output
+    until(lambda: manual.shell(shlex.join(cluster.pods[name].exec_command(*inner.split())) + rest) == output)
 
 
 def test_clients_need_credentials(cluster):

@@ -1,7 +1,7 @@
 //! Lists the settings and their types by observing the code that deserializes them.
 //!
 //! A derived `Deserialize` tells its deserializer the field names of a struct and the type that it wants for each
-//! field. [`Probe`] records that and aborts. There is therefore no second list that a new setting could be missing from.
+//! field. [`Probe`] records that and aborts. No second list exists that a new setting could be missing from.
 
 use super::super::AccessFileSetting;
 use enroute_node::{NodeConfig, Settings};

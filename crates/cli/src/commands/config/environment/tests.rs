@@ -34,7 +34,7 @@ fn example_value(path: &str) -> Option<Value> {
 fn as_variable(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
-        Value::Array(items) => items.iter().map(as_variable).collect::<Vec<_>>().join(","),
+        Value::Array(items) if !items.is_empty() => items.iter().map(as_variable).collect::<Vec<_>>().join(","),
         other => other.to_string(),
     }
 }
