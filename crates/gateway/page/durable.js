@@ -7,7 +7,7 @@
 
 const PEEKED_EVENTS = 20;
 /** Longer events are collapsed to this many characters. */
-const EVENT_PREVIEW_LENGTH = 300;
+const EVENT_PREVIEW_LENGTH = 600;
 
 /**
  * A reviver that keeps the digits of large integers, in browsers that can do so.
@@ -144,7 +144,9 @@ class DurablePanel {
       const text = await response.text();
       return requestNumber === this.#requestNumber ? JSON.parse(text, keepLargeIntegers) : null;
     } catch (error) {
-      const { detail = "the broker does not respond", hint } = /** @type {{ detail?: string, hint?: string }} */ (error);
+      const { detail = "the broker does not respond", hint } = /** @type {{ detail?: string, hint?: string }} */ (
+        error
+      );
       const message = `The request failed: ${detail}.${hint ? ` Hint: ${hint}.` : ""}`;
       if (requestNumber === this.#requestNumber) setText(byId("durable-error"), message);
       return null;

@@ -23,6 +23,7 @@ function show(status, now) {
   if (shownAt && now - shownAt > 5 * SECOND) beginAnew();
   if (!shownAt) showFilter(EXAMPLES[0][1]);
   network = readStatus(status, now);
+  showResources(status.resources, now);
   shownAt = now;
   isMeasuring = true;
   chosen ??= network.id;
@@ -32,7 +33,6 @@ function show(status, now) {
   showTroubles(now);
   showHeader();
   showRates();
-  showResources(status.resources, now);
   showMap();
   showChosen();
   showCovering();

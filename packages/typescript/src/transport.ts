@@ -28,7 +28,7 @@ export interface Call extends Abortable {
   path: string;
   query?: [string, string][];
   headers?: Record<string, string | undefined>;
-  body?: string | Uint8Array<ArrayBuffer>;
+  body?: RequestInit["body"];
   /** Whether the call may be repeated although the broker may have executed it. */
   isIdempotent: boolean;
   /** The time for which the broker may hold the call on purpose. It extends the timeout. */

@@ -2,8 +2,8 @@
 //! `ENROUTE_REQUIRE_TOOLS` is set.
 
 use crate::mqtt::client::Client;
-use crate::site::{Site, soon, user};
-use enroute_node::Node;
+use crate::site::{Site, scratch, soon, user};
+use enroute_node::{AccessRules, Node};
 use futures::{SinkExt, StreamExt};
 use serde_json::{Value, json};
 use std::os::unix::fs::MetadataExt;
@@ -121,6 +121,20 @@ impl Browser {
         self.get(&format!("document.querySelector({element:?}).click()")).await;
     }
 
+    async fn reload(&mut self) {
+        self.is_loaded = false;
+        self.call("Page.reload", json!({})).await;
+        while !self.is_loaded {
+            self.read_message().await;
+        }
+    }
+
+    async fn login(&mut self, token: &str) {
+        self.shows("#login", "requires a token").await;
+        self.write("#token", token).await;
+        self.click("#login button").await;
+    }
+
     /// Replaces the text of an input field.
     async fn write(&mut self, field: &str, text: &str) {
         self.get(&format!("document.querySelector({field:?}).select()")).await;
@@ -225,5 +239,55 @@ async fn devices_are_shown_as_text_and_can_be_searched() {
     browser.write("#find-device", "val").await;
     browser.shows("#tables h3", "MQTT clients (1)").await;
     browser.shows("#tables tbody", "valve").await;
+    browser.close().await;
+}
+
+#[tokio::test]
+async fn an_administrator_peeks_at_events_and_redelivers_dead_letters() {
+    // The auditor sees the status, but may not read events.
+    let rules = "[[access.rule]]\nname = 'ann'\nwho = ['user:ann']\npublish = 'TRUE'\nsubscribe = 'TRUE'\nadmin = true\n\
+                 [[access.rule]]\nname = 'auditor'\nwho = ['user:auditor']\nadmin = true\n";
+    let rules = move || AccessRules::from_toml(rules).map_err(|error| error.to_string());
+    let node = Node::builder().data_dir(scratch("dashboard-durable")).access(rules);
+    let site = Site::of(node, &(user("ann", "a") + &user("auditor", "b"))).await;
+    let (ann, path) = ("authorization: Bearer a", "/v1/durable/%3Cb%3Eorders%2F%3F");
+    let created = site.call(&format!("PUT {path}"), ann, r#"{"filter":"n > 0","max_attempts":1}"#).await;
+    assert_eq!(created.status, 201, "{created:?}");
+    let orders = r#"{"n":1,"note":"<img src=x>"} {"n":2,"serial":9007199254740993}"#;
+    site.call("POST /v1/events?durable", ann, orders).await;
+    let consumer = r#"{"durable":"<b>orders/?","shared":true,"max_in_flight":1,"ack_wait":"1h"}"#;
+    let consumer = site.call("POST /v1/consumers", ann, consumer).await.json();
+    let consume = format!("POST /v1/consumers/{}", consumer["id"].as_str().unwrap());
+    soon(async { while site.call(&consume, ann, r#"{"wait":"20s"}"#).await.json()["events"] == json!([]) {} }).await;
+    site.call(&consume, ann, r#"{"nack":[{"number":1}],"max":0}"#).await;
+    let Some(mut browser) = Browser::open(&site, "durable").await else { return };
+
+    let name = ".table:has(+ #durable) td button";
+    browser.login("b").await;
+    browser.shows(name, "<b>orders/?").await;
+    browser.click(name).await;
+    browser.shows("#durable-error", "auditor").await;
+
+    browser.reload().await;
+    browser.login("a").await;
+    for (card, text) in [("#cpu", "%"), ("#memory", "iB"), ("#log-size", "iB"), ("#disk", "iB")] {
+        browser.shows(&format!("{card} .figure"), text).await;
+    }
+    let (backlog, age) = (".table:has(+ #durable) td:nth-child(3)", ".table:has(+ #durable) td:nth-child(4)");
+    browser.shows(backlog, "1").await;
+    browser.shows(age, "second").await;
+    browser.click(name).await;
+    browser.shows("#durable-name", "<b>orders/?").await;
+    browser.shows("#durable-events", r#"{"n":2,"serial":9007199254740993}"#).await;
+
+    browser.shows("#durable-redeliver", "Redeliver 1 dead letter").await;
+    browser.click("#durable-redeliver").await;
+    browser.shows("#durable-question", "again").await;
+    assert_eq!(site.call(&format!("GET {path}"), ann, "").await.json()["dead_letters"], 1);
+    browser.click("#durable-confirm").await;
+    browser.shows("#durable-result", "Returned 1 dead letter to the backlog.").await;
+    browser.shows("#durable-events", r#"{"n":1,"note":"<img src=x>"}"#).await;
+    let after = site.call(&format!("GET {path}"), ann, "").await.json();
+    assert_eq!((&after["waiting"], &after["dead_letters"]), (&json!(2), &json!(0)));
     browser.close().await;
 }
