@@ -5,7 +5,7 @@
 //!
 //! 1. The packet id of a message from the session's queue follows from its sequence number, so sending needs no write.
 //! 2. Any other QoS 2 message is **pinned** first: it is stored as an entry of the session, with its packet id. So are
-//!    retained messages, and those that the queue might not repeat because they expire or their subscription changes.
+//!    retained messages, and those that the queue might not repeat because they expire or the subscriptions change.
 //!    Pinned messages are repeated before the queue, so the earlier messages from the queue are pinned with them.
 //! 3. PUBREL is sent only after the message has been replaced by a note that PUBREL is due.
 

@@ -73,7 +73,8 @@ impl Connection {
                 };
                 let subscription = Subscription::new(pattern.to_string(), entry, selection);
                 let (number, previous) = self.add(Subscription { is_pending: true, ..subscription.clone() });
-                if previous.as_ref().is_some_and(|previous| previous.options != subscription.options) {
+                // The queue would repeat the messages in flight for the new subscriptions, perhaps with another QoS.
+                if previous.as_ref().is_none_or(|previous| previous.options != subscription.options) {
                     self.outgoing.pin_queued();
                 }
                 (number, previous, self.place(&client, number, subscription))

@@ -219,6 +219,18 @@ async fn a_resumed_session_repeats_its_messages_in_order_even_if_some_expire() {
     }
 }
 
+#[tokio::test]
+async fn a_new_subscription_does_not_change_a_message_in_flight() {
+    let site = Site::mqtt("").await;
+    let ((mut reader, _), mut sender) = (Client::connect(&site, persistent("a")).await, Client::new(&site, "b").await);
+    reader.subscribe("a", with_qos(QoS::AtLeastOnce)).await;
+    sender.send(message("a", "1", QoS::ExactlyOnce)).await;
+    let first = reader.message().await;
+    reader.subscribe("#", with_qos(QoS::ExactlyOnce)).await;
+    let (mut reader, _) = Client::connect(&site, persistent("a")).await;
+    assert_eq!(reader.message().await, Publish { dup: true, ..first });
+}
+
 /// Starts two linked brokers without data directories.
 async fn pair() -> (Site, Site) {
     let node = || -> NodeBuilder { Node::builder().listen("/memory/0".parse().unwrap()) };
