@@ -245,8 +245,8 @@ async fn devices_are_shown_as_text_and_can_be_searched() {
 #[tokio::test]
 async fn an_administrator_peeks_at_events_and_redelivers_dead_letters() {
     // The auditor sees the status, but may not read events.
-    let rules = "[[access.rule]]\nname = 'ann'\nwho = ['user:ann']\npublish = 'TRUE'\nsubscribe = 'TRUE'\nadmin = true\n\
-                 [[access.rule]]\nname = 'auditor'\nwho = ['user:auditor']\nadmin = true\n";
+    let rules = "[[access.rule]]\nname = 'ann'\nwho = ['user:ann']\npublish = 'TRUE'\nsubscribe = 'TRUE'\n\
+                 admin = true\n[[access.rule]]\nname = 'auditor'\nwho = ['user:auditor']\nadmin = true\n";
     let rules = move || AccessRules::from_toml(rules).map_err(|error| error.to_string());
     let node = Node::builder().data_dir(scratch("dashboard-durable")).access(rules);
     let site = Site::of(node, &(user("ann", "a") + &user("auditor", "b"))).await;
