@@ -130,6 +130,7 @@ impl Broker {
         status.starting = self.net.router.is_starting();
         status.ready = self.net.interest.is_synchronized(&self.net.router, &self.net.cx);
         self.streams.storage.add_storage_status(&mut status, &self.net);
+        status.problems.extend(self.streams.backlog_problem(&self.net));
         self.streams.storage.add_retained_status(&mut status, &self.net.cx);
         status
     }

@@ -99,13 +99,14 @@ impl World {
         let Some(usage) = self.oracle.link_usage.take() else { return };
         let (took, periods) = usage.intact_at_last_delivery;
         let mut needed_time = Duration::ZERO;
+        // The synchronisation after a new connection crosses the other links too.
+        let connections = u64::from(usage.connections.values().copied().max().unwrap_or(1));
         for link in 0..self.link_count() {
             let Some(bandwidth) = self.net.edges[link].bandwidth else { continue };
             let directions = self.needed_bytes(link, &usage);
             let transfer_time = Duration::from_secs_f64(directions[0].max(directions[1]) as f64 / bandwidth as f64);
             needed_time = needed_time.max(transfer_time);
             let (needed, sent) = (directions[0] + directions[1], usage.bytes.get(&link).copied().unwrap_or(0));
-            let connections = u64::from(usage.connections.get(&link).copied().unwrap_or(0).max(1));
             if needed > 0 && sent > (needed as f64 * MAX_OVERHEAD) as u64 + connections * BYTES_PER_CONNECTION {
                 let name = self.link_name(link);
                 self.complain(format!("too many bytes crossed a slow link: {sent} on {name}, which needed {needed}"));

@@ -23,3 +23,9 @@ fn a_replay_that_is_ahead_of_its_broker_learns_of_a_restore() {
 fn an_offline_leaf_reports_its_core_broker_for_unknown_sources() {
     run_file("testdata", "replay-at-offline-leaf.toml");
 }
+
+#[test]
+fn readers_follow_a_source_that_goes_back() {
+    run_file("testdata", "backfill-then-source-goes-back.toml");
+    run_file("testdata", "reliable-source-goes-back.toml");
+}

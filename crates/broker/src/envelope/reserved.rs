@@ -88,6 +88,7 @@ pub(super) mod signal_kind {
     pub(crate) const AUDIT: u64 = 8;
     pub(crate) const MISSED: u64 = 9;
     pub(crate) const AUDITED: u64 = 10;
+    pub(crate) const STANDBY: u64 = 11;
 }
 
 /// Kinds of group message.

@@ -5,7 +5,7 @@
 //!
 //! | kind | numbers |
 //! | --- | --- |
-//! | probe, echo | number |
+//! | probe, echo, standby | number |
 //! | query, ended, cancel | kind of request, its id |
 //! | credit | kind of request, its id, size |
 //! | hold | 1 to hold, 0 to continue |
@@ -63,6 +63,8 @@ pub(crate) enum Signal {
     Missed(Missed),
     /// The audit with this id has reported everything.
     Audited(Position),
+    /// A leaf broker has a log but has offered no durable stream, or its core broker asks whether that still holds.
+    Standby(u64),
 }
 
 impl Request {
@@ -90,6 +92,7 @@ impl Signal {
         match self {
             Signal::Probe(number) => (PROBE, smallvec![*number]),
             Signal::Echo(number) => (ECHO, smallvec![*number]),
+            Signal::Standby(number) => (STANDBY, smallvec![*number]),
             Signal::Query(request) => (QUERY, request.numbers().into_iter().collect()),
             Signal::Ended(request) => (ENDED, request.numbers().into_iter().collect()),
             Signal::Cancel(request) => (CANCEL, request.numbers().into_iter().collect()),
@@ -108,6 +111,7 @@ impl Signal {
         Some(match kind {
             PROBE => Signal::Probe(numbers.number()?),
             ECHO => Signal::Echo(numbers.number()?),
+            STANDBY => Signal::Standby(numbers.number()?),
             QUERY => Signal::Query(Request::read(&mut numbers)?),
             ENDED => Signal::Ended(Request::read(&mut numbers)?),
             CANCEL => Signal::Cancel(Request::read(&mut numbers)?),

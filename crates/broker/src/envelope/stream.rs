@@ -612,6 +612,7 @@ mod tests {
             Signal::Audit(request),
             Signal::Missed(Missed { source: BrokerId(1), after: a, until: c, first: b, age: span }),
             Signal::Audited(a),
+            Signal::Standby(3),
         ];
         messages.extend(signals.map(StreamMessage::Signal));
         messages.push(StreamMessage::FetchResponse(FetchResponse::empty(a, c, b, FetchStatus::Gap)));

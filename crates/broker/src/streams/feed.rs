@@ -13,6 +13,7 @@
 
 use super::pacing::Outgoing;
 use super::replay::Target;
+use super::upstream::core_of;
 use super::{FOREVER, Streams, event_id, gap_between};
 use crate::context::{Context, Timer};
 use crate::envelope::reserved::is_from_pacing_release;
@@ -50,6 +51,8 @@ pub(super) struct Feed {
     bytes: usize,
     /// The source's downtime for the following events.
     downtime: Duration,
+    /// Whether it has brought the backlogs of all reachable sources.
+    is_caught_up: bool,
     /// Whether its filter matches all events.
     is_unfiltered: bool,
     /// The earliest time of the next request for changed subscriptions.
@@ -76,6 +79,14 @@ fn feed_key(leaf: BrokerId) -> (ClientId, Arc<str>) {
 impl Streams {
     fn feed(&self, cx: &Context) -> Position {
         cx.own_position(self.feed.number)
+    }
+
+    /// Whether the feed still brings a backlog. A core broker of release 0.1.1 does not say when that ends.
+    pub(super) fn is_feed_behind(&self, net: &Network) -> bool {
+        let core = core_of(net);
+        let is_parent = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent() == Some(core));
+        let reports_end = if is_parent { net.interest.has_extended_parent() } else { self.pacer.is_paced(core) };
+        reports_end && !self.feed.is_caught_up
     }
 
     /// Adapts the feed to changed durable subscriptions. Changes in quick succession share one request.
@@ -106,6 +117,7 @@ impl Streams {
         let filter = filter.unwrap_or_else(Filter::always);
         self.feed = Feed {
             number: self.feed.number + 1,
+            is_caught_up: filter.conjunctions().is_empty(),
             is_unfiltered: filter == Filter::always(),
             next_request: net.cx.now + REQUEST_INTERVAL,
             ..Feed::default()
@@ -159,6 +171,7 @@ impl Streams {
         self.feed.bytes += event.len();
         let (origin, at) = ((id.origin, Stream::Durable), Position::from(id));
         if id.origin == net.cx.identity.id {
+            self.feed.is_caught_up = true;
             self.advance(origin, at);
             self.store_cursors(&mut net.cx);
         } else if at == Position::default() {
@@ -207,6 +220,7 @@ impl Streams {
             Some(gap).filter(|gap| !self.storage.log_history().was_unreachable(gap.after))
         } else if resume < after {
             self.set_cursor(origin, resume);
+            self.storage.note_rewind(origin.0, [after, resume], &mut net.cx);
             Some(gap_between(origin.0, after, resume))
         } else {
             self.advance(origin, resume).then(|| gap_between(origin.0, after, resume))

@@ -202,6 +202,9 @@ impl Streams {
 
     /// Becomes the proxy for a stream that a leaf broker offers.
     fn start_proxy(&mut self, origin: Origin, invitation: Position, head: Position, net: &mut Network) {
+        if origin.1 == Stream::Durable {
+            self.standby.remove(origin.0);
+        }
         self.end_leaf_fetches(origin, net);
         self.remove_readers_of(origin);
         let head = (head, net.cx.uptime());
@@ -269,6 +272,7 @@ impl Streams {
     fn stop_proxy(&mut self, leaf: BrokerId, net: &mut Network) {
         net.interest.leaves.sources.remove(&leaf);
         self.held_feed_requests.remove(&leaf);
+        self.standby.remove(leaf);
         self.end_replays(ClientId(leaf.0), net);
         self.pacer.forget(leaf);
         for origin in Stream::ALL.map(|stream| (leaf, stream)) {

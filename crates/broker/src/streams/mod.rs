@@ -43,6 +43,7 @@ mod replay;
 mod response;
 mod signals;
 mod source;
+mod standby;
 mod unreachable;
 mod upstream;
 
@@ -67,6 +68,7 @@ use relay::Relays;
 use replay::Replays;
 use smallvec::smallvec;
 use source::Source;
+use standby::Standby;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
@@ -129,6 +131,7 @@ pub(crate) struct Streams {
     pacer: Pacer,
     leaf_proxy: LeafProxy,
     leaf_fetches: LeafFetches,
+    standby: Standby,
     /// At a leaf broker: the state of each of its streams on the current path.
     upstreams: [Upstream; 2],
     audits: Audits,
@@ -239,7 +242,7 @@ impl Streams {
         let publishes = |broker: BrokerId| *net.router.topology().scope(broker) != ScopeView::Nobody;
         let asking = |(origin, cursor): &(&Origin, &Cursor)| {
             let proxy = cursor.proxy().unwrap_or(origin.0);
-            cursor.needs_fetch() && is_reachable(&proxy) && publishes(proxy)
+            cursor.needs_fetch(origin.0, net) && is_reachable(&proxy) && publishes(proxy)
         };
         let asking = self.cursors.iter().filter(asking).count() as u64;
         let [reliable, durable] =

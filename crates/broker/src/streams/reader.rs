@@ -88,9 +88,14 @@ impl Cursor {
         self.offset
     }
 
-    /// Whether the cursor has to catch up, and has an invitation and a broker to fetch from.
-    pub(super) fn needs_fetch(&self) -> bool {
-        self.needs_catch_up && self.invitation.number > 0 && self.proxy.is_some()
+    /// Whether the cursor has to catch up, and has an invitation and a broker to fetch from. A source that has gone
+    /// back to an earlier incarnation does not know the invitation.
+    pub(super) fn needs_fetch(&self, source: BrokerId, net: &Network) -> bool {
+        let has_gone_back =
+            || net.router.topology().incarnation(source).is_some_and(|it| it < self.invitation.incarnation);
+        self.needs_catch_up
+            && self.invitation.number > 0
+            && self.proxy.is_some_and(|it| it != source || !has_gone_back())
     }
 
     fn resync(&mut self) {
@@ -268,7 +273,7 @@ impl Streams {
     /// follows when it does. While a fetch is pending, a source that knows signals is only asked about it.
     pub(crate) fn fetch(&mut self, origin: Origin, net: &mut Network) {
         let (source, stream) = origin;
-        let proxy = self.cursors.get(&origin).filter(|it| it.needs_fetch()).and_then(Cursor::proxy);
+        let proxy = self.cursors.get(&origin).filter(|it| it.needs_fetch(source, net)).and_then(Cursor::proxy);
         let proxy = proxy.filter(|proxy| net.interest.can_fetch_from(*proxy, &net.router, &net.cx));
         let since = self.first_contact_span(&net.cx);
         let (Some(proxy), Some(cursor)) = (proxy, self.cursors.get_mut(&origin)) else {
@@ -443,6 +448,18 @@ impl Streams {
         }
     }
 
+    /// Whether a backlog of durable events is known to be on its way from a reachable broker.
+    pub(crate) fn is_catching_up(&self, net: &Network) -> bool {
+        if net.interest.uplink.is_some() {
+            return self.is_feed_behind(net);
+        }
+        let is_behind = |(origin, cursor): (&Origin, &Cursor)| {
+            let is_fetching = cursor.needs_fetch(origin.0, net) && self.is_source_reachable(*origin, net);
+            origin.1 == Stream::Durable && (is_fetching || self.sources[*origin].expects_delayed_events(net.cx.now))
+        };
+        self.cursors.iter().any(is_behind)
+    }
+
     /// This broker's position in each stream of another broker.
     pub(crate) fn offsets(&self) -> impl Iterator<Item = (Origin, Position)> {
         self.cursors.iter().map(|(&origin, cursor)| (origin, cursor.offset))
@@ -501,6 +518,8 @@ impl Streams {
         cx.out.extend(concerned.into_iter().map(|client| Output::Gap { client, gap }));
         if stream == Stream::Reliable {
             self.replays.report_reliable_gap(gap, latest, cx);
+        } else {
+            self.storage.note_rewind(origin, between, cx);
         }
         self.audits.gaps.push((stream, gap, latest));
         self.store_gap_and_cursors(gap, cx);

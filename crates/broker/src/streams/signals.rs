@@ -107,7 +107,11 @@ impl Streams {
             Signal::Audit(request) if is_from_leaf => self.audit_for_leaf(from, stream, &request, net),
             Signal::Missed(missed) if is_leaf => self.on_missed(stream, missed, local, net),
             Signal::Audited(id) if is_leaf => self.on_audited(stream, id, &net.cx),
-            Signal::Hold(_) | Signal::Audit(_) | Signal::Missed(_) | Signal::Audited(_) => net.cx.counters.strays += 1,
+            Signal::Standby(question) if is_leaf => self.on_standby_question(question, net),
+            Signal::Standby(question) if is_from_leaf => self.on_standby(from, question, net),
+            Signal::Hold(_) | Signal::Standby(_) | Signal::Audit(_) | Signal::Missed(_) | Signal::Audited(_) => {
+                net.cx.counters.strays += 1
+            }
         }
     }
 

@@ -27,6 +27,9 @@ const MAX_PROXY_CACHE_BYTES: usize = 1 << 20;
 /// A leaf broker assumes for this long after a request that its backlog is still being read.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A proxy expects the delayed events that its leaf has announced for this long after the leaf's last message.
+const DELAYED_EVENT_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// An event that is retained in memory.
 #[derive(Clone, Debug)]
 pub(super) struct Retained {
@@ -126,6 +129,8 @@ pub(super) struct Source {
     invited: u64,
     /// At a leaf broker: the last event that was sent upstream.
     pub(super) sent_up: Position,
+    /// At a leaf broker: the events after `sent_up` that have been evicted from memory.
+    pub(super) evicted_unsent: u64,
     /// The delay that a leaf broker has announced for its events up to a position.
     pub(super) delay: (Position, Duration),
     /// At a leaf broker: the lowest position that readers have recently needed, and when that assumption expires.
@@ -207,6 +212,11 @@ impl Source {
         if is_on_leaf { self.sent_up } else { self.head() }
     }
 
+    /// Whether the leaf broker is pushing events that have waited there.
+    pub(super) fn expects_delayed_events(&self, now: Time) -> bool {
+        self.delay.0 > self.head() && now.since(self.heard_at) < DELAYED_EVENT_TIMEOUT
+    }
+
     pub(super) fn delay_of(&self, at: Position) -> Duration {
         if at <= self.delay.0 { self.delay.1 } else { Duration::ZERO }
     }
@@ -233,6 +243,7 @@ impl Source {
     fn evict_oldest(&mut self) {
         if let Some(kept) = self.events.pop_front() {
             self.bytes -= kept.event.as_bytes().len();
+            self.evicted_unsent += u64::from(kept.at > self.sent_up);
             self.evicted = Some((kept.at, kept.published));
         }
     }

@@ -13,7 +13,7 @@ use crate::context::Timer;
 use crate::envelope::reserved::{PARENT, PARTIAL_STREAM_BIT};
 use crate::envelope::{FetchResponse, FetchStatus, MAX_UPSTREAM_HOPS, Request, Stream, StreamMessage};
 use crate::interest::Network;
-use crate::{BrokerId, EventId, OutputExt, Position, Time};
+use crate::{BrokerId, EventId, OutputExt, Position, Problem, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use std::time::Duration;
@@ -24,6 +24,8 @@ const ECHO_TIMEOUT: Duration = Duration::from_secs(2);
 const HOLD_TIMEOUT: Duration = Duration::from_secs(2);
 /// While a leaf skips all its events, it reports its position at most this often.
 const POSITION_INTERVAL: Duration = Duration::from_secs(3_600);
+/// A leaf reports a backlog when an event has waited this long for its uplink.
+const BACKLOG_ALERT_DELAY: Duration = Duration::from_secs(5);
 /// The most barriers that wait for an answer.
 const MAX_BARRIERS: usize = 4_096;
 
@@ -90,6 +92,7 @@ impl Streams {
         // Lower leaves learn of the new path too, and repeat their requests.
         self.held_feed_requests.clear();
         self.send_streams_upstream(net);
+        self.announce_standby(net);
         self.restart_feed(net);
         self.request_relays(net);
         self.schedule_audits(net);
@@ -104,6 +107,29 @@ impl Streams {
         if net.interest.uplink.is_some() && unsent > 0 {
             net.cx.emit(OutputExt::LostAtShutdown { events: unsent as u64 });
         }
+    }
+
+    /// Reports the reliable and durable events that wait at this leaf, unless they are only briefly queued.
+    pub(crate) fn backlog_problem(&self, net: &Network) -> Option<Problem> {
+        net.interest.uplink.as_ref()?;
+        let (mut events, mut is_late) = (0, false);
+        for stream in Stream::ALL {
+            let source = &self.sources[net.cx.own_stream(stream)];
+            let first = source.first_unsent();
+            // An evicted reliable event is lost, and its readers get a gap.
+            let evicted = if stream == Stream::Durable { source.evicted_unsent } else { 0 };
+            let queued = self.pacer.outbox((core_of(net), stream)).map_or(0, |outbox| outbox.queued_count());
+            events += (source.events.len() - first + queued) as u64 + evicted;
+            let waited = source.events.get(first).map(|kept| net.cx.uptime().since(kept.published));
+            is_late |= evicted > 0 || queued > 0 || waited.is_some_and(|waited| waited >= BACKLOG_ALERT_DELAY);
+        }
+        (is_late || events > 0 && !net.interest.has_path_to_core()).then(|| {
+            Problem::new(
+                "uplink_backlog",
+                format!("this leaf has not sent all its reliable and durable events yet: at least {events} wait"),
+                "keep the leaf running until this clears; durable events survive a restart, and reliable ones do not",
+            )
+        })
     }
 
     pub(crate) fn send_streams_upstream(&mut self, net: &mut Network) {
@@ -137,7 +163,7 @@ impl Streams {
         if source.sent_up < head {
             source.note_backlog(source.sent_up, net.cx.now);
         }
-        source.sent_up = head;
+        (source.sent_up, source.evicted_unsent) = (head, 0);
         let is_first = !self.upstreams.iter().any(Upstream::is_offered);
         let upstream = &mut self.upstreams[stream as usize];
         (upstream.offered, upstream.pushed) = (Some(head), (head, net.cx.now));
@@ -171,7 +197,7 @@ impl Streams {
         if source.sent_up < evicted {
             // The proxy sees that events are missing, and its readers fetch them.
             source.note_backlog(source.sent_up, net.cx.now);
-            (source.sent_up, upstream.pushed.0) = (evicted, evicted);
+            (source.sent_up, upstream.pushed.0, source.evicted_unsent) = (evicted, evicted, 0);
         }
         let index = source.first_unsent();
         let Some(Retained { at, event, .. }) = source.events.get(index).cloned() else {

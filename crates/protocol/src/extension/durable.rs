@@ -171,6 +171,9 @@ pub struct DurableInfo {
     pub stalled_seconds: Option<u64>,
     /// Whether the broker is still fetching older events from other brokers, after a `Create` or `Seek`.
     pub is_backfilling: bool,
+    /// Whether a backlog of durable events is still arriving from other brokers, so that `waiting` may grow. It is not
+    /// set in a status.
+    pub is_catching_up: bool,
 }
 
 /// One page of a broker's durable subscriptions.

@@ -81,6 +81,10 @@ impl Streams {
             }
             CommandExt::ListDurable { after } => {
                 let mut page = self.storage.durable_page(after.as_deref(), readable, &net.cx);
+                let is_catching_up = self.is_catching_up(net);
+                for info in &mut page.subscriptions {
+                    info.is_catching_up = is_catching_up;
+                }
                 page.absent_homes = self.storage.absent_homes(net);
                 net.cx.reply_ext(client, request, ReplyExt::DurablePage(page));
             }
@@ -122,11 +126,12 @@ impl Streams {
             }
             DurableCommand::Show => {
                 let subscription = self.storage.ledger.subscriptions.get(&name);
-                let info = self.storage.durable_info(
+                let mut info = self.storage.durable_info(
                     &name,
                     subscription.ok_or(Refusal::UnknownName { name: name.clone() })?,
                     &net.cx,
                 );
+                info.is_catching_up = self.is_catching_up(net);
                 net.cx.reply_ext(client, request, ReplyExt::Durable(Box::new(info)));
             }
             DurableCommand::Update { filter, options, change } => {

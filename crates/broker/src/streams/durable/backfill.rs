@@ -93,6 +93,14 @@ impl Storage {
         }
     }
 
+    /// Records that a source's cursor has crossed a gap. If that led back, the last events of earlier backfills must
+    /// no longer hide the events below them.
+    pub(crate) fn note_rewind(&mut self, source: BrokerId, [from, to]: [Position; 2], cx: &mut Context) {
+        if to < from && self.has_durable_subscriptions() {
+            self.append(&LogRecord::Rewound { source, from, to }, None, OnCommit::Nothing, cx);
+        }
+    }
+
     /// Whether a backfill has all that is available, and only waits for an unreachable source.
     pub(super) fn is_backfill_waiting(&self, name: &str) -> bool {
         self.backfills.running.values().any(|backfill| *backfill.name == *name && backfill.is_caught_up)

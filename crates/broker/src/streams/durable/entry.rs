@@ -86,6 +86,8 @@ pub(crate) enum LogRecord {
     PublishedOnce(super::keys::KeyRecord),
     /// Another broker has durable subscriptions, and was in contact at this running time.
     HomeSeen { home: BrokerId, at: Time },
+    /// A source has gone back to an earlier incarnation, so its new events have lower positions than its lost ones.
+    Rewound { source: BrokerId, from: Position, to: Position },
 }
 
 /// The delivery options of a subscription. See [`DurableOptions`](crate::DurableOptions).

@@ -351,6 +351,14 @@ impl Ledger {
                 self.digests.remove(name);
             }
             LogRecord::RemoteHome(broker) => _ = self.remote_homes.insert(*broker, at),
+            LogRecord::Rewound { source, from, to } => {
+                let backfilled = self.subscriptions.values_mut().filter_map(|it| it.details.backfilled.get_mut(source));
+                for last in
+                    backfilled.filter(|it| to.incarnation < it.incarnation && it.incarnation <= from.incarnation)
+                {
+                    *last = *to;
+                }
+            }
             LogRecord::HomeSeen { home, at } => _ = self.homes.insert(*home, *at),
             LogRecord::SourceSeen { source, at } => _ = self.sources.insert(*source, *at),
             LogRecord::Retained(record) => self.retained.apply(record, event),

@@ -249,6 +249,10 @@ impl Storage {
         }
     }
 
+    pub(crate) fn has_log(&self) -> bool {
+        self.has_log
+    }
+
     fn is_logging(&self) -> bool {
         self.has_log && self.failed.is_none()
     }

@@ -23,6 +23,8 @@ use std::time::Duration;
 /// A kept segment is swept again after this time, because its events may have expired.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
+pub(super) const UNSENT_EVICTION: &str = "retention deleted durable events that this leaf may not have sent yet";
+
 /// Subscriptions, each with its last unacknowledged event in a segment.
 type Blockers = Vec<(Arc<str>, Position)>;
 
@@ -39,6 +41,8 @@ pub(super) struct Retention {
     pub(super) is_full: bool,
     /// The time of the last eviction, and a subscription that lost events then.
     pub(super) last_eviction: Option<(Time, Arc<str>)>,
+    /// The last time at which a leaf broker deleted events that it may not have sent.
+    pub(super) last_unsent_eviction: Option<Time>,
 }
 
 impl Retention {
@@ -265,6 +269,10 @@ impl Streams {
                      subscription {name:?}"
                 )));
             }
+        }
+        if net.interest.uplink.is_some() && self.storage.ledger.publishes && self.has_reader_before(upto, net) {
+            self.storage.retention.last_unsent_eviction = Some(net.cx.now);
+            net.cx.emit(OutputExt::Warning(UNSENT_EVICTION.into()));
         }
         self.storage.evict_queued(upto, &mut net.cx);
         for consumer in self.storage.consumers.values_mut() {

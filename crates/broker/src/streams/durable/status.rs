@@ -2,6 +2,7 @@
 
 use super::Storage;
 use super::ledger::Subscription;
+use super::retention::UNSENT_EVICTION;
 use super::subscriptions::check_readable;
 use crate::context::Context;
 use crate::interest::Network;
@@ -140,7 +141,12 @@ impl Storage {
                 "run the consumers, purge or delete an abandoned subscription, or raise retention_size",
             )
         });
-        evicted.into_iter().chain(full)
+        let unsent = retention.last_unsent_eviction.filter(|at| cx.now < *at + EVICTION_ALERT_TIME).map(|_| {
+            let remedy =
+                "restore the uplink, raise retention_size or retention_age, or set retention_policy = \"refuse\"";
+            Problem::new("events_evicted", UNSENT_EVICTION, remedy)
+        });
+        evicted.into_iter().chain(unsent).chain(full)
     }
 
     fn stall_problem(&self, cx: &Context) -> Option<Problem> {

@@ -69,6 +69,10 @@ impl Outbox {
         self.queues.get(&flow).into_iter().flatten().map(|(outgoing, _)| &outgoing.message)
     }
 
+    pub(super) fn queued_count(&self) -> usize {
+        self.queues.values().map(VecDeque::len).sum()
+    }
+
     pub(super) fn is_busy(&self) -> bool {
         !self.queues.is_empty()
     }

@@ -85,6 +85,8 @@ pub(super) struct Replay {
     /// The length of its time window before the moment of its creation.
     since: Duration,
     created: Time,
+    /// The number of its question to the leaves on [standby](super::standby), or 0 for a feed.
+    question: u64,
     /// The progress of delivery for each source.
     sources: BTreeMap<BrokerId, Progress>,
     pub(super) window: Window,
@@ -381,6 +383,7 @@ impl Streams {
             leaf_filter: target.leaf().map(|_| PeerFilter::new(filter.clone())),
             since: since.min(FOREVER),
             created: net.cx.now,
+            question: if target.is_feed() { 0 } else { self.ask_standby_leaves(net) },
             sources,
             window: Window::default(),
             delivered: 0,
@@ -424,8 +427,17 @@ impl Streams {
         {
             return self.replays.check_replay_soon(key, &mut net.cx);
         }
-        // Durable subscriptions wait for a source until it is given up.
         let target = replay.target;
+        let is_other = |(leaf, _): &(BrokerId, Time)| target.leaf().is_none_or(|(own, _)| own != *leaf);
+        let silent: Vec<_> = self.standby.silent(replay.question, replay.created, net).filter(is_other).collect();
+        if silent.iter().any(|(_, until)| net.cx.now < *until) {
+            return self.replays.check_replay_soon(key, &mut net.cx);
+        }
+        let Some(replay) = self.replays.replays.get_mut(key) else { return };
+        for (leaf, _) in silent {
+            replay.sources.entry(leaf).or_insert(Progress::after(Position::default()));
+        }
+        // Durable subscriptions wait for a source until it is given up.
         let is_given_up = |source| self.cursors.get(&(source, Stream::Durable)).is_some_and(|it| it.is_given_up);
         let missing = replay.sources.iter().filter(|(_, progress)| !progress.is_live).map(|(source, _)| *source);
         let missing: Vec<BrokerId> = missing.filter(|source| !target.is_feed() || is_given_up(*source)).collect();

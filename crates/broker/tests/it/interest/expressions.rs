@@ -115,8 +115,10 @@ fn a_publishing_leaf_evaluates_the_tests_of_others() {
     for filter in filters() {
         let (mut world, [leaf, parent, _, to]) = chain();
         world.await_subscribe(to, 1, "s", &filter);
+        let before = world.status(parent).leaves[0].events_received;
         publish_all(&mut world, leaf, Mode::default());
-        assert_eq!((world.values(to, 1), world.status(parent).leaves[0].events_received), (MATCHING.to_vec(), 2));
+        let received = world.status(parent).leaves[0].events_received - before;
+        assert_eq!((world.values(to, 1), received), (MATCHING.to_vec(), 2));
     }
 }
 

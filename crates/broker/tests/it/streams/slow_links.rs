@@ -327,3 +327,52 @@ fn the_backlog_for_a_leaf_crosses_the_core_once_although_the_uplink_keeps_failin
     let sent = site.world.slow_link(site.source, site.hub).expect("a measured link").bytes;
     assert!(sent * 10 <= site.needed * 12, "{sent} bytes for {}", site.needed);
 }
+
+#[test]
+fn both_ends_show_a_backlog_until_it_has_arrived() {
+    for direction in DIRECTIONS {
+        let mut site = Site::new(direction, (64, 600));
+        site.cut();
+        let last = site.publish_backlog() as usize;
+        site.world.advance(3 * SETTLE_TIME);
+        let shown = |site: &mut Site| {
+            let show = CommandExt::Durable { name: "all".into(), command: DurableCommand::Show };
+            let Ok(ReplyExt::Durable(info)) = site.world.call(site.reader, 4, show) else { panic!("no subscription") };
+            let problems = site.world.broker(site.source).status_ext().problems;
+            (info.is_catching_up, problems.iter().any(|problem| problem.kind == "uplink_backlog"))
+        };
+        let is_from_leaf = direction == Direction::FromLeaf;
+        assert_eq!(shown(&mut site), (false, is_from_leaf), "{direction:?}");
+        site.connect();
+        site.world.advance(15 * SECOND);
+        assert_eq!(shown(&mut site), (true, is_from_leaf), "{direction:?}");
+        site.world.advance(5 * SETTLE_TIME);
+        assert_eq!((shown(&mut site), site.count(site.reader, 2)), ((false, false), last), "{direction:?}");
+    }
+}
+
+#[test]
+fn a_replay_waits_for_the_first_events_of_a_distant_leaf() {
+    for (published, is_muted) in [(0, false), (3, false), (3, true)] {
+        let mut world = World::new();
+        world.is_extended = true;
+        let (hub, leaf) = (world.start_with_log("hub"), world.start_leaf_with_log("leaf"));
+        world.slow_down(hub, leaf, 64, 3 * SECOND);
+        world.attach(leaf, hub);
+        world.advance(SETTLE_TIME);
+        if is_muted {
+            world.mute(hub, leaf);
+        }
+        for x in 1..=published {
+            world.publish_in(Mode::Durable, leaf, x);
+        }
+        world.command(hub, 3, replay_command(HOUR, vec![]));
+        let start = world.now;
+        while world.inboxes.get(&(hub, ClientId(3))).is_none_or(|inbox| inbox.caught_up.is_empty()) {
+            assert!(world.now.since(start) < 5 * SETTLE_TIME, "the replay does not catch up");
+            world.advance(SECOND / 10);
+        }
+        let expected = if is_muted { (0, 1) } else { (published as usize, 0) };
+        assert_eq!((world.consumed(hub, 3).len(), world.gaps(hub, 3).len()), expected);
+    }
+}

@@ -208,19 +208,25 @@ impl History {
     }
 }
 
-/// Returns when all events that were waiting at the time of the call have been acknowledged, by any consumer.
+/// Returns when all events that were waiting at the time of the call, at the home or in a backlog on its way there,
+/// have been acknowledged by any consumer.
 pub(super) async fn backlog_drained(handle: &DurableHandle) -> Result<(), Failure> {
-    let (started, mut polls) = (Instant::now(), interval(BACKLOG_POLL_INTERVAL));
+    let (mut started, mut polls) = (Instant::now(), interval(BACKLOG_POLL_INTERVAL));
     polls.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     // A gap is not part of the backlog, and may arrive just after the first answer. The second check waits for it.
     let mut was_drained = false;
     loop {
         polls.tick().await;
-        let elapsed = started.elapsed().as_secs();
+        let asked_at = Instant::now();
         let is_drained = match handle.show().await {
             Ok(info) => {
+                if info.is_catching_up {
+                    // The age of a waiting event counts from its arrival.
+                    started = Instant::now();
+                }
+                let elapsed = asked_at.saturating_duration_since(started).as_secs();
                 let has_only_newer = info.oldest_seconds.is_some_and(|age| age < elapsed);
-                !info.is_backfilling && (info.waiting == 0 || has_only_newer)
+                !info.is_backfilling && !info.is_catching_up && (info.waiting == 0 || has_only_newer)
             }
             Err(ClientError::Disconnected { .. }) => false,
             Err(error) => return Err(Failure::new("cannot check the backlog").because(&error)),

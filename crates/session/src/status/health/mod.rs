@@ -70,6 +70,7 @@ impl Health {
         "starting",
         "storage_failed",
         "two_homes",
+        "uplink_backlog",
     ];
 
     /// Returns the health of a broker that has these problems.
