@@ -1,18 +1,19 @@
 //! Converts a dict to an event that subscribers can restore as the same document.
 
 use crate::failure::Failure;
+use crate::flat;
 use enroute_client::filter::{JsonEvents, JsonReader, Limit};
-use enroute_client::{Event, Limits, Timestamp, Value};
+use enroute_client::{Event, Limits, Timestamp, ValueRef};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBool, PyDict, PyFloat, PyInt, PyList, PyMapping, PyString, PyTuple};
-use std::fmt::{Display, Write};
+use std::fmt::Display;
 
 pub(crate) fn event(data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult<Event> {
     let Some(dict) = as_dict(data)? else {
         return Err(invalid(format_args!("an event must be a dict, not {}", data.get_type().name()?)));
     };
-    let event = match flat_event(&dict) {
+    let event = match flat::event(&dict) {
         Some(event) => event,
         None => document_event(&dict)?,
     };
@@ -26,21 +27,21 @@ pub(crate) fn event(data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult
 }
 
 /// Converts a value that an attribute can hold exactly. Returns `None` for any other value.
-pub(crate) fn scalar(value: &Bound<'_, PyAny>) -> PyResult<Option<Value>> {
+pub(crate) fn scalar<'a>(value: &'a Bound<'_, PyAny>) -> PyResult<Option<ValueRef<'a>>> {
     static NANOSECONDS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
     Ok(if let Ok(flag) = value.cast::<PyBool>() {
-        Some(Value::Bool(flag.is_true()))
+        Some(ValueRef::Bool(flag.is_true()))
     } else if value.is_instance_of::<PyInt>() {
-        value.extract().ok().map(Value::Int)
+        value.extract().ok().map(ValueRef::Int)
     } else if let Ok(text) = value.cast::<PyString>() {
-        text.to_str().ok().map(Value::from)
+        text.to_str().ok().map(ValueRef::String)
     } else if let Ok(float) = value.cast::<PyFloat>() {
-        Some(float.value()).filter(|float| float.is_finite()).map(Value::Float)
+        Some(float.value()).filter(|float| float.is_finite()).map(ValueRef::Float)
     } else if value.is_instance_of::<PyDict>() || value.is_instance_of::<PyList>() {
         None
     } else {
         let convert = NANOSECONDS.import(value.py(), "enroute_pubsub._values", "nanoseconds")?;
-        convert.call1((value,))?.extract::<Option<i64>>()?.map(|nanoseconds| Value::Time(Timestamp(nanoseconds)))
+        convert.call1((value,))?.extract::<Option<i64>>()?.map(|nanoseconds| ValueRef::Time(Timestamp(nanoseconds)))
     })
 }
 
@@ -56,50 +57,6 @@ fn as_dict<'py>(value: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyDict>
     let dict = PyDict::new(value.py());
     dict.update(mapping)?;
     Ok(Some(dict))
-}
-
-/// Encodes a dict of scalars without the detour through JSON text. The result is the same as [`document_event`] gives.
-/// Returns `None` for any other dict, and leaves the errors to that function.
-fn flat_event(dict: &Bound<'_, PyDict>) -> Option<Event> {
-    Limits::default().check(Limit::Attributes, dict.len()).ok()?;
-    // The shape lists the members in order: a null by its key, and an attribute by its position among the sorted names.
-    let mut members = Vec::with_capacity(dict.len());
-    let mut attributes = Vec::with_capacity(dict.len());
-    for (key, value) in dict {
-        let key = key.cast::<PyString>().ok()?.to_str().ok().filter(|key| !key.ends_with(Event::ARRAY_SUFFIX))?;
-        if value.is_none() {
-            members.push(Member::Null(serde_json::to_string(key).ok()?));
-        } else {
-            attributes.push((key.to_owned(), scalar(&value).ok()??, members.len()));
-            members.push(Member::Attribute(0));
-        }
-    }
-    attributes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-    let mut builder = Event::builder();
-    for (position, (name, value, member)) in attributes.into_iter().enumerate() {
-        members[member] = Member::Attribute(position);
-        builder = builder.attribute(name, value);
-    }
-    let mut shape = String::with_capacity(2 + 3 * members.len());
-    shape.push('[');
-    for member in &members {
-        if shape.len() > 1 {
-            shape.push(',');
-        }
-        match member {
-            Member::Attribute(position) => write!(shape, "{position}").ok()?,
-            Member::Null(key) => shape.push_str(key),
-        }
-    }
-    shape.push(']');
-    builder.attribute(Event::SHAPE, shape).build().ok()
-}
-
-/// An entry of the shape of a flat dict.
-enum Member {
-    Attribute(usize),
-    /// The key as JSON.
-    Null(String),
 }
 
 fn document_event(dict: &Bound<'_, PyDict>) -> PyResult<Event> {
@@ -167,14 +124,14 @@ impl JsonWriter {
             return Ok(());
         }
         match scalar(value)? {
-            Some(Value::Bool(flag)) => self.text.push_str(if flag { "true" } else { "false" }),
-            Some(Value::Int(int)) => self.text.push_str(&int.to_string()),
-            Some(Value::Float(float)) => self.text.push_str(&serde_json::to_string(&float).map_err(invalid)?),
-            Some(Value::String(text)) => self.string(&text)?,
-            Some(Value::Time(_)) if self.lists > 0 => {
+            Some(ValueRef::Bool(flag)) => self.text.push_str(if flag { "true" } else { "false" }),
+            Some(ValueRef::Int(int)) => self.text.push_str(&int.to_string()),
+            Some(ValueRef::Float(float)) => self.text.push_str(&serde_json::to_string(&float).map_err(invalid)?),
+            Some(ValueRef::String(text)) => self.string(text)?,
+            Some(ValueRef::Time(_)) if self.lists > 0 => {
                 return Err(invalid(format_args!("{:?} has a datetime inside a list", self.path)));
             }
-            Some(Value::Time(time)) => {
+            Some(ValueRef::Time(time)) => {
                 self.times.push(self.path.clone());
                 self.string(&time.to_string())?;
             }

@@ -26,7 +26,7 @@ impl Filter {
                 let cause = format!("the parameter :{name} is {}", describe(value)?);
                 return Err(Failure::new("invalid_parameter", cause).into());
             };
-            values.push((name.as_str(), value));
+            values.push((name.as_str(), value.to_value()));
         }
         let invalid =
             |error: ParseError| Failure::new("invalid_filter", error.render(text).trim_start_matches("error: "));

@@ -15,6 +15,7 @@ mod encode;
 mod event;
 mod failure;
 mod filter;
+mod flat;
 mod operation;
 mod outbox;
 mod runtime;

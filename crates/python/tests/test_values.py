@@ -37,6 +37,7 @@ def round_trip(client, data, filter="TRUE", **options):
         {"k" * 300: 1},
         {"text": "x" * 500_000, "at": NOON},
         {f"key{n}": n for n in range(3000)},
+        {f"a_long_prefix_{n}": n for n in range(200)},
         {"at": NOON, "before": datetime(1900, 1, 1, 0, 0, 0, 1, tzinfo=timezone.utc)},
         {"x.y": {"z.at": NOON}, "x": {"looks_like_one": "2013-01-01T12:00:00Z"}},
     ],
@@ -69,6 +70,13 @@ def test_random_dicts_are_unchanged(local):
             local.publish_nowait(data)
         for data in documents:
             assert repr(subscription.next(WAIT).data) == repr(data)
+
+
+def test_a_flat_dict_needs_no_payload_and_filters_see_each_type(local):
+    data = {"text": "ä", "int": -1, "float": 0.5, "flag": True, "at": NOON, "none": None, "a\0": 1, "a": 2}
+    filter = "text = 'ä' AND int = -1 AND float = 0.5 AND flag = TRUE AND at = TIMESTAMP '2013-01-01T12:00:00.123456Z'"
+    message = round_trip(local, data, filter)
+    assert (repr(message.data), message.payload) == (repr(data), b"")
 
 
 def test_other_mappings_tuples_and_time_zones_are_converted(local):

@@ -5,7 +5,7 @@
 
 It starts `enroute` and `nats-server` from the PATH, on loopback. Every client publishes the same dicts, the January
 data, at most once and without a subscriber. The time includes the encoding, which is JSON for NATS, and the final
-flush. The clients take turns, so that a change in the machine's load affects them alike.
+flush. The clients take turns in short rounds, so that a change in the machine's load affects them alike.
 """
 
 import argparse
@@ -76,8 +76,8 @@ async def nats_asyncio(address: str, records: Records) -> float:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--data", type=Path, default=JANUARY, help="a gzipped file of JSON lines")
-    parser.add_argument("--repeat", type=int, default=4, help="how often each round publishes the data")
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--repeat", type=int, default=1, help="how often each round publishes the data")
+    parser.add_argument("--rounds", type=int, default=21)
     arguments = parser.parse_args()
     with gzip.open(arguments.data, "rt", encoding="utf-8") as lines:
         records: Records = [json.loads(line) for line in lines] * arguments.repeat
