@@ -26,7 +26,7 @@
 //! 4. A restored broker whose clock is behind could pick an incarnation that it has used before, and then give old ids
 //!    to new events. The simulator lets it start below its earlier incarnations, but never with the same number. Such a
 //!    broker does not know the higher incarnations either, so their events count as lost by a plain restore. Once it
-//!    hears of one, it must assume a clone, and may report the events that it has stored since its start as a gap.
+//!    hears of one, it must assume a clone, and may report the events that it has stored since the restore as a gap.
 //!
 //! A restore or a lost tail also takes acknowledgements and producers' sequence numbers with it. The oracle accepts a
 //! redelivery only if its acknowledgement was in the lost part of the log, and lets a producer resume after the last
@@ -94,7 +94,7 @@ pub(crate) struct Log<'a> {
     pub(crate) losses: &'a Losses,
     /// Whether a clone has run under the same identity, so that readers may have followed another log.
     pub(crate) has_clone: bool,
-    /// The incarnations that the broker has left while it ran. It cannot tell their cause from a clone.
+    /// The incarnations that the broker has left behind for a higher one. It cannot tell their cause from a clone.
     pub(crate) superseded: &'a BTreeSet<u64>,
     /// The current incarnation, if the broker is a leaf.
     pub(crate) leaf_incarnation: Option<u64>,

@@ -28,4 +28,5 @@ fn an_offline_leaf_reports_its_core_broker_for_unknown_sources() {
 fn readers_follow_a_source_that_goes_back() {
     run_file("testdata", "backfill-then-source-goes-back.toml");
     run_file("testdata", "reliable-source-goes-back.toml");
+    run_file("testdata", "source-goes-back-restarts-and-jumps.toml");
 }

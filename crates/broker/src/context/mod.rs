@@ -27,6 +27,8 @@ pub(crate) struct Context {
     pub(crate) now: Time,
     /// The time at which this process started the broker.
     pub(crate) started_at: Time,
+    /// The incarnation at that time. It is lower than the current one if the broker has superseded an impersonator.
+    pub(crate) first_incarnation: u64,
     /// The running time of all earlier incarnations that the log knows.
     pub(crate) earlier_uptime: Duration,
     /// The wall clock in microseconds since 1970, minus `now`. Only retained messages use it.
@@ -59,6 +61,7 @@ pub(crate) struct Ids {
 impl Context {
     pub(crate) fn new(identity: Identity, config: Config, now: Time) -> Context {
         Context {
+            first_incarnation: identity.incarnation,
             identity,
             config,
             config_ext: ConfigExt::default(),

@@ -73,8 +73,9 @@ impl Streams {
             None => self.storage.age_with_downtime(end, cx.uptime(), cx),
         };
         let ended_at = u128::from(next).saturating_sub(downtime.as_millis());
-        // Without downtime, the broker has jumped above the unknown incarnation while it ran.
-        let overlaps = downtime.is_zero() || u128::from(unknown) < ended_at;
+        // A broker that jumps above the unknown incarnation has run with an earlier clock, perhaps since an earlier start.
+        let has_jumped = next > cx.first_incarnation;
+        let overlaps = has_jumped || downtime.is_zero() || u128::from(unknown) < ended_at;
         (incarnation < unknown.min(next) && overlaps).then_some(end)
     }
 

@@ -88,7 +88,7 @@ impl Client {
         // The status lacks a broker that has been down for a minute, or since before this one started.
         for broker in absent_homes {
             if broker != own.broker && listings.iter().all(|listing| listing.broker != broker) {
-                listings.push(DurableListing::failed(broker, no_route(format!("broker {broker}"))));
+                listings.push(DurableListing::failed(broker, no_route("an unknown address".into())));
             }
         }
         listings.sort_by_key(|listing| listing.broker);

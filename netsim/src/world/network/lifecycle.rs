@@ -67,6 +67,7 @@ impl World {
         }
         if broker.used_incarnations.last() != Some(&broker.incarnation) {
             broker.has_regressed = true;
+            broker.regressed.push(broker.incarnation);
             // The gap of a lost tail ends at this start, so it does not cover the higher incarnations.
             let start = Position { incarnation: broker.incarnation, number: 0 };
             broker.disk.losses.reassign_after(start, Cause::PlainRestore(self.oracle.history.moment()));
