@@ -94,7 +94,7 @@ pub(crate) struct Log<'a> {
     pub(crate) losses: &'a Losses,
     /// Whether a clone has run under the same identity, so that readers may have followed another log.
     pub(crate) has_clone: bool,
-    /// The incarnations that the broker has left behind for a higher one. It cannot tell their cause from a clone.
+    /// The broker's ended incarnations that were below one which others may know. It cannot tell that from a clone.
     pub(crate) superseded: &'a BTreeSet<u64>,
     /// The current incarnation, if the broker is a leaf.
     pub(crate) leaf_incarnation: Option<u64>,

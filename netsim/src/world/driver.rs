@@ -118,8 +118,8 @@ impl World {
             Output::Reply { client, request, reply } => self.on_reply(client, request, reply),
             Output::CloseLink { link, reason } => self.close(host, link, reason),
             Output::StoreIncarnation(incarnation) => {
-                let machine = &mut self.hosts[host];
-                machine.superseded.extend(machine.regressed.drain(..).chain([machine.incarnation]));
+                let left = self.hosts[host].incarnation;
+                self.hosts[host].superseded.insert(left);
                 self.hosts[host].used_incarnations.insert(incarnation);
                 self.hosts[host].incarnation = self.hosts[host].incarnation.max(incarnation);
             }

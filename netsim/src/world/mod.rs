@@ -100,10 +100,10 @@ pub(crate) struct Host {
     pub(crate) was_restored: bool,
     /// Whether another machine has run with its identity.
     pub(crate) has_clone: bool,
-    /// The incarnations that it has left behind because others knew a higher one.
+    /// Its ended incarnations that were below one which others may know.
     pub(crate) superseded: std::collections::BTreeSet<u64>,
-    /// The incarnations with which it has started below an earlier one.
-    pub(crate) regressed: Vec<u64>,
+    /// Its current incarnation, if it has started with that below an earlier one.
+    pub(crate) regressed: Option<u64>,
     pub(crate) is_retention_scheduled: bool,
     /// Its clients that have a producer id.
     pub(crate) producers: BTreeSet<usize>,
@@ -174,7 +174,7 @@ impl Host {
             was_restored: false,
             has_clone: false,
             superseded: Default::default(),
-            regressed: Vec::new(),
+            regressed: None,
             is_retention_scheduled: false,
             producers: BTreeSet::new(),
             uplinks: Uplinks::default(),

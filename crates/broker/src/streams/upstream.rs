@@ -118,10 +118,12 @@ impl Streams {
             let first = source.first_unsent();
             // An evicted reliable event is lost, and its readers get a gap.
             let evicted = if stream == Stream::Durable { source.evicted_unsent } else { 0 };
-            let queued = self.pacer.outbox((core_of(net), stream)).map_or(0, |outbox| outbox.queued_count());
+            let outbox = self.pacer.outbox((core_of(net), stream));
+            let queued = outbox.map_or(0, |outbox| outbox.queued_count());
             events += (source.events.len() - first + queued) as u64 + evicted;
             let waited = source.events.get(first).map(|kept| net.cx.uptime().since(kept.published));
-            is_late |= evicted > 0 || queued > 0 || waited.is_some_and(|waited| waited >= BACKLOG_ALERT_DELAY);
+            let in_outbox = outbox.and_then(|outbox| outbox.waiting_since()).map(|since| net.cx.now.since(since));
+            is_late |= evicted > 0 || waited.max(in_outbox).is_some_and(|waited| waited >= BACKLOG_ALERT_DELAY);
         }
         (is_late || events > 0 && !net.interest.has_path_to_core()).then(|| {
             Problem::new(

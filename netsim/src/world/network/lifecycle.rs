@@ -65,9 +65,10 @@ impl World {
         while !broker.used_incarnations.insert(broker.incarnation) {
             broker.incarnation += 1;
         }
+        broker.superseded.extend(broker.regressed.take());
         if broker.used_incarnations.last() != Some(&broker.incarnation) {
             broker.has_regressed = true;
-            broker.regressed.push(broker.incarnation);
+            broker.regressed = Some(broker.incarnation);
             // The gap of a lost tail ends at this start, so it does not cover the higher incarnations.
             let start = Position { incarnation: broker.incarnation, number: 0 };
             broker.disk.losses.reassign_after(start, Cause::PlainRestore(self.oracle.history.moment()));

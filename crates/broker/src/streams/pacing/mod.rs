@@ -73,6 +73,11 @@ impl Outbox {
         self.queues.values().map(VecDeque::len).sum()
     }
 
+    /// The time since which the oldest message waits.
+    pub(super) fn waiting_since(&self) -> Option<Time> {
+        self.queues.values().filter_map(|queue| Some(queue.front()?.1)).min()
+    }
+
     pub(super) fn is_busy(&self) -> bool {
         !self.queues.is_empty()
     }

@@ -29,6 +29,9 @@ pub(crate) struct Options {
     /// After each SIGHUP, write `ok` or the error to this file, so that a service manager can report a failed reload
     #[arg(long, value_name = "FILE", requires = "config")]
     reload_result: Option<PathBuf>,
+    /// Exit with 0 even if the shutdown loses events that could not be sent
+    #[arg(long)]
+    ignore_lost_backlog: bool,
     /// The broker's name in logs and status [default: the host name]
     #[arg(long)]
     name: Option<String>,
@@ -68,6 +71,7 @@ pub(crate) struct Options {
 
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
     crate::memory::spawn_purge_thread();
+    let ignores_loss = options.ignore_lost_backlog;
     multi_thread(async {
         // First of all, because SIGHUP would otherwise end the process. A reload requested now happens after the start.
         let hangups = Hangups::new();
@@ -100,7 +104,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
                     node.shutdown().await;
                 };
                 tokio::select! {
-                    () = shutdown => check_nothing_lost(&node),
+                    () = shutdown => if ignores_loss { Ok(()) } else { check_nothing_lost(&node) },
                     () = interrupts.next() => Err(Failure::Interrupted),
                 }
             }
