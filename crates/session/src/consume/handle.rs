@@ -184,7 +184,8 @@ impl DurableHandle {
         count(self.send(DurableCommand::RedeliverDeadLetters).await?)
     }
 
-    /// Deletes the subscription and its backlog, and ends its consumers.
+    /// Deletes the subscription and its backlog, and ends the consumers of other sessions. A consumer in this handle's
+    /// session receives nothing more but does not end, so drop it.
     pub async fn delete(&self) -> Result<(), ClientError> {
         // `Forget` is the same operation, and brokers of every release know it.
         expect_stored(self.home.command(Command::Forget { name: self.name.clone() }).await?)

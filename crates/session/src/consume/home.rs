@@ -101,8 +101,10 @@ impl Client {
         }
     }
 
-    /// Deletes a durable subscription and its backlog, and ends its consumers. If this client's broker does not store
-    /// the subscription, a client that is connected over a network deletes it at its home.
+    /// Deletes a durable subscription and its backlog, and ends the consumers of other clients. If this client's
+    /// broker does not store the subscription, a client that is connected over a network deletes it at its home.
+    ///
+    /// A consumer of this client receives nothing more but does not end, so drop it.
     ///
     /// # Errors
     /// As [`Client::at_home_of`], and [`ClientError::Refused`] if no subscription has this name.
