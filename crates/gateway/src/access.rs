@@ -63,6 +63,8 @@ pub(crate) struct Caller {
     /// The rules of the ACL file. An MQTT connection always has them, because a reload can add such a file.
     topics: Option<Arc<TopicRights>>,
     address: Option<IpAddr>,
+    /// Whether this is an anonymous HTTP client of a gateway that has users.
+    is_guest: bool,
     /// Cancelled when a reload changes or removes the entry that admitted this caller.
     revoked: CancellationToken,
 }
@@ -137,7 +139,9 @@ impl Access {
         // A browser's EventSource cannot set headers.
         let in_query = || Parameters::of(request.uri()).ok()?.all("token").last().map(str::to_owned);
         let token = token::in_headers(request.headers()).or_else(in_query);
-        Ok(Caller { address: Caller::from(request).address, ..self.of_token(token.as_deref())? })
+        let caller = self.of_token(token.as_deref())?;
+        let is_guest = self.has_users() && !caller.is_known();
+        Ok(Caller { address: Caller::from(request).address, is_guest, ..caller })
     }
 
     fn of_token(&self, token: Option<&str>) -> Result<Caller, Problem> {
@@ -268,6 +272,11 @@ impl Caller {
                 .hint("exclude that topic in the filter")),
             None => Ok(allowed),
         }
+    }
+
+    /// Returns whether the gateway gives the caller fewer rights than a user without filters and without an ACL file.
+    pub(crate) fn is_restricted(&self) -> bool {
+        self.is_guest || self.is_restricted_reader() || self.user.as_ref().is_some_and(|user| user.publish.is_some())
     }
 
     /// Returns whether the user's filter or an ACL file limits what the caller may read.

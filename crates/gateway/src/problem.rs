@@ -47,6 +47,11 @@ impl Problem {
         self.members.get("detail").and_then(Value::as_str).unwrap_or_default()
     }
 
+    /// Returns whether the request's body ended early, because the connection broke or the gateway is stopping.
+    pub(crate) fn is_interruption(&self) -> bool {
+        matches!(self.members.get("kind").and_then(Value::as_str), Some("body" | "broker_stops"))
+    }
+
     /// Returns whether the caller lacks a right.
     pub(crate) fn is_forbidden(&self) -> bool {
         self.status == StatusCode::FORBIDDEN

@@ -115,7 +115,7 @@ test("errors have a class, a cause and a hint", async (t) => {
     [enroute.PermissionError, () => ann.publish({ n: 10 })],
     [enroute.FilterError, () => ann.subscribe(filter)],
     [enroute.FilterError, () => ann.shared("a", filter)],
-    [enroute.NotFoundError, () => ann.durable("unknown")],
+    [enroute.NotFoundError, () => ann.durable("ann:unknown")],
     [enroute.NoRespondersError, () => ann.request({ n: 1 }, { timeout: LONG })],
   ];
   for (const [ErrorClass, call] of failures) {

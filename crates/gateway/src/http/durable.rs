@@ -1,7 +1,8 @@
 //! `/v1/durable`: the administration of this broker's durable subscriptions.
 //!
 //! The broker applies its access rules and the owners of names. It does not know the filters of gateway users or the
-//! ACL file, so the gateway checks those against each subscription's filter.
+//! ACL file, so the gateway checks those against each subscription's filter, and confines a restricted user to names
+//! of its own.
 
 use super::consumers::Prefetched;
 use super::filters::{Params, Values};
@@ -85,15 +86,29 @@ impl FromRequestParts<App> for Target {
 }
 
 impl Target {
-    /// Returns the handle for an endpoint without query parameters.
+    /// Returns the handle for an endpoint that changes the subscription. These have no query parameters.
     async fn handle(&self, may_create: bool) -> Result<DurableHandle, Problem> {
         self.parameters.only(&[])?;
+        authorize_change(&self.caller, &self.name)?;
         self.connect(may_create).await
     }
 
     async fn connect(&self, may_create: bool) -> Result<DurableHandle, Problem> {
         open(&self.app.administrator(&self.caller).await?, &self.caller, &self.name, may_create).await
     }
+}
+
+/// Checks that the caller may create, consume or change the subscription of this name. The right to read events must
+/// not include the right to take them from others, so a restricted user has only the names `USER:NAME`.
+pub(super) fn authorize_change(caller: &Caller, name: &str) -> Result<(), Problem> {
+    let user = caller.name().unwrap_or_default();
+    // A user's name may contain a colon, so only the last one is unambiguous.
+    if !caller.is_restricted() || name.rsplit_once(':').is_some_and(|(owner, _)| owner == user) {
+        return Ok(());
+    }
+    let detail = format!("this user's rights are restricted, and the durable subscription '{name}' is not its own");
+    Err(Problem::new(StatusCode::FORBIDDEN, "not_owner", detail)
+        .hint(format!("use a name such as '{user}:orders', or the token of a user without restrictions")))
 }
 
 /// Returns the handle of a subscription that no other broker stores, and that the caller may use.
@@ -186,17 +201,27 @@ fn position(text: &str) -> Result<StartPosition, Problem> {
 
 pub(crate) async fn list(State(app): State<App>, caller: Caller, parameters: Parameters) -> Result<Response, Problem> {
     parameters.only(&["after"])?;
-    let after = parameters.all("after").last().filter(|after| !after.is_empty()).map(Into::into);
-    let mut page = match app.sessions(&caller).await?.publisher.command_ext(CommandExt::ListDurable { after }).await? {
-        enroute_session::Response::Data(ReplyExt::DurablePage(page)) => page,
-        response => return Err(ClientError::Protocol { reason: format!("unexpected reply: {response:?}") }.into()),
-    };
-    page.subscriptions.retain(|info| may_use(&caller, info));
-    Ok(json(&page))
+    let mut after = parameters.all("after").last().filter(|after| !after.is_empty()).map(Into::into);
+    let sessions = app.sessions(&caller).await?;
+    loop {
+        let mut page = match sessions.publisher.command_ext(CommandExt::ListDurable { after }).await? {
+            enroute_session::Response::Data(ReplyExt::DurablePage(page)) => page,
+            response => return Err(ClientError::Protocol { reason: format!("unexpected reply: {response:?}") }.into()),
+        };
+        page.subscriptions.retain(|info| may_use(&caller, info));
+        // The broker's `next` may name a subscription that the caller must not see.
+        after = page.next.take();
+        if after.is_some() {
+            let Some(last) = page.subscriptions.last() else { continue };
+            page.next = Some(last.name.as_str().into());
+        }
+        return Ok(json(&page));
+    }
 }
 
 pub(crate) async fn show(target: Target) -> Result<Response, Problem> {
-    Ok(json(&target.handle(false).await?.show().await?))
+    target.parameters.only(&[])?;
+    Ok(json(&target.connect(false).await?.show().await?))
 }
 
 pub(crate) async fn create(target: Target, headers: HeaderMap, body: Body) -> Result<Response, Problem> {

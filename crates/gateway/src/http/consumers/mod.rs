@@ -30,7 +30,6 @@ use axum::http::header::{LOCATION, USER_AGENT};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use enroute_filter::{Event, JsonEvents, JsonReader};
-use futures::future::join_all;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -194,8 +193,9 @@ pub(crate) async fn call(
     let acks = body.ack.into_iter().flatten().map(|Count(number)| number).collect();
     let settlement = Settlement { acks, nacks, replies, after };
     // The task must stay free for other calls, so the confirmations are awaited here.
-    let confirmations = handle.call(&app, |answer| Call::Settle(settlement, answer)).await?;
-    join_all(confirmations).await.into_iter().collect::<Result<(), _>>()?;
+    if let Some(settled) = handle.call(&app, |answer| Call::Settle(settlement, answer)).await? {
+        settled.await?;
+    }
 
     let mut fetched = handle.call(&app, |answer| Call::Fetch(Fetch { after, max, wait }, answer)).await?;
     fetched.warnings = warnings;

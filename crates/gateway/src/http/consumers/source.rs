@@ -110,10 +110,11 @@ impl Definition {
         settings: &Settings,
     ) -> Result<(Source, Subscribed), Problem> {
         if let Some(name) = &self.durable {
+            durable::authorize_change(caller, name)?;
             let filter = filter.map(|filter| caller.authorize_exclusive(filter)).transpose()?;
             let handle = durable::open(client, caller, name, filter.is_some()).await?.force(self.force == Some(true));
             if !self.is_shared() {
-                let consumer = handle.consume(filter).await?;
+                let consumer = handle.prefetch(settings.max_in_flight).consume(filter).await?;
                 let subscribed = consumer.subscribed().clone();
                 return Ok((Source::Durable(consumer), subscribed));
             }

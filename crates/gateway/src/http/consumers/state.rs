@@ -9,7 +9,7 @@ use enroute_filter::Event;
 use enroute_protocol::{EventId, Gap};
 use enroute_session::{Client, ClientError, Delivery};
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Shared, join_all};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -27,7 +27,10 @@ const MAX_GAPS: usize = 1_000;
 const MAX_REASON_BYTES: usize = 255;
 
 /// Resolves when the broker has confirmed an acknowledgement or a reply.
-pub(super) type Confirmation = BoxFuture<'static, Result<(), ClientError>>;
+type Confirmation = BoxFuture<'static, Result<(), ClientError>>;
+
+/// Resolves when the broker has confirmed a settlement and all earlier ones.
+pub(super) type Settled = Shared<Confirmation>;
 
 /// The outcomes that a client reports, by event number.
 pub(super) struct Settlement {
@@ -81,12 +84,24 @@ pub(super) struct Consumer {
     open_requests: BTreeMap<u64, EventId>,
     /// Each gap with the last number before it. A client that has received a later number has seen the gap.
     gaps: Vec<(u64, Gap)>,
+    /// The latest settlement that needed a confirmation.
+    settled: Option<Settled>,
 }
 
 impl Consumer {
     pub(super) fn new(client: Client, source: Source, caller: Caller, settings: Settings) -> Consumer {
         let (unsettled, open_requests) = (BTreeMap::new(), BTreeMap::new());
-        Consumer { client, source, caller, settings, unsettled, last_number: 0, open_requests, gaps: Vec::new() }
+        Consumer {
+            client,
+            source,
+            caller,
+            settings,
+            unsettled,
+            last_number: 0,
+            open_requests,
+            gaps: Vec::new(),
+            settled: None,
+        }
     }
 
     /// Whether the client may receive another event before it settles one.
@@ -149,7 +164,7 @@ impl Consumer {
 
     /// Applies all of a settlement, or none of it. Numbers that are already settled are skipped, so a client can repeat
     /// a call whose response it has missed.
-    pub(super) fn settle(&mut self, settlement: Settlement) -> Result<Vec<Confirmation>, Problem> {
+    pub(super) fn settle(&mut self, settlement: Settlement) -> Result<Option<Settled>, Problem> {
         let highest = self.check(&settlement)?;
         let Settlement { acks, nacks, replies, after } = settlement;
         self.gaps.retain(|(before, _)| highest <= *before);
@@ -177,7 +192,20 @@ impl Consumer {
         if matches!(self.source, Source::Plain(_)) {
             self.forget_received(after);
         }
-        Ok(confirmations)
+        Ok(self.confirm(confirmations))
+    }
+
+    /// Drives confirmations in a task of their own, so that replies are sent even if the client disconnects. The result
+    /// includes an unfinished earlier settlement, because this call may be its repetition.
+    fn confirm(&mut self, mut confirmations: Vec<Confirmation>) -> Option<Settled> {
+        self.settled.take_if(|settled| settled.peek().is_some());
+        if !confirmations.is_empty() {
+            confirmations.extend(self.settled.take().map(FutureExt::boxed));
+            let settled = join_all(confirmations).map(Result::<(), ClientError>::from_iter).boxed().shared();
+            tokio::spawn(settled.clone());
+            self.settled = Some(settled);
+        }
+        self.settled.clone()
     }
 
     /// Refuses a settlement that this consumer cannot apply. Returns its highest number.

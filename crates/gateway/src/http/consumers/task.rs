@@ -1,7 +1,7 @@
 //! The task that owns a consumer. It answers calls, holds a fetch until there is something to return, and ends the
 //! consumer.
 
-use super::state::{Confirmation, Consumer, Fetch, Fetched, Settlement};
+use super::state::{Consumer, Fetch, Fetched, Settled, Settlement};
 use crate::access::ended_by_rules;
 use crate::problem::Problem;
 use enroute_session::ClientError;
@@ -18,7 +18,7 @@ pub(super) type Answer<T> = oneshot::Sender<Result<T, Problem>>;
 
 /// A request to the task. Its sender may stop waiting at any time, so answers are sent without a check.
 pub(super) enum Call {
-    Settle(Settlement, Answer<Vec<Confirmation>>),
+    Settle(Settlement, Answer<Option<Settled>>),
     Fetch(Fetch, Answer<Fetched>),
     /// Asks for the number that the last event from the broker has or will get.
     LastPrefetched(Answer<u64>),

@@ -77,7 +77,7 @@ struct ReceiptJson {
 impl<'c> Batch<'c> {
     /// An idempotency key in the headers makes the events durable, whatever `mode` says.
     pub(crate) fn new(client: &'c Client, caller: Caller, mode: Mode, headers: &HeaderMap) -> Result<Self, Problem> {
-        let (trace, key) = (TraceHeaders::of(headers), RequestKey::of(headers)?);
+        let (trace, key) = (TraceHeaders::of(headers), RequestKey::of(headers, caller.name())?);
         let (open, published) = Default::default();
         Ok(Batch { client, caller, mode, open, published, trace, key, duplicates: 0 })
     }
@@ -115,7 +115,13 @@ impl<'c> Batch<'c> {
     }
 
     /// Waits for all receipts. Events that were already added stay published, even if a later one failed.
-    pub(crate) async fn finish(mut self, added: Result<(), Problem>) -> Result<Response, Problem> {
+    pub(crate) async fn finish(mut self, mut added: Result<(), Problem>) -> Result<Response, Problem> {
+        // Only the retry can tell whether the deferred event is the last one, which is part of its fingerprint.
+        if added.as_ref().is_err_and(Problem::is_interruption)
+            && let Some(line) = self.key.take().and_then(|key| key.deferred_line())
+        {
+            added = added.map_err(|problem| problem.with("line", line));
+        }
         self.advance_key(None, added.is_ok());
         let settled = self.collect_receipts(0).await;
         let published = self.published.published;

@@ -32,15 +32,21 @@ pub(super) struct Deferred {
 }
 
 impl RequestKey {
-    pub(super) fn of(headers: &HeaderMap) -> Result<Option<RequestKey>, Problem> {
+    /// The hash includes the user, because a remote broker sees all users of a gateway as one owner of keys.
+    pub(super) fn of(headers: &HeaderMap, user: Option<&str>) -> Result<Option<RequestKey>, Problem> {
         match headers.get_all(HEADER).iter().collect::<Vec<_>>()[..] {
             [] => Ok(None),
             [key] if (1..=MAX_KEY_BYTES).contains(&key.len()) => {
-                Ok(Some(RequestKey { hash: chain_digest(0, key.as_bytes()), next_index: 0, deferred: None }))
+                let hash = chain_digest(chain_digest(0, user.unwrap_or_default().as_bytes()), key.as_bytes());
+                Ok(Some(RequestKey { hash, next_index: 0, deferred: None }))
             }
             _ => Err(Problem::bad("idempotency_key", "a request has at most one Idempotency-Key, of 1 to 255 bytes")
                 .hint("use a random UUID, or an id from your data such as order-17")),
         }
+    }
+
+    pub(super) fn deferred_line(&self) -> Option<u64> {
+        self.deferred.as_ref().map(|deferred| deferred.line)
     }
 
     /// Publishes the deferred event, if there is one, and defers `next`. Returns the line and the publication.

@@ -6,6 +6,8 @@ use crate::site::{Site, Stream, scratch, user};
 use enroute_node::Node;
 use rmqtt_codec::types::QoS;
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 const KEY: &str = "idempotency-key: order-17";
 
@@ -13,7 +15,7 @@ const KEY: &str = "idempotency-key: order-17";
 async fn a_key_covers_one_body_of_one_user_across_a_restart() {
     let (directory, users) = (scratch("api-keys"), format!("anonymous = true\n{}", user("ann", "secret")));
     let site = Site::of(Node::builder().data_dir(&directory), &users).await;
-    Api::new(&site).ok("PUT /v1/durable/all", json!({ "filter": "n > 0" })).await;
+    Api::new(&site).ok("PUT /v1/durable/:all", json!({ "filter": "n > 0" })).await;
     let interrupted = site.call("POST /v1/events", KEY, r#"{"n":1}{"n":2}{"n":"#).await;
     assert_eq!((interrupted.status, &interrupted.json()["published"]), (400, &json!(2)));
     let body = r#"{"n":1}{"n":2}{"n":3}"#;
@@ -32,7 +34,24 @@ async fn a_key_covers_one_body_of_one_user_across_a_restart() {
     }
     let of_ann = site.call("POST /v1/events", &format!("{KEY}\nauthorization: Bearer secret"), r#"{"n":7}"#).await;
     assert_eq!((of_ann.status, of_ann.headers.get("idempotent-replayed")), (200, None));
-    assert_eq!(listed(&Api::new(&site).ok("GET /v1/durable/all/events", Value::Null).await), [1, 2, 3, 7]);
+    assert_eq!(listed(&Api::new(&site).ok("GET /v1/durable/:all/events", Value::Null).await), [1, 2, 3, 7]);
+}
+
+#[tokio::test]
+async fn a_request_that_broke_after_its_last_event_can_be_repeated() {
+    let site = site("broken-key", "").await;
+    let api = Api::new(&site);
+    api.ok("PUT /v1/durable/all", json!({ "filter": "n > 0" })).await;
+    let body = "{\"n\":1}\n{\"n\":2}\n";
+    let head = format!("POST /v1/events HTTP/1.1\r\nhost: localhost\r\n{KEY}\r\ncontent-length: 99\r\n\r\n");
+    let mut socket = TcpStream::connect(site.gateway.address()).await.unwrap();
+    socket.write_all(format!("{head}{body}").as_bytes()).await.unwrap();
+    socket.shutdown().await.unwrap();
+    // The connection ends when the gateway has dealt with the request.
+    let _ = socket.read_to_end(&mut Vec::new()).await;
+
+    assert_eq!(site.call("POST /v1/events", KEY, body).await.status, 200);
+    assert_eq!(listed(&api.ok("GET /v1/durable/all/events", Value::Null).await), [1, 2]);
 }
 
 #[tokio::test]

@@ -78,11 +78,11 @@ async fn a_restricted_user_cannot_use_a_wider_subscription() {
     let users = user("ann", "ann's") + &user("bob", "bob's") + "subscribe = 'n > 5'\npublish = 'n > 5'";
     let site = site("restricted", &users).await;
     let [ann, bob] = ann_and_bob(&site);
-    ann.ok("PUT /v1/durable/wide", json!({ "filter": "n > 0" })).await;
-    for (line, body) in operations("wide") {
+    ann.ok("PUT /v1/durable/bob:wide", json!({ "filter": "n > 0" })).await;
+    for (line, body) in operations("bob:wide") {
         assert_eq!(bob.error(&line, body).await, "403 not_owner", "{line}");
     }
-    let mut consumer = bob.consumer(json!({ "durable": "own", "filter": "TRUE" })).await;
+    let mut consumer = bob.consumer(json!({ "durable": "bob:own", "filter": "TRUE" })).await;
     let page = bob.ok("GET /v1/durable", Value::Null).await;
     assert_eq!(
         (page["subscriptions"].as_array().unwrap().len(), &page["subscriptions"][0]["filter"]),
@@ -92,10 +92,35 @@ async fn a_restricted_user_cannot_use_a_wider_subscription() {
     assert_eq!(values(&consumer.take(1).await), [6]);
     assert_eq!(consumer.error(json!({ "replies": [{ "number": 1, "event": { "n": 1 } }] })).await, "403 not_allowed");
 
-    ann.ok("PATCH /v1/durable/own", json!({ "filter": "n > 0" })).await;
+    ann.ok("PATCH /v1/durable/bob:own", json!({ "filter": "n > 0" })).await;
     ann.publish([2]).await;
     assert_eq!(consumer.error(json!({ "after": 1, "wait": "25s" })).await, "403 not_owner");
-    assert!(listed(&ann.ok("GET /v1/durable/own/events", Value::Null).await).ends_with(&[6, 2]));
+    assert!(listed(&ann.ok("GET /v1/durable/bob:own/events", Value::Null).await).ends_with(&[6, 2]));
+}
+
+#[tokio::test]
+async fn a_restricted_user_changes_only_its_own_subscriptions() {
+    for (index, restriction) in ["publish = 'FALSE'", "subscribe = 'n > 0'"].into_iter().enumerate() {
+        let users = format!("anonymous = true\n{}{}{restriction}", user("ann", "ann's"), user("bob", "bob's"));
+        let site = site(&format!("own-names-{index}"), &users).await;
+        let [ann, bob] = ann_and_bob(&site);
+        for (api, own) in [(bob, "bob:jobs"), (Api::new(&site), ":jobs")] {
+            for name in ["jobs", "ann:jobs", "bob:by:jobs"] {
+                ann.ok(&format!("PUT /v1/durable/{name}"), json!({ "filter": "n > 0" })).await;
+                for (line, body) in operations(name) {
+                    if line.starts_with("GET") {
+                        api.ok(&line, body).await;
+                    } else {
+                        assert_eq!(api.error(&line, body).await, "403 not_owner", "{line}");
+                    }
+                }
+            }
+            api.ok(&format!("PUT /v1/durable/{own}"), json!({ "filter": "n > 0" })).await;
+            for (line, body) in operations(own) {
+                api.ok(&line, body).await;
+            }
+        }
+    }
 }
 
 #[tokio::test]
@@ -128,18 +153,20 @@ async fn an_acl_file_limits_consumers() {
     std::fs::write(&file, "user ann\ntopic #\nuser bob\ntopic read a/#\ntopic deny a/secret\n").unwrap();
     let site = site("acl", &format!("acl_file = {file:?}\n{}{}", user("ann", "ann's"), user("bob", "bob's"))).await;
     let [ann, bob] = ann_and_bob(&site);
-    ann.ok("PUT /v1/durable/all", json!({ "filter": "TRUE" })).await;
-    assert_eq!(bob.error("GET /v1/durable/all/events", Value::Null).await, "403 not_owner");
-    for options in [json!({ "filter": "TRUE", "group": "g" }), json!({ "filter": "topic.l1 = 'b'", "durable": "b" })] {
+    ann.ok("PUT /v1/durable/ann:all", json!({ "filter": "TRUE" })).await;
+    assert_eq!(bob.error("GET /v1/durable/ann:all/events", Value::Null).await, "403 not_owner");
+    for options in
+        [json!({ "filter": "TRUE", "group": "g" }), json!({ "filter": "topic.l1 = 'b'", "durable": "bob:b" })]
+    {
         assert_eq!(bob.error("POST /v1/consumers", options).await, "403 not_allowed");
     }
     let plain = bob.consumer(json!({ "filter": "TRUE" })).await;
-    let durable = bob.consumer(json!({ "filter": "topic.l2 = 'open'", "durable": "open" })).await;
+    let durable = bob.consumer(json!({ "filter": "topic.l2 = 'open'", "durable": "bob:open" })).await;
     for (n, topic) in ["b/open", "a/secret", "a/open"].into_iter().enumerate() {
         ann.ok(&format!("POST /v1/topics/{topic}"), json!({ "n": n })).await;
     }
     for mut consumer in [plain, durable] {
         assert_eq!(values(&consumer.take(1).await), [2]);
     }
-    bob.ok("DELETE /v1/durable/open", Value::Null).await;
+    bob.ok("DELETE /v1/durable/bob:open", Value::Null).await;
 }
