@@ -33,7 +33,8 @@ def numbers(subscription, count):
 class Broker:
     """An `enroute run` process."""
 
-    def __init__(self, directory, *arguments):
+    def __init__(self, directory, *arguments, program=PROGRAM):
+        self.program = program
         self.arguments = ["--data-dir", str(directory), *arguments]
         # The system assigns no port in this range to other sockets, so the port stays free during a restart.
         for port in random.sample(range(20_000, 30_000), 20):
@@ -43,7 +44,7 @@ class Broker:
         raise AssertionError("the broker does not start")
 
     def start(self):
-        command = [PROGRAM, "run", "--listen", self.address, *self.arguments]
+        command = [self.program, "run", "--listen", self.address, *self.arguments]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         self.listening = (line.split()[1] for line in self.process.stdout if line.startswith("listening"))
         self.first_address = next(self.listening, None)
@@ -72,8 +73,8 @@ class Broker:
 def start_broker(tmp_path):
     started, names = [], itertools.count()
 
-    def start(*arguments, directory=None):
-        started.append(Broker(directory or tmp_path / f"broker-{next(names)}", *arguments))
+    def start(*arguments, directory=None, **options):
+        started.append(Broker(directory or tmp_path / f"broker-{next(names)}", *arguments, **options))
         return started[-1]
 
     yield start
