@@ -101,7 +101,8 @@ class Delivery(BaseDelivery):
     """A message that must be acknowledged.
 
     `with delivery:` acknowledges it at the end of the block. After an exception, a shared subscription rejects it, and
-    the only consumer of a durable subscription leaves it unacknowledged.
+    the only consumer of a durable subscription leaves it unacknowledged. Until it is acknowledged, acknowledging a
+    later event raises an error, because that would cover the failed one too.
     """
 
     __slots__ = ()
@@ -350,13 +351,15 @@ class Client(BaseClient):
             name: The subscription's name.
             filter: The events to store.
             params: The values of the filter's parameters.
-            start: The first event: `"start"`, `"end"`, a duration before now, a datetime or an event id.
+            start: The first event: `"start"`, `"end"`, a duration before now, a datetime or an event id. A datetime
+                also includes up to one second before it.
             key: The ordering key for shared consumers.
             max_attempts: The failed deliveries after which an event becomes a dead letter. The default is 16.
             backoff: The delay before the first redelivery, which then doubles. The default is 0.1 seconds.
             max_backoff: The longest delay before a redelivery. The default is 60 seconds.
         """
-        block(self._create_durable(name, filter, params, start, key, max_attempts, backoff, max_backoff))
+        with self._create_durable(name, filter, params, start, key, max_attempts, backoff, max_backoff) as operation:
+            block(operation)
 
     def durable_info(self, name: str) -> dict[str, Any]:
         """Returns a durable subscription's settings and state. Its backlog is under `waiting`."""

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Generic, Literal, TypeAlias, TypeVar
 
@@ -17,6 +17,7 @@ from ._options import (
     Position,
     WhenFull,
     count,
+    durable_start,
     logger,
     optional_filter,
     optional_seconds,
@@ -92,6 +93,7 @@ class BaseClient:
         count("max_in_flight", max_in_flight, most=_MAX_IN_FLIGHT)
         return self._native.group(name, parse_filter(filter, params), max_in_flight, key)
 
+    @contextmanager
     def _create_durable(
         self,
         name: str,
@@ -102,12 +104,13 @@ class BaseClient:
         max_attempts: int | None,
         backoff: Duration | None,
         max_backoff: Duration | None,
-    ) -> _native.Operation[None]:
+    ) -> Iterator[_native.Operation[None]]:
         if max_attempts is not None:
             count("max_attempts", max_attempts, most=255)
         delays = optional_seconds("backoff", backoff), optional_seconds("max_backoff", max_backoff)
         parsed = parse_filter(filter, params)
-        return self._native.create_durable(name, parsed, position("start", start), key, max_attempts, delays)
+        with durable_start(start) as first:
+            yield self._native.create_durable(name, parsed, first, key, max_attempts, delays)
 
     def _claim(self, name: str, allow_failover: bool) -> tuple[_native.Operation[int], object]:
         operation = self._native.publisher(name, allow_failover)
@@ -145,13 +148,47 @@ class BasePublisher:
         return self._client._native
 
 
+class FailedEvents:
+    """Keeps the cumulative acknowledgements of a durable subscription from covering an event whose block has raised."""
+
+    def __init__(self) -> None:
+        #: The number of each failed event's delivery, by the event's id.
+        self._numbers: dict[str, int] = {}
+        self._last_acknowledged = 0
+        self._has_warned = False
+
+    def add(self, delivery: BaseDelivery) -> None:
+        if delivery._number < self._last_acknowledged:
+            logger.warning("event %s has failed, but a later acknowledgement has already covered it", delivery.id)
+        else:
+            self._numbers.setdefault(delivery.id, delivery._number)
+
+    def acknowledge(self, delivery: BaseDelivery) -> None:
+        """Records an acknowledgement, or refuses it."""
+        if self._numbers:
+            # A redelivered event keeps its place. The copy lets other threads add failures meanwhile.
+            number = self._numbers.get(delivery.id, delivery._number)
+            failed = next((id for id, other in self._numbers.copy().items() if other < number), None)
+            if failed is not None:
+                refusal = error("failed_event", f"the acknowledgement would also cover the failed event {failed}")
+                # The handler that has swallowed the first exception is likely to swallow this one too.
+                if not self._has_warned:
+                    self._has_warned = True
+                    logger.warning("%s", refusal)
+                raise refusal
+            self._numbers.pop(delivery.id, None)
+            self._has_warned = False
+        self._last_acknowledged = max(self._last_acknowledged, delivery._number)
+
+
 class BaseDelivery(Message):
-    __slots__ = ("_is_settled", "_subscription")
+    __slots__ = ("_is_settled", "_number", "_subscription")
 
     def __init__(self, message: _native.Message, subscription: BaseSubscription[Self]) -> None:
         super().__init__(message)
         # The reference also keeps the client open for the acknowledgement.
         self._subscription = subscription
+        self._number = next(subscription._delivery_numbers)
         self._is_settled = False
 
     @property
@@ -174,6 +211,8 @@ class BaseDelivery(Message):
         self._message.nack(reason.encode(errors="replace").decode())
 
     def _ack(self) -> _native.Operation[None]:
+        if self._subscription._kind == "durable":
+            self._subscription._failed.acknowledge(self)
         self._is_settled = True
         return self._message.ack()
 
@@ -192,6 +231,8 @@ class BaseDelivery(Message):
                 self._ack()
             elif self._subscription._kind == "shared":
                 self.nack(f"{type(exception).__name__}: {exception}")
+            else:
+                self._subscription._failed.add(self)
 
 
 class BaseSubscription(Generic[M]):
@@ -211,6 +252,8 @@ class BaseSubscription(Generic[M]):
         #: The message that asking for the next one acknowledges.
         self._previous: _native.Message | None = None
         self._next_drop_warning = 1
+        self._delivery_numbers = itertools.count(1)
+        self._failed = FailedEvents()
 
     @property
     def confirmed(self) -> bool:

@@ -159,6 +159,11 @@ _ERRORS: dict[str, tuple[type[EnrouteError], str, str]] = {
         "the durable subscription has another filter or key",
         "omit the filter to keep the current one, or pass force=True to discard the events that no longer match",
     ),
+    "failed_event": (
+        EnrouteError,
+        "an earlier event has failed",
+        "retry that event, skip it with its ack(), or attach again; shared() redelivers single events",
+    ),
     "key_reused": (RefusedError, "the idempotency key belongs to another event", "give each event its own key"),
     "out_of_sequence": (
         RefusedError,

@@ -6,9 +6,11 @@ import json
 import logging
 import os
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
+from time import monotonic
 from typing import Final, Literal, TypeAlias
 
 from . import _native
@@ -26,6 +28,8 @@ logger = logging.getLogger("enroute_pubsub")
 
 #: Longer durations, such as infinity, are cut to this many seconds, which every clock can still add.
 _MAX_SECONDS = 1e10
+#: A durable subscription starts this many seconds before a datetime.
+_START_MARGIN = 1.0
 
 
 class Route:
@@ -66,6 +70,22 @@ def position(name: str, value: Position) -> str | float:
             raise error("invalid_argument", f"{name} must have a time zone and be in the past, but it is {value}")
         value = now - value
     return value if isinstance(value, str) else seconds(name, value)
+
+
+@contextmanager
+def durable_start(value: Position) -> Iterator[str | float]:
+    """Yields the start of a durable subscription, which the block creates.
+
+    The protocol carries a time as an age, so the request's latency moves it forward. A margin makes up for that.
+    """
+    began = monotonic()
+    start = position("start", value)
+    if isinstance(start, str) or not isinstance(value, datetime):
+        yield start
+        return
+    yield start + _START_MARGIN
+    if (excess := monotonic() - began - _START_MARGIN) > 0:
+        logger.warning("the broker was slow, so a new subscription may start up to %.3f s after %s", excess, value)
 
 
 def parse_filter(text: str, params: Params | None) -> _native.Filter:

@@ -290,7 +290,8 @@ class Client(BaseClient):
         max_backoff: Duration | None = None,
     ) -> None:
         """Creates a durable subscription without consuming it. Nothing changes if it exists with these settings."""
-        await suspend(self._create_durable(name, filter, params, start, key, max_attempts, backoff, max_backoff))
+        with self._create_durable(name, filter, params, start, key, max_attempts, backoff, max_backoff) as operation:
+            await suspend(operation)
 
     async def durable_info(self, name: str) -> dict[str, Any]:
         """Returns a durable subscription's settings and state. Its backlog is under `waiting`."""

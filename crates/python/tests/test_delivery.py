@@ -2,11 +2,13 @@
 
 import gc
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
 
 import pytest
 from conftest import WAIT, numbers
 
 import enroute_pubsub as enroute
+from enroute_pubsub import _options
 
 
 def publish_numbers(client, values, **options):
@@ -91,6 +93,47 @@ def test_only_acknowledged_events_leave_a_durable_subscription(broker, client):
         assert numbers(later.durable("orders"), 3) == [1, 2, 3]
 
 
+def test_a_later_acknowledgement_does_not_cover_a_failed_event(client, caplog):
+    with client.durable("orders", "TRUE") as orders:
+        publish_numbers(client, range(3), durable=True)
+        earlier, failed, later = (orders.next(WAIT) for _ in range(3))
+        with pytest.raises(KeyError), failed:
+            raise KeyError
+        with pytest.raises(enroute.EnrouteError, match=failed.id), later:
+            pass
+        with pytest.raises(enroute.EnrouteError, match=failed.id):
+            later.ack(WAIT)
+        earlier.ack(WAIT)
+    assert caplog.text.count(failed.id) == 1
+    assert numbers(client.durable("orders"), 2) == [1, 2]
+
+
+def test_a_failed_event_can_be_retried_and_a_covered_one_is_reported(client, caplog):
+    orders = client.durable("orders", "TRUE")
+    publish_numbers(client, range(3), durable=True)
+    retried, covered, last = (orders.next(WAIT) for _ in range(3))
+    with pytest.raises(KeyError), retried:
+        raise KeyError
+    with retried:
+        pass
+    last.ack(WAIT)
+    with pytest.raises(KeyError), covered:
+        raise KeyError
+    assert f"event {covered.id} has failed" in caplog.text
+
+
+def test_a_start_time_has_a_margin_and_a_longer_delay_is_reported(client, caplog, monkeypatch):
+    monkeypatch.setattr(_options, "monotonic", iter([0, 0.5, 10, 13]).__next__)
+    start = datetime.now(timezone.utc) - timedelta(hours=1)
+    with _options.durable_start(start) as age:
+        assert age >= 3601
+    assert not caplog.text
+    client.publish({"n": 1}, durable=True)
+    client.create_durable("orders", "TRUE", start=start)
+    assert "up to 2.000 s after" in caplog.text
+    assert numbers(client.durable("orders"), 1) == [1]
+
+
 def test_a_publisher_stores_each_event_once_across_a_crash(broker, client):
     publisher = client.publisher("meter")
     for n in range(600):
@@ -170,8 +213,10 @@ def test_without_auto_ack_only_an_acknowledgement_makes_room(client):
     member.next(WAIT).ack()
     member.next(WAIT)
     gc.collect()
+    # After this round trip, an event for which the broker had room would have arrived.
+    client.status()
     with pytest.raises(TimeoutError):
-        member.next(0.2)
+        member.next(0)
 
 
 def test_requests(local):
