@@ -148,7 +148,9 @@ export class Consumer<T> implements Receiver<Message<T>> {
     }
   }
 
-  async next({ signal }: Abortable = {}): Promise<Message<T> | null> {
+  async next(options: Abortable = {}): Promise<Message<T> | null> {
+    checkOptions(options, ["signal"]);
+    const { signal } = options;
     for (;;) {
       signal?.throwIfAborted();
       if (this.#end === "closed") return null;

@@ -107,7 +107,9 @@ function classify({ status, kind, span }: Problem): [typeof EnrouteError, string
 
 export function errorOf(problem: Problem): EnrouteError {
   const [ErrorClass, hint] = classify(problem);
-  const error = new ErrorClass(problem.kind, problem.detail, problem.hint ?? hint, problem);
+  // The broker's hint about a token names a header, which this package sets.
+  const brokerHint = problem.status === 401 ? undefined : problem.hint;
+  const error = new ErrorClass(problem.kind, problem.detail, brokerHint ?? hint, problem);
   error.status = problem.status;
   if (typeof problem["published"] === "number") error.published = problem["published"];
   if (error instanceof FilterError && typeof problem["filter"] === "string") {
@@ -122,6 +124,10 @@ export function errorOf(problem: Problem): EnrouteError {
 
 /** Refuses options that would have no effect, such as misspelt ones in code without type checks. */
 export function checkOptions<T extends object>(options: T, known: readonly (keyof T & string)[]): void {
+  if (typeof options !== "object" || options === null) {
+    const hint = "calls take no subject and no callback: publish an object, and read events with `for await`";
+    throw new InvalidInputError("option", "the options are not an object", hint);
+  }
   const unknown = Object.keys(options).find((name) => !(known as readonly string[]).includes(name));
   if (unknown !== undefined) {
     throw new InvalidInputError("option", `unknown option "${unknown}"`, `the options are ${known.join(", ")}`);

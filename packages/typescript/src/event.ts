@@ -30,6 +30,11 @@ export type Gap =
   | { kind: "missing"; after: string; until: string; unreachable: boolean }
   /** Events were dropped because the receiver was too slow. */
   | { kind: "dropped"; count: number }
+  /**
+   * A shared connection was replaced, and events that were still on their way in the old one are lost. With `lagging`,
+   * it was behind or had failed. Otherwise it was quiet, and has lost events only if the network had stalled.
+   */
+  | { kind: "replaced"; lagging: boolean }
   /** The connection has failed. A subscription then receives the durable events that it has missed, but no others. */
   | { kind: "disconnected"; cause: ConnectionError };
 

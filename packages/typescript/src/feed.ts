@@ -5,7 +5,8 @@
  *
  * 1. The new stream is opened while the old one still delivers. Its events are held back.
  * 2. The old stream has caught up when both have carried the same event, or when it has been quiet for a while.
- * 3. It is then closed, and the held events are delivered, except those that a subscription already has.
+ * 3. It is then closed, and the held events are delivered, except those that a subscription already has. Only a common
+ *    event proves that nothing is lost, because a stalled stream is quiet too. Without one, a gap is reported.
  *
  * A failed stream is resumed from its position before any handover, because a new stream starts in the present.
  */
@@ -133,27 +134,30 @@ export class Feed {
     this.#changed.notifyAll();
   }
 
-  /** Waits until the old source has delivered the events from before the new one, and closes it. */
+  /** Waits until the old source has delivered the events from before the new one, closes it, and reports any gap. */
   async #drain(old: Source, next: Source, quietTime: number): Promise<void> {
     const startedAt = (old.lastReadAt = performance.now());
     old.isDraining = true;
     for (const subscription of old.subscriptions) subscription.wake();
     const kept = old.subscriptions.filter((subscription) => next.subscriptions.includes(subscription));
     const keptNames = new Set(kept.map((subscription) => String(next.subscriptions.indexOf(subscription) + 1)));
+    let [hasCaughtUp, isLagging] = [false, false];
     while (!old.failure && kept.length > 0) {
       // The time from before the pause counts, so that data which arrived while the thread was busy is read first.
       const now = performance.now();
       await sleep(QUIET_TIME / 10, this.#scope.signal);
       const events = (next.held ?? []).filter((item) => "id" in item);
       const common = events.filter((event) => event.subscriptions.some((name) => keptNames.has(name)));
-      if (common.some(({ id }) => kept.some((subscription) => subscription.hasReceived(id)))) break;
+      hasCaughtUp = common.some(({ id }) => kept.some((subscription) => subscription.hasReceived(id)));
+      if (hasCaughtUp) break;
       // An event that the old stream must carry too is worth waiting for, however quiet that stream is.
       if (common.length === 0 && now >= old.lastReadAt + quietTime) break;
-      if (now >= startedAt + MAX_DRAIN_TIME) break;
+      isLagging = now >= startedAt + MAX_DRAIN_TIME;
+      if (isLagging) break;
     }
-    const cause = old.failure;
+    const lagging = isLagging || old.failure !== undefined;
     old.stream.close();
-    if (cause) for (const subscription of old.subscriptions) subscription.reportGap({ kind: "disconnected", cause });
+    if (!hasCaughtUp) for (const subscription of kept) subscription.reportGap({ kind: "replaced", lagging });
   }
 
   /** Ends the subscriptions that have made the broker refuse a stream, and keeps the others. */
@@ -246,7 +250,8 @@ export class Feed {
 export function sinceText(since: Date | string | undefined): string | undefined {
   if (since === undefined || typeof since === "string") return since;
   if (since instanceof Date && since.getTime() <= Date.now()) {
-    return `${Math.ceil((Date.now() - since.getTime()) / 1000)}s`;
+    // This is a resume token without events. A duration would move forward with every delay and retry of the call.
+    return `resume1.${Math.max(0, since.getTime())}.0`;
   }
   throw new InvalidInputError("option", "`since` is not in the past", 'pass a Date, or a duration such as "2h"');
 }

@@ -80,11 +80,30 @@ const DEFAULT_REQUEST_TIMEOUT = 5_000;
 
 const DELIVERY_OPTIONS = ["signal", "traceparent", "tracestate", "reliable", "durable", "key"] as const;
 
+/** Whether an event's JSON may have a value other than `null` for a dotted name. Only its last part is compared. */
+function mayHaveValue(text: string, name: string): boolean {
+  const key = `${JSON.stringify(name.slice(name.lastIndexOf(".") + 1)).slice(1)}:`;
+  const rest = text.replaceAll(`${key}null`, "");
+  return rest.includes(`"${key}`) || rest.includes(`.${key}`);
+}
+
+/** The names of timestamps apply to a whole call, so a `Date` cannot share one with another value of the same name. */
+function fits(chunk: Chunk, text: string, times: string[]): boolean {
+  return (
+    [...chunk.times].every((name) => times.includes(name) || !mayHaveValue(text, name)) &&
+    times.every((name) => chunk.times.has(name) || !chunk.lines.some((line) => mayHaveValue(line, name)))
+  );
+}
+
 function* chunksOf(events: Iterable<object>): Generator<Chunk, void> {
   let chunk: Chunk = { lines: [], times: new Set() };
   let characters = 0;
   for (const event of events) {
     const { text, times } = stringifyEvent(event);
+    if (!fits(chunk, text, times)) {
+      yield chunk;
+      [chunk, characters] = [{ lines: [], times: new Set() }, 0];
+    }
     chunk.lines.push(text);
     for (const name of times) chunk.times.add(name);
     characters += text.length;

@@ -1,7 +1,7 @@
 /** A plain subscription: the queue between a feed and the application. */
 
 import { type Abortable, Condition, onAbort } from "./async.js";
-import { closedError } from "./errors.js";
+import { checkOptions, closedError } from "./errors.js";
 import {
   type Delivery,
   type Gap,
@@ -29,6 +29,16 @@ const MAX_QUEUED_EVENTS = 10_000;
 /** A new stream can repeat recent events. This many ids are remembered to recognize them. */
 const REMEMBERED_IDS = 4_096;
 
+/** Returns the default `onGap`. It warns only once about quiet streams, which every `subscribe` can replace. */
+function gapLogger(): (gap: Gap) => void {
+  let hasWarned = false;
+  return (gap) => {
+    const isRoutine = gap.kind === "replaced" && !gap.lagging;
+    if (!(isRoutine && hasWarned)) warnAboutGap(gap);
+    hasWarned ||= isRoutine;
+  };
+}
+
 export class QueuedSubscription<T = unknown> implements Subscription<T> {
   readonly filter: string;
   readonly warnings: readonly string[];
@@ -48,11 +58,13 @@ export class QueuedSubscription<T = unknown> implements Subscription<T> {
   constructor(filter: string, warnings: string[], options: ReceiveOptions, onEnd: () => void) {
     this.filter = filter;
     this.warnings = warnings;
-    this.#onGap = options.onGap ?? warnAboutGap;
+    this.#onGap = options.onGap ?? gapLogger();
     this.#onEnd = onEnd;
   }
 
-  async next({ signal }: Abortable = {}): Promise<Delivery<T> | null> {
+  async next(options: Abortable = {}): Promise<Delivery<T> | null> {
+    checkOptions(options, ["signal"]);
+    const { signal } = options;
     for (;;) {
       signal?.throwIfAborted();
       const event = this.#queue.shift();

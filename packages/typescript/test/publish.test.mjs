@@ -53,6 +53,23 @@ test("dates, trace contexts and topics", async (t) => {
   assert.equal((await topics.next()).data.value, 21.5);
 });
 
+test("a date does not change the other events of its batch", async (t) => {
+  let calls = 0;
+  const spy = (url, options) => ((calls += options.method === "POST" ? 1 : 0), fetch(url, options));
+  const client = (await Broker.start(t)).connect({ fetch: spy });
+  const all = await client.subscribe("TRUE");
+  const dated = await client.subscribe("order.at > TIMESTAMP '2020-01-01T00:00:00Z'");
+  const date = new Date(2e12);
+  const values = ["soon", date, null, undefined, date, date.toISOString(), 7, date];
+  const { warnings } = await client.publishBatch(values.map((at, n) => ({ n, order: { at } })));
+  assert.deepEqual([await take(dated, 3), warnings], [[1, 4, 7], []]);
+  for (const value of values) {
+    const { at } = (await all.next()).data.order;
+    assert.deepEqual(value === date ? new Date(at) : at, value);
+  }
+  assert.equal(calls, 4, "null and a missing value share a call with dates");
+});
+
 test("a key makes a repetition harmless, even across a crash", async (t) => {
   const broker = await Broker.start(t);
   const client = broker.connect();
@@ -124,6 +141,7 @@ test("errors have a class, a cause and a hint", async (t) => {
     assert.deepEqual([error.cause.kind, error.name], [error.kind, ErrorClass.name]);
     if (error.span) assert.deepEqual(error.span, [22, 23]);
   }
+  await assert.rejects(broker.connect({ token: "wrong" }).publish({ n: 1 }), { hint: /connect\(\)/ });
   for (const address of ["localhost:7480", "", "http://ann:secret@localhost"]) {
     assert.throws(() => enroute.connect(address), { kind: "address" });
   }

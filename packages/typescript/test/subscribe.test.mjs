@@ -51,6 +51,28 @@ test("a replay continues from its token", async (t) => {
   await assert.rejects(client.subscribe("TRUE", { since: "yesterday" }), { name: "InvalidInputError" });
 });
 
+test("the start of a replay does not move while the call is delayed", async (t) => {
+  const broker = await Broker.start(t);
+  const publisher = broker.connect();
+  const since = new Date();
+  await publisher.publish({ n: 1 }, { durable: true });
+  const starts = [];
+  const spy = (url, options) => (starts.push(...url.searchParams.getAll("since")), fetch(url, options));
+  const replay = await broker.connect({ fetch: spy }).subscribe("n > 0", { since });
+  assert.deepEqual([await take(replay, 1), starts], [[1], [`resume1.${since.getTime()}.0`]]);
+  assert.deepEqual(await take(await publisher.subscribe("n > 0", { since: new Date(-1) }), 1), [1]);
+});
+
+test("a callback, a subject and an unknown option of next are refused", async (t) => {
+  const client = (await Broker.start(t)).connect();
+  const refusal = { kind: "option", hint: /no subject and no callback/ };
+  await assert.rejects(client.subscribe("TRUE", assert.fail), refusal);
+  await assert.rejects(client.publish("orders", "text"), refusal);
+  for (const receiver of [await client.subscribe("TRUE"), await client.shared("jobs", "TRUE")]) {
+    await assert.rejects(receiver.next({ timeout: 1 }), { kind: "option" });
+  }
+});
+
 for (const [mode, options, signal] of [
   ["own", {}, "SIGKILL"],
   ["merged", MERGED, "SIGTERM"],
@@ -62,7 +84,7 @@ for (const [mode, options, signal] of [
     const gaps = [];
     const all = await client.subscribe("n > 0", { onGap: (gap) => gaps.push(gap.kind) });
     const late = await client.subscribe("n > 2", { onGap: () => undefined });
-    const strict = await client.subscribe("FALSE", { onGap: () => assert.fail("a gap") });
+    const strict = await client.subscribe("FALSE", { onGap: (gap) => assert.equal(gap.kind, "replaced", "a gap") });
     await client.publish({ n: 1 }, { durable: true });
     assert.deepEqual(await take(all, 1), [1]);
 
@@ -73,15 +95,16 @@ for (const [mode, options, signal] of [
     await broker.connect().publishBatch([{ n: 2 }, { n: 3 }], { durable: true });
     release();
     assert.deepEqual([await take(all, 2), await take(late, 1)], [[2, 3], [3]]);
-    assert.equal(gaps[0], "disconnected");
-    await assert.rejects(strict.next(), { message: "a gap" });
+    assert.ok(gaps.includes("disconnected"));
+    await assert.rejects(strict.next(), { message: /^a gap/ });
   });
 }
 
 test("subscriptions join and leave a busy stream without a loss, a repetition or a change of order", async (t) => {
   const broker = await Broker.start(t);
   const [client, publisher] = [broker.connect({ maxWaitingConnections: 1 }), broker.connect()];
-  const all = await client.subscribe("n > 0", { onGap: assert.fail });
+  const onGap = (gap) => assert.equal(gap.kind, "replaced");
+  const all = await client.subscribe("n > 0", { onGap });
   let [count, isDone] = [0, false];
   const publishing = (async () => {
     while (!isDone) await publisher.publishBatch(numbers(3).map(() => ({ n: (count += 1) })));
@@ -94,7 +117,7 @@ test("subscriptions join and leave a busy stream without a loss, a repetition or
     }
   })();
   for (let round = 0; round < 5; round += 1) {
-    const other = await client.subscribe("n > :least", { params: { least: round }, onGap: assert.fail });
+    const other = await client.subscribe("n > :least", { params: { least: round }, onGap });
     const received = await take(other, 30);
     assert.deepEqual(
       received,
@@ -117,7 +140,7 @@ test("a refused or idle subscription does not disturb the others on its stream",
   let dropped = 0;
   const first = await client.subscribe("n > 0");
   const [idle, refused, busy] = await Promise.allSettled([
-    client.subscribe("n > 0", { onGap: (gap) => (dropped += gap.count) }),
+    client.subscribe("n > 0", { onGap: (gap) => (dropped += gap.count ?? 0) }),
     client.subscribe("TRUE"),
     client.subscribe("n > 0"),
   ]);
@@ -149,3 +172,35 @@ test("a handover waits for an old stream that lags behind the new one", async (t
   await publisher.publish({ n: 2 });
   assert.deepEqual([await take(all, 2), await take(added, 1)], [[1, 2], [2]]);
 });
+
+for (const lagging of [false, true]) {
+  test(`closing a stalled stream that ${lagging ? "lags" : "seems quiet"} is reported as a gap`, async (t) => {
+    const broker = await Broker.start(t);
+    const publisher = broker.connect();
+    let [streams, isStalled] = [0, false];
+    async function stallingFetch(url, options) {
+      const response = await fetch(url, options);
+      if (!url.pathname.endsWith("/events")) return response;
+      if ((streams += 1) === 1) {
+        const transform = (chunk, output) => void (isStalled || output.enqueue(chunk));
+        return new Response(response.body.pipeThrough(new TransformStream({ transform })));
+      }
+      if (!lagging) return response;
+      // The new stream starts with an event that the old one never delivers.
+      await publisher.publish({ n: 2 });
+      const [probe, body] = response.body.tee();
+      const reader = probe.getReader();
+      for (let text = ""; !text.includes('"n":2'); ) text += Buffer.from((await reader.read()).value);
+      void reader.cancel();
+      return new Response(body);
+    }
+    const client = broker.connect({ ...MERGED, fetch: stallingFetch });
+    const [gap, onGap] = deferred();
+    const all = await client.subscribe("n > 0", { onGap });
+    isStalled = true;
+    await client.subscribe("n > 0");
+    assert.deepEqual(await gap, { kind: "replaced", lagging });
+    if (!lagging) await publisher.publish({ n: 2 });
+    assert.deepEqual(await take(all, 1), [2]);
+  });
+}

@@ -16,9 +16,12 @@ export const LONG = 60_000;
 
 export const numbers = (count) => Array.from({ length: count }, (_, index) => index + 1);
 
+const directories = [];
+process.on("exit", () => directories.forEach((directory) => rmSync(directory, { recursive: true, force: true })));
+
 export function scratch() {
   const directory = mkdtempSync(join(tmpdir(), "enroute-typescript-"));
-  process.on("exit", () => rmSync(directory, { recursive: true, force: true }));
+  directories.push(directory);
   return directory;
 }
 
