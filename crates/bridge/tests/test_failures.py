@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 
 from servers import PASSWORD, Bridge, Case, Mosquitto, Nats, Nginx
 
@@ -10,8 +11,12 @@ LOGIN = f"username = 'ann'\npassword = '{PASSWORD}'"
 
 
 class Failures(Case):
-    def move(self, tables, source, destination, received):
-        """Returns the number of duplicates. `received` lists the documents that the destination has."""
+    def move(self, tables, source, destination, received, in_flight):
+        """Returns the number of duplicates.
+
+        `received` lists the documents that the destination has. `in_flight` asks the source whether the bridge holds
+        events that it has not acknowledged.
+        """
         bridge = Bridge(self, tables).ready()
         rounds = [[bridge], [source], [destination], [bridge, destination]]
         sent = 0
@@ -21,22 +26,28 @@ class Failures(Case):
 
         for index, victims in enumerate(rounds):
             first, sent = sent, EVENTS * (index + 1) // len(rounds)
-            # A paused destination leaves the bridge with events that are sent but not confirmed.
+            # The first event shows that the bridge has reconnected to both sides.
+            source.send([{"kind": "order", "n": first}])
+            bridge.wait_for(lambda first=first: first in numbers(), "the first event of the round")
+            # The destination stays paused until the kill, so the bridge cannot finish the round before it.
             destination.persist()
             destination.pause()
-            source.send({"kind": "order", "n": n} for n in range(first, sent))
+            source.send({"kind": "order", "n": n} for n in range(first + 1, sent))
+            bridge.wait_for(in_flight, "events in flight")
             source.persist()
-            if destination not in victims:
-                destination.resume()
-                bridge.wait_for(lambda first=first: len(numbers()) > first, "the first event of the round")
             for victim in victims:
                 victim.kill()
+            if destination not in victims:
+                destination.resume()
             for victim in victims:
                 victim.start()
             bridge.wait_for(lambda sent=sent: numbers() == set(range(sent)), f"{sent} events")
         duplicates = len(received()) - EVENTS
         print(f"{EVENTS} events, none lost, {duplicates} duplicates", end=" ", flush=True)
         return duplicates
+
+    def export(self, tables, destination, received):
+        self.move(tables, self.broker, destination, received, lambda: self.broker.show("bridge-b")["in_flight"])
 
     def imported(self):
         events = self.broker.subscribe("sink", "kind = 'order'")
@@ -45,29 +56,39 @@ class Failures(Case):
 
     def test_webhook(self):
         nginx = Nginx(self)
-        tables = f"[[webhook]]\nname = 'hook'\nurl = '{nginx.url}'\nfilter = \"kind = 'order'\""
-        self.move(tables, self.broker, nginx, lambda: [json.loads(it["x_body"]) for it in nginx.requests()])
+        tables = f"[[webhook]]\nname = 'b'\nurl = '{nginx.url}'\nfilter = \"kind = 'order'\""
+        self.export(tables, nginx, lambda: [json.loads(it["x_body"]) for it in nginx.requests()])
 
     def test_mqtt_export(self):
         server = Mosquitto(self)
         messages = server.subscribe("out/#")
         tables = (
-            f"[[mqtt]]\nname = 'm'\nurl = '{server.url}'\n{LOGIN}\nexport = {{ filter = 'n >= 0', topic = 'out/a' }}"
+            f"[[mqtt]]\nname = 'b'\nurl = '{server.url}'\n{LOGIN}\nexport = {{ filter = 'n >= 0', topic = 'out/a' }}"
         )
-        self.move(tables, self.broker, server, lambda: [json.loads(payload) for _, _, payload in messages()])
+        self.export(tables, server, lambda: [json.loads(payload) for _, _, payload in messages()])
 
     def test_mqtt_import(self):
-        server = Mosquitto(self)
-        tables = f"[[mqtt]]\nname = 'm'\nurl = '{server.url}'\n{LOGIN}\nimport.topics = ['in/#']"
-        self.move(tables, server, self.broker, self.imported())
+        server = Mosquitto(self, "log_type all")
+        tables = f"[[mqtt]]\nname = 'b'\nurl = '{server.url}'\n{LOGIN}\nimport.topics = ['in/#']"
+
+        def in_flight():
+            log = server.log.read_text()
+            sent = re.findall(r"Sending PUBLISH to enroute-b-import \(d., q1, r., m(\d+)", log)
+            return sent and f"Received PUBACK from enroute-b-import (Mid: {sent[-1]}," not in log
+
+        self.move(tables, server, self.broker, self.imported(), in_flight)
 
     def test_nats_export(self):
         server = Nats(self)
-        tables = f"[[nats]]\nname = 'n'\nurl = '{server.url}'\n{LOGIN}\n"
+        tables = f"[[nats]]\nname = 'b'\nurl = '{server.url}'\n{LOGIN}\n"
         tables += "export = { filter = 'n >= 0', subject = 'out.a' }"
-        self.move(tables, self.broker, server, lambda: [json.loads(it[2]) for it in server.messages("OUT")])
+        self.export(tables, server, lambda: [json.loads(it[2]) for it in server.messages("OUT")])
 
     def test_nats_import(self):
         server = Nats(self)
-        tables = f"[[nats]]\nname = 'n'\nurl = '{server.url}'\n{LOGIN}\nimport = {{ stream = 'IN', ack_wait = '2s' }}"
-        self.assertEqual(self.move(tables, server, self.broker, self.imported()), 0)
+        tables = f"[[nats]]\nname = 'b'\nurl = '{server.url}'\n{LOGIN}\nimport = {{ stream = 'IN', ack_wait = '2s' }}"
+
+        def in_flight():
+            return server.api("CONSUMER.INFO.IN.enroute-b", [{}])[0]["num_ack_pending"]
+
+        self.assertEqual(self.move(tables, server, self.broker, self.imported(), in_flight), 0)
