@@ -1,6 +1,6 @@
 //! The configuration file. Each kind of bridge defines its own table.
 
-use crate::export::Export;
+use crate::export::{Export, MAX_IN_FLIGHT};
 use crate::failure::{Context, Failure};
 use crate::message::is_name;
 use crate::mqtt::{Mqtt, MqttSettings};
@@ -16,7 +16,6 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 const DEFAULT_BROKER: &str = "127.0.0.1:7440";
-const MAX_IN_FLIGHT: u16 = 4096;
 const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// A validated configuration, with its secrets and certificates read.
@@ -47,9 +46,25 @@ struct EnrouteSettings {
 
 impl Config {
     pub(crate) fn load(file: &Path) -> Result<Config, Failure> {
-        let settings: Settings = toml::from_str(&read_text(file)?).context(file.display())?;
+        let text = read_text(file)?;
+        let settings: Settings = toml::from_str(&text).map_err(|error| describe(&error, &text).at(file.display()))?;
         settings.load(file.parent().unwrap_or(Path::new(""))).map_err(|failure| failure.at(file.display()))
     }
+}
+
+/// Describes a TOML error without its source line or its value, because either may be a secret.
+fn describe(error: &toml::de::Error, text: &str) -> Failure {
+    let message = error.message();
+    let failure = match message.rsplit_once(", expected ") {
+        Some((found, expected)) if found.starts_with("invalid type") || found.starts_with("invalid value") => {
+            Failure::permanent(format_args!("invalid value, expected {expected}"))
+        }
+        _ => Failure::permanent(message),
+    };
+    let Some(before) = error.span().and_then(|span| text.get(..span.start)) else { return failure };
+    let line = before.split('\n').count();
+    let column = before.chars().rev().take_while(|character| *character != '\n').count() + 1;
+    failure.at(format_args!("line {line}, column {column}"))
 }
 
 impl Settings {

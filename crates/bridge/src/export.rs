@@ -7,6 +7,12 @@ use enroute_client::{ConsumerOptions, Filter, Message};
 use std::convert::Infallible;
 use std::time::Duration;
 
+/// The most unacknowledged events that a broker gives to one consumer.
+pub(crate) const MAX_IN_FLIGHT: u16 = 4096;
+/// The number of events beyond `max_in_flight` that a failing batch can take in. Only the success of another event shows
+/// that the fault lies with the failing ones, so without these a full batch of them would block the export.
+const LOOKAHEAD: u16 = 64;
+
 /// The events to export, and their form.
 pub(crate) struct Export {
     pub(crate) filter: Filter,
@@ -36,6 +42,10 @@ impl Outcome {
     pub(crate) fn unavailable(failure: Failure) -> Outcome {
         Outcome::Unavailable(failure, Duration::ZERO)
     }
+
+    fn is_unavailable(&self) -> bool {
+        matches!(self, Outcome::Unavailable(..))
+    }
 }
 
 /// The events in flight. If the route ends, they are redelivered without counting as rejected.
@@ -48,6 +58,20 @@ impl Batch {
             Some(outgoing) => self.0.push((message, outgoing)),
             None => message.ack_nowait(),
         }
+    }
+
+    /// Sends the events in order, at most `max_in_flight` at a time, and returns the outcome of each.
+    async fn send(&self, destination: &mut impl Destination, route: &Route<'_>, options: &Export) -> Vec<Outcome> {
+        let messages: Vec<_> = self.0.iter().map(|(_, outgoing)| outgoing).collect();
+        let mut outcomes = Vec::new();
+        for part in messages.chunks(options.max_in_flight.into()) {
+            outcomes.extend(destination.send(part).await);
+            if outcomes.iter().any(Outcome::is_unavailable) || route.is_stopping() {
+                break;
+            }
+        }
+        outcomes.resize_with(messages.len(), || Outcome::unavailable(Failure::temporary("the event was not sent")));
+        outcomes
     }
 
     /// Acknowledges or rejects the events whose outcome is final. Returns the reason to retry those that remain.
@@ -110,15 +134,17 @@ async fn forward<D: Destination>(
 ) -> Result<Infallible, Failure> {
     // Subscribing comes first, so that the broker stores events even if the destination is down from the start.
     let (client, name) = (route.client, route.subscription());
+    let window = (options.max_in_flight + LOOKAHEAD).min(MAX_IN_FLIGHT);
     let attach = async || {
         client.connected().await?;
-        let limits = ConsumerOptions::new().max_in_flight(options.max_in_flight);
+        let limits = ConsumerOptions::new().max_in_flight(window);
         Ok(client.durable_handle(&name).await?.consume_shared(Some(options.filter.clone()), limits).await?)
     };
     let mut consumer = route.connect(attach).await?;
     let mut destination = route.connect(&connect).await?;
     route.log("ready");
     let mut batch = Batch::default();
+    let mut batch_limit = usize::from(options.max_in_flight);
     loop {
         while batch.0.is_empty() {
             let Some(message) = route.unless_stopped(consumer.next()).await? else {
@@ -127,13 +153,13 @@ async fn forward<D: Destination>(
             };
             batch.add(message, route, options);
         }
-        while batch.0.len() < options.max_in_flight.into()
+        while batch.0.len() < batch_limit
             && let Some(message) = consumer.try_next()
         {
             batch.add(message, route, options);
         }
-        let outcomes = destination.send(&batch.0.iter().map(|(_, outgoing)| outgoing).collect::<Vec<_>>()).await;
-        let is_lost = outcomes.iter().any(|outcome| matches!(outcome, Outcome::Unavailable(..)));
+        let outcomes = batch.send(&mut destination, route, options).await;
+        let is_lost = outcomes.iter().any(Outcome::is_unavailable);
         // An outage must not use up delivery attempts, so the batch is retried here instead of being rejected.
         match batch.settle(outcomes, route) {
             Some((failure, delay)) => route.back_off(&failure, delay).await?,
@@ -142,6 +168,9 @@ async fn forward<D: Destination>(
         if is_lost {
             drop(destination);
             destination = route.reconnect(&connect).await?;
+        } else {
+            // The events that remain have all failed, so the next attempt includes as many others.
+            batch_limit = (batch.0.len() * 2).clamp(options.max_in_flight.into(), window.into());
         }
     }
 }

@@ -7,6 +7,7 @@ use enroute_client::{Client, ClientError, Event, Mode, WireError};
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all};
 use std::convert::Infallible;
+use std::sync::Once;
 use std::time::Duration;
 
 /// The maximum number of messages that share one round trip to the broker's disk.
@@ -86,7 +87,11 @@ async fn store(mut batch: Vec<Pending>, route: &mut Route<'_>) -> Result<(), Fai
             match result {
                 Ok(()) => continue,
                 // An older broker has no idempotency keys. Delivery is still at-least-once.
-                Err(ClientError::Unsendable(WireError::Older { .. })) if pending.key.is_some() => pending.key = None,
+                Err(ClientError::Unsendable(WireError::Older { .. })) if pending.key.is_some() => {
+                    static WARNING: Once = Once::new();
+                    WARNING.call_once(|| route.log("warning: the broker is too old to drop duplicates; upgrade it"));
+                    pending.key = None;
+                }
                 Err(error) => match Failure::from(error) {
                     failure if failure.is_permanent => return Err(failure),
                     failure => retry = Some(failure),

@@ -37,6 +37,10 @@ impl<'a> Route<'a> {
         log(self.label(), text);
     }
 
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stop.is_cancelled()
+    }
+
     /// Waits for something that holds no unacknowledged work, and fails if the program is stopping.
     pub(crate) async fn unless_stopped<T>(&self, future: impl Future<Output = T>) -> Result<T, Failure> {
         self.stop.run_until_cancelled(future).await.ok_or_else(|| Failure::permanent("the program is stopping"))

@@ -67,6 +67,24 @@ class Webhook(Case):
         self.assertEqual(letters, {1, 2})
         self.assertEqual(json.loads(nginx.requests()[0]["x_body"])["attributes"], {"n": 3})
 
+    def test_a_full_batch_of_failing_events_does_not_block_the_others(self):
+        nginx = Nginx(self, "if ($http_x_body ~ crash) { return 500; }")
+        self.broker.call("durable", "create", "bridge-b", "n > 0", "--max-attempts", "1")
+        dead = self.broker.subscribe("dead", "enroute.failed = 'bridge-b'")
+        self.broker.send([{"n": n, "is": "crash" if n <= 3 else "good"} for n in range(1, 10)])
+        bridge = Bridge(self, table("webhook", nginx, "filter = 'n > 0'\nmax_in_flight = 1")).ready()
+        delivered = [json.loads(it["x_body"])["n"] for it in first(bridge, 6, nginx.requests)]
+        self.assertEqual(delivered, [4, 5, 6, 7, 8, 9])
+        self.assertEqual({it["attributes"]["failed.n"] for it in first(bridge, 3, dead)}, {1, 2, 3})
+
+    def test_status_500_for_all_events_makes_no_dead_letters(self):
+        nginx = Nginx(self, "return 500;")
+        self.broker.call("durable", "create", "bridge-b", "n > 0", "--max-attempts", "1")
+        self.broker.send([{"n": 1}, {"n": 2}])
+        bridge = Bridge(self, table("webhook", nginx, "filter = 'n > 0'\nmax_in_flight = 1")).ready()
+        first(bridge, 7, lambda: nginx.requests(500))
+        self.assertEqual(self.broker.show("bridge-b")["dead_letters"], 0)
+
     def test_a_changed_filter_does_not_discard_the_backlog(self):
         self.broker.call("durable", "create", "bridge-b", "n > 0")
         self.broker.send([{"n": 1}])
@@ -244,6 +262,13 @@ class Configuration(Case):
         self.assertEqual(first(bridge, 1, commands)[0][0], "commands/oven")
         subject, headers, payload = first(bridge, 1, lambda: nats.messages("ALARMS"))[0]
         self.assertEqual((subject, headers["Enroute-Via"], payload), ("alarms.oven", "plant,shop", b'{"celsius":300}'))
+
+    def test_errors_do_not_quote_secrets(self):
+        for line in ["pasword = '271828'", "secret = '271828", "secret = 271828", "headers = 'Bearer 271828'"]:
+            with self.subTest(line):
+                log = Bridge(self, f"[[webhook]]\n{line}\n").failure()
+                self.assertIn("bridge.toml: line 5, column ", log)
+                self.assertNotIn("271828", log)
 
     def test_mistakes_are_named(self):
         hook = "[[webhook]]\nname = 'a'\nfilter = 'n > 0'\nurl = 'http://127.0.0.1:1'\n"
