@@ -142,7 +142,23 @@ impl CatchUp {
             let replay = StepExt::SubscribeSince { client: consumer.clone(), filter: filter(publisher), since_ms };
             steps.extend([StepExt::MeasureLinks {}.into(), replay.into(), SETTLE, StepExt::CheckLinks {}.into()]);
         }
+        if leaves > 0 && self.random.random_bool(0.5) {
+            steps.extend(self.reconnect_during_traffic(flows[flows.len() - 1][0]));
+        }
         steps
+    }
+
+    /// The site reconnects while events are being published, and its control messages lag behind its requests.
+    fn reconnect_during_traffic(&self, publisher: &str) -> [Step; 6] {
+        let (client, event) = (Some(publisher.to_owned()), Some(format!(r#"{{"sender":"{publisher}"}}"#)));
+        [
+            Step::Cut { link: slow_link() },
+            Step::Wait { ms: 5_000, us: 0 },
+            Step::Heal { link: slow_link() },
+            Step::Slow { link: slow_link(), control_us: 300_000, events_us: 0, bandwidth: None },
+            Step::Publish { client, event, mode: Mode::Durable, count: 30, gap_us: 100_000 + self.delay_us / 4 },
+            SETTLE,
+        ]
     }
 }
 
