@@ -22,6 +22,7 @@ fn a_replay_that_is_ahead_of_its_broker_learns_of_a_restore() {
 #[test]
 fn an_offline_leaf_reports_its_core_broker_for_unknown_sources() {
     run_file("testdata", "replay-at-offline-leaf.toml");
+    run_file("testdata", "backfill-at-offline-leaf.toml");
 }
 
 #[test]

@@ -333,8 +333,12 @@ impl Streams {
             cursor.offset = at;
             cursor.bytes += event.len();
             let much = cursor.bytes >= ACK_THRESHOLD_BYTES;
+            let is_late = at.incarnation < cursor.invitation.incarnation;
             self.deliver_fetched(id, stream, event, None, local, net);
-            if much {
+            if is_late {
+                // The restarted source did not have this event for its response, so it must validate the new position.
+                self.resync(origin, net);
+            } else if much {
                 self.send_ack(origin, net);
             } else {
                 net.cx.timers.start(Timer::SendAck(id.origin, stream), net.cx.now + ACK_DELAY);

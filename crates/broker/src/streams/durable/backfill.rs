@@ -47,6 +47,8 @@ struct Backfill {
     has_source_returned: bool,
     /// Whether the replay has caught up with all other sources.
     is_caught_up: bool,
+    /// Whether that was at a leaf without a path to the core, which does not know all sources.
+    needs_path: bool,
 }
 
 /// The moment at which a backfill was requested, if it replaces no unacknowledged events. A restart forgets it.
@@ -61,6 +63,10 @@ impl Backfill {
     fn position_at_request(&self, source: BrokerId) -> Option<&Position> {
         self.requested.as_ref()?.positions.get(&source)
     }
+}
+
+fn is_offline(net: &Network) -> bool {
+    net.interest.uplink.as_ref().is_some_and(|uplink| uplink.path().is_empty())
 }
 
 fn client_of(output: &Output) -> Option<ClientId> {
@@ -138,6 +144,7 @@ impl Streams {
             unreachable: BTreeSet::new(),
             has_source_returned: false,
             is_caught_up: false,
+            needs_path: false,
         };
         self.storage.backfills.running.insert(client, backfill);
         self.on_replay((client, name.clone()), RequestId(0), filter, since, after, net);
@@ -195,7 +202,7 @@ impl Streams {
                         self.storage.record_gap(&name, gap, &mut net.cx);
                     }
                 }
-                Output::CaughtUp { .. } => backfill.is_caught_up = true,
+                Output::CaughtUp { .. } => (backfill.is_caught_up, backfill.needs_path) = (true, is_offline(net)),
                 _ => {}
             }
         }
@@ -214,13 +221,10 @@ impl Streams {
             let (awaited, key) = (self.awaited_sources(backfill), (*client, backfill.name.clone()));
             // A leaf broker has no routes, so only its relay shows that a source is back.
             let is_back = |source| self.can_fetch_from(source, net) || self.has_answered_relay(&key, source);
-            // A leaf that has never had a path knows no sources, and reports itself in their place.
-            let needs_path = backfill.unreachable.contains(&net.cx.identity.id);
-            let has_found_path =
-                needs_path && net.interest.uplink.as_ref().is_some_and(|it| !it.last_path().is_empty());
+            let has_found_path = backfill.needs_path && !is_offline(net);
             if backfill.has_source_returned || has_found_path || awaited.iter().copied().any(is_back) {
                 concluded.push((backfill.name.clone(), Some(backfill.requested.clone())));
-            } else if awaited.is_empty() && !needs_path {
+            } else if awaited.is_empty() && !backfill.needs_path {
                 concluded.push((backfill.name.clone(), None));
             }
         }

@@ -358,3 +358,22 @@ fn a_burst_of_durable_subscriptions_at_a_leaf_shares_feed_requests_and_misses_no
     assert!(sent_up < 10, "{sent_up}");
     assert_eq!(site.consumed(), (vec![100, 1], 0));
 }
+
+#[test]
+fn a_late_event_from_before_a_restore_reveals_the_loss() {
+    let mut site = Site::new(LAYOUTS[0]);
+    site.consume();
+    site.publish([1]);
+    let backup = site.backup();
+    let previous = backup.end();
+    site.restore(backup);
+    // The message that announces the next event as live, as the source sent it before its restore.
+    let header = [0xe5, 18].into_iter().chain([previous.incarnation, previous.number].map(u64::to_le_bytes).concat());
+    let event = header.chain(event("x", 2).as_bytes().iter().copied()).collect();
+    let id = EventId { origin: site.source, incarnation: previous.incarnation, sequence: previous.number + 1 };
+    let frame = EventFrame { hop_limit: 1, destinations: [site.reader].into_iter().collect(), id, event };
+    let link = LinkId(site.world.status(site.reader).links[0].link);
+    site.world.input(site.reader, Input::Event { link, frame });
+    site.publish([3]);
+    assert_eq!(site.consumed(), (vec![1, 2, 3], 1));
+}
