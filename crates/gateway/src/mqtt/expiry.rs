@@ -94,7 +94,7 @@ async fn maintain(service: &Service, name: &str) -> Result<(), ClientError> {
     change.alarm = Some(Some(expiry));
     match will {
         Some(will) if idle >= will.due_after(client.expiry) => {
-            publish_will(service, &client, &Will { silence: idle, ..will }).await?;
+            publish_will(service, &client, &Will { silence: service.sessions.will_age(idle), ..will }).await?;
             change.remove.push(stored::WILL.into());
         }
         Some(will) => change.alarm = Some(Some(will.due_after(client.expiry))),

@@ -10,6 +10,7 @@ use enroute_session::{
 use futures::FutureExt;
 use futures::future::Either;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The place that has the sessions of a gateway.
 pub(super) enum Sessions {
@@ -24,6 +25,12 @@ pub(super) enum Session {
 }
 
 impl Sessions {
+    /// Returns the time by which a will is backdated. The gateway's own copy of the retained messages would discard a
+    /// will that is older than its topic's message, so the will of a local session is not backdated.
+    pub(super) fn will_age(&self, silence: Duration) -> Duration {
+        if self.local().is_some() { Duration::ZERO } else { silence }
+    }
+
     pub(super) fn are_stored(&self) -> bool {
         matches!(self, Sessions::Stored)
     }

@@ -35,7 +35,8 @@ impl Connection {
             self.put(Packet::Disconnect(disconnect));
         }
         if let Some(will) = &mut self.will {
-            (will.sender, will.silence) = (self.incoming.converter.client, self.last_read.elapsed());
+            will.sender = self.incoming.converter.client;
+            will.silence = self.service.sessions.will_age(self.last_read.elapsed());
         }
         let ends = self.owner.expiry == 0 || is_discarded;
         let change = if is_held { Some(self.last_change(ends)) } else { None };

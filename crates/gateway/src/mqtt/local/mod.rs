@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use queue::{Queue, Source};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::{OwnedMutexGuard, mpsc, watch};
 use tokio::time::Instant;
@@ -137,10 +138,18 @@ impl LocalSessions {
         if !opened.is_present {
             holder.clear().await;
         }
+        match holder.resume().await {
+            // As after a restart, the backlogs stay at the broker, and the client has to subscribe again.
+            Err(ClientError::Refused(refusal)) => {
+                tracing::warn!(session = &*holder.name, %refusal, "cannot resume the subscriptions of an MQTT session");
+                *state.lock() = State::default();
+                opened.is_present = false;
+            }
+            result => result?,
+        }
         {
             let mut state = state.lock();
             (state.released_at, state.timer) = (None, None);
-            state.queue.rewind();
         }
         holder.commit(options.change);
         Ok(LocalSession { holder, opened })
@@ -204,11 +213,17 @@ impl LocalSession {
         poll_fn(|context| self.holder.record.state.lock().queue.poll_next(context)).await
     }
 
-    /// Waits until another connection claims the session. Cancel safe.
+    /// Waits until another connection claims the session, or a backlog ends. Cancel safe.
     pub(super) async fn interrupted(&self) -> SessionEvent {
-        let is_clean =
-            self.holder.record.claim.subscribe().wait_for(Option::is_some).await.is_ok_and(|it| *it == Some(true));
-        SessionEvent::TakenOver { is_clean }
+        let Record { claim, state, .. } = &*self.holder.record;
+        let claimed = async { claim.subscribe().wait_for(Option::is_some).await.is_ok_and(|it| *it == Some(true)) };
+        // The end of a backlog wakes the task through `next`.
+        let ended = poll_fn(|_| state.lock().queue.ended().map_or(Poll::Pending, Poll::Ready));
+        tokio::select! {
+            biased;
+            is_clean = claimed => SessionEvent::TakenOver { is_clean },
+            error = ended => SessionEvent::Ended(error),
+        }
     }
 }
 
@@ -231,6 +246,16 @@ impl Holder {
         snapshot.entries = state.entries.clone().into_iter().collect();
         snapshot.idle = state.released_at.map(|at| at.elapsed()).unwrap_or_default();
         snapshot
+    }
+
+    /// Restores the subscriptions that have ended since the last connection.
+    async fn resume(&self) -> Result<(), ClientError> {
+        let suspended = self.record.state.lock().queue.suspended();
+        for source in suspended {
+            let resumed = source.resume(&self.client).await?;
+            self.record.state.lock().queue.resume(resumed);
+        }
+        Ok(())
     }
 
     /// Publishes the change's event, and creates and deletes its subscriptions.
@@ -283,6 +308,7 @@ impl Holder {
     fn release(&self) {
         let Some(_turn) = self.turn.lock().take() else { return };
         let mut state = self.record.state.lock();
+        state.queue.suspend();
         let released_at = *state.released_at.get_or_insert_with(Instant::now);
         let Some((alarm, runtime)) = state.alarm.zip(tokio::runtime::Handle::try_current().ok()) else { return };
         let (alarms, name) = (self.sessions.alarms.clone(), Arc::clone(&self.name));

@@ -1,6 +1,7 @@
 //! One queue for a session, from the separate subscriptions of its topic filters.
 
 use crate::mqtt::feed::{Arrival, Cause};
+use crate::mqtt::message;
 use crate::mqtt::shared::with_qos;
 use crate::mqtt::stored::digest;
 use enroute_filter::{Event, Filter};
@@ -33,9 +34,10 @@ pub(super) struct Queue {
 
 /// The subscriptions at the broker for one topic filter.
 pub(super) struct Source {
+    name: String,
     filter: Filter,
-    /// The messages that only a connected client receives.
-    live: Subscription,
+    /// The messages that only a connected client receives. `None` while the session has no connection.
+    live: Option<Subscription>,
     backlog: Option<Backlog>,
 }
 
@@ -54,20 +56,23 @@ impl Source {
         is_queued: bool,
         is_durable: bool,
     ) -> Result<Source, ClientError> {
-        let subscribe = |kind: &str, filter: Filter| {
-            client.subscription(&format!("{kind} {:x}", digest(name)), filter).capacity(MAX_BUFFERED)
-        };
         let queued = with_qos(filter, "IS NOT NULL");
         let backlog = if is_durable {
             let consumer = client.durable_handle_here(name).await?.force(true).consume(Some(queued)).await?;
             Some(Backlog::Durable(consumer, VecDeque::new()))
         } else if is_queued {
-            Some(Backlog::Buffered(subscribe("queued", queued).await?))
+            Some(Backlog::Buffered(subscribe(client, "queued", name, queued).await?))
         } else {
             None
         };
-        let live = subscribe("live", if is_queued { with_qos(filter, "IS NULL") } else { filter.clone() }).await?;
-        Ok(Source { filter: filter.clone(), live, backlog })
+        let live = Some(subscribe_live(client, name, filter, is_queued).await?);
+        Ok(Source { name: name.to_owned(), filter: filter.clone(), live, backlog })
+    }
+
+    /// Returns the reason why the durable consumer has ended, for example because another gateway has replaced it.
+    fn ended(&self) -> Option<ClientError> {
+        let Some(Backlog::Durable(consumer, _)) = &self.backlog else { return None };
+        consumer.ended()
     }
 
     /// Ends the subscriptions, and discards the backlog.
@@ -89,7 +94,7 @@ impl Source {
         if let Poll::Ready(Some(delivery)) = queued {
             return Some((delivery, true));
         }
-        let Poll::Ready(delivery) = self.live.poll_next_unpin(context) else { return None };
+        let Poll::Ready(delivery) = self.live.as_mut()?.poll_next_unpin(context) else { return None };
         Some((delivery?, false))
     }
 
@@ -103,10 +108,52 @@ impl Source {
     }
 }
 
+async fn subscribe(client: &Client, kind: &str, name: &str, filter: Filter) -> Result<Subscription, ClientError> {
+    client.subscription(&format!("{kind} {:x}", digest(name)), filter).capacity(MAX_BUFFERED).await
+}
+
+async fn subscribe_live(
+    client: &Client,
+    name: &str,
+    filter: &Filter,
+    is_queued: bool,
+) -> Result<Subscription, ClientError> {
+    subscribe(client, "live", name, if is_queued { with_qos(filter, "IS NULL") } else { filter.clone() }).await
+}
+
+/// What a source needs to subscribe again for a new connection.
+pub(super) struct Suspended {
+    key: Arc<str>,
+    name: String,
+    filter: Filter,
+    is_queued: bool,
+    has_ended: bool,
+}
+
+/// The new subscriptions of a suspended source.
+pub(super) struct Resumed {
+    key: Arc<str>,
+    source: Source,
+}
+
+impl Suspended {
+    /// Subscribes to the live messages, and replaces a durable consumer that has ended.
+    pub(super) async fn resume(self, client: &Client) -> Result<Resumed, ClientError> {
+        let Suspended { key, name, filter, is_queued, has_ended } = self;
+        let source = if has_ended {
+            Source::create(client, &name, &filter, true, true).await?
+        } else {
+            let live = Some(subscribe_live(client, &name, &filter, is_queued).await?);
+            Source { name, filter, live, backlog: None }
+        };
+        Ok(Resumed { key, source })
+    }
+}
+
 impl Queue {
     pub(super) fn has(&self, key: &str, filter: &Filter, is_queued: bool) -> bool {
         let is_same = |source: &Source| source.filter == *filter && source.backlog.is_some() == is_queued;
-        self.sources.iter().any(|(other, source)| **other == *key && is_same(source))
+        self.sources.iter().any(|(other, source)| **other == *key && is_same(source) && source.ended().is_none())
     }
 
     pub(super) fn insert(&mut self, key: Arc<str>, source: Source) {
@@ -125,12 +172,34 @@ impl Queue {
         self.sources.into_iter().map(|(_, source)| source).collect()
     }
 
-    /// Prepares the queue for a new holder, which gets the unacknowledged events again and no missed live ones.
-    pub(super) fn rewind(&mut self) {
+    /// Returns the reason why a backlog no longer delivers.
+    pub(super) fn ended(&self) -> Option<ClientError> {
+        self.sources.iter().find_map(|(_, source)| source.ended())
+    }
+
+    /// Ends the live subscriptions, and rewinds so that the next holder gets the unacknowledged events again.
+    pub(super) fn suspend(&mut self) {
         self.cursor = 0;
         for (_, source) in &mut self.sources {
-            while source.live.try_next().is_some() {}
+            source.live = None;
         }
+    }
+
+    pub(super) fn suspended(&self) -> Vec<Suspended> {
+        let describe = |(key, source): &(Arc<str>, Source)| Suspended {
+            key: Arc::clone(key),
+            name: source.name.clone(),
+            filter: source.filter.clone(),
+            is_queued: source.backlog.is_some(),
+            has_ended: source.ended().is_some(),
+        };
+        self.sources.iter().map(describe).collect()
+    }
+
+    pub(super) fn resume(&mut self, Resumed { key, mut source }: Resumed) {
+        let previous = self.remove(&key).and_then(|previous| previous.backlog);
+        source.backlog = source.backlog.or(previous);
+        self.insert(key, source);
     }
 
     pub(super) fn acknowledge(&mut self, sequences: &[u64]) {
@@ -161,6 +230,11 @@ impl Queue {
 
     /// Takes an event from the first source, unless an overlapping subscription has brought it already.
     fn accept(&mut self, Delivery { id, event, .. }: Delivery, is_queued: bool) -> Option<Arrival> {
+        // If the live copy counted, the backlog's copy would be acknowledged before the client has the message.
+        let queues = |(_, source): &(Arc<str>, Source)| source.backlog.is_some() && source.filter.matches(&event);
+        if !is_queued && event.get(message::QOS).is_some() && self.sources.iter().any(queues) {
+            return None;
+        }
         let is_new = self.recent_set.insert(id);
         self.recent.extend(is_new.then_some(id));
         if self.recent.len() > MAX_RECENT

@@ -40,6 +40,26 @@ async fn a_session_waits_for_its_client() {
 }
 
 #[tokio::test]
+async fn a_client_returns_from_another_gateway() {
+    let first = site(Node::builder().data_dir(scratch("local-return"))).await;
+    let second = Site::in_front_of(Arc::clone(&first.node), SETTINGS, Some("gateway")).await;
+    let (mut stale, _) = Client::connect(&first, persistent("reader")).await;
+    stale.subscribe("a", with_qos(QoS::AtLeastOnce)).await;
+    let (mut visitor, _) = Client::connect(&second, persistent("reader")).await;
+    visitor.subscribe("a", with_qos(QoS::AtLeastOnce)).await;
+    stale.disconnection().await;
+    visitor.disconnect().await;
+
+    let (mut reader, ack) = Client::connect(&first, persistent("reader")).await;
+    assert!(ack.session_present);
+    let mut sender = Client::new(&first, "sender").await;
+    sender.publish(message("a", "queued", QoS::AtLeastOnce)).await;
+    assert_eq!(reader.take().await.payload, "queued");
+    sender.send(message("a", "live", QoS::AtMostOnce)).await;
+    assert_eq!(reader.message().await.payload, "live");
+}
+
+#[tokio::test]
 async fn a_backlog_outlives_the_gateway_and_is_converted_in_the_end() {
     let mut site = site(Node::builder().data_dir(scratch("local-restart"))).await;
     let (mut reader, _) = Client::connect(&site, persistent("reader")).await;
