@@ -367,7 +367,10 @@ class Client(BaseClient):
         return info
 
     def delete_durable(self, name: str) -> None:
-        """Deletes a durable subscription and its backlog, and ends its consumers."""
+        """Deletes a durable subscription and its backlog, and ends the consumers of other clients.
+
+        A consumer of this client receives nothing more but does not end, so close it.
+        """
         block(self._native.delete_durable(name))
 
     def request(
