@@ -121,7 +121,9 @@ pub(super) fn check_range<T: PartialOrd + fmt::Debug>(
         return Ok(value);
     }
     let (least, most) = range.into_inner();
-    Err(Problem::bad("out_of_range", format!("{name} must be between {least:?} and {most:?}, not {value:?}")))
+    let least = format!("{least:?}");
+    let least = if least == "0ns" { "0s" } else { &least };
+    Err(Problem::bad("out_of_range", format!("{name} must be between {least} and {most:?}, not {value:?}")))
 }
 
 /// Checks the option `name`, if it is set, and converts it to the type of its range.
