@@ -9,8 +9,10 @@ const ADMISSION_LISTS: [&[&str]; 3] = [&["allow"], &["access", "rule"], &["gatew
 pub(super) fn parse(text: &str, setting: &Setting) -> Result<Value, &'static str> {
     let text = clean(text);
     match setting.value_type {
-        Type::List if text.is_empty() && ADMISSION_LISTS.contains(&&setting.path[..]) => {
-            Err("it is empty, which could admit everybody: write [] if you mean that")
+        Type::List if text != "[]" && ADMISSION_LISTS.contains(&&setting.path[..]) => {
+            let has_items = |list: &Value| list.as_array().is_some_and(|items| !items.is_empty());
+            let list = Some(list(&text, &setting.path)?).filter(has_items);
+            list.ok_or("it is empty, which could admit everybody: write [] if you mean that")
         }
         Type::List => list(&text, &setting.path),
         // An empty variable usually comes from a failed substitution. Ignoring it could leave a broker open.
