@@ -6,6 +6,7 @@ use enroute_netsim::{resent, seeded};
 use parking_lot::Mutex;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -94,7 +95,8 @@ pub struct Proxy {
     address: SocketAddr,
     control: watch::Sender<ProxyState>,
     struck: Arc<AtomicUsize>,
-    meter: Arc<Mutex<Meter>>,
+    /// The wrapper keeps the released auto traits. Counters are valid after a panic.
+    meter: AssertUnwindSafe<Arc<Mutex<Meter>>>,
     accepting: AbortHandle,
 }
 
@@ -111,7 +113,7 @@ impl Proxy {
         let (struck, meter) = (Arc::default(), Arc::default());
         let accepting =
             tokio::spawn(accept(listener, watching, Arc::clone(&struck), Arc::clone(&meter))).abort_handle();
-        Ok(Proxy { address, control, struck, meter, accepting })
+        Ok(Proxy { address, control, struck, meter: AssertUnwindSafe(meter), accepting })
     }
 
     /// The listening address.
