@@ -34,7 +34,7 @@ pub(super) struct Caller {
 
 #[derive(Debug)]
 pub(super) struct Peek {
-    caller: Caller,
+    pub(super) caller: Caller,
     /// The filter that the client was allowed to read.
     filter: Arc<Filter>,
     limit: usize,
@@ -65,7 +65,7 @@ pub(super) enum Located {
 
 #[derive(Debug)]
 pub(super) struct Redeliver {
-    caller: Caller,
+    pub(super) caller: Caller,
     events: u64,
     refusal: Option<Refusal>,
 }
@@ -156,13 +156,21 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) -> Result<(), Refusal> {
-        if self.storage.reads.values().filter(|read| matches!(read, ReadPurpose::Scan(_))).count() >= MAX_SCANS {
+        let running = self.storage.reads.values().filter(|read| matches!(read, ReadPurpose::Scan(_))).count();
+        let waiting = self.storage.unstored.iter().filter(|(_, action)| matches!(action, OnCommit::Scan(_))).count();
+        if running + waiting >= MAX_SCANS {
             return Err(Refusal::Limit {
                 what: "commands that read the log at a time".into(),
                 limit: MAX_SCANS as u64,
             });
         }
-        self.continue_scan(Box::new(Scan { after, end: self.storage.stored, task }), local, net);
+        if let Task::Locate(Locate { end, .. }) = task {
+            self.continue_scan(Box::new(Scan { after, end, task }), local, net);
+        } else {
+            // The status already counts the entries that wait for the disk, so the caller expects to find them.
+            let end = self.storage.appended();
+            self.when_stored(OnCommit::Scan(Box::new(Scan { after, end, task })), local, net);
+        }
         Ok(())
     }
 
@@ -175,7 +183,7 @@ impl Streams {
     ) -> Result<(), Refusal> {
         let subscription = self.storage.check_durable(&caller.name)?;
         let is_empty = limit == 0 || subscription.waiting == 0 && !subscription.details.needs_count;
-        let after = if is_empty { self.storage.stored } else { subscription.cursor() };
+        let after = if is_empty { self.storage.appended() } else { subscription.cursor() };
         let (filter, limit) = (subscription.filter.clone(), (limit as usize).min(MAX_PEEKED_EVENTS));
         self.start_scan(
             After::Position(after),
@@ -294,7 +302,7 @@ impl Streams {
         net: &mut Network,
     ) -> Result<(), Refusal> {
         let details = &self.storage.check_durable(&caller.name)?.details;
-        let after = if details.dead_letters == 0 { self.storage.stored } else { details.redelivered_upto };
+        let after = if details.dead_letters == 0 { self.storage.appended() } else { details.redelivered_upto };
         self.start_scan(
             After::Position(after),
             Task::Redeliver(Redeliver { caller, events: 0, refusal: None }),

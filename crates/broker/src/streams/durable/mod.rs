@@ -319,7 +319,8 @@ impl Storage {
                 }
                 OnCommit::Gap(gap) => self.store_gap(gap, cx),
                 OnCommit::Deliver(id, ..) => self.note_dropped(id, cx),
-                OnCommit::DeadLetter(..) | OnCommit::Scan(_) | OnCommit::Nothing => {}
+                OnCommit::Scan(scan) => scan.refuse(Refusal::StorageFailed { reason: reason.clone() }, cx),
+                OnCommit::DeadLetter(..) | OnCommit::Nothing => {}
             }
         }
     }

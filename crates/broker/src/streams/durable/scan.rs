@@ -8,7 +8,7 @@ use crate::context::Context;
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
-use crate::{After, Position};
+use crate::{After, Position, Refusal};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +22,15 @@ pub(crate) struct Scan {
     /// The last position to visit.
     pub(super) end: Position,
     pub(super) task: Task,
+}
+
+impl Scan {
+    /// Answers the client, if one waits for this scan, when the scan cannot start.
+    pub(super) fn refuse(&self, refusal: Refusal, cx: &mut Context) {
+        if let Task::Peek(Peek { caller, .. }) | Task::Redeliver(Redeliver { caller, .. }) = &self.task {
+            cx.refuse(caller.client, caller.request, refusal);
+        }
+    }
 }
 
 #[derive(Debug)]

@@ -562,6 +562,21 @@ fn attempts_and_backoff_are_settings_and_dead_letters_are_redelivered_once() {
 }
 
 #[test]
+fn a_redelivery_includes_the_dead_letters_that_wait_for_the_disk() {
+    let mut home = Home::new();
+    home.create_with("n > 0", StartPosition::End, options(|it| it.max_attempts = Some(1)));
+    home.share(1, 8, None);
+    home.publish([1]);
+    let at = home.position(1, 1);
+    home.world.command(home.id, 1, Command::Refuse { name: "orders".into(), at, reason: "no".into() });
+    while home.world.status(home.id).counters.given_up == 0 {
+        home.world.advance(Duration::from_micros(100));
+    }
+    assert_eq!(home.call(DurableCommand::RedeliverDeadLetters), Ok(ReplyExt::Count(1)));
+    assert_eq!(home.received(1), [1, 1]);
+}
+
+#[test]
 fn a_backlog_is_read_once_however_few_events_a_consumer_takes_at_a_time() {
     let mut home = Home::new();
     home.create("n > 0");
