@@ -52,6 +52,10 @@ pub(crate) enum Command {
     /// Subscribe, and print each matching event as a line of JSON
     #[command(visible_alias = "subscribe")]
     Sub(subscribe::Options),
+    /// Print the latest event of each key, then the rows that enter, change, leave or fall silent
+    Live(crate::commands::live::Options),
+    /// Serve a named table of the latest event of each key, which `enroute live` can query from anywhere
+    Table(crate::commands::tables::Options),
     /// Send a request and print the reply
     Request(request::Options),
     /// Advertise what will be published, so that publishers start without a delay

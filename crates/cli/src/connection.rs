@@ -261,6 +261,15 @@ pub(crate) async fn report_notices(client: &Client) {
     while report_notices_until_refused(client).await {}
 }
 
+/// Reports connection changes while `work` runs.
+pub(crate) async fn reporting_notices<T>(client: &Client, work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    tokio::select! {
+        result = &mut work => result,
+        () = report_notices(client) => work.await,
+    }
+}
+
 /// Reports connection changes. Returns `true` if an active subscription is refused after a reconnect, and `false` when
 /// the session ends.
 pub(crate) async fn report_notices_until_refused(client: &Client) -> bool {

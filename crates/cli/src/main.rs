@@ -47,6 +47,8 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Run(options) => commands::run::run(options),
         Command::Pub(options) => commands::publish::run(options),
         Command::Sub(options) => commands::subscribe::run(options),
+        Command::Live(options) => commands::live::run(options),
+        Command::Table(options) => commands::tables::run(options),
         Command::Request(options) => commands::request::run(options),
         Command::Advertise(options) => commands::advertise::run(options),
         Command::Status(options) => commands::status::run(&options),

@@ -46,6 +46,7 @@ pub use enroute_filter::{
     ParseError, Timestamp, Value, ValueRef,
 };
 pub use enroute_protocol::{BrokerId, EventId, Gap, Mode, NO_PUBLISHERS, Receipt, Refusal, Rejection, RejectionKind};
+pub use enroute_session::live;
 pub use enroute_session::{
     Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState, ConnectionStatus,
     ConsumerLimits, ConsumerOptions, Delivery, DroppedEvents, DurableHandle, DurableInfo, DurableListing,

@@ -76,6 +76,7 @@ pub use enroute_filter::{
     self as filter, ConvertError, Event, EventBuilder, EventError, Filter, FilterBuilder, JsonError, Limits,
     ParseError, Timestamp, Value, ValueRef,
 };
+pub use enroute_session::live;
 pub use enroute_session::{
     AccessStatus, Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState,
     ConnectionStatus, Delivery, DurableSubscription, Job, LinkCompression, LinkQueueStatus, LinkReason, Member,

@@ -10,6 +10,7 @@ mod dead_letter;
 mod denial;
 mod extension;
 mod leaf_message;
+mod live;
 mod message;
 mod status;
 mod trace;
@@ -34,6 +35,10 @@ pub use extension::{
 };
 pub use extension::{RetainedPage, RetainedQuery, RetainedStatus};
 pub use leaf_message::{Attach, Detach, LeafMessage, MAX_PATH};
+pub use live::{
+    ASK_ATTRIBUTE, READER_ATTRIBUTE, TABLE_ATTRIBUTE, ask_filter, guard_tables, is_table_event, names_table,
+    page_filter,
+};
 pub use message::{
     AnnouncedFilter, BrokerIncarnation, Digest, EventFrame, Interest, InterestPart, LinkEnd, LinkState, MAX_ADDRESSES,
     MAX_INVITATION, Message, Payload, RecordVersions, Routed, RoutedBody, Scope, ScopeRecord, extended_start_nonce,

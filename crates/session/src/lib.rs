@@ -21,6 +21,7 @@ mod connection;
 mod consume;
 mod error;
 mod hint;
+pub mod live;
 mod mailbox;
 mod options;
 mod publish;

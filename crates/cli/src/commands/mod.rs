@@ -10,6 +10,7 @@ pub(crate) mod filter;
 #[cfg_attr(not(feature = "gateway"), path = "no_gateway.rs")]
 pub(crate) mod gateway;
 pub(crate) mod key;
+pub(crate) mod live;
 pub(crate) mod log;
 pub(crate) mod network;
 pub(crate) mod pages;
@@ -19,6 +20,7 @@ pub(crate) mod request;
 pub(crate) mod run;
 pub(crate) mod status;
 pub(crate) mod subscribe;
+pub(crate) mod tables;
 #[cfg(feature = "gateway")]
 pub(crate) mod token;
 pub(crate) mod top;

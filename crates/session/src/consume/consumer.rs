@@ -49,6 +49,11 @@ impl Received {
         Received { broker, at, tries, delivery, is_durable, is_past: false, published: Instant::now().checked_sub(age) }
     }
 
+    /// The delivery, and the time since its publication.
+    pub(crate) fn with_age(self) -> (Delivery, Duration) {
+        (self.delivery, self.published.map_or(Duration::MAX, |published| published.elapsed()))
+    }
+
     /// Events of one origin arrive in order. Those of different origins are compared by their time of publication.
     pub(crate) fn is_newer_than(&self, earlier: &Received) -> bool {
         self.delivery.id.origin == earlier.delivery.id.origin || self.published > earlier.published

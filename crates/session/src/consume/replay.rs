@@ -120,6 +120,21 @@ impl Replay {
         Some(self.accept(received).delivery)
     }
 
+    /// Like [`Replay::next_past`] or [`Replay::next`], with the event's age.
+    pub(crate) async fn next_with_age(&mut self, only_past: bool) -> Option<(Delivery, Duration)> {
+        let received = match only_past {
+            true => self.consumer.recv_past().await?,
+            false => std::future::poll_fn(|context| self.consumer.poll_recv(context)).await?,
+        };
+        Some(self.accept(received).with_age())
+    }
+
+    /// Like [`Replay::try_next`], with the event's age.
+    pub(crate) fn try_next_with_age(&mut self) -> Option<(Delivery, Duration)> {
+        let received = self.consumer.try_recv()?;
+        Some(self.accept(received).with_age())
+    }
+
     /// Advances the resume token, and periodically makes room at the broker.
     fn accept(&mut self, received: Received) -> Received {
         if received.is_durable {

@@ -10,7 +10,7 @@ use crate::recipients::Recipients;
 use crate::streams::Streams;
 use crate::{
     Attachment, ClientId, CommandExt, DurableCommand, DurableOptions, FilterChange, Refusal, RejectionKind, Reply,
-    ReplyExt, RequestId, StartPosition, guard_arrays, guard_dead_letters,
+    ReplyExt, RequestId, StartPosition, guard_arrays, guard_dead_letters, guard_tables,
 };
 use enroute_covering::filter_covers;
 use enroute_filter::{Filter, Limits};
@@ -60,7 +60,8 @@ impl Storage {
 
 /// Whether `new` matches every event of `old` that a client with the permission `readable` may receive.
 fn keeps_readable(new: &Filter, old: &Filter, readable: &Filter, limits: &Limits) -> bool {
-    old.and(&guard_dead_letters(&guard_arrays(readable)), limits).is_ok_and(|kept| filter_covers(new, &kept))
+    old.and(&guard_dead_letters(&guard_tables(&guard_arrays(readable))), limits)
+        .is_ok_and(|kept| filter_covers(new, &kept))
 }
 
 impl Streams {
@@ -200,7 +201,7 @@ mod tests {
     fn adding_the_guards_of_a_rule_keeps_every_readable_event() {
         let rule = Filter::parse("secret IS NULL").unwrap();
         let limits = Limits::default();
-        let guarded = guard_dead_letters(&guard_arrays(&rule));
+        let guarded = guard_dead_letters(&guard_tables(&guard_arrays(&rule)));
         assert!(keeps_readable(&guarded, &rule, &rule, &limits));
         let narrower = guarded.and(&Filter::parse("n > 0").unwrap(), &limits).unwrap();
         assert!(!keeps_readable(&narrower, &rule, &rule, &limits));

@@ -11,7 +11,7 @@ mod table;
 pub(crate) use environment::{CONFIG_VARIABLE, Environment, path_parser};
 
 use super::run::DEFAULT_LISTEN;
-use super::{gateway, network};
+use super::{gateway, network, tables};
 use crate::failure::{Context, Failure};
 use crate::filter_text;
 use crate::input::Source;
@@ -86,6 +86,7 @@ pub(crate) struct Configuration {
     pub(crate) settings: Settings,
     pub(crate) gateway: gateway::Config,
     pub(crate) access: AccessRules,
+    pub(crate) tables: tables::Config,
     /// Warnings about access rules whose filters are unlikely to match.
     pub(crate) warnings: Vec<String>,
 }
@@ -265,6 +266,7 @@ fn parse(text: &str) -> Result<(Configuration, AccessFileSetting), String> {
     let (text, gateway) = table::split_off(text, "gateway");
     let (text, access) = table::split_off(&text, "access");
     let (text, rules_file) = table::split_off(&text, "access_file");
+    let (text, tables) = table::split_off(&text, "table");
     let (node, settings) = Settings::from_toml(&text).map_err(|error| error.to_string())?;
     let warnings = filter_warnings(&access);
     let access = AccessRules::from_toml(&access).map_err(|error| error.to_string())?;
@@ -272,7 +274,8 @@ fn parse(text: &str) -> Result<(Configuration, AccessFileSetting), String> {
     if access.count() > 0 && rules_file.access_file.is_some() {
         return Err("the file has both access rules and an access_file: put all rules in one place".into());
     }
-    Ok((Configuration { node, settings, gateway: gateway::Config::read(&gateway)?, access, warnings }, rules_file))
+    let (gateway, tables) = (gateway::Config::read(&gateway)?, tables::Config::read(&tables)?);
+    Ok((Configuration { node, settings, gateway, access, tables, warnings }, rules_file))
 }
 
 /// Returns a warning for each filter in the access rules that is unlikely to match.

@@ -82,20 +82,28 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         }
         let (file, result_file) = (options.config.clone(), options.reload_result.clone());
         let reloader = Arc::new(Reloader::new(file, environment, &loaded, result_file));
-        let Configuration { node: config, settings, gateway, access, .. } = configuration(options, loaded)?;
+        let Configuration { node: config, settings, gateway, access, tables, .. } = configuration(options, loaded)?;
         let mut interrupts = Interrupts::new()?;
         let node = reloader.install(Node::builder().config(config).settings(settings), access).start().await;
         let node = Arc::new(node.context("cannot start the broker")?);
         #[cfg(target_os = "linux")]
         tokio::spawn(crate::memory::defer_huge_pages(Arc::clone(&node)));
+        let mut tables = tables.start(&node).await?;
         let gateway = Arc::new(gateway.start(&node).await?);
         reloader.attach(&node, &gateway);
         announce(&node, gateway.announcements());
+        let mut failed_table = None;
         let stopped = tokio::select! {
+            biased;
             () = interrupts.next() => None,
             () = reloader.serve(&node, &gateway, hangups) => None,
             reason = node.stopped() => Some(reason),
+            Some(ended) = tables.join_next() => {
+                failed_table = Some(ended.unwrap_or_else(|error| Failure::new("a table has stopped").because(&error)));
+                None
+            }
         };
+        drop(tables);
         match stopped {
             None => {
                 tell("shutting down; interrupt again to stop immediately");
@@ -104,7 +112,11 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
                     node.shutdown().await;
                 };
                 tokio::select! {
-                    () = shutdown => if ignores_loss { Ok(()) } else { check_nothing_lost(&node) },
+                    () = shutdown => match failed_table {
+                        Some(failure) => Err(failure),
+                        None if ignores_loss => Ok(()),
+                        None => check_nothing_lost(&node),
+                    },
                     () = interrupts.next() => Err(Failure::Interrupted),
                 }
             }

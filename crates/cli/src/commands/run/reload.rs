@@ -4,7 +4,7 @@
 //! applies the gateway's settings from the same reading of the file.
 
 use crate::commands::config::{self, Configuration, Environment};
-use crate::commands::gateway;
+use crate::commands::{gateway, tables};
 use crate::runtime::Hangups;
 use enroute_node::{AccessRules, Node, NodeBuilder, NodeConfig, Settings};
 use parking_lot::Mutex;
@@ -28,7 +28,7 @@ pub(super) struct Reloader {
     /// The file that receives the result of each SIGHUP.
     result_file: Option<PathBuf>,
     /// The file's settings at the start, to detect changes that need a restart.
-    initial: (NodeConfig, Settings, gateway::Config),
+    initial: (NodeConfig, Settings, gateway::Config, tables::Config),
     has_rules: AtomicBool,
     /// Set once both have started. The references are weak because the node owns this reloader.
     running: OnceLock<(Weak<Node>, Weak<gateway::Running>)>,
@@ -47,7 +47,7 @@ impl Reloader {
             file,
             environment,
             result_file,
-            initial: (initial.node.clone(), initial.settings.clone(), initial.gateway.clone()),
+            initial: (initial.node.clone(), initial.settings.clone(), initial.gateway.clone(), initial.tables.clone()),
             has_rules: AtomicBool::new(initial.access.count() > 0),
             running: OnceLock::new(),
             is_gateway_stale: AtomicBool::new(false),
@@ -135,9 +135,10 @@ impl Reloader {
     }
 
     fn changes_needing_restart(&self, new: &Configuration) -> Vec<String> {
-        let (node, settings, gateway) = &self.initial;
+        let (node, settings, gateway, tables) = &self.initial;
         let of_gateway = gateway.changes_needing_restart(&new.gateway).into_iter().map(str::to_owned);
-        changed_fields(node, &new.node).chain(changed_fields(settings, &new.settings)).chain(of_gateway).collect()
+        let of_node = changed_fields(node, &new.node).chain(changed_fields(settings, &new.settings));
+        of_node.chain(of_gateway).chain((*tables != new.tables).then(|| "table".to_owned())).collect()
     }
 
     fn report_failure(&self, error: &str) {

@@ -3,7 +3,7 @@
 use super::names;
 use super::rules::{AccessRules, ClientLimits, Rule};
 use bytes::Bytes;
-use enroute_broker::{Bound, Denial, Right, is_dead_letter, is_revocation, may_match_dead_letter};
+use enroute_broker::{Bound, Denial, Right, is_dead_letter, is_revocation, may_match_dead_letter, names_table};
 use enroute_covering::filter_covers;
 use enroute_filter::{Event, Filter, Limits};
 use std::sync::Arc;
@@ -39,12 +39,17 @@ impl Permit {
         let is_verified =
             || event.attribute_count() == 1 && event.get(crate::REVOCATION).is_some() && event.payload().is_empty();
         let permits = |rule: &Arc<Rule>| {
-            rule.publish.matches(event) || rule.admin && is_revocation(event) && (!self.is_bounded || is_verified())
+            rule.guarded_publish.as_ref().unwrap_or(&rule.publish).matches(event)
+                || rule.admin && is_revocation(event) && (!self.is_bounded || is_verified())
         };
         if self.is_unrestricted || self.rule.as_ref().is_some_and(permits) {
             return Ok(());
         }
-        Err(self.denial(Right::Publish).with_permitted(self.may(Right::Publish), None))
+        // If the filter as written matches, only its guard explains the denial.
+        let written = self.may(Right::Publish);
+        let guarded =
+            self.rule.as_ref().filter(|_| written.matches(event)).and_then(|rule| rule.guarded_publish.clone());
+        Err(self.denial(Right::Publish).with_permitted(guarded.unwrap_or(written), None))
     }
 
     /// Checks whether the client may receive an event.
@@ -120,7 +125,7 @@ impl Permit {
         self.guarded().cloned().unwrap_or_else(|| self.may(Right::Subscribe))
     }
 
-    /// Removes from a granted filter the dead letters and the arrays that the client may not read.
+    /// Removes from a granted filter the dead letters, arrays and tables that the client may not read.
     pub(crate) fn guard(&self, granted: &Filter) -> Result<Filter, Denial> {
         let Some(guarded) = self.guarded() else { return Ok(granted.clone()) };
         let hides_arrays = self.rule.as_ref().is_some_and(|rule| rule.without_arrays.is_some());
@@ -134,7 +139,10 @@ impl Permit {
         Filter::any_of(exposed, &limits)
             .and_then(|exposed| exposed.and(guarded, &limits))
             .and_then(|part| Filter::any_of(part.conjunctions().iter().cloned().chain(safe), &limits))
-            .map_err(|_| self.denial(Right::Subscribe).with_permitted(guarded.clone(), None))
+            .ok()
+            // A live query would otherwise wait for ever for pages that it may not read.
+            .filter(|left| *left != Filter::never() || !granted.conjunctions().iter().any(names_table))
+            .ok_or_else(|| self.denial(Right::Subscribe).with_permitted(guarded.clone(), None))
     }
 
     /// Checks whether the client may read the broker's status, reload its rules, and manage all durable subscriptions

@@ -4,7 +4,7 @@ use super::Permit;
 use super::names::{self, NamePattern};
 use crate::NodeError;
 use crate::config::units;
-use enroute_broker::{Bound, guard_arrays, guard_dead_letters};
+use enroute_broker::{Bound, guard_arrays, guard_dead_letters, guard_tables, names_table};
 use enroute_filter::{Filter, LimitExceeded, Limits};
 use enroute_transport::parse_peer_id;
 use serde::{Deserialize, Deserializer, de::Error};
@@ -39,7 +39,10 @@ pub(super) struct Rule {
     pub(super) publish: Filter,
     #[serde(default = "Filter::never")]
     pub(super) subscribe: Filter,
-    /// `subscribe` without the events that pass only because an array counts as absent, if that makes a difference.
+    /// `publish` without the asks and pages of tables that it does not name, if that makes a difference.
+    #[serde(skip)]
+    pub(super) guarded_publish: Option<Filter>,
+    /// `subscribe` without those, and without the events that pass only because an array counts as absent.
     #[serde(skip)]
     pub(super) without_arrays: Option<Filter>,
     /// The same, and also without the dead letters of excluded events.
@@ -74,15 +77,15 @@ impl Rule {
         let Bound { publish, subscribe } = bound.clone();
         let (name, who) = (INVITATION_RULE.into(), vec![WILDCARD.to_owned()]);
         let (owns, limits) = Default::default();
-        let (without_arrays, guarded) = (None, None);
-        Rule { name, who, publish, subscribe, without_arrays, guarded, admin: true, narrow: false, owns, limits }
+        let (guarded_publish, without_arrays, guarded, admin, narrow) = (None, None, None, true, false);
+        Rule { name, who, publish, subscribe, guarded_publish, without_arrays, guarded, admin, narrow, owns, limits }
             .with_guard()
     }
 
     /// The rule, restricted to the filters of an invitation.
     pub(super) fn within(&self, bound: &Bound) -> Result<Rule, LimitExceeded> {
-        let publish = self.publish.and(&bound.publish, &Limits::default())?;
-        let subscribe = self.subscribe.and(&bound.subscribe, &Limits::default())?;
+        let publish = intersect(&self.publish, &bound.publish)?;
+        let subscribe = intersect(&self.subscribe, &bound.subscribe)?;
         Ok(Rule { publish, subscribe, ..self.clone() }.with_guard())
     }
 
@@ -95,11 +98,27 @@ impl Rule {
     }
 
     fn with_guard(self) -> Rule {
-        let without_arrays = guard_arrays(&self.subscribe);
+        let without_arrays = guard_tables(&guard_arrays(&self.subscribe));
         let guarded = guard_dead_letters(&without_arrays);
         let [without_arrays, guarded] = [without_arrays, guarded].map(|it| (it != self.subscribe).then_some(it));
-        Rule { without_arrays, guarded, ..self }
+        let guarded_publish = Some(guard_tables(&self.publish)).filter(|it| *it != self.publish);
+        Rule { guarded_publish, without_arrays, guarded, ..self }
     }
+}
+
+/// Returns what both permissions allow. A plain AND would let the table that one of them names pass the other.
+fn intersect(one: &Filter, other: &Filter) -> Result<Filter, LimitExceeded> {
+    let limits = Limits::default();
+    if [one, other].contains(&&Filter::always()) {
+        return one.and(other, &limits);
+    }
+    let part = |of_tables: bool| {
+        let [one, other] = [one, other].map(|permission| {
+            Filter::any_of(permission.conjunctions().iter().filter(|it| names_table(it) == of_tables).cloned(), &limits)
+        });
+        one?.and(&other?, &limits)
+    };
+    part(false)?.or(&part(true)?, &limits)
 }
 
 /// The identity on whose behalf a client acts.

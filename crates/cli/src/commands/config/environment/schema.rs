@@ -35,6 +35,7 @@ pub(super) fn settings() -> Vec<Setting> {
     collect::<NodeConfig>(Vec::new(), &mut settings);
     collect::<Settings>(Vec::new(), &mut settings);
     collect::<AccessFileSetting>(Vec::new(), &mut settings);
+    collect::<crate::commands::tables::Config>(Vec::new(), &mut settings);
     #[cfg(feature = "gateway")]
     collect::<crate::commands::gateway::Config>(Vec::new(), &mut settings);
     settings

@@ -1,0 +1,160 @@
+//! `enroute live`: prints the rows that match a query, and then their changes.
+
+use super::tables::TableArguments;
+use crate::arguments;
+use crate::connection::{BrokerOption, close_session, connect_before, reporting_notices};
+use crate::failure::{Context, Failure};
+use crate::filter_text::Parameters;
+use crate::output::{Printer, reader_gone, tell};
+use crate::runtime::{Interrupts, current_thread};
+use clap::{ArgGroup, Args};
+use enroute_client::Client;
+use enroute_client::live::{Change, LiveQuery, Query, Source, Warning, ask_filter};
+use serde_json::value::RawValue;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+#[derive(Args)]
+#[command(group(ArgGroup::new("source").required(true).args(["scope", "table"])))]
+pub(crate) struct Options {
+    /// The filter for a private table. It must match all events about the keys, whatever their state
+    #[arg(value_name = "SCOPE", requires = "key")]
+    scope: Option<String>,
+    /// The attribute that identifies a row of the private table
+    #[arg(long, value_name = "ATTRIBUTE", value_parser = arguments::attribute)]
+    key: Option<String>,
+    #[command(flatten)]
+    private: TableArguments,
+    /// Query this named table instead, which `enroute table` or a broker serves
+    #[arg(long, value_name = "NAME", value_parser = arguments::name)]
+    #[arg(conflicts_with_all = ["key", "order", "since", "max_rows", "max_size"])]
+    table: Option<String>,
+    /// Print only the rows that match this filter. A row leaves when it stops matching
+    #[arg(long = "where", value_name = "FILTER")]
+    filter: Option<String>,
+    /// Print only the key and these attributes, and an update only when they change
+    #[arg(long, value_name = "ATTRIBUTE,…", value_delimiter = ',', value_parser = selected)]
+    select: Vec<String>,
+    /// Print at most one change per key in this interval, such as 1m
+    #[arg(long, value_name = "DURATION", value_parser = arguments::duration)]
+    every: Option<Duration>,
+    /// Print an update with "silent":true when a key has had no event for this long
+    #[arg(long, value_name = "DURATION", value_parser = arguments::duration)]
+    silent: Option<Duration>,
+    /// Print {"stale":true} when the table has not answered for this long
+    #[arg(long, value_name = "DURATION", value_parser = arguments::duration, default_value = "30s")]
+    stale_after: Duration,
+    /// Exit after the current rows. The exit code is 1 if the table has missed events or evicted rows
+    #[arg(long, conflicts_with = "every")]
+    exit_when_ready: bool,
+    /// Exit after this time. The exit code is 1 if the result is not ready then
+    #[arg(long, value_name = "DURATION", value_parser = arguments::duration)]
+    timeout: Option<Duration>,
+    #[command(flatten)]
+    parameters: Parameters,
+    #[command(flatten)]
+    broker: BrokerOption,
+}
+
+/// Parses an element of a list such as `celsius, humidity`.
+fn selected(text: &str) -> Result<String, String> {
+    arguments::attribute(text.trim())
+}
+
+impl Options {
+    fn source(&self) -> Result<Source, Failure> {
+        match self.scope.as_ref().zip(self.key.as_ref()) {
+            Some((scope, key)) => Ok(self.private.options(scope, key, &self.parameters)?.into()),
+            None => Ok(Source::named(self.table.clone().unwrap_or_default())),
+        }
+    }
+
+    fn query(&self) -> Result<Query, Failure> {
+        let filter = self.parameters.parse_all(self.filter.as_slice())?.pop();
+        let mut query = filter.map_or_else(Query::default, Query::new).select(&self.select);
+        query = query.every(self.every.unwrap_or_default()).timeout(self.stale_after);
+        if let Some(silent) = self.silent {
+            query = query.silent(silent);
+        }
+        query.check().map_err(Failure::usage)?;
+        Ok(query)
+    }
+}
+
+pub(crate) fn run(options: Options) -> Result<(), Failure> {
+    let (source, query) = (options.source()?, options.query()?);
+    current_thread(async {
+        let mut interrupts = Interrupts::new()?;
+        let until = options.timeout.map(|time| Instant::now() + time);
+        let client = interrupts.interruptible(connect_before(until, options.broker.connect_persistent())).await?;
+        let mut run = Run { options: &options, live: None, printer: Printer::start()?, is_ready: false };
+        let work = async {
+            let printing = run.print(&client, source, query);
+            let Some(until) = until else { return Some(printing.await) };
+            timeout_at(until, printing).await.ok()
+        };
+        let result = tokio::select! {
+            result = reporting_notices(&client, work) => result,
+            () = interrupts.next() => Some(if options.exit_when_ready { Err(Failure::Interrupted) } else { Ok(()) }),
+            () = reader_gone() => Some(Err(Failure::BrokenPipe)),
+        };
+        if let Some(live) = run.live.take() {
+            live.close().await;
+        }
+        close_session(&client).await;
+        interrupts.interruptible(run.printer.finish()).await?;
+        let is_done = run.is_ready && !options.exit_when_ready;
+        result
+            .unwrap_or_else(|| if is_done { Ok(()) } else { Err(Failure::new("timed out without a complete result")) })
+    })
+}
+
+/// One run of the command.
+struct Run<'a> {
+    options: &'a Options,
+    live: Option<LiveQuery>,
+    printer: Printer,
+    is_ready: bool,
+}
+
+impl Run<'_> {
+    /// Prints changes until the query fails or `--exit-when-ready` is satisfied.
+    async fn print(&mut self, client: &Client, source: Source, query: Query) -> Result<(), Failure> {
+        if let Source::Named(name) = &source {
+            // Without an advertisement, the network would tell this broker of every subscription.
+            client.advertise_nowait("asks", ask_filter(name)).await.context("cannot advertise")?;
+        }
+        let live = self.live.insert(client.live(source, query).await.context("cannot start the live query")?);
+        let mut is_complete = true;
+        loop {
+            let mut next = live.try_next();
+            if next.is_none() {
+                self.printer.flush().await?;
+                next = live.next().await;
+            }
+            let Some(change) = next else {
+                let failure = Failure::new("the live query has ended");
+                return Err(if let Some(error) = live.ended() { failure.because(&error) } else { failure });
+            };
+            is_complete &= !matches!(change, Change::Lost(_) | Change::Warning(Warning::Evicted(_)));
+            if let Change::Warning(warning) = &change {
+                tell(format_args!("warning: {warning}"));
+                continue;
+            }
+            self.printer.json(&RawValue::from_string(change.to_json()).context("cannot print a row")?).await?;
+            match (change, &self.options.table) {
+                (Change::Ready, _) if self.options.exit_when_ready && is_complete => return Ok(()),
+                (Change::Ready, _) if self.options.exit_when_ready => {
+                    return Err(Failure::new("the result is incomplete: the table has missed events or evicted rows"));
+                }
+                (Change::Ready, _) => self.is_ready = true,
+                (Change::Stale, Some(name)) if self.options.exit_when_ready => {
+                    return Err(Failure::new(format!("the table '{name}' does not answer"))
+                        .hint("check its name, and that it is running and reachable"));
+                }
+                (Change::Stale, _) => self.is_ready = false,
+                _ => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! The keys of rows, and the comparison of ordering values.
+
+use enroute_filter::{Number, Timestamp, Value, ValueRef};
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+const BOOL: u8 = 0;
+const INT: u8 = 1;
+const FLOAT: u8 = 2;
+const STRING: u8 = 3;
+const TIME: u8 = 4;
+
+/// The value of a key attribute, encoded as a type byte and the value's bytes. Values that are equal in a filter, such
+/// as 7 and 7.0, are the same key. Cloning is cheap.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Key(pub(crate) Arc<[u8]>);
+
+impl Key {
+    /// Returns the key for a value, or `None` for NaN.
+    pub fn new(value: ValueRef<'_>) -> Option<Key> {
+        let mut bytes = Vec::new();
+        encode(value, &mut bytes)?;
+        Some(Key(bytes.into()))
+    }
+
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Key> {
+        Key::new(decode(bytes)?)
+    }
+
+    /// Returns the key's value.
+    pub fn to_value(&self) -> Value {
+        // Every constructor encodes a value, so the fallback is unreachable.
+        decode(&self.0).map_or(Value::Bool(false), ValueRef::to_value)
+    }
+}
+
+/// Replaces the contents of `out` with the bytes of a key. Returns `None` for NaN.
+pub(crate) fn encode(value: ValueRef<'_>, out: &mut Vec<u8>) -> Option<()> {
+    let (kind, bytes): (u8, &[u8]) = match normalise(value)? {
+        ValueRef::Bool(value) => (BOOL, &[value.into()]),
+        ValueRef::Int(value) => (INT, &value.to_be_bytes()),
+        ValueRef::Float(value) => (FLOAT, &value.to_be_bytes()),
+        ValueRef::String(value) => (STRING, value.as_bytes()),
+        ValueRef::Time(value) => (TIME, &value.0.to_be_bytes()),
+    };
+    out.clear();
+    out.push(kind);
+    out.extend_from_slice(bytes);
+    Some(())
+}
+
+fn decode(bytes: &[u8]) -> Option<ValueRef<'_>> {
+    Some(match bytes.split_first()? {
+        (&BOOL, &[value]) => ValueRef::Bool(value != 0),
+        (&INT, value) => ValueRef::Int(i64::from_be_bytes(value.try_into().ok()?)),
+        (&FLOAT, value) => ValueRef::Float(f64::from_be_bytes(value.try_into().ok()?)),
+        (&STRING, value) => ValueRef::String(std::str::from_utf8(value).ok()?),
+        (&TIME, value) => ValueRef::Time(Timestamp(i64::from_be_bytes(value.try_into().ok()?))),
+        _ => return None,
+    })
+}
+
+/// Turns a whole float into an integer. Returns `None` for NaN, which is neither equal to itself nor ordered.
+pub(crate) fn normalise(value: ValueRef<'_>) -> Option<ValueRef<'_>> {
+    match value {
+        ValueRef::Float(float) => Some(Number::from_f64(float)?.to_value()),
+        value => Some(value),
+    }
+}
+
+/// Compares two values as a filter does. Values of different types are ordered by their types.
+pub(crate) fn compare(left: ValueRef<'_>, right: ValueRef<'_>) -> Ordering {
+    let number = |value| match value {
+        ValueRef::Int(int) => Some(Number::from(int)),
+        ValueRef::Float(float) => Number::from_f64(float),
+        _ => None,
+    };
+    match (left, right) {
+        (ValueRef::Bool(left), ValueRef::Bool(right)) => left.cmp(&right),
+        (ValueRef::String(left), ValueRef::String(right)) => left.cmp(right),
+        (ValueRef::Time(left), ValueRef::Time(right)) => left.cmp(&right),
+        _ => left.class().cmp(&right.class()).then_with(|| number(left).cmp(&number(right))),
+    }
+}

@@ -1,0 +1,45 @@
+//! Live queries without I/O, a clock or randomness. Applications use them through `Client::live`.
+//!
+//! A [`Table`] holds the latest event of each key. A [`Reader`] sends it an [`Ask`] and gets one [`Page`] of changed
+//! rows in reply, so at most one page per reader is in flight. The pages that bring a reader up to date are a
+//! **round**, and a round that starts from nothing is a **snapshot**.
+//!
+//! After each round, every key is as the recomputed query had it at some moment since the reader asked for that round.
+//! This holds when messages are lost, repeated or reordered, and when either side restarts. It rests on these rules:
+//!
+//! 1. `scope`: The table stores every event of its scope, whether or not it matches a query.
+//! 2. `rank`: The event with the highest rank is kept, not the last to arrive.
+//! 3. `catch-up`: The table sends no page before its replay has caught up.
+//! 4. `connected`: Silence counts only while the table is connected.
+//! 5. `visit`: A round visits each key that it has listed, and reads the current row.
+//! 6. `list-silent`: A round lists the keys that have fallen silent, as well as the changed ones.
+//! 7. `list-evicted`: It also lists the keys that were evicted.
+//! 8. `removal`: A removal is sent only for a row that was sent to this reader.
+//! 9. `unchanged`: A row is sent only if it differs from the last one that was sent.
+//! 10. `repeat`: An ask with the previous cursor gets the same page again.
+//! 11. `snapshot`: An ask with an unknown cursor starts a snapshot.
+//! 12. `incarnation`: Page ids differ between the incarnations of a table.
+//! 13. `cursor`: The reader accepts only the page that answers its cursor.
+//! 14. `sweep`: Rows that a snapshot does not confirm leave at its end.
+//! 15. `pace`: The reader waits for [`Query::every`] between rounds.
+//!
+//! `tests/it/schedules.rs` checks the guarantee under random faults, and `mutations/run` shows that it fails without
+//! any one of the rules.
+
+#![warn(missing_debug_implementations)]
+
+mod change;
+mod key;
+mod message;
+mod options;
+mod reader;
+mod rows;
+mod table;
+mod view;
+
+pub use change::{Change, Counters, LeaveReason, Row, Warning};
+pub use key::Key;
+pub use message::{Ask, Entry, Page, PageId, ReaderId, Reply, Request};
+pub use options::{Query, TableOptions, check_table_name};
+pub use reader::Reader;
+pub use table::{Table, TableStats};

@@ -1,0 +1,211 @@
+//! The definitions of tables and queries.
+
+use enroute_filter::{Event, Filter, Limit};
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+const MAX_SELECTED: usize = 256;
+/// Rows are numbered with 32 bits.
+const ROW_LIMITS: RangeInclusive<usize> = 1..=1_000_000_000;
+const TIMEOUTS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3_600);
+
+type Predicate = Arc<dyn Fn(&Event) -> bool + Send + Sync>;
+
+/// The definition of a table, which holds the latest event of each key.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct TableOptions {
+    /// The events that the table subscribes to.
+    pub scope: Filter,
+    /// The attribute that identifies a row.
+    pub key: String,
+    /// See [`TableOptions::order()`].
+    pub order: Option<String>,
+    /// See [`TableOptions::since()`].
+    pub since: Option<Duration>,
+    /// See [`TableOptions::max_rows()`].
+    pub max_rows: usize,
+    /// See [`TableOptions::max_bytes()`].
+    pub max_bytes: usize,
+    /// See [`TableOptions::max_readers()`].
+    pub max_readers: usize,
+    pub(crate) admit: Option<Predicate>,
+}
+
+impl TableOptions {
+    /// Defines a table. The scope must match every event about its keys, whatever their state: a row keeps its last
+    /// value when later events for its key fall outside the scope.
+    pub fn new(scope: Filter, key: impl Into<String>) -> TableOptions {
+        let (max_rows, max_bytes, max_readers) = (1_000_000, 1 << 30, 256);
+        TableOptions { scope, key: key.into(), order: None, since: None, max_rows, max_bytes, max_readers, admit: None }
+    }
+
+    /// Keeps the event with the greatest value of this attribute, such as a version or a timestamp. Without it, the
+    /// event that was published last wins, which between brokers is an estimate.
+    #[must_use]
+    pub fn order(self, attribute: impl Into<String>) -> TableOptions {
+        TableOptions { order: Some(attribute.into()), ..self }
+    }
+
+    /// Fills the table with the durable events of this period before it answers.
+    #[must_use]
+    pub fn since(self, period: Duration) -> TableOptions {
+        TableOptions { since: Some(period), ..self }
+    }
+
+    /// Sets the number of rows beyond which the least recently updated one is evicted. Default: 1,000,000.
+    #[must_use]
+    pub fn max_rows(self, max_rows: usize) -> TableOptions {
+        TableOptions { max_rows, ..self }
+    }
+
+    /// Sets the memory for rows, beyond which the least recently updated one is evicted. Default: 1 GiB.
+    #[must_use]
+    pub fn max_bytes(self, max_bytes: usize) -> TableOptions {
+        TableOptions { max_bytes, ..self }
+    }
+
+    /// Sets the number of active readers beyond which a named table refuses new ones. Default: 256.
+    #[must_use]
+    pub fn max_readers(self, max_readers: usize) -> TableOptions {
+        TableOptions { max_readers, ..self }
+    }
+
+    /// Discards the events for which `predicate` is false, before the table stores or counts them.
+    #[must_use]
+    pub fn admit(self, predicate: impl Fn(&Event) -> bool + Send + Sync + 'static) -> TableOptions {
+        TableOptions { admit: Some(Arc::new(predicate)), ..self }
+    }
+
+    /// Checks the attribute names and the limits.
+    ///
+    /// # Errors
+    /// A message that names the invalid option.
+    pub fn check(&self) -> Result<(), String> {
+        check_name("the key attribute", &self.key)?;
+        if let Some(order) = &self.order {
+            check_name("the order attribute", order)?;
+        }
+        if !ROW_LIMITS.contains(&self.max_rows) {
+            return Err(format!("the row limit must be from 1 to {}", ROW_LIMITS.end()));
+        }
+        if self.max_bytes == 0 || self.max_readers == 0 {
+            return Err("the limits on bytes and readers must not be 0".into());
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for TableOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TableOptions").field("scope", &self.scope).field("key", &self.key).finish_non_exhaustive()
+    }
+}
+
+/// The rows and attributes that a reader wants, and how often. The default is every row, whole and without delay.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Query {
+    pub(crate) filter: Filter,
+    pub(crate) select: Vec<String>,
+    pub(crate) every: Duration,
+    pub(crate) silent: Option<Duration>,
+    pub(crate) timeout: Duration,
+}
+
+impl Default for Query {
+    fn default() -> Query {
+        Query::new(Filter::always())
+    }
+}
+
+impl Query {
+    /// Returns a query for the rows that match a filter.
+    pub fn new(filter: Filter) -> Query {
+        Query { filter, select: Vec::new(), every: Duration::ZERO, silent: None, timeout: Duration::from_secs(30) }
+    }
+
+    /// Reports only the key and these attributes, and an update only when they change. The name of an object selects
+    /// all its members.
+    #[must_use]
+    pub fn select(self, attributes: impl IntoIterator<Item = impl Into<String>>) -> Query {
+        Query { select: attributes.into_iter().map(Into::into).collect(), ..self }
+    }
+
+    /// Reports at most one change per key in each interval.
+    #[must_use]
+    pub fn every(self, interval: Duration) -> Query {
+        Query { every: interval, ..self }
+    }
+
+    /// Marks a row as [silent](crate::Row::silent) when its key has had no event for this long.
+    #[must_use]
+    pub fn silent(self, duration: Duration) -> Query {
+        Query { silent: Some(duration), ..self }
+    }
+
+    /// Sets how long the table may fail to answer before the result is [stale](crate::Change::Stale), from 1 s to 1 h.
+    /// An idle query exchanges two messages in two thirds of that time. Default: 30 s.
+    #[must_use]
+    pub fn timeout(self, timeout: Duration) -> Query {
+        Query { timeout, ..self }
+    }
+
+    /// Checks the attribute names and the durations.
+    ///
+    /// # Errors
+    /// A message that names the invalid option.
+    pub fn check(&self) -> Result<(), String> {
+        if self.select.len() > MAX_SELECTED {
+            return Err(format!("a query can select at most {MAX_SELECTED} attributes"));
+        }
+        for name in &self.select {
+            check_name("a selected attribute", name)?;
+        }
+        if self.silent.is_some_and(|silent| silent < Duration::from_millis(1)) {
+            return Err("the time after which a row is silent must be at least 1ms".into());
+        }
+        if !TIMEOUTS.contains(&self.timeout) {
+            return Err("the time after which a result is stale must be from 1s to 1h".into());
+        }
+        Ok(())
+    }
+
+    /// How long the table holds an ask while nothing changes.
+    pub(crate) fn hold_time(&self) -> Duration {
+        self.timeout * 2 / 3
+    }
+
+    /// How long the reader waits for a page that is due immediately.
+    pub(crate) fn retry_delay(&self) -> Duration {
+        self.timeout / 6
+    }
+}
+
+/// Checks the name of a table.
+///
+/// # Errors
+/// A message that says what is wrong with the name.
+pub fn check_table_name(name: &str) -> Result<(), String> {
+    check_name("a table", name)?;
+    if name.contains(char::is_control) {
+        Err("the name of a table must not have control characters".into())
+    } else {
+        Ok(())
+    }
+}
+
+fn check_name(owner: &str, name: &str) -> Result<(), String> {
+    let longest = Limit::AttributeName.default_maximum();
+    if (1..=longest).contains(&name.len()) {
+        Ok(())
+    } else {
+        Err(format!("the name of {owner} must have 1 to {longest} bytes"))
+    }
+}
+
+/// Converts a duration to whole milliseconds, saturating.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,241 @@
+//! The state that a table keeps for one reader.
+
+use crate::message::{MAX_PAGE_BYTES, digest};
+use crate::options::millis;
+use crate::rows::{Rows, Stamp};
+use crate::{Ask, Counters, Entry, Key, LeaveReason, Page, PageId, Query};
+use enroute_filter::Event;
+use foldhash::HashMap;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The most keys that a view visits before the table takes in events again.
+const VISITS_PER_TURN: usize = 4_096;
+/// The average memory for one sent row, including the free space of the hash map.
+const BYTES_PER_ROW: usize = 48;
+
+/// The parts of a table that its views read.
+#[derive(Debug)]
+pub(crate) struct Contents {
+    pub(crate) rows: Rows,
+    pub(crate) key_attribute: Arc<str>,
+    pub(crate) counters: Counters,
+    /// The time since the table's start.
+    pub(crate) now: Duration,
+    /// The part of that time for which it was connected.
+    pub(crate) connected: Duration,
+}
+
+impl Contents {
+    /// The connected time in milliseconds, by which silence is measured.
+    pub(crate) fn clock(&self) -> u64 {
+        millis(self.connected)
+    }
+}
+
+/// An ask that has not been answered.
+#[derive(Clone, Copy, Debug)]
+struct PendingAsk {
+    cursor: Option<PageId>,
+    page_bytes: usize,
+    /// The time at which even an empty page is due.
+    deadline: Duration,
+}
+
+#[derive(Debug)]
+pub(crate) struct View {
+    query: Arc<Query>,
+    /// The digest of each row that the reader has.
+    sent: HashMap<Key, u64>,
+    /// The keys among them that were evicted since the last round began.
+    evicted: BTreeSet<Key>,
+    /// The table's next stamp and its clock when the last round began.
+    round_stamp: Stamp,
+    round_clock: u64,
+    is_in_round: bool,
+    /// The keys that the round has yet to visit.
+    unvisited: VecDeque<Key>,
+    /// The entries of the next page, and their size.
+    entries: Vec<Entry>,
+    entry_bytes: usize,
+    pending: Option<PendingAsk>,
+    last_page: Option<Arc<Page>>,
+    /// The earliest time to repeat that page, and the delay after that. The delay doubles, so that copies do not pile
+    /// up on a link that is merely slow.
+    repeat_at: Duration,
+    repeat_delay: Duration,
+    last_asked: Duration,
+}
+
+impl View {
+    pub(crate) fn new(query: Arc<Query>) -> View {
+        View {
+            query,
+            sent: HashMap::default(),
+            evicted: BTreeSet::new(),
+            round_stamp: Stamp::default(),
+            round_clock: 0,
+            is_in_round: false,
+            unvisited: VecDeque::new(),
+            entries: Vec::new(),
+            entry_bytes: 0,
+            pending: None,
+            last_page: None,
+            repeat_at: Duration::ZERO,
+            repeat_delay: Duration::ZERO,
+            last_asked: Duration::ZERO,
+        }
+    }
+
+    /// Accepts an ask, and returns the last page if the reader has missed it. Any other ask waits for [`View::serve`].
+    pub(crate) fn ask(&mut self, ask: Ask, now: Duration) -> Option<Arc<Page>> {
+        self.last_asked = now;
+        if self.pending.is_some_and(|pending| pending.cursor == ask.cursor) {
+            return None;
+        }
+        match &self.last_page {
+            Some(page) if ask.cursor == Some(page.id) => {}
+            Some(page) if ask.cursor == page.after => {
+                if now < self.repeat_at {
+                    return None;
+                }
+                self.repeat_at = now + self.repeat_delay;
+                self.repeat_delay = (self.repeat_delay * 2).min(self.query.timeout);
+                return Some(page.clone());
+            }
+            _ => *self = View { last_asked: now, ..View::new(ask.query) },
+        }
+        let page_bytes = ask.page_bytes.clamp(1, MAX_PAGE_BYTES) as usize;
+        self.pending = Some(PendingAsk { cursor: ask.cursor, page_bytes, deadline: now + self.query.hold_time() });
+        None
+    }
+
+    /// Works on the pending ask, and returns its page under the given id if that is due.
+    pub(crate) fn serve(&mut self, table: &Contents, id: PageId) -> Option<Arc<Page>> {
+        let pending = self.pending?;
+        if !self.is_in_round {
+            self.begin_round(table);
+        }
+        for _ in 0..VISITS_PER_TURN {
+            let Some(key) = self.unvisited.pop_front_if(|_| self.entry_bytes < pending.page_bytes) else { break };
+            if let Some(entry) = self.visit(table, key) {
+                self.entry_bytes += entry.encoded_len();
+                self.entries.push(entry);
+            }
+        }
+        self.is_in_round = !self.unvisited.is_empty();
+        if self.is_in_round && self.entry_bytes < pending.page_bytes {
+            return None;
+        }
+        if !self.is_in_round {
+            self.unvisited.shrink_to_fit();
+        }
+        let has_no_news =
+            |last: &Arc<Page>| last.is_last && table.counters.changes_since(last.counters).next().is_none();
+        if self.entries.is_empty() && table.now < pending.deadline && self.last_page.as_ref().is_some_and(has_no_news) {
+            return None;
+        }
+        let page = Arc::new(Page {
+            after: pending.cursor,
+            id,
+            is_first: self.last_page.is_none(),
+            is_last: !self.is_in_round,
+            counters: table.counters,
+            key_attribute: table.key_attribute.clone(),
+            entries: std::mem::take(&mut self.entries),
+        });
+        (self.pending, self.entry_bytes, self.last_page) = (None, 0, Some(page.clone()));
+        self.repeat_delay = self.query.retry_delay();
+        self.repeat_at = table.now + self.repeat_delay / 2;
+        Some(page)
+    }
+
+    /// Lists each key that has changed, fallen silent or been evicted since the last round began, once.
+    fn begin_round(&mut self, table: &Contents) {
+        // An evicted key that has come back is among the changed ones.
+        let evicted = std::mem::take(&mut self.evicted);
+        self.unvisited.extend(evicted.into_iter().filter(|key| table.rows.find(&key.0).is_none()));
+        if let Some(from) = self.first_not_silent(self.round_clock)
+            && let Some(until) = self.first_not_silent(table.clock())
+        {
+            let silent = table.rows.range(from..until).take_while(|row| row.stamp < self.round_stamp);
+            self.unvisited.extend(silent.map(|row| row.key.clone()));
+        }
+        self.unvisited.extend(table.rows.range(self.round_stamp..).map(|row| row.key.clone()));
+        (self.round_stamp, self.round_clock) = (table.rows.next_stamp(), table.clock());
+    }
+
+    /// The least stamp of a row that is not silent at a time, if the query reports silence.
+    fn first_not_silent(&self, clock: u64) -> Option<Stamp> {
+        Some(Stamp::at((clock + 1).saturating_sub(millis(self.query.silent?))))
+    }
+
+    /// Returns the entry that brings the reader up to date on a key, if it needs one.
+    fn visit(&mut self, table: &Contents, key: Key) -> Option<Entry> {
+        let stored = table.rows.find(&key.0).map(|(_, row)| row);
+        let Some(row) = stored.filter(|row| self.query.filter.matches(&row.event)) else {
+            self.sent.remove(&key)?;
+            let why = if stored.is_some() { LeaveReason::Unmatched } else { LeaveReason::Evicted };
+            return Some(Entry::Removal(key, why));
+        };
+        let is_silent = self.first_not_silent(table.clock()).is_some_and(|first| row.stamp < first);
+        let attributes = project(&row.event, &table.key_attribute, &self.query.select);
+        let digest = digest(&attributes, is_silent);
+        if self.sent.insert(key.clone(), digest) == Some(digest) {
+            return None;
+        }
+        Some(Entry::Row { key, attributes, is_silent })
+    }
+
+    pub(crate) fn on_evicted(&mut self, key: &Key) {
+        if self.sent.contains_key(key) {
+            self.evicted.insert(key.clone());
+        }
+    }
+
+    /// The time until [`View::serve`] has work without a new event, if an ask is pending.
+    pub(crate) fn next_wake(&self, table: &Contents) -> Option<Duration> {
+        let until_deadline = self.pending?.deadline.saturating_sub(table.now);
+        let until_silence = || {
+            let next = table.rows.range(self.first_not_silent(self.round_clock)?..).next()?;
+            let silent_at = Duration::from_millis(next.stamp.clock().saturating_add(millis(self.query.silent?)));
+            Some(silent_at.saturating_sub(table.connected))
+        };
+        Some(if self.is_in_round {
+            Duration::ZERO
+        } else {
+            until_deadline.min(until_silence().unwrap_or(Duration::MAX))
+        })
+    }
+
+    /// The time of the last ask, unless the reader is waiting for its answer.
+    pub(crate) fn idle_since(&self) -> Option<Duration> {
+        self.pending.is_none().then_some(self.last_asked)
+    }
+
+    /// An estimate of the memory that grows with the table.
+    pub(crate) fn bytes(&self) -> usize {
+        (self.sent.len() + self.evicted.len()) * BYTES_PER_ROW + self.unvisited.capacity() * size_of::<Key>()
+    }
+}
+
+/// Returns the key and the selected attributes of a row, or all attributes if none is selected.
+fn project(row: &Event, key: &str, select: &[String]) -> Event {
+    if select.is_empty() {
+        // Sharing the buffer would add a reference count to every stored row.
+        return row.unshared();
+    }
+    let is_within = |name: &str, selected: &str| {
+        name.strip_prefix(selected)
+            .is_some_and(|rest| matches!(rest, "" | Event::ARRAY_SUFFIX) || rest.starts_with('.'))
+    };
+    let mut projection = Event::builder();
+    for (name, value) in row.attributes() {
+        if name == key || name != Event::SHAPE && select.iter().any(|selected| is_within(name, selected)) {
+            projection = projection.attribute(name, value.to_value());
+        }
+    }
+    // A part of a valid event is valid, so the fallback is unreachable.
+    projection.build().unwrap_or_else(|_| row.clone())
+}

@@ -1,0 +1,91 @@
+//! The exchange of best-effort events between a named table and its readers, as either side sees it.
+
+use super::{invalid, unique_name};
+use crate::connection::request_queue::session_ended;
+use crate::{Client, ClientError, Subscription};
+use enroute_filter::{Event, EventError, Filter};
+use enroute_protocol::{Command, Refusal};
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The most messages that wait for the broker's receipt. Further ones are dropped, and the reader asks again.
+const MAX_UNCONFIRMED: usize = 4_096;
+
+pub(super) struct Channel {
+    incoming: Subscription,
+    sender: Arc<Sender>,
+    unconfirmed: FuturesUnordered<BoxFuture<'static, Result<(), ClientError>>>,
+}
+
+struct Sender {
+    client: Client,
+    /// The advertisement for the outgoing events, and its name.
+    outgoing: Filter,
+    name: String,
+    is_advertised: AtomicBool,
+}
+
+impl Channel {
+    pub(super) async fn open(client: &Client, incoming: Filter, outgoing: Filter) -> Result<Channel, ClientError> {
+        let name = unique_name();
+        let incoming = client.subscription(&name, incoming).await?;
+        let sender = Arc::new(Sender { client: client.clone(), outgoing, name, is_advertised: AtomicBool::new(false) });
+        Ok(Channel { incoming, sender, unconfirmed: FuturesUnordered::new() })
+    }
+
+    /// Sends a message, and waits until the broker has accepted or refused it.
+    pub(super) async fn send_confirmed(&mut self, message: Result<Event, EventError>) -> Result<(), ClientError> {
+        self.sender.clone().send(message).await
+    }
+
+    /// Queues a message. [`Channel::next`] sends it, and reports a refusal.
+    pub(super) fn send(&mut self, message: Result<Event, EventError>) {
+        if self.unconfirmed.len() < MAX_UNCONFIRMED {
+            self.unconfirmed.push(Box::pin(self.sender.clone().send(message)));
+        }
+    }
+
+    /// Waits for the next incoming event. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Event, ClientError> {
+        loop {
+            tokio::select! {
+                biased;
+                Some(result) = self.unconfirmed.next() => result?,
+                next = self.incoming.next() => {
+                    let ended = || self.incoming.ended().unwrap_or_else(session_ended);
+                    return next.map(|delivery| delivery.event).ok_or_else(ended);
+                }
+            }
+        }
+    }
+}
+
+impl Sender {
+    async fn send(self: Arc<Self>, message: Result<Event, EventError>) -> Result<(), ClientError> {
+        let event = message.map_err(invalid)?;
+        let mut result = self.client.publish(event.clone()).await;
+        // A client's first advertisement would forbid its other events, so this adds one only if it has some.
+        if result == Err(ClientError::Refused(Refusal::NotAdvertised)) {
+            self.is_advertised.store(true, Ordering::Relaxed);
+            result = match self.client.advertise(&self.name, self.outgoing.clone()).await {
+                Ok(_) => self.client.publish(event).await,
+                Err(error) => Err(error),
+            };
+        }
+        match result {
+            // The reader repeats its ask, and the end of the session also ends the subscription.
+            Ok(_) | Err(ClientError::Disconnected { .. } | ClientError::Refused(Refusal::ShuttingDown)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl Drop for Sender {
+    fn drop(&mut self) {
+        if *self.is_advertised.get_mut() {
+            self.client.command_nowait(Command::Unadvertise { name: self.name.as_str().into() });
+        }
+    }
+}

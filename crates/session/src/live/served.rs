@@ -1,0 +1,137 @@
+//! The handle of a named table, and the task that serves it.
+
+use super::channel::Channel;
+use super::intake::Intake;
+use super::{invalid, wake_after};
+use crate::connection::request_queue::session_ended;
+use crate::{Client, ClientError};
+use enroute_filter::Event;
+use enroute_live::{Change, Counters, ReaderId, Reply, Request, TableOptions, TableStats, Warning, check_table_name};
+use enroute_protocol::{ask_filter, page_filter};
+use futures::future::BoxFuture;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+use tracing::Instrument;
+
+/// A named table that this client serves, returned by [`Client::serve_table`]. Dropping it stops the table.
+///
+/// The table logs evictions, ignored events and losses as warnings, and also reports them to its readers.
+#[derive(Debug)]
+#[must_use = "dropping it stops the table"]
+pub struct ServedTable {
+    state: watch::Receiver<(TableStats, Option<ClientError>)>,
+    task: AbortHandle,
+}
+
+impl Client {
+    /// Keeps the latest event of each key, and answers the [live queries](crate::live) that name this table, from
+    /// anywhere in the network. A name must have only one table.
+    ///
+    /// # Errors
+    /// As [`Client::live`].
+    pub async fn serve_table(&self, name: &str, options: TableOptions) -> Result<ServedTable, ClientError> {
+        start(self.clone(), name.to_owned(), options).await
+    }
+}
+
+/// The future is boxed, so that it is compiled once instead of in every program that serves a table.
+fn start(client: Client, name: String, options: TableOptions) -> BoxFuture<'static, Result<ServedTable, ClientError>> {
+    Box::pin(async move {
+        check_table_name(&name).and_then(|()| options.check()).map_err(invalid)?;
+        let channel = async {
+            let mut channel = Channel::open(&client, ask_filter(&name), page_filter(&name)).await?;
+            channel.send_confirmed(Reply::Started.to_event(&name, ReaderId::ALL)).await.map(|()| channel)
+        };
+        // Either may wait for an unreachable broker, and local events must not be missed meanwhile.
+        let (intake, channel) = futures::future::try_join(Intake::start(&client, options), channel).await?;
+        let (sender, state) = watch::channel((TableStats::default(), None));
+        let mut task = TableTask { name, intake, channel, logged: Counters::default(), next_logged_loss: 1 };
+        let run = async move {
+            loop {
+                task.turn();
+                sender.send_if_modified(|(stats, _)| {
+                    *stats = task.intake.table.stats();
+                    false
+                });
+                if let Err(error) = task.wait().await {
+                    return sender.send_modify(|(_, ended)| *ended = Some(error));
+                }
+            }
+        };
+        Ok(ServedTable { state, task: tokio::spawn(run.in_current_span()).abort_handle() })
+    })
+}
+
+impl ServedTable {
+    /// The table's size and totals.
+    pub fn stats(&self) -> TableStats {
+        self.state.borrow().0
+    }
+
+    /// Waits until the table has stopped, because the session has ended or access rules no longer permit it.
+    pub async fn ended(&self) -> ClientError {
+        let mut state = self.state.clone();
+        let ended = state.wait_for(|(_, ended)| ended.is_some()).await;
+        ended.ok().and_then(|state| state.1.clone()).unwrap_or_else(session_ended)
+    }
+}
+
+impl Drop for ServedTable {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+struct TableTask {
+    name: String,
+    intake: Intake,
+    channel: Channel,
+    logged: Counters,
+    /// An overloaded table loses events all the time, so their total is logged only when it has doubled.
+    next_logged_loss: u64,
+}
+
+impl TableTask {
+    /// Takes in events, and sends the pages that are due.
+    fn turn(&mut self) {
+        self.update();
+        for (reader, reply) in self.intake.table.serve() {
+            self.channel.send(reply.to_event(&self.name, reader));
+        }
+    }
+
+    fn update(&mut self) {
+        let narrowed = self.intake.update().map(|scope| Change::Warning(Warning::Narrowed(scope)));
+        let (counters, lost) = (self.intake.table.counters(), self.intake.table.stats().lost);
+        for change in counters.changes_since(std::mem::replace(&mut self.logged, counters)).chain(narrowed) {
+            match change {
+                Change::Warning(warning) => tracing::warn!(table = self.name, "{warning}"),
+                Change::Lost(_) if lost >= self.next_logged_loss => {
+                    self.next_logged_loss = lost.saturating_mul(2);
+                    tracing::warn!(table = self.name, lost, "the table has missed events, so rows may be out of date");
+                }
+                _ => {}
+            }
+        }
+    }
+
+    async fn wait(&mut self) -> Result<(), ClientError> {
+        tokio::task::coop::consume_budget().await;
+        let delay = self.intake.table.next_wake();
+        tokio::select! {
+            result = self.intake.changed() => result?,
+            event = self.channel.next() => self.on_request(&event?),
+            () = wake_after(delay) => {}
+        }
+        Ok(())
+    }
+
+    fn on_request(&mut self, event: &Event) {
+        let Some((reader, request)) = Request::from_event(event) else { return };
+        // The table needs the current time for the ask's deadline.
+        self.update();
+        if let Some(reply) = self.intake.table.request(reader, request) {
+            self.channel.send(reply.to_event(&self.name, reader));
+        }
+    }
+}
