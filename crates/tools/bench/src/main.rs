@@ -11,6 +11,7 @@ use enroute_bench::{
     arrays, churn, covering, formulas, forward, leaves, measure, merging, placing, restart, siege, steps, threads,
     uplink,
 };
+use enroute_bench::{filtering, mqtt};
 use enroute_covering::{Budget, MergingConfig};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -41,6 +42,10 @@ enum Command {
     Paper(PaperOptions),
     /// Measure forwarding between processes over loopback, compared with other systems
     Forward(forward::Options),
+    /// Measure MQTT throughput beside rumqttd and Mosquitto
+    Mqtt(mqtt::Options),
+    /// Measure filtered replay and live filtering beside a RabbitMQ stream
+    Filtering(filtering::Options),
     /// Measure a leaf broker beside Mosquitto's bridge over throttled links, in about five minutes
     Uplink(uplink::Options),
     /// Measure one broker with ten thousand idle clients, with and without abusive load
@@ -173,6 +178,8 @@ fn run(command: Command) -> Result<(), String> {
             ensure(differences.is_empty(), &format!("results differ:\n{}", differences.join("\n")))
         }
         Command::Forward(options) => forward::run(options),
+        Command::Mqtt(options) => mqtt::run(&options),
+        Command::Filtering(options) => filtering::run(&options),
         Command::Uplink(options) => uplink::run(&options),
         Command::Siege(options) => siege::run(&options),
         Command::Formulas(options) => formulas::run(&options),

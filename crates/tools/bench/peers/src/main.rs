@@ -1,11 +1,14 @@
 //! Runs other messaging systems in the roles of `enroute-bench forward`. Zenoh uses its own library. NATS uses either
 //! its own library or a minimal client, and Mosquitto a minimal client, which is cheaper than any library.
+//!
+//! With the argument `rabbitmq`, it is RabbitMQ's client in `enroute-bench filtering`.
 
 mod jetstream;
 mod mqtt;
 mod nats;
 #[cfg(feature = "nats-library")]
 mod nats_library;
+mod rabbitmq;
 /// Included by path, so that this program builds without Enroute.
 #[path = "../../src/forward/role.rs"]
 #[allow(dead_code)]
@@ -20,12 +23,16 @@ use std::process::ExitCode;
 type Failure = Box<dyn Error + Send + Sync>;
 
 fn main() -> ExitCode {
-    let role = std::env::args().nth(1).and_then(|text| serde_json::from_str(&text).ok());
-    let Some(role) = role else {
-        eprintln!("enroute-bench-peers: started by enroute-bench forward, with a role");
-        return ExitCode::from(2);
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let result = match &arguments[..] {
+        [name, ports] if name == "rabbitmq" => rabbitmq::serve(ports),
+        [role] if let Ok(role) = serde_json::from_str(role) => play(role),
+        _ => {
+            eprintln!("enroute-bench-peers: only enroute-bench starts this program");
+            return ExitCode::from(2);
+        }
     };
-    match play(role) {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("enroute-bench-peers: {error}");

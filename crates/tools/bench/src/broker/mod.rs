@@ -1,6 +1,8 @@
 //! Benchmarks of a single broker.
 
 pub mod arrays;
+pub mod filtering;
+pub mod mqtt;
 pub mod placing;
 pub mod restart;
 pub mod siege;

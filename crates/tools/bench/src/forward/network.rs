@@ -3,10 +3,10 @@
 use crate::forward::process::Process;
 use crate::forward::role::{Arrived, Command, Role, Sent};
 pub use crate::forward::servers::find;
-use crate::forward::servers::{Chain, generate_certificate};
+use crate::forward::servers::{Chain, DataDirectory, generate_certificate};
 use crate::workload::Workload;
 use serde::Serialize;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// A messaging system under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
@@ -144,31 +144,6 @@ pub struct Network {
     _data: DataDirectory,
 }
 
-/// A directory for the brokers' files, deleted on drop.
-#[derive(Debug)]
-struct DataDirectory(PathBuf);
-
-impl DataDirectory {
-    /// Uses the program's directory, because the system's temporary directory may be in memory.
-    fn beside(program: &Path, system: System) -> DataDirectory {
-        DataDirectory(program.with_file_name(format!("forward-{}-{}", system.name(), std::process::id())))
-    }
-
-    fn directory(&self, number: usize) -> Result<PathBuf, String> {
-        let directory = self.0.join(number.to_string());
-        let made = std::fs::create_dir_all(&directory);
-        made.map_err(|error| format!("cannot make {}: {error}", directory.display()))?;
-        Ok(directory)
-    }
-}
-
-impl Drop for DataDirectory {
-    fn drop(&mut self) {
-        // The directory exists only if a broker needed it.
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
 /// Number of filters from which `enroute run` enables huge pages.
 const HUGE_PAGES_THRESHOLD: usize = 20_000;
 
@@ -205,7 +180,7 @@ impl Network {
     /// # Errors
     /// If a process does not start, or nothing arrives.
     pub fn start(programs: &Programs, system: System, case: &Case) -> Result<Network, String> {
-        let data = DataDirectory::beside(&programs.own, system);
+        let data = DataDirectory::new(&format!("forward-{}", system.name()))?;
         let (mut brokers, mut chain) = (Vec::<Process>::new(), Chain::default());
         for number in 1..=case.brokers {
             let name = format!("broker {number}");

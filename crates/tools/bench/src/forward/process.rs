@@ -1,13 +1,16 @@
 //! A child process of a measurement, with its CPU time and memory.
 
-use crate::forward::role::{Ready, Role};
+use crate::driver::cannot_write;
+use crate::forward::role::Ready;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Ipv4Addr, TcpStream};
+use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Timeout for a child's response. Creating a million subscriptions takes the longest.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -32,7 +35,7 @@ impl Process {
     ///
     /// # Errors
     /// If it cannot be started, or is not ready in time.
-    pub fn start(name: &str, command: &mut Command, role: &Role) -> Result<Process, String> {
+    pub fn start(name: &str, command: &mut Command, role: &impl Serialize) -> Result<Process, String> {
         let role = serde_json::to_string(role).expect("numbers and strings");
         let child = command.arg(role).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut child = child.map_err(|error| format!("cannot start {}: {error}", command.get_program().display()))?;
@@ -60,6 +63,31 @@ impl Process {
             let line = process.lines.recv_timeout(RESPONSE_TIMEOUT);
             output += &line.map_err(|_| format!("{name} did not start:\n{output}"))?;
             output.push('\n');
+        }
+        Ok(process)
+    }
+
+    /// Starts an external server with its log in `directory`, and waits until all its loopback ports accept
+    /// connections. The first port is its address.
+    pub(crate) fn start_listener(
+        name: &str,
+        command: &mut Command,
+        ports: &[u16],
+        directory: &Path,
+    ) -> Result<Process, String> {
+        let log = directory.join(format!("{name}.log"));
+        let open =
+            || fs::File::options().create(true).append(true).open(&log).map_err(|error| cannot_write(&log, &error));
+        let child = command.stdin(Stdio::null()).stdout(open()?).stderr(open()?).spawn();
+        let child = child.map_err(|error| format!("cannot start {}: {error}", command.get_program().display()))?;
+        let address = format!("127.0.0.1:{}", ports[0]);
+        let mut process = Process { name: name.into(), address, child, input: None, lines: channel().1 };
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
+        while !ports.iter().all(|&port| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()) {
+            if Instant::now() > deadline || !matches!(process.child.try_wait(), Ok(None)) {
+                return Err(format!("{name} did not start:\n{}", fs::read_to_string(&log).unwrap_or_default()));
+            }
+            std::thread::sleep(Duration::from_millis(50)); // sleep: between attempts
         }
         Ok(process)
     }

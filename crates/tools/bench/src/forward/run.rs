@@ -3,7 +3,7 @@
 use crate::driver::count;
 use crate::forward::network::{Case, Network, Programs, System};
 use crate::forward::report::{Load, Measured, Report, Use};
-use crate::forward::servers::find;
+use crate::forward::servers::{PEERS, find};
 use crate::workload::Workload;
 use std::path::PathBuf;
 
@@ -39,7 +39,7 @@ pub struct Plan {
     #[arg(long, default_value_t = 1.0)]
     pub seconds: f64,
     /// The program that runs the other systems
-    #[arg(long, value_name = "FILE", default_value = "crates/tools/bench/peers/target/release/enroute-bench-peers")]
+    #[arg(long, value_name = "FILE", env = "ENROUTE_BENCH_PEERS", default_value = PEERS)]
     pub peers: PathBuf,
     /// Take Enroute's events and the background subscriptions from this workload
     #[arg(long, value_enum)]
@@ -68,10 +68,10 @@ impl Plan {
     }
 }
 
-/// Runs all measurements. A failed run is reported on standard error and omitted.
+/// Runs all measurements.
 ///
 /// # Errors
-/// If the path of the current executable is unknown.
+/// If a run fails, or the path of the current executable is unknown.
 pub fn measure_all(plan: &Plan) -> Result<Report, String> {
     let own = std::env::current_exe().map_err(|error| format!("where this program stands is not known: {error}"))?;
     let programs = Programs { own, peers: plan.peers.clone(), workload: plan.workload };
@@ -96,7 +96,7 @@ pub fn measure_all(plan: &Plan) -> Result<Report, String> {
                         eprintln!("{case:?} {}: {:.0} events/s", system.name(), measured.events_per_second);
                         report.runs.push(measured);
                     }
-                    Err(message) => eprintln!("{case:?} {}: {message}", system.name()),
+                    Err(message) => return Err(format!("{case:?} {}: {message}", system.name())),
                 }
             }
         }

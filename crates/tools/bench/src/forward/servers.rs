@@ -1,10 +1,62 @@
-//! Configures and starts the servers of other systems, as packaged by Debian.
+//! Configures and starts the servers under test. All of them listen only on loopback.
 
 use crate::driver::cannot_write;
 use crate::forward::network::{System, free_port};
 use crate::forward::process::Process;
 use crate::forward::role::with_trust;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The default path of the program with the clients of other systems.
+pub(crate) const PEERS: &str = "crates/tools/bench/peers/target/release/enroute-bench-peers";
+
+/// A directory for the brokers' files, deleted on drop.
+#[derive(Debug)]
+pub(crate) struct DataDirectory(PathBuf);
+
+impl DataDirectory {
+    /// Uses this program's directory, because the system's temporary directory may be in memory.
+    pub(crate) fn new(name: &str) -> Result<DataDirectory, String> {
+        create_directory(beside_this_program(&format!("{name}-{}", std::process::id()))?).map(DataDirectory)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+
+    /// Creates the directory of one broker of a chain.
+    pub(crate) fn directory(&self, number: usize) -> Result<PathBuf, String> {
+        create_directory(self.0.join(number.to_string()))
+    }
+}
+
+impl Drop for DataDirectory {
+    fn drop(&mut self) {
+        // The results are still valid if the files cannot be deleted.
+        let _ = std::fs::remove_dir_all(&self.0);
+    }
+}
+
+fn create_directory(path: PathBuf) -> Result<PathBuf, String> {
+    std::fs::create_dir_all(&path).map_err(|error| format!("cannot create {}: {error}", path.display()))?;
+    Ok(path)
+}
+
+fn beside_this_program(name: &str) -> Result<PathBuf, String> {
+    let own = std::env::current_exe().map_err(|error| format!("cannot find this program's path: {error}"))?;
+    Ok(own.with_file_name(name))
+}
+
+fn require(program: &str) -> Result<PathBuf, String> {
+    find(program).ok_or_else(|| format!("{program} is not installed; see crates/tools/bench/README.md"))
+}
+
+/// Returns `enroute run` with default settings, for the program in the same directory as this one.
+pub(crate) fn enroute_command(port: u16) -> Result<Command, String> {
+    let mut command = Command::new(beside_this_program("enroute")?);
+    command.args(["run", "--listen", &format!("127.0.0.1:{port}")]);
+    Ok(command)
+}
 
 /// Finds a program on `PATH` or in `/usr/sbin`, where Debian installs servers.
 pub fn find(program: &str) -> Option<PathBuf> {
@@ -16,7 +68,7 @@ pub fn find(program: &str) -> Option<PathBuf> {
 /// Generates a key and a self-signed certificate for localhost.
 pub(crate) fn generate_certificate(directory: &Path) -> Result<(), String> {
     let names = "subjectAltName=DNS:localhost,IP:127.0.0.1";
-    let mut command = std::process::Command::new("openssl");
+    let mut command = Command::new("openssl");
     command.args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2"]);
     command.args(["-subj", "/CN=localhost", "-addext", names, "-addext", "basicConstraints=critical,CA:FALSE"]);
     command.arg("-keyout").arg(directory.join("key.pem")).arg("-out").arg(directory.join("certificate.pem"));
@@ -35,11 +87,10 @@ impl Chain {
     /// Starts the next server, with its files in `directory`.
     pub(crate) fn start(&mut self, name: &str, system: System, port: u16, directory: &Path) -> Result<Process, String> {
         let server = system.server().ok_or("it has no server")?;
-        let mut command = std::process::Command::new(find(server).ok_or_else(|| format!("there is no {server}"))?);
         if server == "mosquitto" {
-            command.arg("-c").arg(configure_mosquitto(directory, port)?);
-            return Process::start_server(name, &mut command, port, " running");
+            return start_mosquitto(name, port, directory);
         }
+        let mut command = Command::new(require(server)?);
         command.arg("-c").arg(self.configure_nats(system, directory, port)?);
         let mut process = Process::start_server(name, &mut command, port, "Server is ready")?;
         if system.has_certificate() {
@@ -69,14 +120,54 @@ impl Chain {
     }
 }
 
-/// Writes a configuration with persistence and unlimited queues.
-fn configure_mosquitto(directory: &Path, port: u16) -> Result<PathBuf, String> {
+/// Starts Mosquitto with persistence and unlimited queues.
+pub(crate) fn start_mosquitto(name: &str, port: u16, directory: &Path) -> Result<Process, String> {
     let text = format!(
         "listener {port} 127.0.0.1\nallow_anonymous true\npersistence true\npersistence_location {}/\n\
          max_inflight_messages 4096\nmax_queued_messages 0\nset_tcp_nodelay true\n",
         directory.display()
     );
-    write(directory.join("mosquitto.conf"), &text)
+    let mut command = Command::new(require("mosquitto")?);
+    command.arg("-c").arg(write(directory.join("mosquitto.conf"), &text)?);
+    Process::start_server(name, &mut command, port, " running")
+}
+
+/// Starts rumqttd with the settings of its example configuration, except that its in-memory logs are smaller. It is
+/// faster when it can reuse their memory.
+pub(crate) fn start_rumqttd(port: u16, directory: &Path) -> Result<Process, String> {
+    let text = format!(
+        "id = 0\n[router]\nmax_connections = 10010\nmax_outgoing_packet_count = 200\n\
+         max_segment_size = 1048576\nmax_segment_count = 10\n\
+         [v4.1]\nname = 'v4'\nlisten = '127.0.0.1:{port}'\nnext_connection_delay_ms = 1\n\
+         [v4.1.connections]\nconnection_timeout_ms = 60000\nmax_payload_size = 20480\nmax_inflight_count = 100\n\
+         dynamic_filters = true\n"
+    );
+    let mut command = Command::new(require("rumqttd")?);
+    command.args(["--quiet", "--config"]).arg(write(directory.join("rumqttd.toml"), &text)?);
+    Process::start_listener("rumqttd", &mut command, &[port], directory)
+}
+
+/// Starts Erlang's port mapper. RabbitMQ would otherwise start one that listens on all interfaces and outlives it.
+pub(crate) fn start_epmd(directory: &Path) -> Result<Process, String> {
+    let (port, mut command) = (free_port()?, Command::new(require("epmd")?));
+    command.args(["-address", "127.0.0.1", "-port", &port.to_string()]);
+    Process::start_listener("epmd", &mut command, &[port], directory)
+}
+
+/// Starts RabbitMQ with its default settings and the stream plugin.
+pub(crate) fn start_rabbitmq(amqp: u16, stream: u16, epmd: &Process, directory: &Path) -> Result<Process, String> {
+    let text = format!("listeners.tcp.1 = 127.0.0.1:{amqp}\nstream.listeners.tcp.1 = 127.0.0.1:{stream}\n");
+    let erlang = "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1} \
+                  -kernel inet_default_listen_options [{ip,{127,0,0,1}}]";
+    let mut command = Command::new(require("rabbitmq-server")?);
+    // With this variable, the start script replaces itself with Erlang, so its process id is the server's.
+    command.env("RABBITMQ_ALLOW_INPUT", "1").arg("-noinput");
+    command.env("RABBITMQ_CONFIG_FILE", write(directory.join("rabbitmq.conf"), &text)?);
+    command.env("RABBITMQ_ENABLED_PLUGINS_FILE", write(directory.join("plugins"), "[rabbitmq_stream].\n")?);
+    command.env("RABBITMQ_MNESIA_BASE", directory.join("rabbitmq")).env("HOME", directory).env("RABBITMQ_LOGS", "-");
+    command.env("RABBITMQ_NODENAME", "bench@localhost").env("RABBITMQ_DIST_PORT", free_port()?.to_string());
+    command.env("ERL_EPMD_PORT", epmd.address.trim_start_matches("127.0.0.1:")).env("ERL_AFLAGS", erlang);
+    Process::start_listener("RabbitMQ", &mut command, &[amqp, stream], directory)
 }
 
 fn write(file: PathBuf, text: &str) -> Result<PathBuf, String> {

@@ -1,4 +1,4 @@
-//! Per-thread CPU time, which other processes on the machine do not inflate.
+//! CPU time, which other processes on the machine do not inflate.
 
 use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
@@ -7,6 +7,12 @@ use std::time::Duration;
 pub fn thread_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec.unsigned_abs() as u32)
+}
+
+/// The CPU time of all threads of this process so far, in seconds.
+pub(crate) fn process_seconds() -> f64 {
+    let time = clock_gettime(ClockId::ProcessCPUTime);
+    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The options that these benchmarks share.
 #[derive(clap::Args)]
@@ -61,4 +62,10 @@ pub fn cannot_write(path: &Path, error: &io::Error) -> String {
 /// A command-line parser for a count within `range`.
 pub fn count(range: impl RangeBounds<u64>) -> RangedU64ValueParser<usize> {
     RangedU64ValueParser::new().range(range)
+}
+
+/// Parses a number of seconds on the command line.
+pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
+    let seconds = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    seconds.filter(|time| time.as_secs() < 3_600).ok_or_else(|| "expected seconds from 0 to 3600".to_owned())
 }

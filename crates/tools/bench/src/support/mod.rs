@@ -5,3 +5,4 @@ pub mod clock;
 pub mod driver;
 pub mod machine;
 pub mod random;
+pub(crate) mod table;
