@@ -157,8 +157,9 @@ pub(crate) fn start_epmd(directory: &Path) -> Result<Process, String> {
 /// Starts RabbitMQ with its default settings and the stream plugin.
 pub(crate) fn start_rabbitmq(amqp: u16, stream: u16, epmd: &Process, directory: &Path) -> Result<Process, String> {
     let text = format!("listeners.tcp.1 = 127.0.0.1:{amqp}\nstream.listeners.tcp.1 = 127.0.0.1:{stream}\n");
+    // RabbitMQ briefly opens its distribution port without an address, so every listener is tied to the device `lo`.
     let erlang = "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1} \
-                  -kernel inet_default_listen_options [{ip,{127,0,0,1}}]";
+                  -kernel inet_default_listen_options [{bind_to_device,<<108,111>>}]";
     let mut command = Command::new(require("rabbitmq-server")?);
     // With this variable, the start script replaces itself with Erlang, so its process id is the server's.
     command.env("RABBITMQ_ALLOW_INPUT", "1").arg("-noinput");
@@ -166,6 +167,7 @@ pub(crate) fn start_rabbitmq(amqp: u16, stream: u16, epmd: &Process, directory: 
     command.env("RABBITMQ_ENABLED_PLUGINS_FILE", write(directory.join("plugins"), "[rabbitmq_stream].\n")?);
     command.env("RABBITMQ_MNESIA_BASE", directory.join("rabbitmq")).env("HOME", directory).env("RABBITMQ_LOGS", "-");
     command.env("RABBITMQ_NODENAME", "bench@localhost").env("RABBITMQ_DIST_PORT", free_port()?.to_string());
+    command.env("ERL_CRASH_DUMP_SECONDS", "0");
     command.env("ERL_EPMD_PORT", epmd.address.trim_start_matches("127.0.0.1:")).env("ERL_AFLAGS", erlang);
     Process::start_listener("RabbitMQ", &mut command, &[amqp, stream], directory)
 }
