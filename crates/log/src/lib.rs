@@ -81,6 +81,12 @@
 //! `ENRT-ST1`, the sequence number, the numbers of the first and last segment, the position before the first entry, a
 //! stamp, the downtime in milliseconds, one byte that is 1 after a clean stop, zeros, and a checksum.
 //!
+//! # Summaries
+//!
+//! After [`Log::keep_summaries`], the log keeps a summary of each block of entries, and [`Log::read_selected`] skips
+//! the blocks that its caller does not need. Summaries are a cache outside the log's directory and format: the log
+//! rebuilds those that are missing, damaged or do not belong to their segment.
+//!
 //! # A full disk
 //!
 //! [`Error::Full`] loses nothing: the uncommitted entries stay buffered, and the call can be retried. Deleting a
@@ -99,6 +105,7 @@ mod recovery;
 mod repair;
 mod segment;
 mod state;
+mod summaries;
 #[cfg(test)]
 mod tests;
 mod write_buffer;
@@ -109,6 +116,7 @@ pub use files::{LogFiles, Opening};
 pub use log::{Log, SegmentInfo, Settings};
 pub use reader::{After, Entries, Entry, ReadResult, Reader};
 pub use recovery::Recovered;
+pub use summaries::{Selector, Summariser, SummarySettings};
 
 /// Old name of [`SegmentInfo`].
 pub use log::SegmentInfo as Part;

@@ -7,8 +7,10 @@ use crate::reader::{After, ReadResult, Reader};
 use crate::recovery::{self, Recovered};
 use crate::segment::{self, IndexEntry, SPARE_FILE, add_to_index};
 use crate::state::{State, StateFile};
+use crate::summaries::{Selector, Summaries, SummarySettings};
 use crate::write_buffer::WriteBuffer;
 use crate::{Error, Position};
+use bytes::Bytes;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -60,6 +62,9 @@ pub struct Log {
     /// See [`Log::set_downtime`]. In milliseconds.
     pub(crate) downtime: u64,
     pub(crate) buffer: WriteBuffer,
+    pub(crate) summaries: Option<Summaries>,
+    /// The offset and the writes of the last commit, until [`Log::summarise`] takes them.
+    pub(crate) unsummarised: Option<(u64, Bytes)>,
     /// The error after which the log rejects writes.
     pub(crate) failed: Option<String>,
     pub(crate) reader: Reader,
@@ -104,6 +109,7 @@ impl Log {
     pub fn commit(&mut self, clock: u64, running: Duration) -> Result<Position, Error> {
         self.check(&[])?;
         let Some(last) = self.buffer.last() else { return Ok(self.stamp.stored) };
+        self.verify_summaries();
         let running = running.as_millis() as u64;
         let stamp = Stamp { stored: self.stamp.stored, clock, running };
         let bytes = self.buffer.seal(self.seed(), self.end, stamp);
@@ -117,7 +123,11 @@ impl Log {
         let index_entry = IndexEntry { offset: self.end, stamp };
         self.end += self.buffer.len() as u64;
         self.stamp = Stamp { stored: last, ..stamp };
-        self.buffer.clear();
+        let writes = self.buffer.take();
+        match self.summaries {
+            Some(_) => self.unsummarised = Some((index_entry.offset, writes)),
+            None => self.buffer.recycle(writes),
+        }
         self.first_commit.get_or_insert(Duration::from_millis(running));
         (self.time, self.downtime) = (stamp, 0);
         self.update_state();
@@ -166,6 +176,7 @@ impl Log {
         if self.buffer.last().is_some() {
             return Err(Error::NotCommitted);
         }
+        self.verify_summaries();
         let number = self.reader.table().last().number + 1;
         let created = segment::create(&mut *self.disk, &self.dir, number, self.stamp, checkpoint, reserve_bytes);
         let (segment, file) = created.map_err(|e| self.on_write_error(e))?;
@@ -180,6 +191,9 @@ impl Log {
         drop(table);
         (self.first_commit, self.downtime) = (None, 0);
         self.update_state();
+        if let Some(summaries) = &mut self.summaries {
+            summaries.seal();
+        }
         Ok(())
     }
 
@@ -192,6 +206,9 @@ impl Log {
         while self.oldest_segment().is_some_and(|part| part.before <= before) {
             let deleted = self.reader.table().segments.pop_front().expect("a log has a segment");
             let path = segment::path(&self.dir, deleted.number);
+            if let Some(summaries) = &mut self.summaries {
+                summaries.delete(deleted.number);
+            }
             // The record goes first, or a crash would make the segment look lost. If a full disk refuses the record,
             // deleting is the only way to make room for it.
             let recorded = self.write_state(false, StateFile::write_synced);
@@ -314,6 +331,54 @@ impl Log {
         self.reader.read(after, max_bytes)
     }
 
+    /// Keeps a summary of each block from now on, for [`Log::read_selected`]. This reads the whole last segment.
+    pub fn keep_summaries(&mut self, settings: SummarySettings) {
+        self.summaries = Some(Summaries::open(settings, self.reader.clone()));
+    }
+
+    /// Adds the last commit to the summaries. Call it after acknowledging that commit, or else the next one does it.
+    pub fn summarise(&mut self) {
+        if let (Some(summaries), Some((offset, writes))) = (&mut self.summaries, self.unsummarised.take()) {
+            summaries.add_commit(offset, &writes);
+            self.buffer.recycle(writes);
+        }
+    }
+
+    /// Builds a small part of the summaries that are missing. Call it while idle, until it returns false.
+    pub fn rebuild_summaries(&mut self) -> bool {
+        self.summarise();
+        self.summaries.as_mut().is_some_and(Summaries::rebuild_step)
+    }
+
+    /// As [`Log::read`], but omits the entries that are not selected, and does not read blocks without selected ones.
+    /// A log without summaries omits nothing.
+    ///
+    /// The result always has the first entry of the requested range and the last one that was examined, after which
+    /// the next read continues. The read examines a few times `max_bytes`, apart from the blocks that it skips.
+    ///
+    /// # Errors
+    /// As [`Reader::read`].
+    pub fn read_selected(
+        &mut self,
+        after: After,
+        max_bytes: usize,
+        selector: &dyn Selector,
+    ) -> Result<ReadResult, Error> {
+        self.summarise();
+        match &mut self.summaries {
+            Some(summaries) => summaries.read(after, max_bytes, selector),
+            None => self.reader.read(after, max_bytes),
+        }
+    }
+
+    /// Checks that no other program has changed the last segment, before a write of this log hides that.
+    fn verify_summaries(&mut self) {
+        self.summarise();
+        if let Some(summaries) = &mut self.summaries {
+            summaries.verify_active();
+        }
+    }
+
     /// Old name of [`Log::uncommitted_bytes`].
     pub fn gathered_bytes(&self) -> usize {
         self.uncommitted_bytes()
@@ -346,6 +411,9 @@ impl Log {
 
     /// Converts a write error. Only a full disk permits a retry.
     fn on_write_error(&mut self, error: io::Error) -> Error {
+        if let Some(summaries) = &mut self.summaries {
+            summaries.note_own_write();
+        }
         if is_full(&error) { Error::Full { dir: self.dir.clone() } } else { self.fail(error) }
     }
 

@@ -48,7 +48,7 @@ pub struct ReadResult {
 /// Reads committed entries, from any thread. Clones are cheap.
 #[derive(Clone, Debug)]
 pub struct Reader {
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     table: Arc<Mutex<SegmentTable>>,
 }
 
@@ -62,13 +62,13 @@ pub(crate) struct SegmentTable {
 }
 
 /// The segment to read, and the range within it.
-struct ReadPlan {
-    number: u64,
-    seed: u32,
-    index_entry: IndexEntry,
-    upto: Position,
-    is_last: bool,
-    lost: Option<Position>,
+pub(crate) struct ReadPlan {
+    pub(crate) number: u64,
+    pub(crate) seed: u32,
+    pub(crate) index_entry: IndexEntry,
+    pub(crate) upto: Position,
+    pub(crate) is_last: bool,
+    pub(crate) lost: Option<Position>,
 }
 
 impl Reader {
@@ -135,7 +135,11 @@ impl SegmentTable {
         self.segments.back_mut().expect("a log has a segment")
     }
 
-    fn plan_read(&self, after: &After) -> ReadPlan {
+    pub(crate) fn get(&self, number: u64) -> Option<&Segment> {
+        self.segments.get(number.checked_sub(self.segments[0].number)? as usize)
+    }
+
+    pub(crate) fn plan_read(&self, after: &After) -> ReadPlan {
         let first = &self.segments[0];
         let lost = (first.number > 1 && !after.starts_after(first.beginning())).then_some(first.beginning().stored);
         let at = self.segments.partition_point(|segment| after.starts_after(segment.beginning())).saturating_sub(1);
@@ -153,7 +157,7 @@ impl SegmentTable {
     }
 
     /// Adds offsets that a read has passed to a segment's index, which speeds up later reads.
-    fn extend_index(&mut self, number: u64, index: Vec<IndexEntry>) {
+    pub(crate) fn extend_index(&mut self, number: u64, index: Vec<IndexEntry>) {
         let first = self.segments[0].number;
         let segment = number.checked_sub(first).and_then(|at| self.segments.get_mut(at as usize));
         if let Some(segment) = segment {
@@ -175,7 +179,7 @@ impl After {
     }
 
     /// Whether a write contains requested entries.
-    fn overlaps(&self, head: &WriteHeader) -> bool {
+    pub(crate) fn overlaps(&self, head: &WriteHeader) -> bool {
         match self {
             After::Position(position) => *position < head.last,
             After::Ran(running) => running.as_millis() <= u128::from(head.stamp.running),
@@ -184,7 +188,7 @@ impl After {
     }
 
     /// Whether an entry of an overlapping write is requested.
-    fn includes(&self, entry: &Entry) -> bool {
+    pub(crate) fn includes(&self, entry: &Entry) -> bool {
         !matches!(self, After::Position(position) if entry.position <= *position)
     }
 }

@@ -98,6 +98,8 @@ pub(crate) fn open_verified(
         time,
         downtime,
         buffer: WriteBuffer::default(),
+        summaries: None,
+        unsummarised: None,
         failed: None,
         reader,
         _lock: lock,

@@ -208,6 +208,13 @@ impl WriteScanner {
         Ok(WriteScanner { path, file, seed, offset: from.offset, reached: from.stamp.stored, upto })
     }
 
+    /// Continues at another write.
+    pub(crate) fn skip_to(&mut self, write: &IndexEntry) -> Result<(), Error> {
+        self.file.seek(SeekFrom::Start(write.offset)).map_err(Error::io("read", &self.path))?;
+        (self.offset, self.reached) = (write.offset, write.stamp.stored);
+        Ok(())
+    }
+
     /// Reads the next write. Fails with [`Error::Unreadable`] if it is incomplete or damaged.
     pub(crate) fn next(&mut self, is_wanted: impl FnOnce(&WriteHeader) -> bool) -> Result<Write, Error> {
         let mut bytes = [0; WRITE_HEADER_BYTES];

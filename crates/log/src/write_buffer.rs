@@ -2,10 +2,11 @@
 
 use crate::Position;
 use crate::format::{Stamp, WRITE_HEADER_BYTES, WriteHeader, put_entry};
+use bytes::Bytes;
 use crc32c::crc32c;
 
 /// A write of this size takes no more entries, because readers always load whole writes.
-pub(crate) const WRITE_BYTES: usize = 1 << 20;
+pub(crate) const WRITE_BYTES: usize = 128 << 10;
 /// The capacity that the buffer keeps after a commit.
 const RETAINED_CAPACITY: usize = 4 << 20;
 /// The usual size of a memory page.
@@ -65,10 +66,19 @@ impl WriteBuffer {
         &self.bytes
     }
 
-    pub(crate) fn clear(&mut self) {
-        self.bytes.clear();
-        self.bytes.shrink_to(RETAINED_CAPACITY);
+    /// Empties the buffer, and returns the sealed writes.
+    pub(crate) fn take(&mut self) -> Bytes {
         self.writes.clear();
-        self.length = 0;
+        self.bytes.truncate(std::mem::take(&mut self.length));
+        std::mem::take(&mut self.bytes).into()
+    }
+
+    /// Reuses the memory of [`WriteBuffer::take`], unless there are new entries already.
+    pub(crate) fn recycle(&mut self, taken: Bytes) {
+        if self.bytes.is_empty() {
+            self.bytes = taken.into();
+            self.bytes.clear();
+            self.bytes.shrink_to(RETAINED_CAPACITY);
+        }
     }
 }

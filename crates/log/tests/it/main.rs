@@ -6,4 +6,5 @@ mod kill;
 mod model;
 mod reading;
 mod repair;
+mod summaries;
 mod support;
