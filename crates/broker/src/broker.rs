@@ -124,6 +124,11 @@ impl Broker {
         self.net.cx.out_ext.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
+    /// The filter of a pending [`Output::Fetch`], if the driver may omit entries from its result. That is optional.
+    pub fn read_filter(&self, read: u64) -> Option<crate::ReadFilter> {
+        self.streams.storage.read_filter(read)
+    }
+
     /// The best batch size for [`Broker::prefetch_subscriptions`]. The memory of such a batch stays in the CPU cache.
     pub const PREFETCH_BATCH: usize = PREFETCH_BATCH;
 

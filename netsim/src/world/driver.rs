@@ -100,7 +100,8 @@ impl World {
             }
             Output::Checkpoint(checkpoint) => self.submit_to_disk(host, DiskRequest::Checkpoint(checkpoint)),
             Output::Fetch { read, after, bytes } => {
-                self.submit_to_disk(host, DiskRequest::Fetch { read, after, bytes })
+                let filter = self.hosts[host].core.as_ref().and_then(|core| core.read_filter(read));
+                self.submit_to_disk(host, DiskRequest::Fetch { read, after, bytes, filter })
             }
             Output::CaughtUp { client, .. } => self.on_caught_up(client),
             Output::Gap { client, gap } => {

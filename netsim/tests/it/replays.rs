@@ -31,3 +31,8 @@ fn readers_follow_a_source_that_goes_back() {
     run_file("testdata", "reliable-source-goes-back.toml");
     run_file("testdata", "source-goes-back-restarts-and-jumps.toml");
 }
+
+#[test]
+fn a_replay_that_skips_most_of_the_log_is_complete() {
+    run_file("testdata", "replay-skips.toml");
+}

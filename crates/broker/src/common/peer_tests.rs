@@ -11,7 +11,7 @@
 //! 3. The tests of rule 2 weigh at most [`MAX_HELD_WEIGHT`], which limits the memory of compiled regular expressions.
 
 use crate::envelope::{and_tests, as_written, has_tests, marked_tests, plain_part};
-use enroute_filter::{ArrayCache, Conjunction, Event, Filter, FormulaTest, ValueRef};
+use enroute_filter::{ArrayCache, Conjunction, Constraint, Event, Filter, FormulaTest, ValueRef};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -212,6 +212,20 @@ impl PeerFilter {
         };
         let conjunctions = requested.conjunctions().iter().map(split).collect();
         PeerFilter { requested, conjunctions }
+    }
+
+    /// A filter of this broker, which is evaluated without limits.
+    pub(crate) fn exact(filter: &Arc<Filter>) -> PeerFilter {
+        let conjunctions = filter.conjunctions().iter().map(|conjunction| (conjunction.clone(), Vec::new())).collect();
+        PeerFilter { requested: filter.clone(), conjunctions }
+    }
+
+    /// For each conjunction, constraints that all its matches satisfy. They include the bounds of its tests.
+    pub(crate) fn necessary_constraints(&self) -> impl Iterator<Item = Vec<Constraint>> {
+        self.conjunctions.iter().map(|(exact, tests)| {
+            let bounds = exact.formulas().iter().chain(tests).flat_map(FormulaTest::bounds);
+            exact.constraints().iter().cloned().chain(bounds).collect()
+        })
     }
 
     /// Returns false if the event is known not to match.

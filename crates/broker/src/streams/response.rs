@@ -24,6 +24,8 @@ use std::time::Duration;
 
 /// The most events in memory that a response scans at a time.
 const MAX_SCANNED_EVENTS: usize = 4_096;
+/// The size of a read that only has to find the next block of the log with a match.
+const SKIP_READ_BYTES: usize = 16 << 10;
 /// A first fetch reaches back this much further than requested, to cover the transit time of the request.
 const TRANSIT_MARGIN: Duration = Duration::from_secs(60);
 
@@ -270,12 +272,21 @@ impl Streams {
         let (source, visible_head) = (&self.sources[response.origin], self.visible_head(&response, net));
         let last = source.events.partition_point(|kept| kept.at <= visible_head);
         let end = last.min(start + MAX_SCANNED_EVENTS);
-        let mut next = start;
+        let (mut next, size_before) = (start, response.size);
         while next < end && !response.is_full() {
             let Retained { at, published, delay, event } = self.sources[response.origin].events[next].clone();
             let age = Age { running: net.cx.uptime().since(published), downtime: delay };
             self.respond_with_event(&mut response, at, &event, age, net);
             next += 1;
+        }
+        // A replay without a match in all these events is likely to find few in the next ones. Unlike the memory, the
+        // log can skip them.
+        let is_sparse = response.filter.is_some() && response.size == size_before && next > start;
+        if is_sparse && last > next + MAX_SCANNED_EVENTS && response.origin == net.cx.own_stream(Stream::Durable) {
+            self.send_progress(&mut response, net);
+            let after = After::Position(response.at);
+            self.storage.fetch_bytes(ReadPurpose::Response(response), after, SKIP_READ_BYTES, &mut net.cx);
+            return;
         }
         let is_all = next >= last;
         if is_all {
@@ -389,6 +400,10 @@ impl Streams {
     pub(crate) fn on_read_for_response(&mut self, response: Response, found: &ReadResult, net: &mut Network) {
         if !self.may_continue(&response, net) {
             return;
+        }
+        // The memory may still have events that the log has lost.
+        if found.lost.is_some() && response.at != Position::default() && self.continues_in_memory(&response) {
+            return self.respond_after_position(response, net);
         }
         let Some(response) = self.check_window_start(response, found, net) else { return };
         let age_of = |at: Position, stored: Time| {

@@ -113,7 +113,9 @@ impl EventLoop {
             Output::CaughtUp { client, name } => self.answer(client, ServerFrame::CaughtUp(name)),
             Output::Append { at, entry } => self.send_to_log(LogRequest::Append { at, entry }),
             Output::Checkpoint(checkpoint) => self.send_to_log(LogRequest::Checkpoint(checkpoint)),
-            Output::Fetch { read, after, bytes } => self.send_to_log(LogRequest::Fetch { read, after, bytes }),
+            Output::Fetch { read, after, bytes } => {
+                self.send_to_log(LogRequest::Fetch { read, after, bytes, filter: self.broker.read_filter(read) });
+            }
             Output::Gap { client, gap } => self.enqueue(client, |outbox| outbox.push_gap(gap)),
             Output::Reply { client, request, reply } => self.enqueue(client, |outbox| outbox.reply(request, reply)),
             Output::CloseLink { link, reason } => self.close_link(link, reason),

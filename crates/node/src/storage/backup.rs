@@ -1,7 +1,7 @@
 //! Copies a data directory, whether or not a broker runs in it.
 
 use super::gaps::{self, Cause, PendingGap};
-use super::{LOG_DIRECTORY, STATE_FILE, copy_owner, copy_owner_to_all, from_log, log_files, start_error};
+use super::{LOG_DIRECTORY, STATE_FILE, copy_owner, copy_owner_to_all, from_log, log_files, start_error, summaries};
 use crate::NodeError;
 use crate::storage::data_dir::{LOCK, create, failed, require_data_dir};
 use enroute_broker::Position;
@@ -122,7 +122,7 @@ fn copy(source: &Path, target: &Path) -> Result<BackupReport, NodeError> {
     // A running broker deletes these once its log has them, so they are read before the log.
     let mut pending = gaps::read(source)?;
     let report = copy_log(source, target)?;
-    let is_skipped = |name: &str| [LOCK, LOG_DIRECTORY, STATE_FILE, gaps::FILE].contains(&name);
+    let is_skipped = |name: &str| [LOCK, LOG_DIRECTORY, STATE_FILE, gaps::FILE, summaries::DIRECTORY].contains(&name);
     copy_directory(source, target, &is_skipped)?;
     pending.push(PendingGap { cause: Cause::Restore, after: report.newest, until: None });
     gaps::write(target, &pending)?;

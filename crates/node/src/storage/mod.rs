@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `log/` | the segments |
 //! | `log.state` | the log's extent and the running time; see [`LogFiles`] |
+//! | `log.summaries/` | a cache that lets filtered reads skip blocks; see [`summaries`] |
 //! | `log.gaps` | losses that the next start has to report; see [`gaps`] |
 //! | `log.damaged-N/` | the original segments that a repair has replaced |
 
@@ -13,6 +14,7 @@ pub(crate) mod file_writer;
 mod gaps;
 mod repair;
 mod retention;
+mod summaries;
 mod writer;
 
 pub use backup::{BackupReport, backup};
@@ -23,7 +25,7 @@ use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use crate::{DataDir, NodeError, Settings};
 use bytes::Bytes;
-use enroute_broker::{After, InputExt, LogEntry, Position, Problem, Recovered};
+use enroute_broker::{After, InputExt, LogEntry, Position, Problem, ReadFilter, Recovered};
 use enroute_log::{Entry, Error, Log, LogFiles};
 use gaps::{Cause, PendingGap};
 use retention::Limits;
@@ -52,6 +54,7 @@ pub(crate) enum LogRequest {
         read: u64,
         after: After,
         bytes: usize,
+        filter: Option<ReadFilter>,
     },
     Release {
         upto: Position,
@@ -81,10 +84,13 @@ impl Storage {
         let path = data_dir.path();
         backup::refuse_incomplete(path)?;
         let (files, limits, gaps) = (log_files(path), Limits::new(settings), gaps::read(path)?);
-        let (log, recovered) = match files.exist() {
+        let (mut log, recovered) = match files.exist() {
             true => recover(&files, limits).map_err(|error| start_error(error, path))?,
             false => (None, Recovered::default()),
         };
+        if let Some(log) = &mut log {
+            log.keep_summaries(summaries::settings(path));
+        }
         let lost = gaps.iter().map(|gap| gap.until.unwrap_or(gap.after));
         let incarnation = data_dir.begin_incarnation(lost.fold(recovered.stored, Position::max).incarnation);
         Ok(Storage { data_dir: path.to_owned(), log, limits, recovered, gaps, incarnation })

@@ -1,17 +1,19 @@
 //! The log's thread. Everything that the core appends while the disk is busy goes into the next commit.
 
 use super::retention::{Due, Limits};
+use super::summaries::{self, Selection};
 use super::{LOG_DAMAGED, LogRequest, entry_of, from_log, gaps, log_files, to_log};
 use crate::clock::unix_milliseconds;
 use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use bytes::Bytes;
-use enroute_broker::{After, Fetched, Input, InputExt, Position, Problem, Time};
+use enroute_broker::{After, Fetched, Input, InputExt, Position, Problem, ReadFilter, Time};
 use enroute_log::{Error, Log, ReadResult};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::mpsc::error::TryRecvError;
 use tokio::time::Instant;
 
 /// Delay before another attempt to start a segment on a full disk.
@@ -26,6 +28,7 @@ struct Read {
     number: u64,
     after: After,
     bytes: usize,
+    filter: Option<ReadFilter>,
 }
 
 pub(super) struct Writer {
@@ -85,13 +88,15 @@ impl Writer {
 
     /// Runs until the core is gone, and then closes the log.
     pub(super) fn run(mut self, mut work: UnboundedReceiver<LogRequest>) {
-        while let Some(first) = work.blocking_recv() {
+        while let Some(first) = self.next_request(&mut work) {
             let (mut next, mut reads, mut is_tick) = (Some(first), Vec::new(), false);
             while let Some(item) = next {
                 match item {
                     LogRequest::Append { at, entry } => self.append(at, entry),
                     LogRequest::Checkpoint(checkpoint) => self.begin_segment(&checkpoint),
-                    LogRequest::Fetch { read, after, bytes } => reads.push(Read { number: read, after, bytes }),
+                    LogRequest::Fetch { read, after, bytes, filter } => {
+                        reads.push(Read { number: read, after, bytes, filter });
+                    }
                     LogRequest::Release { upto } => self.release(upto),
                     LogRequest::GapsAppended => self.are_gaps_appended = true,
                     LogRequest::Tick => is_tick = true,
@@ -101,6 +106,9 @@ impl Writer {
             let has_committed = self.commit();
             if has_committed || (is_tick && self.wants_segment()) {
                 self.confirm();
+            }
+            if let Some(log) = &mut self.log {
+                log.summarise();
             }
             if is_tick {
                 self.due = None;
@@ -116,6 +124,17 @@ impl Writer {
         let running = self.running();
         if let Some(Err(error)) = self.log.map(|log| log.close(unix_milliseconds(), running)) {
             tracing::warn!(%error, "cannot write the log's closing record");
+        }
+    }
+
+    /// Waits for a request, and rebuilds missing summaries meanwhile.
+    fn next_request(&mut self, work: &mut UnboundedReceiver<LogRequest>) -> Option<LogRequest> {
+        loop {
+            match work.try_recv() {
+                Err(TryRecvError::Empty) if self.log.as_mut().is_some_and(Log::rebuild_summaries) => {}
+                Err(TryRecvError::Empty) => return work.blocking_recv(),
+                received => return received.ok(),
+            }
         }
     }
 
@@ -136,7 +155,8 @@ impl Writer {
 
     fn create_log(&mut self) {
         match log_files(&self.data_dir).open(self.limits.log_settings()) {
-            Ok((log, ..)) => {
+            Ok((mut log, ..)) => {
+                log.keep_summaries(summaries::settings(&self.data_dir));
                 self.log = Some(log);
                 for (at, entry) in std::mem::take(&mut self.unlogged) {
                     self.append(at, entry);
@@ -275,7 +295,12 @@ impl Writer {
             After::Position(position) => enroute_log::After::Position(to_log(position)),
             After::Ran(ran) => enroute_log::After::Ran(ran.since(Time(0))),
         };
-        let fetched = match self.log.as_ref().map_or(Ok(ReadResult::default()), |log| log.read(after, read.bytes)) {
+        let found = match (&mut self.log, &read.filter) {
+            (Some(log), Some(filter)) => log.read_selected(after, read.bytes, &Selection::new(filter)),
+            (Some(log), None) => log.read(after, read.bytes),
+            (None, _) => Ok(ReadResult::default()),
+        };
+        let fetched = match found {
             Ok(ReadResult { entries, end, lost }) => {
                 Fetched { entries: entries.into_iter().map(entry_of).collect(), end, lost: lost.map(from_log) }
             }

@@ -14,13 +14,16 @@ use crate::world::storage::retention::Retention;
 use crate::world::storage::segments::Segments;
 use crate::{Random, World, seeded};
 use bytes::Bytes;
-use enroute_broker::{After, Input, InputExt, LogEntry, Position, Recovered, Time};
+use enroute_broker::{After, Input, InputExt, LogEntry, Position, ReadFilter, Recovered, SummaryBuilder, Time};
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
 /// The range of a batch's duration, in microseconds.
 const BATCH_TIME_US: [u64; 2] = [100, 6_000];
+
+/// The number of entries that one summary covers. Small blocks let a filter skip many of them.
+const BLOCK_ENTRIES: usize = 4;
 
 /// A broker's request to its disk.
 #[derive(Clone, Debug)]
@@ -36,6 +39,7 @@ pub(crate) enum DiskRequest {
         read: u64,
         after: After,
         bytes: usize,
+        filter: Option<ReadFilter>,
     },
 }
 
@@ -153,20 +157,41 @@ impl Disk {
                 }
                 DiskRequest::Checkpoint(checkpoint) if self.log.is_full() => self.log.begin_segment(checkpoint),
                 DiskRequest::Checkpoint(_) => {}
-                DiskRequest::Fetch { read, after, bytes } => reads.push((read, after, bytes)),
+                DiskRequest::Fetch { read, after, bytes, filter } => reads.push((read, after, bytes, filter)),
             }
         }
         if has_appended {
             inputs.push(Input::Stored { upto: self.log.stored(), is_full: self.log.is_full() });
         }
-        let read = |(read, after, bytes)| Input::Fetched { read, fetched: self.log.read(after, bytes) };
-        inputs.extend(reads.into_iter().map(read));
+        for (read, after, bytes, filter) in reads {
+            let mut fetched = self.log.read(after, bytes);
+            if let Some(filter) = filter {
+                omit_unneeded(&mut fetched.entries, &filter);
+            }
+            inputs.push(Input::Fetched { read, fetched });
+        }
         inputs
     }
 
     pub(crate) fn has_failed(&self) -> bool {
         self.has_failed
     }
+}
+
+/// Omits all entries that a filtered read may omit, by the summaries of blocks and then one by one.
+fn omit_unneeded(entries: &mut Vec<LogEntry>, filter: &ReadFilter) {
+    let [first, between @ .., last] = &entries[..] else { return };
+    let (blocks, mut builder, mut needed) = (filter.for_blocks(), SummaryBuilder::default(), vec![first.clone()]);
+    for block in between.chunks(BLOCK_ENTRIES) {
+        for entry in block {
+            builder.add(&entry.bytes);
+        }
+        if blocks.may_need(&builder.finish()) {
+            needed.extend(block.iter().filter(|entry| filter.needs(&entry.bytes)).cloned());
+        }
+    }
+    needed.push(last.clone());
+    *entries = needed;
 }
 
 impl World {

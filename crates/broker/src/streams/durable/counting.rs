@@ -43,6 +43,13 @@ struct Tally {
     oldest: Option<Time>,
 }
 
+impl Count {
+    /// The subscription that is counted, unless there are several.
+    pub(super) fn only_name(&self) -> Option<&str> {
+        self.tallies.keys().next().filter(|_| self.tallies.len() == 1).map(|name| &**name)
+    }
+}
+
 impl Counting {
     /// Takes the replies that wait, when the log has failed.
     pub(super) fn take_replies(&mut self) -> impl Iterator<Item = OnCommit> + use<> {

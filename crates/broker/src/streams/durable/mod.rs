@@ -22,6 +22,7 @@ mod keys;
 mod ledger;
 mod lookup;
 mod producers;
+mod read_filter;
 mod redelivery;
 pub(super) mod retained;
 mod retention;
@@ -30,10 +31,13 @@ mod sessions;
 mod sources;
 mod status;
 mod subscriptions;
+mod summary;
 
 pub(crate) use entry::{Entry, LogRecord};
 pub(crate) use history::History;
+pub use read_filter::ReadFilter;
 pub(crate) use sessions::{Session, Step};
+pub use summary::{BlockFilter, SummaryBuilder};
 
 use crate::common::FilterIndex;
 use crate::context::{Context, Timer};
@@ -342,7 +346,7 @@ impl Storage {
         self.reads.retain(|_, purpose| !matches!(purpose, ReadPurpose::Response(response) if is_cancelled(response)));
     }
 
-    fn fetch_bytes(&mut self, purpose: ReadPurpose, after: After, bytes: usize, cx: &mut Context) -> u64 {
+    pub(crate) fn fetch_bytes(&mut self, purpose: ReadPurpose, after: After, bytes: usize, cx: &mut Context) -> u64 {
         self.last_read += 1;
         let read = self.last_read;
         self.reads.insert(read, purpose);

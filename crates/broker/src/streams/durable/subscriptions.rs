@@ -302,6 +302,10 @@ impl Streams {
             && let Some(consumer) = self.storage.consumers.get_mut(name)
         {
             consumer.is_live &= !subscription.details.needs_count;
+            if has_new_filter {
+                // Earlier reads may have omitted events that only the new filter matches.
+                (consumer.read_ahead, consumer.pending_read) = Default::default();
+            }
             if is_moved {
                 consumer.discard_upto(subscription.cursor(), net.cx.now);
             }

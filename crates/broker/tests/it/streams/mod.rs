@@ -10,5 +10,6 @@ mod reliable;
 mod replay;
 mod replay_gaps;
 mod shared;
+mod skipping;
 mod slow_links;
 mod unwanted;

@@ -1,7 +1,7 @@
 //! A simulated log.
 
 use bytes::Bytes;
-use enroute_broker::{After, Fetched, LogEntry, Position, Recovered, Time};
+use enroute_broker::{After, Fetched, LogEntry, Position, ReadFilter, Recovered, Time};
 use std::time::Duration;
 
 /// A broker's log.
@@ -47,7 +47,7 @@ impl Disk {
         self.entries[..self.stored].last().map(|entry| entry.at).unwrap_or_default()
     }
 
-    pub(super) fn read(&self, after: After, bytes: usize) -> Fetched {
+    pub(super) fn read(&self, after: After, bytes: usize, filter: Option<ReadFilter>) -> Fetched {
         let behind = |entry: &&LogEntry| match after {
             After::Position(position) => entry.at > position,
             After::Ran(ran) => entry.ran >= ran.since(Time(0)),
@@ -61,6 +61,10 @@ impl Disk {
             }
         }
         self.entries_read.set(self.entries_read.get() + entries.len());
+        if let Some(filter) = filter {
+            let ends = [entries.first(), entries.last()].map(|entry| entry.map(|entry| entry.at));
+            entries.retain(|entry| ends.contains(&Some(entry.at)) || filter.needs(&entry.bytes));
+        }
         let (last, lost) = (self.entries[..self.stored].last().map(|entry| entry.at), is_lost.then_some(self.released));
         Fetched { end: entries.is_empty() || entries.last().map(|entry| entry.at) == last, entries, lost }
     }

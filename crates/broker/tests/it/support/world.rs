@@ -314,7 +314,10 @@ impl World {
                                     *tries += 1;
                                     Fetched { end: true, ..Fetched::default() }
                                 }
-                                None => self.disks[&broker].read(after, bytes),
+                                None => {
+                                    let filter = self.brokers.get(&broker).and_then(|it| it.read_filter(read));
+                                    self.disks[&broker].read(after, bytes, filter)
+                                }
                             };
                             Input::Fetched { read, fetched }
                         }
