@@ -5,7 +5,8 @@
 //!   [`formulas`] and [`threads`] measure one engine, and [`paper`] repeats the papers' experiments.
 //! - `interest/`: [`covering`], [`merging`] and [`leaves`] measure how brokers reduce the filters that they announce.
 //! - `broker/`: [`arrays`], [`placing`] and [`steps`] measure the core, and [`restart`] and [`siege`] a broker process.
-//!   [`mqtt`] and [`filtering`] compare that process with MQTT brokers and with RabbitMQ.
+//!   [`mqtt`] and [`filtering`] compare that process with MQTT brokers and with RabbitMQ, and [`replay`] measures
+//!   its filtered replays.
 //! - `forward/`: [`forward`] measures throughput and latency through chains of brokers.
 //! - `uplink/`: [`uplink`] compares a leaf broker with an MQTT bridge on throttled links.
 //! - `workload/`: [`workload`] generates seeded subscriptions and events.

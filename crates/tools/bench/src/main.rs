@@ -8,8 +8,8 @@ use enroute_bench::driver::{Driver, cannot_write, count};
 use enroute_bench::machine::Circumstances;
 use enroute_bench::paper::{self, Part};
 use enroute_bench::{
-    arrays, churn, covering, formulas, forward, leaves, measure, merging, placing, restart, siege, steps, threads,
-    uplink,
+    arrays, churn, covering, formulas, forward, leaves, measure, merging, placing, replay, restart, siege, steps,
+    threads, uplink,
 };
 use enroute_bench::{filtering, mqtt};
 use enroute_covering::{Budget, MergingConfig};
@@ -54,6 +54,8 @@ enum Command {
     Place(placing::Options),
     /// Measure adding many subscriptions through a client, and restoring them after a broker restart
     Restart(restart::Options),
+    /// Measure filtered replays of a year of flights, before and after a broker restart
+    Replay(replay::Options),
     /// Measure the longest steps of a broker's core, with the largest filters and events
     Steps,
     /// Run one child process of `forward`
@@ -185,6 +187,7 @@ fn run(command: Command) -> Result<(), String> {
         Command::Formulas(options) => formulas::run(&options),
         Command::Arrays(options) => arrays::run(&options),
         Command::Restart(options) => restart::run(&options),
+        Command::Replay(options) => replay::run(&options),
         Command::Place(options) => placing::run(&options),
         Command::Steps => steps::run(),
         Command::ForwardRole(options) => forward::play(&options),

@@ -4,6 +4,7 @@ pub mod arrays;
 pub mod filtering;
 pub mod mqtt;
 pub mod placing;
+pub mod replay;
 pub mod restart;
 pub mod siege;
 pub mod steps;
