@@ -1,6 +1,6 @@
 //! Groups whose members are processes at several brokers.
 
-use crate::support::{Broker, lines};
+use crate::support::{Broker, lines, until};
 use std::collections::BTreeSet;
 
 #[test]
@@ -9,12 +9,16 @@ fn members_share_the_work_also_when_one_leaves() {
     let peers = ["--peer", left.plain_address(), "--peer", right.plain_address()];
     let here = Broker::start(&peers);
     let join = |broker: &Broker| broker.subscriber(&["n > 0", "--group", "jobs"]);
-    let [mut first, mut second] = [&left, &right].map(join);
+    until("both links are up", || here.status()["links"].as_array().unwrap().len(), |links| *links == 2);
     let publish = |numbers| {
         here.run(&["pub"], lines(numbers)).succeeds();
     };
-    publish(1..=100);
+    // The nearest members take turns, so a member is sure to get events only while it is alone.
+    let mut first = join(&left);
+    publish(1..=50);
     let mut got: Vec<String> = vec![first.line()];
+    let mut second = join(&right);
+    publish(51..=100);
     first.interrupt();
     got.extend(first.end().stdout.lines().skip(1).map(str::to_owned));
     publish(101..=200);
