@@ -9,7 +9,7 @@ fn members_share_the_work_also_when_one_leaves() {
     let peers = ["--peer", left.plain_address(), "--peer", right.plain_address()];
     let here = Broker::start(&peers);
     let join = |broker: &Broker| broker.subscriber(&["n > 0", "--group", "jobs"]);
-    until("both links are up", || here.status()["links"].as_array().unwrap().len(), |links| *links == 2);
+    until("both links are up", || here.status()["broker"]["links"].as_array().map(Vec::len), |links| *links == Some(2));
     let publish = |numbers| {
         here.run(&["pub"], lines(numbers)).succeeds();
     };
