@@ -1,6 +1,6 @@
 //! Seeks of durable subscriptions under faults.
 
-use crate::read_scenario;
+use crate::{read_scenario, run_file};
 use enroute_netsim::{Run, Scenario, Step};
 
 /// Each seed has other delays, so the faults hit other phases of the seeks.
@@ -25,4 +25,14 @@ fn seeks_survive_a_crash_at_other_moments() {
         let report = run.run().expect("a valid scenario");
         assert!(report.is_good(), "crash after output {output}: {report}");
     }
+}
+
+#[test]
+fn a_seek_skips_nothing_if_only_another_subscription_has_its_target() {
+    run_file("testdata", "seek-to-event-of-other-backfill.toml");
+}
+
+#[test]
+fn a_subscription_from_after_a_restart_has_no_redeliveries() {
+    run_file("testdata", "new-subscription-after-restart.toml");
 }

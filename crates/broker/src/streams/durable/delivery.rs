@@ -126,8 +126,8 @@ impl Storage {
         let Some(consumer) = self.consumers.get_mut(name) else { return };
         let key = subscription.details.settings.key.as_deref().filter(|_| consumer.is_shared);
         let key = key.zip(open.event.as_ref()).and_then(|(key, event)| hash_key(event, key));
-        // An earlier incarnation may have delivered it.
-        open.tries = u8::from(consumer.is_shared && at <= self.recovered);
+        // An earlier incarnation may have delivered it, if that had the subscription.
+        open.tries = u8::from(consumer.is_shared && at <= self.recovered && !self.created.contains_key(name));
         consumer.open(at, open, key);
     }
 

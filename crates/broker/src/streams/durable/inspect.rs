@@ -50,10 +50,20 @@ pub(super) struct Locate {
     action: Located,
     /// The last position of the scan.
     end: Position,
-    /// The entry, and the age of its event.
-    found: Option<(Position, Duration)>,
+    found: Option<Found>,
     /// The end of the last range that the log did not have.
     pub(super) lost: Option<Position>,
+}
+
+/// The entry at a start position.
+#[derive(Clone, Copy, Debug)]
+struct Found {
+    at: Position,
+    /// The age of its event.
+    age: Duration,
+    /// Whether the subscription's later events of the same source follow it in the log. A backfill stores its copies
+    /// apart from those of the stream, and only for one subscription.
+    is_in_sequence: bool,
 }
 
 /// The command that needs a position.
@@ -100,14 +110,15 @@ impl Storage {
             StartPosition::Event(wanted) => wanted,
             StartPosition::Ago(ago) if age > ago => return true,
             _ => {
-                locate.found = Some((entry.at, age));
+                locate.found = Some(Found { at: entry.at, age, is_in_sequence: true });
                 return false;
             }
         };
-        let (id, delay) = match &entry.record {
-            LogRecord::Published { .. } => (cx.own_id(entry.at), Duration::ZERO),
-            LogRecord::Received { id, .. } => (*id, Duration::ZERO),
-            LogRecord::ReceivedLate { id, age, .. } | LogRecord::Backfilled { id, age, .. } => (*id, *age),
+        let (id, stream, delay) = match &entry.record {
+            LogRecord::Published { .. } => (cx.own_id(entry.at), None, Duration::ZERO),
+            LogRecord::Received { id, stream, .. } => (*id, *stream, Duration::ZERO),
+            LogRecord::ReceivedLate { id, stream, age, .. } => (*id, *stream, *age),
+            LogRecord::Backfilled { id, age, .. } => (*id, Some(Stream::Durable), *age),
             _ => return true,
         };
         if id != wanted {
@@ -115,11 +126,16 @@ impl Storage {
         }
         // The log may have several copies. The best is the one that this subscription delivers.
         let subscription = self.ledger.subscriptions.get(&locate.caller.name);
-        let is_own = subscription.is_none_or(|it| it.offer(&locate.caller.name, cx.identity.id, entry).is_some());
-        if is_own || locate.found.is_none() {
-            locate.found = Some((entry.at, age + delay));
+        let is_from_backfill = matches!(entry.record, LogRecord::Backfilled { .. });
+        let is_in_sequence = stream != Some(Stream::Durable)
+            || subscription.is_none_or(|it| {
+                it.offer(&locate.caller.name, cx.identity.id, entry).is_some()
+                    && (is_from_backfill || !it.is_backfilled(id))
+            });
+        if is_in_sequence || locate.found.is_none() {
+            locate.found = Some(Found { at: entry.at, age: age + delay, is_in_sequence });
         }
-        !is_own
+        !is_in_sequence
     }
 
     pub(super) fn visit_for_redelivery(&mut self, redeliver: &mut Redeliver, entry: &Entry, cx: &mut Context) -> bool {
@@ -266,7 +282,7 @@ impl Streams {
 
     fn seek_for(&self, locate: &Locate, cx: &Context) -> Result<Seek, Refusal> {
         let ledger = &self.storage.ledger;
-        let after = locate.found.map_or(locate.end, |(at, _)| before(at)).max(ledger.evicted_upto);
+        let after = locate.found.map_or(locate.end, |found| before(found.at)).max(ledger.evicted_upto);
         let complete_after = ledger.subscriptions.get(&locate.caller.name).and_then(|it| it.details.complete_after);
         let is_local = complete_after.is_some_and(|complete| complete <= after);
         let measured_at = cx.uptime().since(Time(0)) + ledger.downtime;
@@ -275,7 +291,7 @@ impl Streams {
             (StartPosition::Start, _) => network(None, None),
             (StartPosition::Ago(_), _) if is_local && locate.lost.is_none() => Seek::Local(after),
             (StartPosition::Ago(ago), _) => network(Some(ago), None),
-            (StartPosition::Event(_), Some(_)) if is_local => Seek::Local(after),
+            (StartPosition::Event(_), Some(found)) if is_local && found.is_in_sequence => Seek::Local(after),
             (StartPosition::Event(id), found) => {
                 let is_remote = id.origin != cx.identity.id;
                 // An existing subscription would have received the event by now, if it existed.
@@ -289,7 +305,7 @@ impl Streams {
                     return Err(RejectionKind::InvalidArgument.refusal(message));
                 }
                 let previous = EventId { sequence: id.sequence.saturating_sub(1), ..id };
-                network(Some(found.map_or(Duration::ZERO, |(_, age)| age)), is_remote.then_some(previous))
+                network(Some(found.map_or(Duration::ZERO, |found| found.age)), is_remote.then_some(previous))
             }
             _ => Seek::End,
         })

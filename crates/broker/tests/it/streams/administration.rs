@@ -287,6 +287,23 @@ fn a_subscription_that_starts_in_the_past_gets_the_events_of_all_brokers_once() 
 }
 
 #[test]
+fn a_seek_to_an_event_that_only_another_subscription_has_fetched_skips_no_later_one() {
+    let mut home = Home::new();
+    let other = home.neighbour();
+    home.create("n > 1");
+    let ids = home.publish_at(other, (1..=3).map(order));
+    home.world.advance(3 * SECOND);
+    let (start, options) = (StartPosition::Start, DurableOptions::default());
+    let command = DurableCommand::Create { filter: parse("n = 1"), start, options };
+    let command = CommandExt::Durable { name: "audit".into(), command };
+    home.world
+        .input_ext(home.id, InputExt::Command { client: ClientId(1), request: RequestId(1), command, readable: None });
+    home.world.advance(3 * SECOND);
+    home.seek(StartPosition::Event(ids[0]));
+    assert_eq!(home.peek(), [2, 3]);
+}
+
+#[test]
 fn a_backfill_resumes_after_a_crash() {
     let mut home = Home::new();
     let other = home.neighbour();
