@@ -121,3 +121,8 @@ fn an_event_lives_while_it_waits() {
         assert_eq!((verdict.received, verdict.optional), (1, 0), "crash: {crash}: the event did not wait");
     }
 }
+
+#[test]
+fn a_proxy_stops_fetching_the_stream_of_an_earlier_incarnation() {
+    crate::run_file("testdata", "leaf-restarts-on-new-path.toml");
+}

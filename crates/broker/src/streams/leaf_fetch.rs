@@ -270,8 +270,19 @@ impl Streams {
     }
 
     /// Passes a message of a leaf broker's response on to the responses that wait for it.
-    pub(super) fn on_leaf_response(&mut self, origin: Origin, part: FetchResponse, net: &mut Network) {
+    pub(super) fn on_leaf_response(
+        &mut self,
+        origin: Origin,
+        incarnation: u64,
+        part: FetchResponse,
+        net: &mut Network,
+    ) {
         let Some(key) = self.leaf_fetches.key_of(origin, part.fetch_id, net) else { return };
+        if self.sources[origin].leaf_incarnation.is_some_and(|offered_in| offered_in != incarnation) {
+            // The leaf has restarted, and returned on a new path before its old one was found to be broken. It may no
+            // longer have the events that it offered, so fetching them would never end. It offers what it has again.
+            return self.stop_serving(origin, net);
+        }
         let version = self.interest_version_for(origin, net);
         let Some(fetch) = self.leaf_fetches.fetches.get_mut(&key) else { return };
         let is_first = fetch.incoming.heard_at.is_none();

@@ -163,7 +163,7 @@ impl Streams {
             }
             StreamMessage::FetchResponse(part) => self.sources[origin].delay = (part.at, part.age),
             StreamMessage::ReplayResponse(part) if named == Some(net.cx.identity.id) => {
-                self.on_leaf_response(origin, part, net)
+                self.on_leaf_response(origin, frame.id.incarnation, part, net)
             }
             StreamMessage::Feed(request) => self.feed_leaf(leaf, request, net),
             StreamMessage::Relay(request) => self.relay_to_leaf(leaf, request, net),
@@ -275,21 +275,26 @@ impl Streams {
         self.standby.remove(leaf);
         self.end_replays(ClientId(leaf.0), net);
         self.pacer.forget(leaf);
-        for origin in Stream::ALL.map(|stream| (leaf, stream)) {
-            self.end_audit(leaf, origin.1, net);
-            self.end_leaf_fetches(origin, net);
-            // Readers at the same position share their next fetch from the leaf.
-            self.advance_idle_readers(origin, net);
-            // Readers must learn that the leaf is gone, so that they can report it if it never returns.
-            let readers = self.sources[origin].readers.iter();
-            let readers: Vec<_> = readers.map(|(broker, reader)| (*broker, reader.invitation)).collect();
-            for (broker, invitation) in readers {
-                self.send_to_reader(broker, origin, StreamMessage::ProxyEnded { invitation }, net);
-            }
-            self.remove_readers_of(origin);
-            net.cx.timers.set(Timer::EvictEvents(origin), None);
-            self.sources.forget(origin);
+        for stream in Stream::ALL {
+            self.end_audit(leaf, stream, net);
+            self.stop_serving((leaf, stream), net);
         }
+    }
+
+    /// Stops being the proxy for one stream of a leaf broker.
+    pub(super) fn stop_serving(&mut self, origin: Origin, net: &mut Network) {
+        self.end_leaf_fetches(origin, net);
+        // Readers at the same position share their next fetch from the leaf.
+        self.advance_idle_readers(origin, net);
+        // Readers must learn that the leaf is gone, so that they can report it if it never returns.
+        let readers = self.sources[origin].readers.iter();
+        let readers: Vec<_> = readers.map(|(broker, reader)| (*broker, reader.invitation)).collect();
+        for (broker, invitation) in readers {
+            self.send_to_reader(broker, origin, StreamMessage::ProxyEnded { invitation }, net);
+        }
+        self.remove_readers_of(origin);
+        net.cx.timers.set(Timer::EvictEvents(origin), None);
+        self.sources.forget(origin);
     }
 
     /// Whether this broker has messages to itself, or to its leaves, waiting for the end of the current input.

@@ -119,7 +119,7 @@ pub(super) struct Source {
     pub(super) evicted: Option<(Position, Time)>,
     pub(super) readers: BTreeMap<BrokerId, Reader>,
     /// The leaf broker's incarnation, if this broker is its proxy.
-    leaf_incarnation: Option<u64>,
+    pub(super) leaf_incarnation: Option<u64>,
     /// Whether that leaf [skips](super::upstream) unwanted events, so that `events` may lack some.
     pub(super) is_partial: bool,
     /// Whether that leaf has been asked to hold back its new events.
