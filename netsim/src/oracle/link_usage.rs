@@ -14,6 +14,8 @@ use std::time::Duration;
 const MAX_OVERHEAD: f64 = 1.2;
 /// The bytes that each connection may use to synchronise link states, subscriptions and positions.
 const BYTES_PER_CONNECTION: u64 = 3_000;
+/// The events that each cut may cause to be sent again in each direction. The smallest send window holds this many.
+const EVENTS_PER_CUT: u64 = 2;
 /// The limit on the time for which links are intact until the last delivery, as a multiple of the needed time.
 const MAX_SLOWDOWN: f64 = 2.0;
 /// The round trips that each connection may use before events fill it.
@@ -101,13 +103,17 @@ impl World {
         let mut needed_time = Duration::ZERO;
         // The synchronisation after a new connection crosses the other links too.
         let connections = u64::from(usage.connections.values().copied().max().unwrap_or(1));
+        let cuts = u64::from(periods.saturating_sub(1));
+        let repeated = cuts * EVENTS_PER_CUT * usage.deliveries.values().copied().max().unwrap_or(0);
         for link in 0..self.link_count() {
             let Some(bandwidth) = self.net.edges[link].bandwidth else { continue };
             let directions = self.needed_bytes(link, &usage);
             let transfer_time = Duration::from_secs_f64(directions[0].max(directions[1]) as f64 / bandwidth as f64);
             needed_time = needed_time.max(transfer_time);
             let (needed, sent) = (directions[0] + directions[1], usage.bytes.get(&link).copied().unwrap_or(0));
-            if needed > 0 && sent > (needed as f64 * MAX_OVERHEAD) as u64 + connections * BYTES_PER_CONNECTION {
+            let used_directions = directions.iter().filter(|bytes| **bytes > 0).count() as u64;
+            let allowance = connections * BYTES_PER_CONNECTION + used_directions * repeated;
+            if needed > 0 && sent > (needed as f64 * MAX_OVERHEAD) as u64 + allowance {
                 let name = self.link_name(link);
                 self.complain(format!("too many bytes crossed a slow link: {sent} on {name}, which needed {needed}"));
             }

@@ -1,7 +1,7 @@
 //! Random schedules, and the faults that they are made of.
 
 use crate::run_clean;
-use enroute_netsim::{Explore, Report, Run, Scenario, schedule};
+use enroute_netsim::{Explore, Report, Run, Scenario, schedule, slow_link_schedule};
 
 fn explore(seeds: u64, first_seed: u64, brokers: usize) -> enroute_netsim::Explored {
     let explore = Explore { seeds, first_seed, brokers, failures: 1, shrink_runs: 0 };
@@ -16,6 +16,16 @@ fn random_schedules_break_nothing() {
     }
     let explored = explore(2, 30, 30);
     assert!(explored.is_good() && explored.total.received > 0, "{explored}");
+}
+
+/// In these seeds, one event takes longer than a round trip. The path has two slow links, or is cut six times.
+#[test]
+fn large_events_fill_slow_links_and_are_rarely_repeated() {
+    for seed in [778, 829, 963, 1896] {
+        let scenario = slow_link_schedule(seed, 1).expect("a good size");
+        let report = Run::new(scenario, seed).and_then(Run::run).expect("a good scenario");
+        assert!(report.is_good(), "seed {seed}: {report}");
+    }
 }
 
 #[test]

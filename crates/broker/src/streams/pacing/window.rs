@@ -91,8 +91,12 @@ impl SendWindow {
     }
 
     /// Whether another message may be sent. It may be larger than the room that is left.
+    ///
+    /// A message that fills the window alone may be followed by a second one. Otherwise only one link of the path
+    /// would be busy at a time.
     pub(super) fn has_room(&self) -> bool {
-        self.phase != Phase::Draining && self.sent - self.confirmed < self.limit()
+        let is_one_message = self.probes.len() == 1 && self.probed == self.sent;
+        self.phase != Phase::Draining && (self.sent - self.confirmed < self.limit() || is_one_message)
     }
 
     /// Admits any number of bytes, for a sender that will handle no further echo.
@@ -247,6 +251,19 @@ mod tests {
                 assert!(used > 0.9 && queued < limit, "{rate} B/s, {round_trip:?}: {used:.2} used, {queued:?} queued");
             }
         }
+    }
+
+    #[test]
+    fn the_window_admits_two_messages_of_any_size() {
+        let mut window = SendWindow::default();
+        window.on_probe_sent(0, Time::default());
+        window.on_echo(0, Time::default());
+        for number in 1..=2 {
+            assert!(window.has_room());
+            window.on_sent(100_000);
+            window.on_probe_sent(number, Time::default());
+        }
+        assert!(!window.has_room());
     }
 
     #[test]
