@@ -37,10 +37,12 @@ use std::cmp::Ordering;
 use std::fmt;
 
 mod raw;
+mod sorted;
 #[cfg(test)]
 mod tests;
 
 pub use raw::{RawAttribute, RawAttributes, RawText, RawValue};
+pub(crate) use sorted::SortedEncoder;
 
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 12;
@@ -105,6 +107,19 @@ impl Event {
     pub fn from_bytes(bytes: Bytes, limits: &Limits) -> Result<Event, EventError> {
         check(&bytes, limits)?;
         Ok(Event { bytes })
+    }
+
+    /// Creates an event from borrowed attributes in any order, which it sorts in place. Unlike a builder, this allocates
+    /// only the event.
+    ///
+    /// # Errors
+    /// See [`EventBuilder::build`].
+    pub fn from_attributes(
+        attributes: &mut [(&str, ValueRef<'_>)],
+        payload: &[u8],
+        limits: &Limits,
+    ) -> Result<Event, EventError> {
+        Event::encode(attributes, payload, limits)
     }
 
     /// Returns the wire encoding.

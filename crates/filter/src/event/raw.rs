@@ -42,6 +42,21 @@ pub struct RawText<'a> {
 }
 
 impl<'a> RawText<'a> {
+    /// The size of the result of [`RawText::padded`].
+    pub(crate) const PADDED_BYTES: usize = 16;
+
+    /// Returns the first `length` bytes of `rest`, which must be UTF-8.
+    #[inline(always)]
+    pub(crate) fn prefix(rest: &'a [u8], length: usize) -> RawText<'a> {
+        RawText { rest, length }
+    }
+
+    /// Returns a short text followed by arbitrary bytes. Copying a fixed size takes one move instead of a call.
+    #[inline(always)]
+    pub(crate) fn padded(self) -> Option<&'a [u8; RawText::PADDED_BYTES]> {
+        self.rest.first_chunk().filter(|_| self.length <= RawText::PADDED_BYTES)
+    }
+
     /// Returns the UTF-8 bytes.
     #[inline]
     pub fn as_bytes(self) -> &'a [u8] {

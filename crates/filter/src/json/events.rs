@@ -1,5 +1,6 @@
 //! Lenient reading of many JSON events, with warnings instead of errors wherever the event can still be used.
 
+use super::layout::FastPath;
 use super::{Fields, JsonError, JsonReader, Leaf, Strictness, Target, shortened};
 use crate::event::ENTRY_BYTES;
 use crate::{Event, Limit, Limits, Timestamp, TimestampError, ValueRef};
@@ -18,6 +19,9 @@ const MIN_DROPPABLE_STRING_BYTES: usize = 4 << 10;
 ///
 /// [Timestamp attributes](JsonReader::times) may also be epoch numbers; see [`Timestamp::from_epoch`].
 ///
+/// Use one reader for a whole stream. It remembers up to 1,024 keys, and reads records that repeat them several times
+/// faster.
+///
 /// ```
 /// # use enroute_filter::{JsonEvents, JsonReader};
 /// let mut events = JsonEvents::new(JsonReader { times: vec!["at".to_owned()], ..JsonReader::default() });
@@ -34,6 +38,7 @@ pub struct JsonEvents {
     reported: HashSet<(Discriminant<JsonWarning>, String)>,
     /// For each timestamp attribute: whether it has appeared, and whether it has been converted.
     times: Vec<(bool, bool)>,
+    pub(super) fast_path: FastPath,
 }
 
 /// The result of reading one JSON object.
@@ -215,7 +220,7 @@ impl JsonEvents {
     /// Creates a reader with the given settings.
     pub fn new(reader: JsonReader) -> JsonEvents {
         let times = vec![(false, false); reader.times.len()];
-        JsonEvents { reader, reported: HashSet::new(), times }
+        JsonEvents { reader, reported: HashSet::new(), times, fast_path: FastPath::new() }
     }
 
     /// Reads one JSON object.
@@ -238,7 +243,10 @@ impl JsonEvents {
 
     fn read_as(&mut self, text: &str, target: Target) -> Result<JsonEvent, JsonError> {
         let strictness = if self.reader.strict { Strictness::Strict } else { Strictness::Lenient };
-        let mut read = self.reader.read_in(text, strictness, target)?;
+        let mut read = match self.fast_path.read(&self.reader, text, target) {
+            Some(event) => JsonEvent { event, arrays: 0, left_out: 0, warnings: Vec::new() },
+            None => self.reader.read_in(text, strictness, target)?,
+        };
         for (name, (was_there, was_read)) in self.reader.times.iter().zip(&mut self.times) {
             if !*was_read && let Some(value) = read.event.get(name) {
                 *was_there = true;

@@ -9,6 +9,7 @@
 pub(crate) mod array;
 mod document;
 mod events;
+mod layout;
 mod output;
 mod repair;
 mod scanner;

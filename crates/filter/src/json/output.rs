@@ -2,17 +2,67 @@
 
 use super::array::{self, Parsed, push_json};
 use super::shape;
-use crate::{Event, ValueRef};
+use crate::{Event, RawText, RawValue as Scalar, ValueRef};
 use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde_json::ser::{CompactFormatter, Formatter};
 use serde_json::value::RawValue;
+use std::fmt::Write;
+
+/// An estimate of the punctuation and digits that a member needs besides its name and string.
+const TYPICAL_MEMBER_BYTES: usize = 12;
 
 impl Event {
     /// Serialises the attributes as one flat JSON object. Arrays are JSON arrays under their dotted names, and the
     /// [shape](Event::SHAPE) is omitted. Timestamps use RFC 3339, floats use the shortest form that round-trips, and
     /// NaN and infinities become null.
     pub fn to_json(&self) -> String {
-        // A map of JSON values under string keys always serialises.
-        serde_json::to_string(self).unwrap_or_default()
+        let mut json = Vec::new();
+        self.write_json(&mut json);
+        // Names and strings are UTF-8, and all else is ASCII.
+        String::from_utf8(json).unwrap_or_default()
+    }
+
+    /// Appends the result of [`Event::to_json`] to a buffer. This is faster than serialising the event with serde_json,
+    /// and gives the same bytes.
+    pub fn write_json(&self, out: &mut Vec<u8>) {
+        // One pass over all names and strings usually shows that each can be copied as it is.
+        let is_plain = !needs_escapes(self.text());
+        out.reserve(self.text().len() + TYPICAL_MEMBER_BYTES * self.attribute_count() + RawText::PADDED_BYTES);
+        out.push(b'{');
+        for (name, value) in self.raw_attributes() {
+            if let Scalar::String(string) = value
+                && (name.as_bytes().ends_with(b"[]") || name.as_bytes().ends_with(Event::SHAPE.as_bytes()))
+                && self.write_structure(name.to_str(), string.to_str(), out)
+            {
+                continue;
+            }
+            write_string(name, is_plain, out);
+            out.push(b':');
+            // Writing a scalar to memory cannot fail.
+            match value {
+                Scalar::String(value) => write_string(value, is_plain, out),
+                Scalar::Int(value) => _ = CompactFormatter.write_i64(out, value),
+                Scalar::Float(value) if value.is_finite() => _ = CompactFormatter.write_f64(out, value),
+                Scalar::Float(_) => _ = CompactFormatter.write_null(out),
+                Scalar::Bool(value) => _ = CompactFormatter.write_bool(out, value),
+                Scalar::Time(value) => _ = serde_json::to_writer(&mut *out, &value),
+            }
+            out.push(b',');
+        }
+        out.pop_if(|last| *last == b',');
+        out.push(b'}');
+    }
+
+    /// Writes an array as a member with its comma, or omits a shape. Returns `false` if the attribute is neither.
+    fn write_structure(&self, name: &str, string: &str, out: &mut Vec<u8>) -> bool {
+        let Some((name, text)) = self.as_array(name, ValueRef::String(string)) else {
+            return shape::is_shape(self, name);
+        };
+        write_string(name.into(), false, out);
+        out.push(b':');
+        out.extend_from_slice(text.as_bytes());
+        out.push(b',');
+        true
     }
 
     /// Returns the event as a JSON object on one line. The result is the first of these that exists:
@@ -63,7 +113,7 @@ impl Event {
                 out.push_str(&text);
             } else {
                 push_key(out, &name[prefix.len()..]);
-                push_json(out, &value);
+                push_value(out, value);
             }
             attributes = &attributes[count..];
         }
@@ -71,13 +121,50 @@ impl Event {
     }
 }
 
+/// The loop has no early exit, so that the compiler can vectorise it.
+fn needs_escapes(text: &[u8]) -> bool {
+    text.iter().fold(false, |found, &byte| found | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
+}
+
+/// Appends a JSON string. `is_plain` says that it is known to need no escapes.
+#[inline(always)]
+fn write_string(text: RawText<'_>, is_plain: bool, out: &mut Vec<u8>) {
+    if !is_plain && needs_escapes(text.as_bytes()) {
+        // Writing a string to memory cannot fail.
+        let _ = serde_json::to_writer(out, text.to_str());
+        return;
+    }
+    out.push(b'"');
+    let end = out.len() + text.length();
+    match text.padded() {
+        Some(padded) => out.extend_from_slice(padded),
+        None => out.extend_from_slice(text.as_bytes()),
+    }
+    out.truncate(end);
+    out.push(b'"');
+}
+
 /// Starts a member of the object that is open at the end of `out`.
 pub(super) fn push_key(out: &mut String, key: &str) {
     if !out.ends_with('{') {
         out.push(',');
     }
-    push_json(out, key);
+    push_value(out, ValueRef::String(key));
     out.push(':');
+}
+
+/// Appends a scalar as JSON. The most common ones need no temporary string.
+pub(super) fn push_value(out: &mut String, value: ValueRef<'_>) {
+    match value {
+        ValueRef::String(text) if !needs_escapes(text.as_bytes()) => {
+            out.push('"');
+            out.push_str(text);
+            out.push('"');
+        }
+        // Writing to a string cannot fail.
+        ValueRef::Int(value) => _ = write!(out, "{value}"),
+        _ => push_json(out, &value),
+    }
 }
 
 /// Removes the white space from a JSON object. Returns `None` for any other bytes.

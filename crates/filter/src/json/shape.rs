@@ -12,7 +12,7 @@
 //! gives no object a key twice, so a document never contradicts the attributes that filters and access rules saw.
 
 use super::array::{self, push_json};
-use super::output::push_key;
+use super::output::{push_key, push_value};
 use crate::{Event, Value, ValueRef};
 use enroute_tables::Order;
 use serde_json::Value as Json;
@@ -78,8 +78,10 @@ pub(super) fn restore(event: &Event, prefix: &str) -> Option<String> {
     // The recursion limit of serde_json also bounds that of `Restorer::object`.
     let members: Vec<Json> = serde_json::from_str(event.get(&[prefix, Event::SHAPE].concat())?.as_str()?).ok()?;
     let attributes = event.attributes().filter_map(|(name, value)| Some((name.strip_prefix(prefix)?, value)));
-    let unused = attributes.filter(|(name, _)| *name != Event::SHAPE).map(Some).collect();
-    let mut restorer = Restorer { unused, prefix: String::new(), document: String::new() };
+    let mut unused = Vec::with_capacity(event.attribute_count());
+    unused.extend(attributes.filter(|(name, _)| *name != Event::SHAPE).map(Some));
+    let mut restorer =
+        Restorer { unused, prefix: String::new(), document: String::with_capacity(event.text().len() * 2) };
     restorer.object(&members)?;
     restorer.unused.iter().all(Option::is_none).then_some(restorer.document)
 }
@@ -94,7 +96,7 @@ struct Restorer<'e> {
 
 impl<'e> Restorer<'e> {
     fn object(&mut self, members: &'e [Json]) -> Option<()> {
-        let mut keys = HashSet::with_capacity(members.len());
+        let mut keys = HashSet::with_capacity_and_hasher(members.len(), foldhash::fast::RandomState::default());
         self.document.push('{');
         for member in members {
             if !keys.insert(self.member(member)?) {
@@ -129,7 +131,7 @@ impl<'e> Restorer<'e> {
                 push_key(&mut self.document, array.unwrap_or(key));
                 match array {
                     Some(_) => self.document.push_str(&array::checked(value.as_str()?)?),
-                    None => push_json(&mut self.document, &value),
+                    None => push_value(&mut self.document, value),
                 }
                 Some(array.unwrap_or(key))
             }
