@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::OnceLock;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout, timeout_at};
 
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -58,6 +59,8 @@ pub(crate) struct BrokerOption {
     /// The interval of heartbeats between this client and its broker, from 1s to 60s [default: 5s]
     #[arg(long, value_name = "DURATION", env = "ENROUTE_KEEP_ALIVE", value_parser = keep_alive)]
     keep_alive: Option<Duration>,
+    #[arg(skip)]
+    runtime: Option<Handle>,
 }
 
 /// Records the subcommand, which is part of the default client name.
@@ -96,6 +99,12 @@ impl BrokerOption {
         BrokerOption { broker, ..self.clone() }
     }
 
+    /// Runs sessions on the command's own thread, which saves handing each event to another thread. The command must
+    /// never block that thread for seconds.
+    pub(crate) fn on_current_runtime(&self) -> BrokerOption {
+        BrokerOption { runtime: Some(Handle::current()), ..self.clone() }
+    }
+
     async fn session(&self, reconnect: bool) -> Result<Client, Failure> {
         let command = COMMAND.get().map_or("enroute", String::as_str);
         let name = self.client_name.clone().unwrap_or_else(|| format!("{command}[{}]", std::process::id()));
@@ -106,6 +115,9 @@ impl BrokerOption {
             brokers.fold(Builder::new(first), Builder::add_broker).software(software).reconnect(reconnect);
         if let Some(interval) = self.keep_alive {
             builder = builder.keep_alive(interval);
+        }
+        if let Some(runtime) = &self.runtime {
+            builder = builder.runtime(runtime.clone());
         }
         if let Some(dir) = &self.identity {
             builder = builder.keypair(read_identity(dir)?);

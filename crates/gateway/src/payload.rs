@@ -2,8 +2,11 @@
 
 use crate::problem::Problem;
 use bytes::Bytes;
-use enroute_filter::{Event, EventBuilder, JsonError, JsonEvents, JsonReader, JsonWarning, Limit, Value};
+use enroute_filter::{
+    Event, EventBuilder, JsonError, JsonEvent, JsonEvents, JsonReader, JsonWarning, Limit, Limits, Value,
+};
 use serde_json::value::RawValue;
+use std::cell::RefCell;
 use std::collections::HashSet;
 
 /// Maximum length of a text payload that becomes the attribute `value`.
@@ -40,6 +43,51 @@ pub(crate) struct Fields {
 /// The payload never makes the event invalid. Arrays get the space that the scalars leave, and the longest stay only in
 /// the payload. If even the scalars exceed a limit, no field becomes an attribute.
 pub(crate) fn event(attributes: Vec<Attribute>, payload: Bytes) -> Result<Converted, Problem> {
+    let base = may_have_fields(&payload).then(|| with(Event::builder(), &attributes).build().ok()).flatten();
+    match base.and_then(|base| extend(&base, &payload)) {
+        Some(event) => Ok(Converted { event, warning: None }),
+        None => fit(attributes, payload),
+    }
+}
+
+/// The fast path of [`event`], for attributes that are already encoded. Returns `None` if a field may have to be renamed
+/// or dropped.
+pub(crate) fn extend(base: &Event, payload: &[u8]) -> Option<Event> {
+    if payload.is_empty() || !may_have_fields(payload) {
+        return base.with_payload(payload, &Limits::default()).ok();
+    }
+    let text = trimmed(payload)?;
+    let fields = match text.as_bytes().first()? {
+        b'{' => read_repeated(text)?.event,
+        first if *first == b'[' || text.len() > MAX_VALUE_BYTES => return None,
+        _ => Event::builder().attribute("value", value(text)).build().ok()?,
+    };
+    let is_taken = |name: &str| {
+        is_reserved(name) || name.strip_suffix(Event::ARRAY_SUFFIX).is_some_and(|it| base.get(it).is_some())
+    };
+    if fields.attributes().any(|(name, _)| is_taken(name)) {
+        return None;
+    }
+    base.merged(&fields, payload).ok()
+}
+
+fn trimmed(payload: &[u8]) -> Option<&str> {
+    Some(std::str::from_utf8(payload).ok()?.trim_start_matches('\u{feff}').trim())
+}
+
+/// Reads an object with a reader that knows the keys of earlier payloads. That reader suppresses repeated warnings, so
+/// this returns `None` if an array was dropped.
+fn read_repeated(text: &str) -> Option<JsonEvent> {
+    thread_local! {
+        // A reader for each connection would cost memory for every idle device.
+        static READER: RefCell<JsonEvents> = RefCell::new(JsonEvents::new(JsonReader::default()));
+    }
+    let read = READER.with_borrow_mut(|reader| reader.read(text)).ok()?;
+    (read.arrays == 0).then_some(read)
+}
+
+/// The general path of [`event`], which renames and drops fields as necessary.
+pub(crate) fn fit(attributes: Vec<Attribute>, payload: Bytes) -> Result<Converted, Problem> {
     let mut fields = Fields::of(&payload);
     fields.rename_taken(&attributes);
     let plain = with(Event::builder().payload(payload), &attributes);
@@ -77,8 +125,7 @@ pub(crate) fn may_have_fields(payload: &[u8]) -> bool {
 
 impl Fields {
     pub(crate) fn of(payload: &[u8]) -> Fields {
-        let Ok(text) = std::str::from_utf8(payload) else { return Fields::default() };
-        let text = text.trim_start_matches('\u{feff}').trim();
+        let Some(text) = trimmed(payload) else { return Fields::default() };
         match text.as_bytes().first() {
             Some(b'{') => Fields::of_object(text),
             // The array is validated alone, so that text after it cannot add members to the object.
@@ -95,7 +142,7 @@ impl Fields {
     fn of_object(text: &str) -> Fields {
         let read = |text: &str| JsonEvents::new(JsonReader::default()).read(text);
         let mut fields = Fields::default();
-        let read = match read(text) {
+        let read = match read_repeated(text).map_or_else(|| read(text), Ok) {
             Err(JsonError::Limit(excess)) if excess.limit == Limit::Nesting => {
                 fields.has_unnamed = true;
                 read(&without_deep_arrays(text))
@@ -254,6 +301,26 @@ mod tests {
         assert_eq!(read(&"x".repeat(MAX_VALUE_BYTES + 1)), r#"{"topic":"a"}"#);
         let many: Vec<String> = (0..2_000).map(|n| format!("\"{n}\":{n}")).collect();
         assert_eq!(read(&format!("{{{}}}", many.join(","))), r#"{"topic":"a"}"#, "too many");
+    }
+
+    #[test]
+    fn the_fast_path_agrees_with_the_general_one() {
+        let keys = ["a", "topic", "topic.l1", "topic.l9", "topic.", "mqtt.qos", "payload.topic", "u", "value", "z"];
+        let long = format!("[{:?}]", "x".repeat(65_450));
+        let values = ["1", r#""x\n""#, "null", "[1]", r#"{"l1":2}"#, "NaN", "1e999", &long];
+        let objects = keys.iter().flat_map(|key| values.map(|value| format!(r#" {{"n":1,"{key}":{value}}}"#)));
+        let others = ["", " ", "21.5", "ON", "[1]", "[x", "{x", "{}", "\u{feff}{}", &long[1..]].map(str::to_owned);
+        let mut fast = 0;
+        for payload in objects.chain(others) {
+            for attributes in [topics::attributes("a/b").unwrap(), vec![("value".to_owned(), 1.into())]] {
+                let general = fit(attributes.clone(), payload.clone().into()).unwrap();
+                if let Some(event) = extend(&with(Event::builder(), &attributes).build().unwrap(), payload.as_bytes()) {
+                    assert_eq!((event, None), (general.event, general.warning), "{payload:.80}");
+                    fast += 1;
+                }
+            }
+        }
+        assert!(fast > 80, "{fast}");
     }
 
     #[test]

@@ -10,7 +10,6 @@ use crate::runtime::{Interrupts, current_thread};
 use clap::{ArgGroup, Args};
 use enroute_client::Client;
 use enroute_client::live::{Change, LiveQuery, Query, Source, Warning, ask_filter};
-use serde_json::value::RawValue;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
@@ -141,7 +140,7 @@ impl Run<'_> {
                 tell(format_args!("warning: {warning}"));
                 continue;
             }
-            self.printer.json(&RawValue::from_string(change.to_json()).context("cannot print a row")?).await?;
+            self.printer.line(|out| out.extend_from_slice(change.to_json().as_bytes())).await?;
             match (change, &self.options.table) {
                 (Change::Ready, _) if self.options.exit_when_ready && is_complete => return Ok(()),
                 (Change::Ready, _) if self.options.exit_when_ready => {

@@ -4,7 +4,7 @@ use crate::arguments;
 use crate::connection::{BrokerOption, close_session, connect_before};
 use crate::event_text::EventOptions;
 use crate::failure::Failure;
-use crate::output::{Content, Output, tell};
+use crate::output::{Output, tell};
 use crate::runtime::{Interrupts, current_thread};
 use clap::Args;
 use enroute_client::{Client, RequestError};
@@ -52,7 +52,8 @@ async fn print_answers(client: &Client, event: Event, until: Instant, options: &
     let mut answers = asked.map_err(|_| failed(&RequestError::TimedOut))?.map_err(|error| failed(&error.into()))?;
     while options.all || count == 0 {
         match timeout_at(until, answers.next()).await {
-            Ok(Ok(Some(answer))) => output.json(&Content { event: &answer, document: options.document })?,
+            Ok(Ok(Some(answer))) if options.document => output.line(answer.to_document())?,
+            Ok(Ok(Some(answer))) => output.line(answer.to_json())?,
             Ok(Ok(None)) => break,
             Ok(Err(error)) => return Err(failed(&error.into())),
             Err(_) => {

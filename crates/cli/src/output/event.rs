@@ -3,9 +3,7 @@
 use data_encoding::BASE64;
 use enroute_client::{Delivery, EventId};
 use enroute_filter::Event;
-use serde::ser::Error;
-use serde::{Serialize, Serializer};
-use serde_json::value::RawValue;
+use std::io::Write;
 use std::sync::Arc;
 
 /// The choice of `--full` and `--document`.
@@ -15,71 +13,55 @@ pub(crate) struct EventFormat {
     pub(crate) document: bool,
 }
 
-/// An event as one line of output.
-#[derive(Serialize)]
-#[serde(untagged)]
-pub(crate) enum EventLine<'a> {
-    Content(Content<'a>),
-    Full(FullEvent<'a>),
-}
-
-/// The flat attributes of an event, or its document.
-pub(crate) struct Content<'a> {
+/// An event with the fields that `--full` adds.
+pub(crate) struct EventLine<'a> {
+    pub(crate) id: EventId,
     pub(crate) event: &'a Event,
-    pub(crate) document: bool,
-}
-
-#[derive(Serialize)]
-pub(crate) struct FullEvent<'a> {
-    id: String,
-    subscriptions: &'a [Arc<str>],
+    pub(crate) subscriptions: &'a [Arc<str>],
     /// The number of earlier deliveries from a shared durable subscription.
-    #[serde(skip_serializing_if = "is_zero")]
-    tries: u8,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    attributes: Option<Content<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    document: Option<Content<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    payload: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    payload_base64: Option<String>,
+    pub(crate) tries: u8,
 }
 
 impl EventFormat {
-    pub(crate) fn line<'a>(
-        self,
-        id: EventId,
-        event: &'a Event,
-        subscriptions: &'a [Arc<str>],
-        tries: u8,
-    ) -> EventLine<'a> {
-        let content = Content { event, document: self.document };
+    /// Appends one JSON object. This avoids serde, because [`Event::write_json`] is much faster.
+    pub(crate) fn write(self, line: &EventLine<'_>, out: &mut Vec<u8>) {
         if !self.full {
-            return EventLine::Content(content);
+            return self.write_content(line.event, out);
         }
-        let (attributes, document) = if self.document { (None, Some(content)) } else { (Some(content), None) };
-        let bytes = event.payload();
-        let payload = std::str::from_utf8(&bytes).ok().map(str::to_owned);
-        let payload_base64 = payload.is_none().then(|| BASE64.encode(&bytes));
-        let id = id.to_string();
-        EventLine::Full(FullEvent { id, subscriptions, tries, attributes, document, payload, payload_base64 })
+        // Writing to memory cannot fail.
+        let _ = write!(out, r#"{{"id":"{}","subscriptions":"#, line.id);
+        let _ = serde_json::to_writer(&mut *out, line.subscriptions);
+        if line.tries > 0 {
+            let _ = write!(out, r#","tries":{}"#, line.tries);
+        }
+        out.extend_from_slice(if self.document { br#","document":"# } else { br#","attributes":"# });
+        self.write_content(line.event, out);
+        let payload = line.event.payload();
+        if let Ok(text) = std::str::from_utf8(&payload) {
+            out.extend_from_slice(br#","payload":"#);
+            let _ = serde_json::to_writer(&mut *out, text);
+        } else {
+            let _ = write!(out, r#","payload_base64":"{}""#, BASE64.encode_display(&payload));
+        }
+        out.push(b'}');
     }
 
-    pub(crate) fn delivery(self, delivery: &Delivery, redeliveries: u8) -> EventLine<'_> {
-        self.line(delivery.id, &delivery.event, &delivery.subscriptions, redeliveries)
+    pub(crate) fn text(self, line: &EventLine<'_>) -> String {
+        let mut json = Vec::new();
+        self.write(line, &mut json);
+        String::from_utf8_lossy(&json).into_owned()
     }
-}
 
-impl Serialize for Content<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+    fn write_content(self, event: &Event, out: &mut Vec<u8>) {
         match self.document {
-            true => RawValue::from_string(self.event.to_document()).map_err(S::Error::custom)?.serialize(serializer),
-            false => self.event.serialize(serializer),
+            true => out.extend_from_slice(event.to_document().as_bytes()),
+            false => event.write_json(out),
         }
     }
 }
 
-fn is_zero(tries: &u8) -> bool {
-    *tries == 0
+impl EventLine<'_> {
+    pub(crate) fn new(delivery: &Delivery, tries: u8) -> EventLine<'_> {
+        EventLine { id: delivery.id, event: &delivery.event, subscriptions: &delivery.subscriptions, tries }
+    }
 }

@@ -8,7 +8,7 @@ mod printer;
 mod progress;
 mod queue;
 
-pub(crate) use event::{Content, EventFormat};
+pub(crate) use event::{EventFormat, EventLine};
 pub(crate) use messages::{finish, tell};
 pub(crate) use printer::{Printer, reader_gone};
 pub(crate) use progress::Progress;

@@ -4,7 +4,6 @@ use super::blocking::BlockingWriter;
 use super::escape::escape_controls;
 use super::queue::Queue;
 use crate::failure::{Context, Failure};
-use serde::Serialize;
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
 use std::thread;
@@ -30,13 +29,14 @@ impl Printer {
         Ok(Printer { queue, buffer: Vec::new(), terminal: io::stdout().is_terminal() })
     }
 
-    /// Adds a line, and waits only if the queue is full. The line is kept if the wait is cancelled.
-    pub(crate) async fn json(&mut self, value: &impl Serialize) -> Result<(), Failure> {
+    /// Adds the line that `write` appends, and waits only if the queue is full. The line is kept if the wait is
+    /// cancelled.
+    pub(crate) async fn line(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Result<(), Failure> {
+        let start = self.buffer.len();
+        write(&mut self.buffer);
         if self.terminal {
-            let line = serde_json::to_string(value).map_err(|error| Failure::output(&error.into()))?;
-            self.buffer.extend_from_slice(escape_controls(&line).as_bytes());
-        } else {
-            serde_json::to_writer(&mut self.buffer, value).map_err(|error| Failure::output(&error.into()))?;
+            let line = self.buffer.split_off(start);
+            self.buffer.extend_from_slice(escape_controls(&String::from_utf8_lossy(&line)).as_bytes());
         }
         self.buffer.push(b'\n');
         if self.buffer.len() < BATCH_BYTES { Ok(()) } else { self.flush().await }

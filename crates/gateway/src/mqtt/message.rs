@@ -19,7 +19,7 @@ use crate::problem::Problem;
 use crate::{payload, topics};
 use bytes::Bytes;
 use data_encoding::BASE64;
-use enroute_filter::{Event, Limits, Value, ValueRef};
+use enroute_filter::{Event, Value, ValueRef};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::num::NonZeroU32;
@@ -60,9 +60,17 @@ pub(super) struct MessageConverter {
     pub(super) client: Option<i64>,
     /// The time by which messages are dated back.
     pub(super) age: Duration,
-    /// The last message without properties or payload fields. The next one usually differs only in its payload, and can
-    /// reuse the encoded attributes.
-    plain: Option<Box<(Publish, Event)>>,
+    /// The last message without properties. The next one usually differs only in its payload, and can reuse the encoded
+    /// attributes.
+    plain: Option<Box<PlainMessage>>,
+}
+
+/// A message without properties or payload, and its event.
+#[derive(Debug)]
+struct PlainMessage {
+    topic: Box<str>,
+    qos: QoS,
+    event: Event,
 }
 
 /// Returns microseconds since 1970, strictly increasing between calls.
@@ -76,18 +84,20 @@ pub(crate) fn now() -> i64 {
 impl MessageConverter {
     pub(super) fn event(&mut self, publish: &Publish) -> Result<Converted, Problem> {
         let is_plain = publish.properties.as_ref().is_none_or(is_plain) && !publish.retain && self.client.is_none();
-        if let Some(plain) = self.plain.as_deref().filter(|_| is_plain)
-            && (&plain.0.topic, plain.0.qos) == (&publish.topic, publish.qos)
-            && !payload::may_have_fields(&publish.payload)
-        {
-            return Ok(Converted { event: plain.1.with_payload(&publish.payload, &Limits::default())?, warning: None });
+        if !is_plain {
+            return payload::event(self.attributes(publish)?, publish.payload.clone());
         }
-        let Converted { event, warning } = payload::event(self.attributes(publish)?, publish.payload.clone())?;
-        if is_plain && !payload::may_have_fields(&publish.payload) {
-            let like = Publish { payload: Bytes::new(), properties: None, ..publish.clone() };
-            self.plain = Some(Box::new((like, event.with_payload(&[], &Limits::default()).unwrap_or(event.clone()))));
+        let plain = match self.plain.take() {
+            Some(plain) if *plain.topic == *publish.topic && plain.qos == publish.qos => plain,
+            _ => {
+                let event = payload::event(self.attributes(publish)?, Bytes::new())?.event;
+                Box::new(PlainMessage { topic: (*publish.topic).into(), qos: publish.qos, event })
+            }
+        };
+        match payload::extend(&self.plain.insert(plain).event, &publish.payload) {
+            Some(event) => Ok(Converted { event, warning: None }),
+            None => payload::fit(self.attributes(publish)?, publish.payload.clone()),
         }
-        Ok(Converted { event, warning })
     }
 
     fn attributes(&self, publish: &Publish) -> Result<Vec<(String, Value)>, Problem> {

@@ -7,7 +7,7 @@ use crate::commands::subscribe::any_of;
 use crate::connection::{BrokerOption, close_session, pending_brokers};
 use crate::failure::Failure;
 use crate::filter_text::Parameters;
-use crate::output::{EventFormat, Output, tell};
+use crate::output::{EventFormat, EventLine, Output, tell};
 use crate::table::counted;
 use clap::{Args, Subcommand};
 use enroute_client::{
@@ -259,7 +259,12 @@ async fn peek(target: &Target, handle: DurableHandle, count: u32, format: EventF
     let events = handle.peek(count).await.map_err(|error| target.failed("peek at", &error))?;
     let (mut output, names) = (Output::new(), [handle.name().into()]);
     for waiting in &events {
-        output.json(&format.line(waiting.id, &waiting.event, &names, 0))?;
+        output.line(format.text(&EventLine {
+            id: waiting.id,
+            event: &waiting.event,
+            subscriptions: &names,
+            tries: 0,
+        }))?;
     }
     output.flush()?;
     if events.len() < count as usize

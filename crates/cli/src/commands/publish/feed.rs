@@ -10,11 +10,11 @@ use enroute_filter::{Event, JsonError, JsonEvents, JsonReader, JsonWarning, Limi
 use std::thread;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-/// A batch is sent when it reaches either limit, or when reading would block.
-const BATCH_ITEMS: usize = 64;
+/// A batch is sent when it reaches either limit, or when reading may block. Each batch costs a thread wake-up.
+const BATCH_ITEMS: usize = 512;
 const BATCH_BYTES: usize = 256 << 10;
 /// The number of batches that are read ahead.
-const READ_AHEAD_BATCHES: usize = 16;
+const READ_AHEAD_BATCHES: usize = 4;
 
 /// The characters of context shown on each side of an error.
 const EXCERPT_CHARS: usize = 30;
@@ -93,19 +93,25 @@ impl Batch {
     fn flush(&mut self) {
         if !self.items.is_empty() {
             self.bytes = 0;
+            let next = Vec::with_capacity(self.items.len());
             // Sending fails only if the command has ended.
-            let _ = self.sender.blocking_send(std::mem::take(&mut self.items));
+            let _ = self.sender.blocking_send(std::mem::replace(&mut self.items, next));
         }
     }
 }
 
-/// Reads the whole input, and flushes the batch before blocking.
+/// Reads the whole input, and flushes the batch before it waits for a pipe.
 fn read(mut source: Source, read_options: ReadOptions, batch: &mut Batch) -> Result<(), Failure> {
     let mut records = Records::begin(&mut source, &read_options)?;
     let mut events = JsonEvents::new(read_options.reader.clone());
-    let mut is_empty = true;
+    let (mut is_empty, is_file) = (true, source.is_file());
     while !batch.sender.is_closed() {
-        let record = records.next(&mut || batch.flush()).context("cannot read the rest of the input")?;
+        let mut before_wait = || {
+            if !is_file {
+                batch.flush();
+            }
+        };
+        let record = records.next(&mut before_wait).context("cannot read the rest of the input")?;
         let Some(record) = record else { break };
         is_empty = false;
         let item = to_event(record, &mut events, &read_options, batch);

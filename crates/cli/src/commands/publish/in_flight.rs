@@ -4,10 +4,15 @@ use enroute_broker::{Mode, Receipt};
 use enroute_client::{Client, ClientError, Publication, Publisher};
 use enroute_filter::Event;
 use std::collections::VecDeque;
-use std::future::pending;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
 
 const MAX_EVENTS: usize = 1024;
 const MAX_BYTES: usize = 16 << 20;
+
+/// The line of an event, the event, and its receipt.
+pub(super) type Answered = (u64, Event, Result<Receipt, ClientError>);
 
 /// The events in flight, in order. Each is kept so that it can be resent.
 #[derive(Default)]
@@ -58,11 +63,19 @@ impl InFlight {
     }
 
     /// Waits for the oldest event's receipt, and removes the event. Cancel safe. Never returns if nothing is in flight.
-    pub(super) async fn first(&mut self) -> (u64, Event, Result<Receipt, ClientError>) {
-        let Some(first) = self.events.front_mut() else { return pending().await };
-        let (line, event, receipt) = (first.line, first.event.clone(), (&mut first.receipt).await);
-        self.events.pop_front();
+    pub(super) async fn first(&mut self) -> Answered {
+        poll_fn(|context| self.poll_first(context).map_or(Poll::Pending, Poll::Ready)).await
+    }
+
+    /// Removes the oldest event if its receipt has arrived.
+    pub(super) fn try_first(&mut self) -> Option<Answered> {
+        self.poll_first(&mut Context::from_waker(Waker::noop()))
+    }
+
+    fn poll_first(&mut self, context: &mut Context<'_>) -> Option<Answered> {
+        let Poll::Ready(receipt) = Pin::new(&mut self.events.front_mut()?.receipt).poll(context) else { return None };
+        let PendingEvent { line, event, .. } = self.events.pop_front()?;
         self.bytes -= event.as_bytes().len();
-        (line, event, receipt)
+        Some((line, event, receipt))
     }
 }

@@ -29,7 +29,7 @@ use enroute_broker::{Mode, Receipt, Refusal, RejectionKind};
 use enroute_client::{Client, ClientError};
 use enroute_filter::{Event, Filter, JsonReader};
 use feed::{Feed, Item, ReadOptions};
-use in_flight::InFlight;
+use in_flight::{Answered, InFlight};
 use rate_limit::RateLimit;
 use records::Format;
 use resume::{Producer, Skipped};
@@ -145,7 +145,8 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let feed = Feed::start(source, read_options)?;
     current_thread(async {
         let mut interrupts = Interrupts::new()?;
-        let client = interrupts.interruptible(connect(&options.broker, producer.as_ref(), filters)).await?;
+        let broker = options.broker.on_current_runtime();
+        let client = interrupts.interruptible(connect(&broker, producer.as_ref(), filters)).await?;
         let (named, skipped) = match &producer {
             Some(producer) => Some(interrupts.interruptible(producer.begin(&client)).await?).unzip(),
             None => (None, None),
@@ -211,7 +212,7 @@ impl Publisher {
             tokio::select! {
                 // Resend failed events before sending new ones.
                 biased;
-                (line, event, receipt) = self.in_flight.first() => more &= self.handle_receipt(line, event, receipt).await?,
+                first = self.in_flight.first() => more &= self.handle_receipts(first).await?,
                 item = next(&mut self.feed, &self.rate_limit), if more && self.in_flight.has_room() => match item {
                     None => more = false,
                     Some(item) => more = self.publish_batch(item).await?,
@@ -258,6 +259,16 @@ impl Publisher {
             }
             Item::Failed(failure) => Err(failure),
         }
+    }
+
+    /// Handles a receipt and all others that have arrived. Returns whether to continue.
+    async fn handle_receipts(&mut self, first: Answered) -> Result<bool, Failure> {
+        let (mut next, mut more) = (Some(first), true);
+        while let Some((line, event, receipt)) = next {
+            more &= self.handle_receipt(line, event, receipt).await?;
+            next = self.in_flight.try_first();
+        }
+        Ok(more)
     }
 
     /// Handles an event's receipt, and returns whether to continue. An event that was lost with its connection is

@@ -13,7 +13,7 @@ pub(crate) use options::Options;
 use crate::commands::durable::open;
 use crate::connection::{close_session, connect_before, report_notices_until_refused, subscribe_all};
 use crate::failure::Failure;
-use crate::output::{Printer, reader_gone, tell};
+use crate::output::{EventLine, Printer, reader_gone, tell};
 use crate::runtime::{Interrupts, current_thread};
 use acks::{Acks, round_trip};
 use enroute_client::{Client, Delivery, DurableHandle, ResumeToken};
@@ -242,7 +242,7 @@ impl Subscriber<'_> {
             file.mark_changed();
         }
         let redeliveries = self.source.as_ref().map_or(0, Source::redeliveries);
-        self.printer.json(&self.options.format().delivery(delivery, redeliveries)).await
+        self.printer.line(|out| self.options.format().write(&EventLine::new(delivery, redeliveries), out)).await
     }
 
     /// Fails if the programs of `--exec` or `--reply` have left work undone.

@@ -3,7 +3,7 @@
 use super::acks::Acks;
 use super::source::ended;
 use crate::failure::{Context, Failure};
-use crate::output::{EventFormat, tell};
+use crate::output::{EventFormat, EventLine, tell};
 use crate::table::counted;
 use enroute_client::{EventId, Message, SharedSubscription};
 use std::collections::BTreeSet;
@@ -78,18 +78,16 @@ impl Handler {
                 }
                 message = shared.next() => message,
             };
-            self.start(message.ok_or_else(|| ended(shared.ended()))?)?;
+            self.start(message.ok_or_else(|| ended(shared.ended()))?);
             *remaining = remaining.map(|remaining| remaining - 1);
         }
         Ok(())
     }
 
-    fn start(&mut self, message: Message) -> Result<(), Failure> {
-        let input = serde_json::to_string(&self.format.delivery(&message, message.redeliveries()))
-            .context("cannot encode an event")?;
+    fn start(&mut self, message: Message) {
+        let input = self.format.text(&EventLine::new(&message, message.redeliveries()));
         let (program, time_limit) = (self.program.clone(), self.time_limit);
         self.running.spawn(async move { (message, execute(&program, input, time_limit).await) });
-        Ok(())
     }
 
     /// Acknowledges or rejects the event of a finished program.

@@ -100,6 +100,12 @@ impl<'c> Batch<'c> {
         let publication = self.client.publish_as_nowait(self.mode, event).await;
         let publication = publication.map_err(|error| Problem::from(error).with("line", line))?;
         self.open.push_back((line, Pending::Plain(publication)));
+        // Polling for a receipt takes the session's lock, so it is not done for every event.
+        if self.open.len() > MAX_PENDING_RECEIPTS { self.collect_available().await } else { Ok(()) }
+    }
+
+    /// Collects the receipts that have arrived, and waits only while too many are outstanding.
+    pub(crate) async fn collect_available(&mut self) -> Result<(), Problem> {
         self.collect_receipts(MAX_PENDING_RECEIPTS).await
     }
 

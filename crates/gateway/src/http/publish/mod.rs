@@ -193,6 +193,10 @@ async fn add_all(batch: &mut Batch<'_>, mut reader: Reader, records: &mut Record
         let (event, warnings) = reader.read(&record).map_err(|problem| problem.with("line", line))?;
         batch.warn(warnings);
         batch.add(line, event, None).await?;
+        // A refusal must also end a body that arrives slowly.
+        if record.follows_read {
+            batch.collect_available().await?;
+        }
     }
     if let Reader::Json { reader, .. } = reader {
         batch.warn(reader.events.unread_times().iter().map(ToString::to_string));

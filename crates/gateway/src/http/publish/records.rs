@@ -32,6 +32,8 @@ pub(crate) struct Record<'r> {
     /// The line on which the object starts, counted from 1.
     pub(crate) line: u64,
     pub(crate) json: &'r str,
+    /// Whether the object is the first of a chunk, so that time may have passed since the previous one.
+    pub(crate) follows_read: bool,
 }
 
 impl Records {
@@ -41,14 +43,16 @@ impl Records {
 
     /// Returns the next object, or `None` at the end of the body.
     pub(crate) async fn next(&mut self) -> Result<Option<Record<'_>>, Problem> {
+        let mut follows_read = false;
         let (line, object) = loop {
             match self.objects.find()? {
                 Some(found) => break found,
                 None if self.is_over => return self.objects.end().map(|()| None),
                 None => self.read().await?,
             }
+            follows_read = true;
         };
-        Ok(Some(Record { line, json: &self.objects.text[object] }))
+        Ok(Some(Record { line, json: &self.objects.text[object], follows_read }))
     }
 
     async fn read(&mut self) -> Result<(), Problem> {
@@ -114,7 +118,7 @@ impl Objects {
         let end = self.scanner.find_end(rest).map(|end| end + usize::from(self.scanner.is_broken()));
         let scanned = &rest[..end.unwrap_or(rest.len())];
         self.at += scanned.len();
-        self.line += scanned.iter().filter(|&&byte| byte == b'\n').count() as u64;
+        self.line += memchr::memchr_iter(b'\n', scanned).count() as u64;
         if self.at - open.begin > MAX_OBJECT_BYTES {
             return Err(open.too_long());
         }
