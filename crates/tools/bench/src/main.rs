@@ -56,6 +56,8 @@ enum Command {
     Restart(restart::Options),
     /// Measure filtered replays of a year of flights, before and after a broker restart
     Replay(replay::Options),
+    /// Measure the CPU time of publishing and receiving JSON, optionally beside another build
+    Json(enroute_bench::json::Options),
     /// Measure the longest steps of a broker's core, with the largest filters and events
     Steps,
     /// Run one child process of `forward`
@@ -189,6 +191,7 @@ fn run(command: Command) -> Result<(), String> {
         Command::Restart(options) => restart::run(&options),
         Command::Replay(options) => replay::run(&options),
         Command::Place(options) => placing::run(&options),
+        Command::Json(options) => enroute_bench::json::run(&options),
         Command::Steps => steps::run(),
         Command::ForwardRole(options) => forward::play(&options),
     }

@@ -2,6 +2,7 @@
 
 pub mod arrays;
 pub mod filtering;
+pub mod json;
 pub mod mqtt;
 pub mod placing;
 pub mod replay;
