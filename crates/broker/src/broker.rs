@@ -9,8 +9,8 @@ use crate::recipients::Recipients;
 use crate::retained::Retained;
 use crate::streams::Streams;
 use crate::{
-    BrokerId, ClientId, Config, ConfigExt, Identity, Input, InputExt, Insertions, Interested, LinkId, LinkState,
-    Members, Mode, Neighbour, Output, OutputExt, Purpose, Time,
+    BrokerId, ClientId, Config, ConfigExt, Handles, Identity, Input, InputExt, Insertions, Interested, LinkId,
+    LinkState, Members, Mode, Neighbour, Output, OutputExt, Purpose, Time,
 };
 use enroute_filter::{Event, Filter};
 use std::borrow::Cow;
@@ -127,6 +127,21 @@ impl Broker {
     /// The filter of a pending [`Output::Fetch`], if the driver may omit entries from its result. That is optional.
     pub fn read_filter(&self, read: u64) -> Option<crate::ReadFilter> {
         self.streams.storage.read_filter(read)
+    }
+
+    /// Lets the deliveries to a client list [`Handles`] instead of names, which is much faster if an event matches many
+    /// subscriptions. Call this after [`Input::ClientConnected`] and before the client's first subscription.
+    ///
+    /// Such a delivery is an [`Output::Deliver`] without names, so that it keeps its order among the other outputs. The
+    /// driver must call [`Broker::next_handles`] once for each, even if it discards the delivery.
+    pub fn use_handles(&mut self, client: ClientId) {
+        self.local.clients.use_handles(client);
+    }
+
+    /// Takes the handles for the next [`Output::Deliver`] without names. See [`Broker::use_handles`].
+    #[inline]
+    pub fn next_handles(&mut self) -> Option<Handles> {
+        self.local.clients.handles.pop_front()
     }
 
     /// The best batch size for [`Broker::prefetch_subscriptions`]. The memory of such a batch stays in the CPU cache.
@@ -382,6 +397,21 @@ mod tests {
             all.extend(out);
         }
         assert_eq!(format!("{all:?}"), handle(&mut broker(), &inputs));
+    }
+
+    #[test]
+    fn only_the_first_delivery_of_a_batch_defines_a_handle() {
+        let mut broker = broker();
+        handle(&mut broker, &[Input::ClientConnected { client: ClientId(1) }]);
+        broker.use_handles(ClientId(1));
+        handle(&mut broker, &[subscribe("a", "n >= 0"), subscribe("b", "n >= 10"), publish(0)]);
+        let inputs: Vec<Input> = (0..40).map(publish).collect();
+        broker.match_batch(&inputs, 2);
+        assert_eq!(broker.local.clients.index.cached_results(), 40);
+        handle(&mut broker, &inputs);
+        let handles = std::iter::from_fn(|| broker.next_handles());
+        let counts: Vec<_> = handles.map(|it| (it.matching.iter().sum::<u32>(), it.definitions.len())).collect();
+        assert_eq!((counts[0], &counts[1..]), ((1, 2), &[(1, 0); 29][..]));
     }
 
     #[test]

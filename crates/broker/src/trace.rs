@@ -6,7 +6,7 @@ use crate::envelope::reserved::PARENT;
 use crate::interest::{FilterSet, Network};
 use crate::status::abbreviate;
 use crate::subscribers::Subscription;
-use crate::{BrokerId, BrokerTrace, LinkId, SubscriptionTrace, Verdict};
+use crate::{BrokerId, BrokerTrace, ClientId, LinkId, SubscriptionTrace, Verdict};
 use enroute_filter::{Conjunction, Event, Test, Timestamp, Value, ValueRef, ValueSet};
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -97,7 +97,7 @@ impl<'e> Tracer<'e> {
     fn subscription(
         &mut self,
         wants: bool,
-        Subscription { client, name, filter, .. }: &Subscription,
+        (client, Subscription { name, filter, .. }): (ClientId, &Subscription),
     ) -> (Distance, SubscriptionTrace) {
         let conjunctions = filter.conjunctions().iter().take(self.left.max(1));
         let (distance, verdict) = self.verdict(wants, conjunctions.cloned());
@@ -107,13 +107,13 @@ impl<'e> Tracer<'e> {
     /// Traces all matching subscriptions and the nearest misses.
     pub(super) fn subscriptions<'a>(
         &mut self,
-        matching: Vec<&Subscription>,
-        all: impl Iterator<Item = &'a Subscription>,
+        matching: Vec<(ClientId, &Subscription)>,
+        all: impl Iterator<Item = (ClientId, &'a Subscription)>,
     ) -> Vec<SubscriptionTrace> {
         let matching = matching.into_iter().take(MAX_LISTED).map(|one| self.subscription(true, one));
         let matching: Vec<_> = matching.collect();
-        let others = all.filter(|other| !other.filter.matches(self.event)).take(self.left.max(MAX_NEAR_MISSES));
-        let others: Vec<&Subscription> = others.collect();
+        let others = all.filter(|(_, other)| !other.filter.matches(self.event)).take(self.left.max(MAX_NEAR_MISSES));
+        let others: Vec<_> = others.collect();
         let mut close: Vec<_> = others.into_iter().map(|one| self.subscription(false, one)).collect();
         close.sort_by_key(|(distance, _)| *distance);
         close.truncate(MAX_NEAR_MISSES);

@@ -9,6 +9,7 @@ mod control_batch;
 mod dead_letter;
 mod denial;
 mod extension;
+mod handles;
 mod leaf_message;
 mod live;
 mod message;
@@ -34,6 +35,7 @@ pub use extension::{
     SessionState, session_delivery,
 };
 pub use extension::{RetainedPage, RetainedQuery, RetainedStatus};
+pub use handles::Handles;
 pub use leaf_message::{Attach, Detach, LeafMessage, MAX_PATH};
 pub use live::{
     ASK_ATTRIBUTE, READER_ATTRIBUTE, TABLE_ATTRIBUTE, ask_filter, guard_tables, is_table_event, names_table,

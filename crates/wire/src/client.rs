@@ -18,7 +18,7 @@
 //! | publish as | request number, eight bytes; purpose, one byte: 1 reliable, 2 durable, 3 durable and numbered, 4 request, 5 reply; for 3 and 4 the sequence number or token, eight bytes, and for 5 the id of the request, 24 bytes; the event |
 //! | gap | the id of the event before the gap and of its last event, 24 bytes each |
 //! | keep-alive | empty |
-//! | delivery | event id, 24 bytes; number of names, varint; each name: length as varint, text; the event |
+//! | delivery | event id, 24 bytes; number of names, varint; each name: length as varint, text; the event. From version 4 on, it may [list handles](crate::HandleDelivery) instead |
 //! | durable delivery | position to acknowledge, 16 bytes; whether the event is durable, one byte: 0 or 1; age in microseconds, eight bytes; number of earlier deliveries, one byte; then as a delivery |
 //! | answer | id of the request, 24 bytes; the event, or nothing if no more replies will follow |
 //! | taken-over subscription, caught-up subscription | the subscription's name |

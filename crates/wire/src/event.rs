@@ -207,7 +207,7 @@ pub(crate) fn read_event_bytes(kind: Kind, reader: Reader) -> Result<Bytes, Wire
     Ok(event)
 }
 
-pub(crate) fn check_event(kind: Kind, event: &Bytes) -> Result<(), WireError> {
+pub(crate) fn check_event(kind: Kind, event: &[u8]) -> Result<(), WireError> {
     let (found, limit) = (event.len(), MAX_EVENT);
     if found <= limit { Ok(()) } else { Err(WireError::TooLong { kind, found, limit }) }
 }

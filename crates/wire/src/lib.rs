@@ -44,6 +44,7 @@ mod event;
 mod extension;
 mod fast_path;
 mod frame;
+mod handles;
 mod hello;
 mod layout;
 mod link;
@@ -66,6 +67,7 @@ pub use extension::{
     ClientFrameExt, NOTIFICATION, ServerFrameExt, decode_reply_ext, encode_command_ext, encode_keep_alive,
 };
 pub use frame::{Frame, FrameReader, Kind, Traffic, first_frame_size};
+pub use handles::{HandleDelivery, encode_handle_delivery, handle_delivery_size, keep_definitions};
 pub use hello::{DataHello, Hello, HelloAck, HelloRefused, MAX_HELLO, RefusalCode, VersionRange};
 pub use link::{LinkFeatures, LinkFrame, MAX_BLOCK_BYTES};
 pub use mac::{hash_of_part, mac_input, verify_mac};
@@ -74,8 +76,8 @@ pub use signed::{Claim, SIGNATURE, VerifyError, check_record, seal_link_state, s
 pub use text::{MAX_TEXT, ShortText};
 pub use versions::{
     BROKER_VERSIONS, CLIENT_VERSIONS, MAX_V1_ATTRIBUTES, can_encode, check_command, filter_for, refusal_for,
-    supports_extensions, supports_keepalive, supports_loss_reports, supports_narrowing, supports_reliable,
-    supports_signatures, supports_traces,
+    supports_extensions, supports_handles, supports_keepalive, supports_loss_reports, supports_narrowing,
+    supports_reliable, supports_signatures, supports_traces,
 };
 
 /// Old name of [`mac_input`].

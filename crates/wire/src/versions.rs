@@ -6,6 +6,7 @@
 //! | 1 | everything not listed below | everything not listed below |
 //! | 2 | events with [many attributes](can_encode); [signed records](supports_signatures) | events with many attributes; [heartbeats](supports_keepalive) in both directions; [loss reports](supports_loss_reports); [reliable and durable events, request-reply](supports_reliable); [traces](supports_traces); [groups, durable subscriptions, and filters with expressions](check_command); [access rules](refusal_for) |
 //! | 3 | not used | [extension commands](supports_extensions); [filters in encoding 3](filter_for), such as array tests |
+//! | 4 | not used | [subscription handles](supports_handles) in deliveries |
 //!
 //! A new version needs a row in this table, and a function that tells senders whether the peer supports the feature.
 
@@ -16,7 +17,7 @@ use enroute_protocol::{Command, Refusal};
 /// The versions of the protocol between brokers that this crate speaks.
 pub const BROKER_VERSIONS: VersionRange = VersionRange { min: 1, max: 2 };
 /// The versions of the client protocol that this crate speaks.
-pub const CLIENT_VERSIONS: VersionRange = VersionRange { min: 1, max: 3 };
+pub const CLIENT_VERSIONS: VersionRange = VersionRange { min: 1, max: 4 };
 
 /// The most attributes that an event may have in version 1 of both protocols.
 pub const MAX_V1_ATTRIBUTES: u16 = 256;
@@ -52,6 +53,12 @@ pub const fn supports_reliable(version: u16) -> bool {
 /// Whether this version of the client protocol carries [extension frames](crate::ClientFrameExt).
 pub const fn supports_extensions(version: u16) -> bool {
     version >= 3
+}
+
+/// Whether a delivery may list its subscriptions by [handle](crate::HandleDelivery) in this version of the client
+/// protocol.
+pub const fn supports_handles(version: u16) -> bool {
+    version >= 4
 }
 
 /// Whether this version of the client protocol has [traces](crate::ClientFrame::Trace).

@@ -425,6 +425,7 @@ impl World {
             }
             handle(core, self.now, &mut outputs);
         }
+        self.resolve_handles(host, &mut outputs);
         let outputs_ext = self.hosts[host].core.as_mut().map(Broker::take_outputs_ext).unwrap_or_default();
         if outputs_ext.iter().any(|output| matches!(output, OutputExt::Release { .. })) {
             self.oracle.durable.release_keys(host);

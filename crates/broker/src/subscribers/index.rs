@@ -1,20 +1,17 @@
 //! One matcher for the subscriptions of clients and the filters of leaves.
 
 use super::insertions::DeferredMatcher;
+use super::owners::{Holder, Owners, Receiver};
 use crate::common::{MatchCache, PeerIndex};
 use crate::envelope::has_tests;
 use crate::interest::Subscribed;
 use crate::{ClientId, LinkId, Time};
-use enroute_filter::{Conjunction, Event, Filter, RawText};
+use enroute_filter::{Conjunction, Event, Filter};
 use enroute_matcher::{Owner, Scratch, SubscriptionId};
-use enroute_tables::{Order, Pages, prefetch};
-use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Index;
 use std::sync::Arc;
 
-/// Up to this many matches of one event are sorted without an allocation.
-const INLINE_MATCHES: usize = 16;
 /// The number of subscriptions per client whose list of names is prebuilt.
 const MAX_PREBUILT_NAMES: usize = 1024;
 /// A time after the creation of every subscription.
@@ -23,7 +20,6 @@ pub(crate) const ANY_TIME: Time = Time(u64::MAX);
 /// A client's subscription.
 #[derive(Debug)]
 pub(crate) struct Subscription {
-    pub(crate) client: ClientId,
     pub(crate) name: Name,
     pub(crate) created_at: Time,
     pub(crate) filter: Filter,
@@ -52,7 +48,7 @@ impl Name {
     }
 
     #[inline]
-    fn to_list(&self) -> Arc<[Arc<str>]> {
+    pub(super) fn to_list(&self) -> Arc<[Arc<str>]> {
         match self {
             Name::Prebuilt(list) => Arc::<[_; 1]>::clone(list),
             Name::Bare(name) => Arc::new([name.clone()]),
@@ -76,7 +72,7 @@ impl Slot {
     }
 
     /// The slot for a matcher id, or `None` if the id is a leaf's.
-    fn of(id: SubscriptionId) -> Option<Slot> {
+    pub(super) fn of(id: SubscriptionId) -> Option<Slot> {
         id.0.is_multiple_of(2).then_some(Slot((id.0 / 2) as u32))
     }
 }
@@ -84,14 +80,6 @@ impl Slot {
 /// The filters of leaves have the odd ids of the matcher.
 fn leaf_matcher_id(id: SubscriptionId) -> SubscriptionId {
     SubscriptionId(2 * id.0 + 1)
-}
-
-/// A recipient of an event.
-pub(crate) enum Receiver {
-    /// A client, with the sorted names of its matching subscriptions.
-    Client(ClientId, Arc<[Arc<str>]>),
-    /// The leaf on a link. It can occur several times.
-    Leaf(LinkId),
 }
 
 /// See the [module documentation](self).
@@ -104,67 +92,15 @@ pub(crate) struct SubscriptionIndex {
     cache: MatchCache<Receiver>,
     /// A reusable buffer for the matcher's result.
     matching: Vec<SubscriptionId>,
-}
-
-/// Maps the ids in the matcher to subscriptions and leaves.
-#[derive(Default)]
-struct Owners {
-    subscriptions: Pages<Option<Subscription>>,
-    leaves: BTreeMap<SubscriptionId, LinkId>,
-}
-
-impl Owners {
-    /// The subscription for a matcher id, or `None` if the id is a leaf's.
-    fn subscription(&self, id: SubscriptionId) -> Option<&Subscription> {
-        self.subscriptions[Slot::of(id)?.0].as_ref()
-    }
-
-    /// Calls `each` with the recipients for the matching ids. Each client occurs once and in order, with its
-    /// subscriptions that existed at `latest`.
-    fn receivers(&self, matching: &[SubscriptionId], latest: Time, mut each: impl FnMut(Receiver)) {
-        if let [only] = matching
-            && let Some(it) = self.subscription(*only).filter(|it| it.created_at <= latest)
-        {
-            return each(Receiver::Client(it.client, it.name.to_list()));
-        }
-        for slot in matching.iter().filter_map(|id| Slot::of(*id)) {
-            prefetch(&self.subscriptions[slot.0]);
-        }
-        // Each entry has room for the first bytes of its name, which decide nearly all comparisons.
-        let mut names = SmallVec::<[_; INLINE_MATCHES]>::with_capacity(matching.len());
-        for id in matching {
-            match self.subscription(*id) {
-                Some(it) if it.created_at <= latest => names.push((it.client, 0, &it.name)),
-                Some(_) => {}
-                None => each(Receiver::Leaf(self.leaves[id])),
-            }
-        }
-        if names.len() > INLINE_MATCHES {
-            // Separate passes let the cache misses of many names overlap.
-            let texts: Vec<&str> = names.iter().map(|(_, _, name)| &**name.text()).collect();
-            for first in texts.iter().filter_map(|text| text.as_bytes().first()) {
-                prefetch(first);
-            }
-            for ((_, head, _), text) in names.iter_mut().zip(texts) {
-                *head = RawText::from(text).head().swap_bytes();
-            }
-        }
-        names.order_by(|a, b| (a.0, a.1).cmp(&(b.0, b.1)).then_with(|| a.2.text().cmp(b.2.text())));
-        for names in names.chunk_by(|one, other| one.0 == other.0) {
-            let all: Arc<[Arc<str>]> = match names {
-                [(_, _, only)] => only.to_list(),
-                names => names.iter().map(|(_, _, name)| name.text().clone()).collect(),
-            };
-            each(Receiver::Client(names[0].0, all));
-        }
-    }
+    /// A reusable buffer for the recipients of an event.
+    receivers: Vec<Receiver>,
 }
 
 impl Index<Slot> for SubscriptionIndex {
     type Output = Subscription;
 
     fn index(&self, slot: Slot) -> &Subscription {
-        self.owners.subscription(slot.matcher_id()).expect("a subscription with a place has not been removed")
+        self.owners.subscription(slot)
     }
 }
 
@@ -182,11 +118,15 @@ impl SubscriptionIndex {
         }
     }
 
-    pub(crate) fn insert(&mut self, subscription: Subscription) -> Slot {
-        let slot = Slot(self.owners.subscriptions.insert(None));
+    /// The client that has the subscription in a slot.
+    pub(crate) fn client(&self, slot: Slot) -> ClientId {
+        self.owners.client(slot)
+    }
+
+    pub(crate) fn insert(&mut self, holder: Holder, subscription: Subscription) -> Slot {
+        let slot = self.owners.insert(holder, subscription);
         self.cache.invalidate();
-        self.matcher.insert(slot.matcher_id(), Owner(subscription.client.0), &subscription.filter);
-        self.owners.subscriptions[slot.0] = Some(subscription);
+        self.matcher.insert(slot.matcher_id(), Owner(holder.client.0), &self.owners.subscription(slot).filter);
         slot
     }
 
@@ -194,13 +134,7 @@ impl SubscriptionIndex {
     pub(crate) fn remove(&mut self, slot: Slot) -> Subscribed {
         self.cache.invalidate();
         self.matcher.remove(slot.matcher_id());
-        let subscriptions = &mut self.owners.subscriptions;
-        let subscription = subscriptions[slot.0].take().expect("a subscription is removed once");
-        subscriptions.vacate(slot.0);
-        if subscriptions.is_empty() {
-            *subscriptions = Pages::default();
-        }
-        (slot.forest_id(), Arc::new(subscription.filter))
+        (slot.forest_id(), Arc::new(self.owners.remove(slot).filter))
     }
 
     pub(crate) fn insert_leaf_filter(&mut self, link: LinkId, id: SubscriptionId, conjunction: &Conjunction) {
@@ -234,16 +168,21 @@ impl SubscriptionIndex {
             each(Receiver::Leaf(link));
         }
         match self.cache.take(event).filter(|_| latest == ANY_TIME) {
-            Some(receivers) => {
-                for receiver in receivers {
-                    each(receiver);
-                }
-            }
-            None if self.matcher.len() == 0 => {}
+            Some(receivers) => self.receivers = receivers,
+            None if self.matcher.len() == 0 => return,
             None => {
                 self.matcher.index().matches(event, self.cache.scratch(), &mut self.matching);
-                self.owners.receivers(&self.matching, latest, each);
+                if let Some(receiver) = self.owners.only_receiver(&self.matching, latest) {
+                    return each(receiver);
+                }
+                self.owners.receivers(&self.matching, latest, &mut self.receivers);
             }
+        }
+        for mut receiver in self.receivers.drain(..) {
+            if let Receiver::Handles(_, handles) = &mut receiver {
+                self.owners.define(handles);
+            }
+            each(receiver);
         }
     }
 
@@ -254,7 +193,10 @@ impl SubscriptionIndex {
         cache.fill(events, threads, |event: &Event, scratch: &mut Scratch, out: &mut Vec<Receiver>| {
             let mut matching = Vec::new();
             matcher.matches(event, scratch, &mut matching);
-            owners.receivers(&matching, ANY_TIME, |receiver| out.push(receiver));
+            match owners.only_receiver(&matching, ANY_TIME) {
+                Some(receiver) => out.push(receiver),
+                None => owners.receivers(&matching, ANY_TIME, out),
+            }
         });
     }
 
@@ -298,33 +240,45 @@ impl SubscriptionIndex {
 mod tests {
     use super::*;
 
+    use std::collections::BTreeMap;
+
     #[test]
-    fn each_client_is_named_once_with_its_names_in_order() {
+    fn each_client_occurs_once_with_its_names_or_handles() {
         let mut index = SubscriptionIndex::default();
         let name = |number: u64| Arc::<str>::from(format!("{}{number}", "é, ".repeat(number as usize % 7)));
-        let subscription = |number: u64| Subscription {
-            client: ClientId(number % 2),
-            name: Name::new(name(number), number as usize),
-            created_at: Time(number),
-            filter: Filter::always(),
+        let insert = |index: &mut SubscriptionIndex, number: u64| {
+            let holder = Holder { client: ClientId(number % 2), uses_handles: number % 2 == 1, handle: number as u32 };
+            let name = Name::new(name(number), number as usize);
+            index.insert(holder, Subscription { name, created_at: Time(number), filter: Filter::always() })
         };
-        let slots: Vec<Slot> = (0..2_000).map(|number| index.insert(subscription(number))).collect();
+        let slots: Vec<Slot> = (0..2_000).map(|number| insert(&mut index, number)).collect();
         for slot in &slots[..500] {
             index.remove(*slot);
         }
         for number in 2_000..2_500 {
-            index.insert(subscription(number));
+            insert(&mut index, number);
         }
-        assert_eq!(index.owners.subscriptions.bound(), 2_000, "places are used again");
+        assert_eq!(index.owners.subscriptions.bound(), 2_000, "slots are reused");
         index.insert_leaf_filter(LinkId(9), SubscriptionId(700), &Conjunction::always());
 
-        let (mut clients, mut leaves) = (Vec::new(), Vec::new());
-        index.receivers(&Event::builder().build().expect("an event"), Time(2_399), |receiver| match receiver {
-            Receiver::Client(client, names) => clients.push((client.0, names.to_vec())),
-            Receiver::Leaf(link) => leaves.push(link),
-        });
-        let sorted = |client: u64| Vec::from_iter(BTreeSet::from_iter((500 + client..2_400).step_by(2).map(name)));
-        assert_eq!(clients, [(0, sorted(0)), (1, sorted(1))]);
-        assert_eq!(leaves, [LinkId(9)]);
+        let (event, mut defined) = (Event::builder().build().expect("an event"), BTreeMap::new());
+        for end in [2_400, 2_400, 2_500] {
+            let (mut clients, mut leaves) = (Vec::new(), Vec::new());
+            index.receivers(&event, Time(end - 1), |receiver| match receiver {
+                Receiver::Client(client, names) => clients.push((client.0, names.to_vec())),
+                Receiver::Handles(client, handles) => {
+                    for (handle, name) in handles.definitions {
+                        assert_eq!(defined.insert(handle, name), None, "a handle is defined once");
+                    }
+                    let mut names: Vec<_> = handles.matching.iter().map(|handle| defined[handle].clone()).collect();
+                    names.sort();
+                    clients.push((client.0, names));
+                }
+                Receiver::Leaf(link) => leaves.push(link),
+            });
+            let sorted = |client: u64| Vec::from_iter(BTreeSet::from_iter((500 + client..end).step_by(2).map(name)));
+            assert_eq!(clients, [(0, sorted(0)), (1, sorted(1))]);
+            assert_eq!((leaves, defined.len()), (vec![LinkId(9)], sorted(1).len()));
+        }
     }
 }

@@ -4,6 +4,7 @@ mod deliver;
 mod index;
 mod insertions;
 mod names;
+mod owners;
 
 pub(crate) use deliver::DeliveryCounts;
 pub(crate) use index::{ANY_TIME, Subscription};
@@ -14,12 +15,13 @@ use crate::context::Context;
 use crate::envelope::uses_reserved_attribute;
 use crate::interest::{Interests, Network, Requester};
 use crate::io::put;
-use crate::{ClientId, Delivery, EventId, LinkId, Output, Refusal, Reply, RequestId, Time};
+use crate::{ClientId, Delivery, EventId, Handles, LinkId, Output, Refusal, Reply, RequestId, Time};
 use enroute_covering::RootChange;
 use enroute_filter::{Event, Filter};
 use enroute_tables::{Order, prefetch_all};
-use index::{Name, Receiver, Slot, SubscriptionIndex};
+use index::{Name, Slot, SubscriptionIndex};
 use names::Names;
+use owners::{Holder, Receiver};
 use std::collections::{BTreeMap, VecDeque, btree_map};
 use std::sync::Arc;
 
@@ -34,6 +36,8 @@ const MAX_TOTAL_WEIGHT: usize = 96 << 20;
 #[derive(Debug, Default)]
 struct Client {
     subscriptions: Names,
+    /// Whether its deliveries may list [`Handles`] instead of names.
+    uses_handles: bool,
     /// The owner id in the scope and the filter of each advertisement, by name.
     advertisements: BTreeMap<Arc<str>, (u64, Arc<Filter>)>,
     /// Whether it publishes without having advertised.
@@ -68,7 +72,8 @@ pub(crate) struct Clients {
     clients: BTreeMap<ClientId, Client>,
     departed: VecDeque<DepartedClient>,
     pub(crate) index: SubscriptionIndex,
-
+    /// The handles of the deliveries without names, in the order of those outputs.
+    pub(crate) handles: VecDeque<Handles>,
     /// The [weight](weight_of) of all clients' filters.
     weight: usize,
 }
@@ -109,9 +114,15 @@ impl Clients {
             latest,
             #[inline(always)]
             |receiver| match receiver {
-                Receiver::Client(client, _) if !self.departed.is_empty() && !self.clients.contains_key(&client) => {}
+                Receiver::Client(client, _) | Receiver::Handles(client, _)
+                    if !self.departed.is_empty() && !self.clients.contains_key(&client) => {}
                 Receiver::Client(client, subscriptions) => {
                     let event = event.as_bytes().clone();
+                    put(out, || Output::Deliver { client, delivery: Delivery { id, event, subscriptions } });
+                }
+                Receiver::Handles(client, handles) => {
+                    self.handles.push_back(handles);
+                    let (event, subscriptions) = (event.as_bytes().clone(), Arc::default());
                     put(out, || Output::Deliver { client, delivery: Delivery { id, event, subscriptions } });
                 }
                 Receiver::Leaf(link) => leaves.push(link),
@@ -125,15 +136,16 @@ impl Clients {
     }
 
     /// The subscriptions in these slots, sorted, without those of disconnected clients.
-    pub(crate) fn subscriptions_at(&self, slots: &[Slot]) -> Vec<&Subscription> {
-        let subscriptions = slots.iter().map(|slot| &self.index[*slot]);
-        let mut subscriptions: Vec<_> = subscriptions.filter(|it| self.clients.contains_key(&it.client)).collect();
-        subscriptions.order_by_key(|it| (it.client, it.name.text()));
+    pub(crate) fn subscriptions_at(&self, slots: &[Slot]) -> Vec<(ClientId, &Subscription)> {
+        let subscriptions = slots.iter().map(|slot| (self.index.client(*slot), &self.index[*slot]));
+        let mut subscriptions: Vec<_> = subscriptions.filter(|(client, _)| self.clients.contains_key(client)).collect();
+        subscriptions.order_by_key(|(client, it)| (*client, it.name.text()));
         subscriptions
     }
 
-    pub(crate) fn all_subscriptions(&self) -> impl Iterator<Item = &Subscription> {
-        self.clients.values().flat_map(|client| client.subscriptions.slots()).map(|slot| &self.index[slot])
+    pub(crate) fn all_subscriptions(&self) -> impl Iterator<Item = (ClientId, &Subscription)> {
+        let slots = self.clients.values().flat_map(|client| client.subscriptions.slots());
+        slots.map(|slot| (self.index.client(slot), &self.index[slot]))
     }
 
     fn adjust_weight(&mut self, client: ClientId, more: usize, less: usize) {
@@ -150,16 +162,13 @@ impl Clients {
         now: Time,
         interests: &mut Interests,
     ) -> RootChange {
-        let names = &mut self.clients.entry(client).or_default().subscriptions;
+        let Client { subscriptions: names, uses_handles, .. } = self.clients.entry(client).or_default();
+        let (handle, replaced) = names.handle_for(name, &self.index);
         // A replacement inherits the creation time, and so the right to events that were published before it.
-        let created_at = names.get(name, &self.index).map_or(now, |replaced| self.index[replaced].created_at);
-        let subscription = Subscription {
-            client,
-            name: Name::new(name.clone(), names.len()),
-            created_at,
-            filter: Filter::clone(filter),
-        };
-        let slot = self.index.insert(subscription);
+        let created_at = replaced.map_or(now, |replaced| self.index[replaced].created_at);
+        let subscription =
+            Subscription { name: Name::new(name.clone(), names.len()), created_at, filter: Filter::clone(filter) };
+        let slot = self.index.insert(Holder { client, uses_handles: *uses_handles, handle }, subscription);
         let replaced = names.insert(name, slot, &self.index);
         let replaced = replaced.map(|replaced| self.index.remove(replaced));
         interests.change(&[(slot.forest_id(), filter.clone())], replaced.as_slice())
@@ -167,6 +176,12 @@ impl Clients {
 
     pub(crate) fn on_client_connected(&mut self, client: ClientId) {
         self.clients.entry(client).or_default();
+    }
+
+    pub(crate) fn use_handles(&mut self, client: ClientId) {
+        if let Some(client) = self.clients.get_mut(&client) {
+            client.uses_handles = true;
+        }
     }
 
     /// Removes a client, and queues its filters for garbage collection. Returns false if it is not known.

@@ -3,7 +3,7 @@
 use crate::event_loop::frame_queue::{Chunk, FrameQueue};
 use bytes::BytesMut;
 use enroute_session::SlowSubscriber;
-use enroute_wire::WireError;
+use enroute_wire::{WireError, keep_definitions};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -18,6 +18,8 @@ pub(crate) struct Backlog {
     pub(crate) max_bytes: usize,
     /// The events dropped because the queue was full, or because the receiver could not have decoded them.
     pub(crate) dropped: u64,
+    /// Frames with the handle definitions of dropped deliveries. They must be written before the remaining events.
+    pub(crate) definitions: BytesMut,
     /// The permits withheld from sources as backpressure, each with its deadline.
     permits: Vec<(Instant, OwnedSemaphorePermit)>,
     /// Whether the queue rejects new events.
@@ -71,6 +73,7 @@ impl Backlog {
             max_events,
             max_bytes,
             dropped: 0,
+            definitions: BytesMut::new(),
             permits: Vec::new(),
             finished: false,
         }
@@ -119,7 +122,7 @@ impl Backlog {
 
     /// Drops the oldest events until one of `size` bytes fits, and unblocks all sources.
     pub(crate) fn make_room(&mut self, size: usize) {
-        while self.exceeds(size, 2) && self.events.drop_oldest() {
+        while self.exceeds(size, 2) && self.events.drop_oldest(|frame| keep_definitions(frame, &mut self.definitions)) {
             self.dropped += 1;
         }
         self.permits.clear();
@@ -196,6 +199,7 @@ impl Backlog {
     pub(crate) fn close(&mut self) {
         self.finish();
         self.events.clear();
+        self.definitions = BytesMut::new();
     }
 }
 

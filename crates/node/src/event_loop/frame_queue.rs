@@ -111,10 +111,11 @@ impl FrameQueue {
         Some(taken)
     }
 
-    /// Drops the oldest frame. Returns false if there is none.
-    pub(crate) fn drop_oldest(&mut self) -> bool {
+    /// Passes the oldest frame to `inspect` and drops it. Returns false if there is none.
+    pub(crate) fn drop_oldest(&mut self, inspect: impl FnOnce(&[u8])) -> bool {
         let Some(first) = self.chunks.front_mut() else { return false };
         let size = first_frame_size(&first.bytes);
+        inspect(&first.bytes[..size]);
         self.frames -= 1;
         self.bytes -= size;
         first.frames -= 1;
@@ -162,7 +163,7 @@ mod tests {
         assert!(encoded.take(0).is_none());
         let some = encoded.take(3).unwrap();
         assert_eq!((numbers(&some.bytes), some.frames), (vec![0, 1, 2], 3));
-        assert!(encoded.drop_oldest());
+        assert!(encoded.drop_oldest(|_| {}));
         let mut next = 4;
         while let Some(chunk) = encoded.take(usize::MAX) {
             assert!(chunk.bytes.len() < CHUNK_BYTES + size, "a piece is a write");
@@ -171,7 +172,7 @@ mod tests {
             assert_eq!((encoded.frames(), encoded.bytes()), (2_000 - next as usize, (2_000 - next as usize) * size));
         }
         assert_eq!(next, 2_000);
-        assert!(!encoded.drop_oldest());
+        assert!(!encoded.drop_oldest(|_| {}));
     }
 
     #[test]

@@ -271,9 +271,12 @@ impl EventLoop {
             ControlInput::Outsider(broker) => self.handle(Input::Outsider(broker)),
             ControlInput::Bound((broker, bound)) => self.handle(Input::Bound { broker, bound }),
             ControlInput::ClientConnected(entry) => {
-                let client = entry.id;
+                let (client, supports_handles) = (entry.id, entry.outbox.supports_handles());
                 self.clients.insert(client, entry);
                 self.handle(Input::ClientConnected { client });
+                if supports_handles {
+                    self.broker.use_handles(client);
+                }
             }
             ControlInput::PeersTried => self.handle(Input::PeersTried),
             ControlInput::Status(answer) => drop(answer.send(self.status())),

@@ -70,7 +70,12 @@ impl EventLoop {
 
     #[inline(always)]
     fn deliver(&mut self, client: ClientId, delivery: &Delivery) {
-        let Some(queued) = self.clients.get(&client).map(|entry| entry.outbox.deliver(delivery)) else { return };
+        let handles = if delivery.subscriptions.is_empty() { self.broker.next_handles() } else { None };
+        let Some(entry) = self.clients.get(&client) else { return };
+        let queued = match handles {
+            Some(handles) => entry.outbox.deliver_handles(delivery, handles),
+            None => entry.outbox.deliver(delivery),
+        };
         if queued.outcome == PushOutcome::Disconnect {
             tracing::warn!(client = client.0, "disconnected a slow client whose queue is full");
         }

@@ -7,6 +7,7 @@ mod clients;
 mod compression;
 mod data_dir;
 mod forgery;
+mod handles;
 mod health;
 mod hostile;
 mod in_process;

@@ -6,6 +6,7 @@
 pub(crate) mod active;
 pub(crate) mod direct_write;
 pub(crate) mod failover;
+mod handles;
 pub(crate) mod in_flight;
 pub(crate) mod keepalive;
 pub(crate) mod notices;
@@ -21,6 +22,7 @@ use bytes::{Bytes, BytesMut};
 use enroute_filter::Limits;
 use enroute_protocol::BrokerId;
 use enroute_wire::{self as wire, ClientFrame, ClientHello, FrameReader, Names, ServerFrame, ServerHello, ShortText};
+use handles::HandleTable;
 use in_flight::InFlight;
 use reader::{MIN_READ_BYTES, Reader};
 use request::Waiter;
@@ -132,7 +134,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
             writer.set_keep_alive(interval)?;
         }
         let idle = self.liveness.idle_timeout(version, interval);
-        let reader = Reader { broker, frames: self.frames, names: Names::default(), limits: &limits, session, pending };
+        let (names, handles) = (Names::default(), HandleTable::default());
+        let reader = Reader { broker, frames: self.frames, names, handles, limits: &limits, session, pending };
         let mut reading = std::pin::pin!(reader.read(read_half, idle, &mut on_reply));
         let shared = (Arc::clone(&session.requests), Arc::clone(pending), Arc::clone(&session.inbox));
         let writing = async move { writer.run(&shared.0, &shared.1, &shared.2).await.map(|()| writer) };

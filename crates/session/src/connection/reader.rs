@@ -1,6 +1,7 @@
 //! Reads a connection's frames and dispatches them.
 
 use super::connection_lost;
+use super::handles::HandleTable;
 use super::in_flight::InFlight;
 use super::request::Waiter;
 use super::task::SessionState;
@@ -9,7 +10,7 @@ use crate::publish::receipts::Ticket;
 use crate::{ClientError, Delivery, IdleTimeout};
 use enroute_filter::{Event, Limits};
 use enroute_protocol::{BrokerId, EventId, Receipt, Refusal, Reply, RequestId};
-use enroute_wire::{FrameReader, NOTIFICATION, Names, ServerFrame};
+use enroute_wire::{FrameReader, HandleDelivery, NOTIFICATION, Names, ServerFrame};
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadHalf};
 
@@ -26,6 +27,7 @@ pub(super) struct Reader<'a> {
     pub(super) broker: BrokerId,
     pub(super) frames: FrameReader,
     pub(super) names: Names,
+    pub(super) handles: HandleTable,
     pub(super) limits: &'a Limits,
     pub(super) session: &'a SessionState,
     pub(super) pending: &'a InFlight,
@@ -124,6 +126,12 @@ impl Reader<'_> {
         on_reply: &mut impl FnMut(Waiter, ServerFrame),
     ) -> Result<(), ClientError> {
         while let Some(frame) = self.frames.next_frame().map_err(ClientError::protocol)? {
+            if let Some(frame) = HandleDelivery::decode(&frame).map_err(ClientError::protocol)? {
+                if let Some(delivery) = self.handles.resolve(frame, || self.pending.lock().next().0)? {
+                    batch.deliveries.push(validate(delivery, self.limits)?);
+                }
+                continue;
+            }
             match ServerFrame::decode_sharing(frame, &mut self.names).map_err(ClientError::protocol)? {
                 ServerFrame::Delivery(delivery) => {
                     batch.deliveries.push(validate(delivery, self.limits)?);

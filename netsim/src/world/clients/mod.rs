@@ -6,6 +6,7 @@
 mod admin;
 pub(crate) mod consumer;
 mod groups;
+mod handles;
 pub(crate) mod probes;
 mod producers;
 mod seek;
@@ -36,6 +37,8 @@ pub(crate) struct Client {
     pub(crate) host: usize,
     pub(crate) session: Option<ClientId>,
     last_request: u64,
+    /// The names of the subscription handles that its current connection has defined.
+    handles: BTreeMap<u32, Arc<str>>,
     /// Whether it has published without an advertisement. That widens its broker's scope to "anything" until it
     /// disconnects or advertises.
     pub(crate) publishes_anything: bool,
@@ -240,6 +243,7 @@ impl World {
         self.clients[client].session = Some(session);
         self.clients.sessions.insert(session, client);
         self.feed(host, Input::ClientConnected { client: session });
+        self.negotiate_handles(client, session);
         for (name, filter) in self.clients[client].advertisements.clone() {
             self.advertise(client, &name, filter);
         }

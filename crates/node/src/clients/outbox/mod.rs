@@ -1,15 +1,18 @@
 //! A client's outbound queues: replies, which are never dropped, and deliveries, which are bounded.
 
+mod definitions;
 mod replies;
 
 use crate::event_loop::backlog::{Backlog, PushOutcome, Queued, WakeUp};
 use crate::security::access::Permit;
 use bytes::{Bytes, BytesMut};
-use enroute_broker::{Delivery, EventId, Gap, Reply, ReplyExt, RequestId};
+use definitions::PendingDefinitions;
+use enroute_broker::{Delivery, EventId, Gap, Handles, Reply, ReplyExt, RequestId};
 use enroute_session::SlowSubscriber;
 use enroute_wire::{
     Goodbye, ServerFrame, ServerFrameExt, ShortText, WireError, can_encode, decode_reply_ext, encode_delivery,
-    refusal_for, supports_loss_reports, supports_reliable,
+    encode_handle_delivery, handle_delivery_size, refusal_for, supports_handles, supports_loss_reports,
+    supports_reliable,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 pub(crate) use replies::Receipts;
@@ -52,6 +55,7 @@ pub(crate) struct Outbox {
 struct State {
     replies: ReplyQueue,
     deliveries: Backlog,
+    definitions: PendingDefinitions,
     /// The number of deliveries that the client has room for.
     credit: u64,
     delivered: u64,
@@ -90,6 +94,7 @@ impl Outbox {
         let state = State {
             replies: ReplyQueue::default(),
             deliveries: Backlog::new(policy, max_events, max_bytes),
+            definitions: PendingDefinitions::default(),
             credit: 0,
             delivered: 0,
             reported_drops: 0,
@@ -192,22 +197,52 @@ impl Outbox {
         self.filled.notify_one();
     }
 
+    /// Whether the client understands deliveries with handles.
+    pub(crate) fn supports_handles(&self) -> bool {
+        supports_handles(self.version)
+    }
+
     /// Queues a delivery, subject to the client's policy.
     pub(crate) fn deliver(&self, delivery: &Delivery) -> Queued {
         let size = frame_size(delivery);
+        self.put(&mut self.state.lock(), &delivery.event, size, |out| encode_delivery(delivery, out))
+    }
+
+    /// As [`Outbox::deliver`], with handles in place of the delivery's names.
+    pub(crate) fn deliver_handles(&self, Delivery { id, event, .. }: &Delivery, mut handles: Handles) -> Queued {
         let mut state = self.state.lock();
+        state.definitions.add_to(&mut handles);
+        let mut is_encoded = false;
+        let queued = self.put(&mut state, event, handle_delivery_size(event, &handles), |out| {
+            encode_handle_delivery(*id, event, &handles, out).inspect(|()| is_encoded = true)
+        });
+        if !is_encoded {
+            state.definitions.keep(handles);
+        }
+        queued
+    }
+
+    /// Queues the delivery that `encode` appends. `size` is its approximate length.
+    #[inline(always)]
+    fn put(
+        &self,
+        state: &mut State,
+        event: &[u8],
+        size: usize,
+        encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>,
+    ) -> Queued {
         // A client that leaves was not too slow for these, so they do not count as dropped.
         if state.deliveries.finished {
             return Queued::NOTHING;
         }
-        if !can_encode(self.version, &delivery.event) {
+        if !can_encode(self.version, event) {
             return state.deliveries.drop_new();
         }
-        state.deliveries.max_bytes = self.max_bytes(&state);
+        state.deliveries.max_bytes = self.max_bytes(state);
         if state.deliveries.would_block(size) && !state.may_block() {
             state.deliveries.make_room(size);
         }
-        let mut queued = state.deliveries.put(size, |out| encode_delivery(delivery, out));
+        let mut queued = state.deliveries.put(size, encode);
         state.update_total(&self.total_bytes);
         if queued.outcome == PushOutcome::Disconnect {
             state.goodbye = Some(Goodbye::TooSlow);
@@ -328,6 +363,9 @@ impl State {
     fn take_batch(&mut self) -> Result<Option<WriteBatch>, WireError> {
         let mut batch = WriteBatch::default();
         self.delivered += self.replies.take(&mut batch)?;
+        if !self.deliveries.definitions.is_empty() {
+            batch.replies.unsplit(std::mem::take(&mut self.deliveries.definitions));
+        }
         let credit = usize::try_from(self.credit).unwrap_or(usize::MAX);
         if let Some(piece) = self.deliveries.take(credit) {
             self.credit -= piece.frames as u64;

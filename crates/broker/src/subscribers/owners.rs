@@ -1,0 +1,235 @@
+//! Maps the ids that the matcher reports to the recipients of an event.
+//!
+//! An event can match thousands of subscriptions, and reading the name of each would take several cache misses. A dense
+//! table of [`Key`]s therefore gives the client and the [handle](Handles) of each subscription. A name is read only to
+//! define a handle, or for a delivery that lists names.
+
+use super::index::{Slot, Subscription};
+use crate::{ClientId, Handles, LinkId, Time};
+use enroute_filter::RawText;
+use enroute_matcher::SubscriptionId;
+use enroute_tables::{Order, Pages, prefetch};
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Up to this many matches of one event are sorted without an allocation.
+const INLINE_MATCHES: usize = 16;
+/// A client with more subscriptions gets a handle even for a single match, because its names are rarely in the cache.
+const MANY_SUBSCRIPTIONS: u32 = 64;
+/// Marks a handle that no delivery has defined yet.
+const UNDEFINED: u32 = 1 << 31;
+/// The key of a match that is not delivered to a client.
+const NO_KEY: Key = Key { subscriber: u32::MAX, handle: 0 };
+
+/// A recipient of an event.
+pub(crate) enum Receiver {
+    /// A client, with the sorted names of its matching subscriptions.
+    Client(ClientId, Arc<[Arc<str>]>),
+    /// A client, with the handles of its matching subscriptions.
+    Handles(ClientId, Handles),
+    /// The leaf on a link. It can occur several times.
+    Leaf(LinkId),
+}
+
+/// The client of a new subscription, and the subscription's handle.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Holder {
+    pub(crate) client: ClientId,
+    pub(crate) uses_handles: bool,
+    pub(crate) handle: u32,
+}
+
+/// The part of a subscription that a delivery with handles needs.
+#[derive(Clone, Copy)]
+struct Key {
+    /// The index in [`Owners::subscribers`].
+    subscriber: u32,
+    /// The handle, possibly marked as [`UNDEFINED`].
+    handle: u32,
+}
+
+/// A client that has subscriptions.
+struct Subscriber {
+    client: ClientId,
+    uses_handles: bool,
+    subscriptions: u32,
+}
+
+impl Subscriber {
+    fn gets_handles(&self, matches: usize) -> bool {
+        self.uses_handles && (matches > 1 || self.subscriptions > MANY_SUBSCRIPTIONS)
+    }
+}
+
+/// Consecutive matches of one client. With one large client, an event has far fewer runs to sort than matches.
+struct Run {
+    client: ClientId,
+    start: u32,
+    length: u32,
+}
+
+impl Run {
+    fn range(&self) -> Range<usize> {
+        self.start as usize..(self.start + self.length) as usize
+    }
+}
+
+/// See the [module documentation](self).
+#[derive(Default)]
+pub(super) struct Owners {
+    pub(super) subscriptions: Pages<Option<Subscription>>,
+    /// Indexed by slot.
+    keys: Pages<Key>,
+    subscribers: Pages<Subscriber>,
+    subscriber_numbers: BTreeMap<ClientId, u32>,
+    /// No subscription was created after this time.
+    newest: Time,
+    pub(super) leaves: BTreeMap<SubscriptionId, LinkId>,
+}
+
+impl Owners {
+    pub(super) fn insert(&mut self, Holder { client, uses_handles, handle }: Holder, new: Subscription) -> Slot {
+        let add = || self.subscribers.insert(Subscriber { client, uses_handles, subscriptions: 0 });
+        let subscriber = *self.subscriber_numbers.entry(client).or_insert_with(add);
+        self.subscribers[subscriber].subscriptions += 1;
+        self.newest = self.newest.max(new.created_at);
+        let (slot, key) = (self.subscriptions.insert(Some(new)), Key { subscriber, handle: handle | UNDEFINED });
+        if (slot as usize) < self.keys.bound() {
+            self.keys[slot] = key;
+        } else {
+            self.keys.insert(key);
+        }
+        Slot(slot)
+    }
+
+    pub(super) fn remove(&mut self, slot: Slot) -> Subscription {
+        let subscription = self.subscriptions[slot.0].take().expect("a subscription is removed once");
+        self.subscriptions.vacate(slot.0);
+        let number = self.keys[slot.0].subscriber;
+        let subscriber = &mut self.subscribers[number];
+        subscriber.subscriptions -= 1;
+        if subscriber.subscriptions == 0 {
+            self.subscriber_numbers.remove(&subscriber.client);
+            self.subscribers.vacate(number);
+        }
+        if self.subscriptions.is_empty() {
+            *self = Owners { leaves: std::mem::take(&mut self.leaves), ..Owners::default() };
+        }
+        subscription
+    }
+
+    #[inline]
+    pub(super) fn subscription(&self, slot: Slot) -> &Subscription {
+        self.subscriptions[slot.0].as_ref().expect("a subscription with a slot has not been removed")
+    }
+
+    #[inline]
+    pub(super) fn client(&self, slot: Slot) -> ClientId {
+        self.subscribers[self.keys[slot.0].subscriber].client
+    }
+
+    /// The recipient of an event that matches only one subscription, which is the usual case.
+    #[inline]
+    pub(super) fn only_receiver(&self, matching: &[SubscriptionId], latest: Time) -> Option<Receiver> {
+        let [only] = matching else { return None };
+        let slot = Slot::of(*only)?;
+        let subscription = self.subscription(slot);
+        (subscription.created_at <= latest).then(|| Receiver::Client(self.client(slot), subscription.name.to_list()))
+    }
+
+    /// Appends the recipients for the matching ids. Each client occurs once and in order, with its subscriptions that
+    /// existed at `latest`. Handles must pass through [`Owners::define`] before they are delivered.
+    pub(super) fn receivers(&self, matching: &[SubscriptionId], latest: Time, out: &mut Vec<Receiver>) {
+        let keys = self.keys_of(matching, latest);
+        let (mut runs, mut start) = (SmallVec::<[Run; INLINE_MATCHES]>::new(), 0);
+        for keys in keys.chunk_by(|one, other| one.subscriber == other.subscriber) {
+            let ids = &matching[start..start + keys.len()];
+            if keys[0].subscriber == NO_KEY.subscriber {
+                out.extend(ids.iter().filter_map(|id| self.leaves.get(id)).map(|link| Receiver::Leaf(*link)));
+            } else {
+                let subscriber = &self.subscribers[keys[0].subscriber];
+                if !subscriber.gets_handles(keys.len()) {
+                    for slot in ids.iter().filter_map(|id| Slot::of(*id)) {
+                        prefetch(&self.subscriptions[slot.0]);
+                    }
+                }
+                runs.push(Run { client: subscriber.client, start: start as u32, length: keys.len() as u32 });
+            }
+            start += keys.len();
+        }
+        runs.order_by_key(|run| run.client);
+        for runs in runs.chunk_by(|one, other| one.client == other.client) {
+            let count = runs.iter().map(|run| run.length as usize).sum();
+            let subscriber = &self.subscribers[keys[runs[0].start as usize].subscriber];
+            out.push(if subscriber.gets_handles(count) {
+                let mut handles = Handles::default();
+                handles.matching.resize(count, 0);
+                let mut places = handles.matching.iter_mut();
+                for run in runs {
+                    for (key, place) in keys[run.range()].iter().zip(&mut places) {
+                        *place = key.handle;
+                    }
+                }
+                Receiver::Handles(subscriber.client, handles)
+            } else if count == 1
+                && let Some(receiver) = self.only_receiver(&matching[runs[0].range()], latest)
+            {
+                receiver
+            } else {
+                let slots = runs.iter().flat_map(|run| &matching[run.range()]).filter_map(|id| Slot::of(*id));
+                Receiver::Client(subscriber.client, self.sorted_names(slots, count))
+            });
+        }
+    }
+
+    /// The key of each match. An undefined handle is replaced by its slot, which [`Owners::define`] needs.
+    fn keys_of(&self, matching: &[SubscriptionId], latest: Time) -> SmallVec<[Key; INLINE_MATCHES]> {
+        let mut keys = SmallVec::from_elem(NO_KEY, matching.len());
+        let all_existed = self.newest <= latest;
+        for (place, id) in keys.iter_mut().zip(matching) {
+            if let Some(slot) = Slot::of(*id)
+                && (all_existed || self.subscription(slot).created_at <= latest)
+            {
+                let Key { subscriber, handle } = self.keys[slot.0];
+                *place = Key { subscriber, handle: if handle & UNDEFINED == 0 { handle } else { slot.0 | UNDEFINED } };
+            }
+        }
+        keys
+    }
+
+    fn sorted_names(&self, slots: impl Iterator<Item = Slot>, count: usize) -> Arc<[Arc<str>]> {
+        // Each entry has room for the first bytes of its name, which decide nearly all comparisons.
+        let mut names = SmallVec::<[_; INLINE_MATCHES]>::with_capacity(count);
+        names.extend(slots.map(|slot| (0, self.subscription(slot).name.text())));
+        if count > INLINE_MATCHES {
+            // Separate passes let the cache misses of many names overlap.
+            for first in names.iter().filter_map(|(_, name)| name.as_bytes().first()) {
+                prefetch(first);
+            }
+            for (head, name) in &mut names {
+                *head = RawText::from(&***name).head().swap_bytes();
+            }
+        }
+        names.order();
+        names.iter().map(|(_, name)| Arc::clone(name)).collect()
+    }
+
+    /// Completes the handles from [`Owners::receivers`] with the definitions that their client lacks. This is a step of
+    /// its own, because a batch of events is matched on several threads and only the first delivery defines a handle.
+    pub(super) fn define(&mut self, handles: &mut Handles) {
+        if handles.matching.iter().fold(0, |all, handle| all | handle) & UNDEFINED == 0 {
+            return;
+        }
+        for handle in handles.matching.iter_mut().filter(|handle| **handle & UNDEFINED != 0) {
+            let slot = Slot(*handle & !UNDEFINED);
+            let stored = self.keys[slot.0].handle;
+            *handle = stored & !UNDEFINED;
+            if stored & UNDEFINED != 0 {
+                self.keys[slot.0].handle = *handle;
+                handles.definitions.push((*handle, self.subscription(slot).name.text().clone()));
+            }
+        }
+    }
+}
