@@ -6,7 +6,7 @@ use crate::forward::input::{Events, of_others};
 use crate::forward::network::System;
 use crate::forward::role::Role;
 use crate::forward::run::{Plan, measure_all};
-use crate::forward::{enroute, stream};
+use crate::forward::{enroute, foreign, stream};
 use crate::machine::Circumstances;
 use crate::workload::Workload;
 use enroute_client::Mode;
@@ -44,6 +44,9 @@ pub struct RoleOptions {
     /// The workload that was given to `forward`
     #[arg(long, value_enum)]
     workload: Option<Workload>,
+    /// The number of events after which a publisher waits for its receipts
+    #[arg(long)]
+    window: Option<usize>,
 }
 
 /// Runs the benchmark and prints the table.
@@ -61,6 +64,9 @@ pub fn run(options: Options) -> Result<(), String> {
     if let Some(path) = &options.json {
         let document = serde_json::json!({ "circumstances": circumstances, "report": report });
         std::fs::write(path, format!("{document:#}\n")).map_err(|error| cannot_write(path, &error))?;
+    }
+    if report.runs.iter().flat_map(|run| &run.matching).any(|matching| matching.missing_matches != 0) {
+        return Err("the background subscriptions did not receive exactly the events that they match".to_owned());
     }
     if report.runs.is_empty() { Err("nothing was measured".to_owned()) } else { Ok(()) }
 }
@@ -88,14 +94,19 @@ pub fn play(options: &RoleOptions) -> Result<(), String> {
                 "enroute-durable" => Mode::Durable,
                 _ => Mode::BestEffort,
             };
-            enroute::publish(address, mode, input.as_ref().map_or_else(|| Events::new(*body), Events::of))
+            enroute::publish(
+                address,
+                mode,
+                input.as_ref().map_or_else(|| Events::new(*body), Events::of),
+                options.window,
+            )
         }
         Role::Subscriber { system, address, .. } if system == System::Stream.name() => stream::subscribe(address),
         Role::Subscriber { system, address, connections } => {
             enroute::subscribe(address, *connections, system == System::EnrouteInline.name())
         }
-        Role::Foreign { address, subscriptions } => {
-            enroute::subscribe_foreign(address, of_others(input.as_ref(), *subscriptions))
+        Role::Foreign { address, subscriptions, clients, brokers } => {
+            foreign::serve(address, *clients, *brokers, of_others(input.as_ref(), *subscriptions))
         }
     };
     result.map_err(|error| error.to_string())

@@ -32,11 +32,14 @@ pub fn serve_broker(port: u16, upstream: Option<&str>, data_dir: Option<PathBuf>
     Ok(())
 }
 
+/// The settings of all brokers. They apply backpressure instead of dropping events, as the other systems do.
+pub(crate) fn broker_config() -> NodeConfig {
+    let (slow_subscriber, full_link) = (SlowSubscriber::PushBack, FullLink::PushBack);
+    NodeConfig { slow_subscriber, full_link, mesh: false, ..NodeConfig::default() }
+}
+
 async fn start_broker(port: u16, upstream: Option<&str>, data_dir: Option<PathBuf>) -> Result<Node, Failure> {
-    // Apply backpressure instead of dropping events, as the other systems do.
-    let slow_subscriber = SlowSubscriber::PushBack;
-    let full_link = FullLink::PushBack;
-    let config = NodeConfig { slow_subscriber, full_link, mesh: false, data_dir, ..NodeConfig::default() };
+    let config = NodeConfig { data_dir, ..broker_config() };
     let builder = Node::builder().config(config).listen(format!("/ip4/127.0.0.1/tcp/{port}").parse()?);
     let builder = match upstream {
         Some(address) => builder.peer(address.parse()?),
@@ -45,15 +48,15 @@ async fn start_broker(port: u16, upstream: Option<&str>, data_dir: Option<PathBu
     Ok(builder.start().await?)
 }
 
-/// Runs a publisher until standard input ends.
+/// Runs a publisher until standard input ends. With a `window`, it waits for the receipts after that many events.
 ///
 /// # Errors
 /// If it cannot connect.
-pub fn publish(address: &str, mode: Mode, events: Events) -> Result<(), Failure> {
+pub fn publish(address: &str, mode: Mode, events: Events, window: Option<usize>) -> Result<(), Failure> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     let client = runtime.block_on(enroute_client::connect(address.parse()?))?;
     tell_ready("");
-    serve_publisher(&mut Publisher { runtime, client, mode, events });
+    serve_publisher(&mut Publisher { runtime, client, mode, events, window, unconfirmed: 0 });
     Ok(())
 }
 
@@ -62,6 +65,9 @@ struct Publisher {
     client: Client,
     mode: Mode,
     events: Events,
+    window: Option<usize>,
+    /// The number of events since the last wait for receipts.
+    unconfirmed: usize,
 }
 
 impl Sender for Publisher {
@@ -72,11 +78,16 @@ impl Sender for Publisher {
                 self.client.publish_as_nowait(self.mode, event).await.expect("the session lives");
             }
         });
+        self.unconfirmed += moments.len();
+        if self.window.is_some_and(|window| self.unconfirmed >= window) {
+            self.finish();
+        }
     }
 
     /// Waits until every event is acknowledged.
     fn finish(&mut self) {
         self.runtime.block_on(self.client.pending_publications().answered());
+        self.unconfirmed = 0;
     }
 }
 
@@ -116,23 +127,6 @@ async fn count(client: Client, meter: Arc<Meter>) {
         meter.take(&moments);
         moments.clear();
     }
-}
-
-/// Creates the background subscriptions and keeps them until standard input ends.
-///
-/// # Errors
-/// If it cannot connect or subscribe.
-pub fn subscribe_foreign(address: &str, filters: impl Iterator<Item = Filter>) -> Result<(), Failure> {
-    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        let client = enroute_client::connect(address.parse()?).await?;
-        subscribe_all(&client, filters, MAX_IN_FLIGHT).await?;
-        let reading = tokio::spawn(async move { while client.next().await.is_some() {} });
-        tell_ready("");
-        tokio::task::spawn_blocking(|| commands::<Command>().count()).await?;
-        reading.abort();
-        Ok(())
-    })
 }
 
 /// Subscribes with up to `window` requests in flight, and waits until all subscriptions are active.

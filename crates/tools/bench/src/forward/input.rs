@@ -36,6 +36,11 @@ impl Events {
         Events { events, payload: Vec::new(), next: 0, limits: Limits::default() }
     }
 
+    /// The number of events after which the same ones follow again.
+    pub fn cycle_length(&self) -> usize {
+        self.events.len()
+    }
+
     /// The next event, with the send timestamp at the end of its payload.
     pub fn next(&mut self, moment: u64) -> Event {
         self.next = (self.next + 1) % self.events.len();

@@ -6,6 +6,7 @@
 //! read from `/proc`, so the benchmark needs Linux.
 //!
 //! - [`input`]: the events and the background subscriptions.
+//! - [`foreign`]: the clients and brokers that hold those subscriptions, and a bare matcher for comparison.
 //! - [`role`]: the control protocol, and the publisher and subscriber loops that all systems share.
 //! - [`enroute`], [`stream`]: Enroute, and bare libp2p streams with copying relays as a baseline. Zenoh, NATS and
 //!   Mosquitto are run by the program in `crates/tools/bench/peers` and by the programs that `servers` starts.
@@ -13,6 +14,7 @@
 
 mod command;
 pub mod enroute;
+pub mod foreign;
 pub mod input;
 pub mod network;
 pub mod process;

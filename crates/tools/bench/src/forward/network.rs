@@ -1,5 +1,6 @@
 //! The processes of one measurement.
 
+use crate::forward::foreign::Reference;
 use crate::forward::process::Process;
 use crate::forward::role::{Arrived, Command, Role, Sent};
 pub use crate::forward::servers::find;
@@ -55,6 +56,10 @@ pub struct Case {
     pub body: usize,
     /// Number of background subscriptions at the last broker.
     pub foreign: usize,
+    /// Clients that the background subscriptions are spread over. Each of `foreign_brokers` has at least one.
+    pub foreign_clients: usize,
+    /// Further brokers that have those clients, each with a link to the last broker.
+    pub foreign_brokers: usize,
     /// Subscribers at the last broker, each of which gets every event.
     pub subscribers: usize,
 }
@@ -140,12 +145,22 @@ pub struct Network {
     subscriber: Process,
     publisher: Process,
     subscribers: u64,
+    /// A matcher with the background subscriptions, if they are a workload's.
+    pub reference: Option<Reference>,
+    /// The matches of the latest events that the background subscriptions did not receive. Negative for a surplus.
+    pub missing_matches: i64,
     /// Declared last, so that the brokers exit before their files are deleted.
     _data: DataDirectory,
 }
 
 /// Number of filters from which `enroute run` enables huge pages.
 const HUGE_PAGES_THRESHOLD: usize = 20_000;
+
+/// The publisher's window if events match background subscriptions. A full queue of such events would take many seconds
+/// to deliver.
+const MATCHING_WINDOW: usize = 1_024;
+/// The number of times that the background subscriptions may fall idle before their matches count as missing.
+const MAX_IDLE_WAITS: usize = 10;
 
 /// The programs that run the roles.
 #[derive(Clone, Debug)]
@@ -165,6 +180,9 @@ impl Programs {
         }
         let mut command = std::process::Command::new(&self.own);
         command.arg("forward-role").args(self.workload.iter().flat_map(|workload| ["--workload", workload.name()]));
+        if self.workload.is_some() && case.foreign > 0 {
+            command.args(["--window", &MATCHING_WINDOW.to_string()]);
+        }
         // Configure the allocator like `enroute run` does; see docs/decisions/0012-mimalloc.md.
         command.env("MIMALLOC_PURGE_DELAY", "60000");
         if case.foreign < HUGE_PAGES_THRESHOLD {
@@ -200,7 +218,8 @@ impl Network {
         }
         let (first, last) = (brokers[0].address.clone(), brokers[case.brokers - 1].address.clone());
         let foreign = (case.foreign > 0).then(|| {
-            let role = Role::Foreign { address: last.clone(), subscriptions: case.foreign };
+            let Case { foreign: subscriptions, foreign_clients: clients, foreign_brokers: brokers, .. } = *case;
+            let role = Role::Foreign { address: last.clone(), subscriptions, clients, brokers };
             programs.start("foreign", system, case, &role)
         });
         let foreign = foreign.transpose()?;
@@ -210,10 +229,21 @@ impl Network {
         let role = Role::Publisher { system: name, address: first, body: case.body };
         let publisher = programs.start("publisher", system, case, &role)?;
         let subscribers = case.subscribers as u64;
-        let mut network = Network { brokers, foreign, subscriber, publisher, subscribers, _data: data };
+        let workload = programs.workload.filter(|_| case.foreign > 0);
+        let reference = workload.map(|workload| Reference::new(&workload.open(1), case.foreign));
+        let mut network = Network {
+            brokers,
+            foreign,
+            subscriber,
+            publisher,
+            subscribers,
+            reference,
+            missing_matches: 0,
+            _data: data,
+        };
         for _ in 0..100 {
             let (sent, arrived) = network.publish(0.2, Some(1_000.0))?;
-            if arrived.events == sent.events * network.subscribers {
+            if arrived.events == sent.events * network.subscribers && network.missing_matches == 0 {
                 return Ok(network);
             }
         }
@@ -227,6 +257,17 @@ impl Network {
     pub fn publish(&mut self, seconds: f64, rate: Option<f64>) -> Result<(Sent, Arrived), String> {
         let sent: Sent = self.publisher.ask(&Command::Publish { seconds, rate })?;
         let arrived = self.subscriber.ask(&Command::Collect { events: sent.events * self.subscribers })?;
+        if let (Some(reference), Some(foreign)) = (&mut self.reference, &mut self.foreign) {
+            let mut missing = reference.advance(sent.events).cast_signed();
+            for _ in 0..MAX_IDLE_WAITS {
+                let matches: Arrived = foreign.ask(&Command::Collect { events: missing.cast_unsigned() })?;
+                missing -= matches.events.cast_signed();
+                if missing <= 0 {
+                    break;
+                }
+            }
+            self.missing_matches = missing;
+        }
         Ok((sent, arrived))
     }
 

@@ -34,6 +34,23 @@ pub struct Measured {
     pub loads: Vec<Load>,
     /// Resource use of each process at the maximum rate, from publisher to subscriber.
     pub processes: Vec<Use>,
+    /// The comparison with the matcher, if the background subscriptions are a workload's.
+    pub matching: Option<Matching>,
+}
+
+/// The last broker at the maximum rate, compared with a matcher that has the same subscriptions and events.
+#[derive(Clone, Debug, Serialize)]
+pub struct Matching {
+    /// Mean number of background subscriptions that an event matches.
+    pub matches_per_event: f64,
+    /// The matcher's matches minus those that the clients received.
+    pub missing_matches: i64,
+    /// The broker's CPU time per event, on all threads and including the kernel's.
+    pub broker_microseconds: f64,
+    /// The matcher's CPU time per event.
+    pub matcher_microseconds: f64,
+    /// The broker's time divided by the matcher's.
+    pub ratio: f64,
 }
 
 /// Latency at a fraction of the maximum rate.
@@ -77,11 +94,15 @@ impl Report {
 
     /// Writes a table with the medians of each system's runs.
     fn write_case(&self, case: &Case, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Case { brokers, body, foreign, subscribers } = case;
-        writeln!(
-            f,
-            "\nbrokers {brokers}, body {body} B, foreign subscriptions {foreign}, subscribers {subscribers}\n"
-        )?;
+        let Case { brokers, body, foreign, foreign_clients, foreign_brokers, subscribers } = case;
+        write!(f, "\nbrokers {brokers}, body {body} B, foreign subscriptions {foreign}")?;
+        if *foreign_brokers > 0 {
+            write!(f, " at {foreign_brokers} further brokers")?;
+        }
+        if foreign_clients > foreign_brokers.max(&1) {
+            write!(f, " of {foreign_clients} clients")?;
+        }
+        writeln!(f, ", subscribers {subscribers}\n")?;
         writeln!(
             f,
             "| system | events/s | MB/s | lost | us alone | at 10 % (p50, p99, p99.9) | at 50 % | at 90 % | s CPU per million events, MB | allocations |"
@@ -89,7 +110,7 @@ impl Report {
         writeln!(f, "| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | --- | --- |")?;
         let systems: BTreeSet<System> =
             self.runs.iter().filter(|run| run.case == *case).map(|run| run.system).collect();
-        for system in systems {
+        for &system in &systems {
             let runs = self.runs(case, system);
             write!(f, "| {} ", system.name())?;
             write!(f, "| {:.0} ", median(runs.iter().map(|run| run.events_per_second)))?;
@@ -113,6 +134,21 @@ impl Report {
             }
             writeln!(f, "|")?;
         }
-        Ok(())
+        systems.into_iter().try_for_each(|system| self.write_matching(case, system, f))
+    }
+
+    /// Writes the medians of the comparison with the matcher, if there is one.
+    fn write_matching(&self, case: &Case, system: System, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let runs: Vec<&Matching> = self.runs(case, system).into_iter().flat_map(|run| &run.matching).collect();
+        let Some(first) = runs.first() else { return Ok(()) };
+        writeln!(
+            f,
+            "\n{}: {:.0} matches per event; CPU time per event: broker {:.1} us, matcher {:.1} us, ratio {:.1}",
+            system.name(),
+            first.matches_per_event,
+            median(runs.iter().map(|run| run.broker_microseconds)),
+            median(runs.iter().map(|run| run.matcher_microseconds)),
+            median(runs.iter().map(|run| run.ratio)),
+        )
     }
 }

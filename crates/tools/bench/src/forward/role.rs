@@ -52,12 +52,16 @@ pub enum Role {
         /// Number of connections, each of which gets every event.
         connections: usize,
     },
-    /// A client whose subscriptions none of the events matches.
+    /// Holds the background subscriptions. [`Command::Collect`] counts their matches.
     Foreign {
         /// The broker's address.
         address: String,
         /// Number of subscriptions.
         subscriptions: usize,
+        /// Number of clients that they are spread over.
+        clients: usize,
+        /// Number of further brokers that those clients are spread over.
+        brokers: usize,
     },
 }
 

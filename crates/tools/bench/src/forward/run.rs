@@ -2,7 +2,7 @@
 
 use crate::driver::count;
 use crate::forward::network::{Case, Network, Programs, System};
-use crate::forward::report::{Load, Measured, Report, Use};
+use crate::forward::report::{Load, Matching, Measured, Report, Use};
 use crate::forward::servers::{PEERS, find};
 use crate::workload::Workload;
 use std::path::PathBuf;
@@ -29,6 +29,12 @@ pub struct Plan {
     /// Numbers of background subscriptions
     #[arg(long, value_delimiter = ',', default_value = "0,100000,1000000")]
     pub foreign: Vec<usize>,
+    /// Numbers of clients that the background subscriptions are spread over
+    #[arg(long, value_delimiter = ',', default_value = "1", value_parser = count(1..))]
+    pub foreign_clients: Vec<usize>,
+    /// Numbers of further brokers that they are spread over, each with a link to the last broker
+    #[arg(long, value_delimiter = ',', default_value = "0")]
+    pub foreign_brokers: Vec<usize>,
     /// Numbers of subscribers, each of which gets every event
     #[arg(long, value_delimiter = ',', default_value = "1,10,100", value_parser = count(1..))]
     pub subscribers: Vec<usize>,
@@ -54,12 +60,17 @@ impl Plan {
             brokers: first(&self.brokers),
             body: first(&self.bodies),
             foreign: first(&self.foreign),
+            foreign_clients: first(&self.foreign_clients),
+            foreign_brokers: first(&self.foreign_brokers),
             subscribers: first(&self.subscribers),
         };
         let brokers = self.brokers.iter().skip(1).map(|&brokers| Case { brokers, ..base });
         let bodies = self.bodies.iter().skip(1).map(|&body| Case { body, ..base });
         let foreign = self.foreign.iter().skip(1).map(|&foreign| Case { foreign, ..base });
         let subscribers = self.subscribers.iter().skip(1).map(|&subscribers| Case { subscribers, ..base });
+        let clients = self.foreign_clients.iter().skip(1).map(|&foreign_clients| Case { foreign_clients, ..base });
+        let remote = self.foreign_brokers.iter().skip(1).map(|&foreign_brokers| Case { foreign_brokers, ..base });
+        let foreign = foreign.chain(clients).chain(remote);
         std::iter::once(base).chain(brokers).chain(bodies).chain(foreign).chain(subscribers).collect()
     }
 
@@ -118,7 +129,19 @@ fn measure(network: &mut Network, system: System, case: &Case, seconds: f64) -> 
         processor_seconds_per_million: (process.processor_seconds() - before) / events * 1e6,
         resident_bytes: process.resident_bytes(),
     });
-    let processes = processes.collect();
+    let processes: Vec<Use> = processes.collect();
+    let matching = network.reference.as_ref().map(|reference| {
+        // The publisher comes first, so this is the last broker of the chain.
+        let broker_microseconds = processes[case.brokers].processor_seconds_per_million;
+        let matcher_microseconds = reference.measure();
+        Matching {
+            matches_per_event: reference.matches_per_event(),
+            missing_matches: network.missing_matches,
+            broker_microseconds,
+            matcher_microseconds,
+            ratio: broker_microseconds / matcher_microseconds,
+        }
+    });
     let subscribers = case.subscribers as f64;
     // Use the longer of the receiving time and the sending time.
     let events_per_second = arrived.events as f64 / subscribers / arrived.seconds.max(sent.seconds);
@@ -147,5 +170,6 @@ fn measure(network: &mut Network, system: System, case: &Case, seconds: f64) -> 
             .collect(),
         loads,
         processes,
+        matching,
     })
 }
