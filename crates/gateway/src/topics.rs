@@ -7,23 +7,40 @@ use std::sync::LazyLock;
 /// Maximum levels in a topic.
 pub(crate) const MAX_LEVELS: usize = 32;
 
+/// The attribute names of the levels, and of one more.
+pub(crate) static LEVEL_NAMES: LazyLock<Vec<String>> = LazyLock::new(|| (0..=MAX_LEVELS).map(level_name).collect());
+
 /// Returns the attributes for a topic: `topic` itself, and one per level.
 pub(crate) fn attributes(topic: &str) -> Result<Vec<(String, Value)>, Problem> {
-    if topic.contains(['+', '#', '\0']) {
+    let mut attributes = Vec::new();
+    push_attributes(topic, &mut attributes)?;
+    Ok(attributes.into_iter().map(|(name, value)| (name.to_owned(), value.to_value())).collect())
+}
+
+/// As [`attributes`], without copying names or levels.
+pub(crate) fn push_attributes<'a>(topic: &'a str, attributes: &mut Vec<(&str, ValueRef<'a>)>) -> Result<(), Problem> {
+    if has_wildcard_or_nul(topic) {
         return Err(Problem::bad("topic", format!("invalid topic {topic:?}: + and # are wildcards")));
     }
-    let levels = topic.split('/').enumerate().map(|(level, text)| (level_name(level), text.into()));
-    let attributes: Vec<_> = levels.chain([("topic".to_owned(), topic.into())]).collect();
-    if attributes.len() > MAX_LEVELS + 1 { Err(too_deep()) } else { Ok(attributes) }
+    attributes.push(("topic", ValueRef::String(topic)));
+    let mut names = LEVEL_NAMES[..MAX_LEVELS].iter();
+    for level in topic.split('/') {
+        attributes.push((names.next().ok_or_else(too_deep)?, ValueRef::String(level)));
+    }
+    Ok(())
+}
+
+/// Returns whether a topic has a character that only a topic filter may have, or that neither may have.
+pub(crate) fn has_wildcard_or_nul(topic: &str) -> bool {
+    topic.bytes().any(|byte| matches!(byte, b'+' | b'#' | 0))
 }
 
 /// Whether an event has a `topic` and exactly the levels of that topic.
 ///
 /// Permissions and subscriptions may test either form. If the two differed, access to one topic would reach another.
 pub(crate) fn is_consistent(event: &Event) -> bool {
-    static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| (0..=MAX_LEVELS).map(level_name).collect());
     let Some(topic) = event.get("topic").and_then(ValueRef::as_str) else { return false };
-    let mut names = NAMES.iter();
+    let mut names = LEVEL_NAMES.iter();
     let mut next_level = || names.next().map(|name| event.get(name));
     topic.split('/').all(|level| next_level() == Some(Some(ValueRef::String(level)))) && next_level() == Some(None)
 }

@@ -157,7 +157,7 @@ impl Incoming {
         publication.map(State::Publishing).map_err(|error| Malformed::new(Reason::ServerShuttingDown, error))
     }
 
-    fn event(&mut self, publish: &Publish) -> Result<Converted, (PublishAckReason, String)> {
+    fn event(&self, publish: &Publish) -> Result<Converted, (PublishAckReason, String)> {
         if let Some(limit) = self.limits.max_payload_size.filter(|limit| publish.payload.len() > *limit) {
             let detail = format!("a payload of {} bytes, but max_payload_size is {limit}", publish.payload.len());
             return Err((PublishAckReason::QuotaExceeded, detail));
@@ -247,7 +247,7 @@ impl Sender {
 
 /// Checks the protocol rules for a client's PUBLISH.
 pub(super) fn check(publish: &Publish) -> Result<(), Malformed> {
-    let is_pattern = |topic: &str| topic.contains(['+', '#', '\0']);
+    let is_pattern = topics::has_wildcard_or_nul;
     let properties = publish.properties.as_ref();
     let answer_to = properties.and_then(|properties| properties.response_topic.as_ref());
     let (reason, detail) = if publish.dup && publish.qos == QoS::AtMostOnce {

@@ -19,7 +19,7 @@ use crate::problem::Problem;
 use crate::{payload, topics};
 use bytes::Bytes;
 use data_encoding::BASE64;
-use enroute_filter::{Event, Value, ValueRef};
+use enroute_filter::{Event, Limits, RawValue, Value, ValueRef};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::num::NonZeroU32;
@@ -34,6 +34,8 @@ const PROPERTIES: &str = "mqtt.properties";
 const TTL: &str = "enroute.ttl";
 const TRACE_CONTEXT: [&str; 2] = ["traceparent", "tracestate"];
 const MAX_TRACE_BYTES: usize = 4_096;
+/// Enough for a QoS and a topic of six levels.
+const TYPICAL_ATTRIBUTES: usize = 8;
 const SECOND: i64 = 1_000_000;
 
 /// The content of the `mqtt.properties` attribute.
@@ -60,17 +62,6 @@ pub(super) struct MessageConverter {
     pub(super) client: Option<i64>,
     /// The time by which messages are dated back.
     pub(super) age: Duration,
-    /// The last message without properties. The next one usually differs only in its payload, and can reuse the encoded
-    /// attributes.
-    plain: Option<Box<PlainMessage>>,
-}
-
-/// A message without properties or payload, and its event.
-#[derive(Debug)]
-struct PlainMessage {
-    topic: Box<str>,
-    qos: QoS,
-    event: Event,
 }
 
 /// Returns microseconds since 1970, strictly increasing between calls.
@@ -82,19 +73,12 @@ pub(crate) fn now() -> i64 {
 }
 
 impl MessageConverter {
-    pub(super) fn event(&mut self, publish: &Publish) -> Result<Converted, Problem> {
+    pub(super) fn event(&self, publish: &Publish) -> Result<Converted, Problem> {
         let is_plain = publish.properties.as_ref().is_none_or(is_plain) && !publish.retain && self.client.is_none();
         if !is_plain {
             return payload::event(self.attributes(publish)?, publish.payload.clone());
         }
-        let plain = match self.plain.take() {
-            Some(plain) if *plain.topic == *publish.topic && plain.qos == publish.qos => plain,
-            _ => {
-                let event = payload::event(self.attributes(publish)?, Bytes::new())?.event;
-                Box::new(PlainMessage { topic: (*publish.topic).into(), qos: publish.qos, event })
-            }
-        };
-        match payload::extend(&self.plain.insert(plain).event, &publish.payload) {
+        match plain_event(publish) {
             Some(event) => Ok(Converted { event, warning: None }),
             None => payload::fit(self.attributes(publish)?, publish.payload.clone()),
         }
@@ -123,6 +107,22 @@ impl MessageConverter {
             add_properties(properties, &mut attributes)?;
         }
         Ok(attributes)
+    }
+}
+
+/// The fast path of [`MessageConverter::event`], for a message that has only a topic, a QoS and a payload. Returns `None`
+/// if the general path has to report a problem or rename a field.
+fn plain_event(publish: &Publish) -> Option<Event> {
+    let mut attributes = Vec::with_capacity(TYPICAL_ATTRIBUTES);
+    if publish.qos > QoS::AtMostOnce {
+        attributes.push((QOS, ValueRef::Int(publish.qos.value().into())));
+    }
+    topics::push_attributes(&publish.topic, &mut attributes).ok()?;
+    let mut encode = |payload: &[u8]| Event::from_attributes(&mut attributes, payload, &Limits::default()).ok();
+    if payload::may_have_fields(&publish.payload) {
+        payload::extend(&encode(&[])?, &publish.payload)
+    } else {
+        encode(&publish.payload)
     }
 }
 
@@ -167,6 +167,37 @@ fn add_properties(properties: &PublishProperties, attributes: &mut Vec<(String, 
 /// Converts an event to a message, before subscription options apply. `topic` overrides the event's own. Returns `None`
 /// if there is no valid topic or the event has expired.
 pub(super) fn publish(event: &Event, topic: Option<&str>) -> Option<Publish> {
+    topic.is_none().then(|| plain_publish(event)).flatten().or_else(|| general_publish(event, topic))
+}
+
+/// The fast path of [`publish`], for the result of [`plain_event`]. It makes one pass over the sorted attributes instead
+/// of a dozen lookups, and returns `None` at any attribute that needs the general path.
+fn plain_publish(event: &Event) -> Option<Publish> {
+    let mut attributes = event.raw_attributes().map(|(name, value)| (name.as_bytes(), value));
+    let mut qos = QoS::AtMostOnce;
+    let topic = loop {
+        match attributes.next()? {
+            (b"topic", RawValue::String(topic)) => break topic.to_str(),
+            (name, RawValue::Int(level @ 1..=2)) if name == QOS.as_bytes() => qos = QoS::try_from(level as u8).ok()?,
+            (name, _) if name.starts_with(b"mqtt.") || name == TTL.as_bytes() => return None,
+            _ => {}
+        }
+    };
+    let are_levels_next = topic.as_bytes().split(|byte| *byte == b'/').enumerate().all(|(level, text)| {
+        let Some((name, RawValue::String(value))) = attributes.next() else { return false };
+        topics::LEVEL_NAMES.get(level).is_some_and(|expected| expected.as_bytes() == name) && value.as_bytes() == text
+    });
+    let is_special = |name: &[u8]| name.starts_with(b"topic.l") || name == TRACE_CONTEXT[0].as_bytes();
+    if !are_levels_next || attributes.any(|(name, _)| is_special(name)) || !is_topic(topic) {
+        return None;
+    }
+    let payload = Some(event.payload()).filter(|payload| !payload.is_empty())?;
+    let topic = event.as_bytes().slice_ref(topic.as_bytes()).try_into().ok()?;
+    let properties = Some(PublishProperties::default());
+    Some(Publish { dup: false, retain: false, qos, topic, packet_id: None, payload, properties })
+}
+
+fn general_publish(event: &Event, topic: Option<&str>) -> Option<Publish> {
     let text = |name| event.get(name).and_then(ValueRef::as_str);
     let topic = match topic {
         Some(topic) => topic.into(),
@@ -241,5 +272,68 @@ fn has_own_attributes(event: &Event) -> bool {
 
 /// Returns whether a topic is valid in MQTT. Publishers that do not use MQTT can set any string.
 fn is_topic(topic: &str) -> bool {
-    !topic.is_empty() && topic.len() <= usize::from(u16::MAX) && !topic.contains(['+', '#', '\0'])
+    !topic.is_empty() && topic.len() <= usize::from(u16::MAX) && !topics::has_wildcard_or_nul(topic)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn messages() -> impl Iterator<Item = Publish> {
+        let (deep, too_deep) = ("a/".repeat(11), "/".repeat(topics::MAX_LEVELS));
+        let topics = ["a", "a/b", "/", "\u{e4}//c", "a/+", &deep, &too_deep].map(str::to_owned);
+        let payloads = ["", "21.5", r#"{"a":1,"z":[2]}"#, r#"{"topic":1}"#, r#"{"topic.l2":"x"}"#, &"x".repeat(300)];
+        let mut messages = Vec::new();
+        for topic in &topics {
+            for payload in payloads {
+                for qos in [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce] {
+                    let (topic, payload) = (topic.as_str().into(), payload.to_owned().into());
+                    let (dup, retain, packet_id, properties) = Default::default();
+                    messages.push(Publish { dup, retain, qos, topic, packet_id, payload, properties });
+                }
+            }
+        }
+        messages.into_iter()
+    }
+
+    #[test]
+    fn the_fast_path_gives_the_same_events() {
+        let converted: Vec<_> = messages().filter_map(|publish| Some((plain_event(&publish)?, publish))).collect();
+        assert!(converted.len() >= 60, "{}", converted.len());
+        for (event, publish) in converted {
+            let attributes = MessageConverter::default().attributes(&publish).unwrap();
+            assert_eq!(event, payload::fit(attributes, publish.payload).unwrap().event);
+        }
+    }
+
+    #[test]
+    fn the_fast_path_gives_the_same_messages() {
+        let additions: [(&str, Value); 10] = [
+            ("b", 1.into()),
+            ("topic.a", 1.into()),
+            ("topic.l2", "b".into()),
+            ("topic.l3", "c".into()),
+            (QOS, 7.into()),
+            (QOS, 1.0.into()),
+            (RETAIN, true.into()),
+            (TTL, 60.into()),
+            (PROPERTIES, r#"{"is_text":true}"#.into()),
+            (TRACE_CONTEXT[0], "00".into()),
+        ];
+        let mut fast = 0;
+        for event in messages().filter_map(|publish| plain_event(&publish)) {
+            for (name, value) in &additions {
+                let Ok(event) = event.to_builder().attribute(*name, value.clone()).build() else { continue };
+                if let Some(publish) = plain_publish(&event) {
+                    assert_eq!(Some(publish), general_publish(&event, None), "{event:?}");
+                    fast += 1;
+                }
+            }
+        }
+        assert!(fast >= 30, "{fast}");
+        for (topic, level) in [("a", "b"), ("+", "+"), ("", "")] {
+            let forged = Event::builder().attribute("topic", topic).attribute("topic.l1", level).payload("x");
+            assert_eq!(publish(&forged.build().unwrap(), None), None, "{topic}");
+        }
+    }
 }

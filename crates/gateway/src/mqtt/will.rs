@@ -52,8 +52,7 @@ impl Will {
     /// A retained will is dated to its client's last packet. If the client has connected on the other side of a
     /// partition since, its messages there replace the will when the brokers meet. An expiry has to count from now.
     pub(super) fn event(&self) -> Option<Event> {
-        let mut converter = MessageConverter::default();
-        converter.client = self.sender;
+        let mut converter = MessageConverter { client: self.sender, ..MessageConverter::default() };
         if self.publish.properties.as_ref().is_none_or(|properties| properties.message_expiry_interval.is_none()) {
             converter.age = self.silence.saturating_sub(PUBLICATION_TIME);
         }
