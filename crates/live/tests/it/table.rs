@@ -1,0 +1,239 @@
+//! The behaviour that the random schedules do not cover: values, limits, timers and malformed messages.
+
+use enroute_filter::{Event, Filter, Limits};
+use enroute_live::{Change, Query, Reader, ReaderId, Reply, Request, Table, TableOptions, Warning};
+use enroute_protocol::{BrokerId, EventId};
+use enroute_testkit::Random;
+use std::time::Duration;
+
+const READER: ReaderId = ReaderId(1);
+const READY: &str = r#"{"ready":true}"#;
+
+fn options() -> TableOptions {
+    TableOptions::new(Filter::always(), "k")
+}
+
+/// A table and one reader, with a perfect link.
+struct Pair {
+    table: Table,
+    reader: Reader,
+    now: Duration,
+    sequence: u64,
+    /// The size of all messages so far.
+    bytes: usize,
+}
+
+impl Pair {
+    fn new(options: TableOptions, query: Query) -> Pair {
+        Pair { table: Table::new(options, 1), reader: Reader::new(query), now: Duration::ZERO, sequence: 0, bytes: 0 }
+    }
+
+    fn put(&mut self, json: &str) {
+        self.put_from(1, 0, json);
+    }
+
+    fn put_from(&mut self, broker: u64, age: u64, json: &str) {
+        self.sequence += 1;
+        let id = EventId { origin: BrokerId(broker), incarnation: 1, sequence: self.sequence };
+        self.table.put(id, &Event::from_document(json).unwrap(), Duration::from_secs(age));
+    }
+
+    /// Lets time pass, and exchanges messages until both sides wait.
+    fn changes_after(&mut self, seconds: u64) -> Vec<Change> {
+        self.now += Duration::from_secs(seconds);
+        self.table.advance(self.now, true);
+        let mut changes = Vec::new();
+        loop {
+            for (_, reply) in self.table.serve() {
+                let event = reply.to_event("table", READER).unwrap();
+                self.bytes += event.as_bytes().len();
+                let Some(Reply::Page(page)) = Reply::from_event(&event) else { panic!("{reply:?}") };
+                assert!(self.reader.on_page(&page, self.now, &mut changes));
+            }
+            if let Some(ask) = self.reader.poll(self.now, &mut changes) {
+                assert_eq!(self.table.request(READER, Request::Ask(ask)), None);
+            } else if self.table.next_wake() != Some(Duration::ZERO) {
+                return changes;
+            }
+        }
+    }
+
+    fn lines(&mut self) -> Vec<String> {
+        self.changes_after(0).iter().map(Change::to_json).collect()
+    }
+}
+
+fn first_ask() -> Request {
+    Request::Ask(Reader::new(Query::default()).poll(Duration::ZERO, &mut Vec::new()).unwrap())
+}
+
+#[test]
+fn rows_keep_their_arrays_and_nesting() {
+    let order = r#"{"k":"a\"","tags":["x",1],"customer":{"tier":"gold","phone":null},"customers":2}"#;
+    for (select, attributes) in [
+        (&[][..], order),
+        (&["tags", "customer"], r#"{"customer":{"tier":"gold"},"k":"a\"","tags":["x",1]}"#),
+        (&["customer.tier", "missing", "enroute"], r#"{"customer":{"tier":"gold"},"k":"a\""}"#),
+    ] {
+        let mut pair = Pair::new(options(), Query::new("'x' IN tags".parse().unwrap()).select(select.to_vec()));
+        pair.put(order);
+        assert_eq!(pair.lines(), [&format!(r#"{{"change":"enter","key":"a\"","attributes":{attributes}}}"#), READY]);
+    }
+}
+
+#[test]
+fn keys_and_orders_compare_as_in_filters() {
+    let mut pair = Pair::new(options().order("v"), Query::default().select(["n"]));
+    for json in [r#"{"k":7,"v":10,"n":1}"#, r#"{"k":7.0,"v":10.5,"n":2}"#, r#"{"k":7,"v":9,"n":3}"#] {
+        pair.put(json);
+    }
+    pair.put(r#"{"k":"7","v":"a","n":4}"#);
+    pair.put(r#"{"k":"7","v":"a","n":5}"#);
+    pair.put(r#"{"k":8,"n":6}"#);
+    pair.put(r#"{"v":1,"n":7}"#);
+    let number = r#"{"change":"enter","key":7,"attributes":{"k":7.0,"n":2}}"#;
+    let string = r#"{"change":"enter","key":"7","attributes":{"k":"7","n":5}}"#;
+    assert_eq!(pair.lines(), [number, string, &Change::Warning(Warning::Ignored(2)).to_json(), READY]);
+}
+
+#[test]
+fn without_an_order_the_younger_event_wins_and_the_table_warns() {
+    let mut pair = Pair::new(options(), Query::default());
+    pair.put_from(1, 60, r#"{"k":1,"n":1}"#);
+    pair.put_from(2, 10, r#"{"k":1,"n":2}"#);
+    pair.put_from(3, 30, r#"{"k":1,"n":3}"#);
+    let row = r#"{"change":"enter","key":1,"attributes":{"k":1,"n":2}}"#;
+    assert_eq!(pair.lines(), [row, &Change::Warning(Warning::Unordered).to_json(), READY]);
+}
+
+#[test]
+fn a_full_table_evicts_the_least_recently_updated_row_and_says_so() {
+    let mut probe = Pair::new(options(), Query::default());
+    probe.put(r#"{"k":1}"#);
+    for options in [options().max_rows(2), options().max_bytes(2 * probe.table.stats().bytes)] {
+        let mut pair = Pair::new(options, Query::new("k = 2".parse().unwrap()));
+        for key in [1, 2, 1] {
+            pair.put(&format!(r#"{{"k":{key}}}"#));
+        }
+        assert_eq!(pair.lines().len(), 2);
+        pair.put(r#"{"k":3}"#);
+        let warning = Change::Warning(Warning::Evicted(1)).to_json();
+        assert_eq!(pair.lines(), [r#"{"change":"leave","key":2,"why":"evicted"}"#, &warning]);
+        pair.table.set_lost(3);
+        assert_eq!(pair.lines(), [r#"{"lost":3}"#]);
+    }
+}
+
+#[test]
+fn a_predicate_hides_events_from_the_counts_too() {
+    let mut pair = Pair::new(options().max_rows(1).admit(|event| event.get("secret").is_none()), Query::default());
+    for json in [r#"{"k":1}"#, r#"{"k":2,"secret":1}"#, r#"{"secret":1}"#] {
+        pair.put(json);
+    }
+    assert_eq!(pair.lines(), [r#"{"change":"enter","key":1,"attributes":{"k":1}}"#, READY]);
+}
+
+#[test]
+fn the_table_wakes_when_a_row_falls_silent() {
+    let mut pair = Pair::new(options(), Query::default().silent(Duration::from_secs(5)));
+    pair.put(r#"{"k":1}"#);
+    pair.changes_after(2);
+    assert_eq!(pair.table.next_wake(), Some(Duration::from_secs(3)));
+    let update = |silent| format!(r#"{{"change":"update","key":1,"attributes":{{"k":1}},"silent":{silent}}}"#);
+    assert_eq!(pair.changes_after(3)[0].to_json(), update(true));
+    assert_eq!(pair.table.next_wake(), Some(Duration::from_secs(20)), "only the held ask is left");
+    pair.put(r#"{"k":1}"#);
+    assert_eq!(pair.lines(), [update(false)]);
+}
+
+#[test]
+fn a_minute_of_a_thousand_sensors_is_one_row_each() {
+    let mut pair = Pair::new(options(), Query::default().select(["celsius"]).every(Duration::from_secs(60)));
+    let mut changes = 0;
+    for second in 0..=60_u32 {
+        for sensor in 0..1_000 {
+            let event = Event::builder().attribute("k", format!("sensor-{sensor:04}")).attribute("celsius", second);
+            let id = EventId { origin: BrokerId(1), incarnation: 1, sequence: u64::from(second) * 1_000 + sensor };
+            pair.table.put(id, &event.attribute("site", "north").build().unwrap(), Duration::ZERO);
+        }
+        if second == 1 {
+            (pair.bytes, changes) = (0, 0);
+        }
+        changes += pair.changes_after(1).len();
+    }
+    assert!(changes == 1_000 && pair.bytes < 65_000, "{changes} changes in {} bytes", pair.bytes);
+}
+
+#[test]
+fn a_selective_query_finds_its_rows_among_many() {
+    let mut pair = Pair::new(options(), Query::new("k IN (0, 9999)".parse().unwrap()));
+    for key in 0..10_000 {
+        pair.put(&format!(r#"{{"k":{key}}}"#));
+    }
+    assert!(matches!(pair.changes_after(0)[..], [Change::Enter(_), Change::Enter(_), Change::Ready]));
+}
+
+#[test]
+fn a_full_table_refuses_readers_until_one_has_ended_or_idled() {
+    let mut table = Table::new(options().max_readers(1), 1);
+    assert_eq!(table.request(ReaderId(1), first_ask()), None);
+    let refusal = Some(Reply::Refused("the table has reached its limit of 1 readers".into()));
+    assert_eq!(table.request(ReaderId(2), first_ask()), refusal);
+    table.request(ReaderId(1), Request::Close);
+    assert_eq!(table.request(ReaderId(2), first_ask()), None);
+    assert_eq!(table.serve().len(), 1);
+    table.advance(Duration::from_secs(59), true);
+    assert_eq!(table.request(ReaderId(3), first_ask()), refusal);
+    table.advance(Duration::from_secs(60), true);
+    assert_eq!(table.request(ReaderId(3), first_ask()), None);
+}
+
+#[test]
+fn a_reader_of_two_tables_warns_and_stays_with_one() {
+    let (mut tables, mut reader) = ([1, 2].map(|it| Table::new(options(), it)), Reader::new(Query::default()));
+    let (mut changes, mut asks) = (Vec::new(), 0);
+    while let Some(ask) = reader.poll(Duration::ZERO, &mut changes).filter(|_| asks < 10) {
+        asks += 1;
+        for table in &mut tables {
+            table.request(READER, Request::Ask(ask.clone()));
+            if let Some((_, Reply::Page(page))) = table.serve().pop() {
+                reader.on_page(&page, Duration::ZERO, &mut changes);
+            }
+        }
+    }
+    assert_eq!((changes, asks), (vec![Change::Ready, Change::Warning(Warning::DuplicateName)], 2));
+}
+
+#[test]
+fn foreign_and_damaged_messages_are_ignored_or_refused() {
+    let mut pair = Pair::new(options(), Query::default());
+    pair.put(r#"{"k":"a","n":1}"#);
+    pair.table.request(READER, first_ask());
+    let page = pair.table.serve()[0].1.to_event("table", READER).unwrap();
+    let ask = first_ask().to_event("table", READER).unwrap();
+    let extended = |event: &Event| event.to_builder().attribute("site", "south").build().unwrap();
+    assert!(Reply::from_event(&extended(&page)).is_none() && Request::from_event(&extended(&ask)).is_none());
+
+    let newer = ask.with_payload(&[&[2], &ask.payload()[1..]].concat(), &Limits::default()).unwrap();
+    let (reader, request) = Request::from_event(&newer).unwrap();
+    assert!(matches!(pair.table.request(reader, request), Some(Reply::Refused(_))));
+
+    let mut random = Random(1);
+    for _ in 0..5_000 {
+        let event = *random.pick(&[&ask, &page]);
+        let mut payload = event.payload().to_vec();
+        let place = random.below(payload.len() as u64) as usize;
+        payload[place] = *random.pick(&[0, 1, 127, 255]);
+        payload.truncate(random.below(4 * payload.len() as u64) as usize);
+        let damaged = event.with_payload(&payload, &Limits::default()).unwrap();
+        if let Some((reader, request)) = Request::from_event(&damaged) {
+            pair.table.request(reader, request);
+            pair.table.serve();
+            pair.table.next_wake();
+        }
+        if let Some(Reply::Page(page)) = Reply::from_event(&damaged) {
+            Reader::new(Query::default()).on_page(&page, Duration::ZERO, &mut Vec::new());
+        }
+    }
+    assert_eq!(pair.table.stats().rows, 1);
+}
