@@ -59,10 +59,10 @@ class Ticker(threading.Thread):
 tickers: list[Ticker] = []
 
 
-def shorten(options: object, name: str) -> None:
+def shorten(options: object, name: str, short: str = "10ms") -> None:
     """Replaces a valid waiting time, which would only slow the test down."""
     if isinstance(options, dict) and isinstance(options.get(name), str) and DURATION.fullmatch(options[name]):
-        options[name] = "10ms"
+        options[name] = short
 
 
 def end_after_one_tick(query: dict[str, Any]) -> None:
@@ -75,12 +75,28 @@ def end_after_one_tick(query: dict[str, Any]) -> None:
         query["count"] = 1
 
 
+def end_after_snapshot(query: dict[str, Any]) -> None:
+    """Also shortens the wait for a table that does not exist, and leaves invalid values as they are."""
+    flags = query.get("once", [])
+    last = (flags or [""])[-1] if isinstance(flags, list) else flags
+    if last is None or str(last).lower() in ("", "false", "0"):
+        query["once"] = "true"
+    if query.get("stale_after") in (None, []):
+        query["stale_after"] = "1s"
+    shorten(query, "stale_after", "1s")
+
+
 @schemathesis.hook
 def before_call(context: HookContext, case: Case, kwargs: dict[str, Any]) -> None:
     shorten(case.body, "wait")
     if case.operation.label == "POST /v1/requests":
         case.query.setdefault("timeout", "10ms")
         shorten(case.query, "timeout")
+    if case.operation.label == "GET /v1/live":
+        end_after_snapshot(case.query)
+        # Most random requests would both name a table and define one.
+        if case.meta is not None and case.meta.generation.mode.is_positive and case.query.get("key"):
+            case.query.pop("table", None)
     if case.operation.label == "GET /v1/events":
         end_after_one_tick(case.query)
         tickers.append(Ticker(case.operation.schema.get_base_url()))

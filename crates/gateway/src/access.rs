@@ -11,7 +11,10 @@ use axum::extract::{FromRequestParts, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use enroute_filter::{Event, Filter, Limits, ValueRef};
-use enroute_protocol::{guard_arrays, guard_dead_letters};
+use enroute_protocol::{
+    ASK_ATTRIBUTE, READER_ATTRIBUTE, TABLE_ATTRIBUTE, ask_filter, guard_arrays, guard_dead_letters, guard_tables,
+    page_filter,
+};
 use enroute_session::{Client, ClientError, Notice};
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -92,8 +95,8 @@ impl Access {
         let mut callers = HashMap::new();
         for entry in users {
             let mut user = entry.clone();
-            user.publish = user.publish.as_ref().map(guard_arrays);
-            user.subscribe = user.subscribe.map(|right| guard_dead_letters(&guard_arrays(&right)));
+            user.publish = user.publish.map(|right| guard_tables(&guard_arrays(&right)));
+            user.subscribe = user.subscribe.map(|right| guard_dead_letters(&guard_tables(&guard_arrays(&right))));
             let (user, topics) = (Some(Arc::new(user)), topics(Some(entry.name.as_str())));
             callers.insert(entry.token, Caller { user, topics, ..Caller::named(entry.name.as_str().into()) });
         }
@@ -272,6 +275,22 @@ impl Caller {
                 .hint("exclude that topic in the filter")),
             None => Ok(allowed),
         }
+    }
+
+    /// Checks that the caller may query a named table, which is granted whole or not at all.
+    pub(crate) fn authorize_table(&self, name: &str) -> Result<(), Problem> {
+        if self.topics.as_ref().is_some_and(|topics| topics.rules().is_some()) {
+            return Err(forbidden("an ACL file grants only topics, and so no named table")
+                .hint("query a private table, as in ?topic=sensors/%23&key=topic"));
+        }
+        let ask = Event::builder().attribute(ASK_ATTRIBUTE, name).build()?;
+        let page = Event::builder().attribute(TABLE_ATTRIBUTE, name).attribute(READER_ATTRIBUTE, 0).build()?;
+        if self.may_read(&page) && self.authorize_publish(&ask).is_ok() {
+            return Ok(());
+        }
+        let (pages, asks) = (page_filter(name), ask_filter(name));
+        Err(forbidden(&format!("this user may not query the table {name:?}"))
+            .hint(format!("the user's subscribe filter must allow {pages}, and its publish filter {asks}")))
     }
 
     /// Returns whether the gateway gives the caller fewer rights than a user without filters and without an ACL file.

@@ -7,12 +7,14 @@ mod filters;
 mod guard;
 mod health;
 mod input;
+mod live;
 mod metrics;
 mod output;
 mod page;
 mod parameters;
 mod publish;
 mod requests;
+mod stream;
 mod subscribe;
 mod trace;
 
@@ -37,6 +39,7 @@ type Routes = Vec<(&'static str, MethodRouter<App>)>;
 fn routes() -> Routes {
     vec![
         ("/v1/events", get(subscribe::subscribe).post(publish::publish)),
+        ("/v1/live", get(live::live)),
         ("/v1/topics/{*topic}", post(publish::publish_to_topic)),
         ("/v1/requests", post(requests::request)),
         ("/v1/consumers", post(consumers::create)),

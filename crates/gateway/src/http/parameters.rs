@@ -45,6 +45,14 @@ impl Parameters {
         self.0.iter().filter(move |(other, _)| other == name).map(|(_, value)| value.as_str())
     }
 
+    /// Returns the value of a parameter that must not be repeated.
+    pub(crate) fn single<'p>(&'p self, name: &'p str) -> Result<Option<&'p str>, Problem> {
+        match self.all(name).count() {
+            0 | 1 => Ok(self.all(name).next()),
+            _ => Err(Problem::bad("parameter_value", format!("{name} must not be repeated"))),
+        }
+    }
+
     /// Returns the filter parameters, without their leading colon.
     pub(crate) fn bound(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().filter_map(|(name, value)| Some((name.strip_prefix(':')?, value.as_str())))

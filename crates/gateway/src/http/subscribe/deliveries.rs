@@ -3,6 +3,7 @@
 use super::source::{ReplayStart, Source};
 use crate::access::{Caller, REVOKED, ended_by_rules};
 use crate::http::output::{self, Content};
+use crate::http::stream::{CHUNK_BYTES, KEEPALIVE_INTERVAL, StreamFormat};
 use crate::{payload, topics};
 use enroute_protocol::Gap;
 use enroute_session::Delivery;
@@ -11,23 +12,8 @@ use serde::Serialize;
 use serde_json::json;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
-
-/// Target size of a body chunk when many events are waiting.
-const CHUNK_BYTES: usize = 32 << 10;
-/// Interval between keepalives on an idle stream.
-pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
-
-/// The output format of a stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StreamFormat {
-    /// Server-sent events, for browsers.
-    EventStream,
-    /// One JSON object per line.
-    JsonLines,
-}
 
 /// The event stream of one reader. Dropping it ends the broker session and its subscriptions.
 pub(crate) struct Deliveries {
@@ -60,38 +46,9 @@ struct Full<'a> {
     content: Content<'a>,
 }
 
-impl StreamFormat {
-    pub(crate) fn content_type(self) -> &'static str {
-        match self {
-            StreamFormat::EventStream => "text/event-stream",
-            StreamFormat::JsonLines => "application/x-ndjson",
-        }
-    }
-
-    /// Encodes one object. Notices have a `name`, and events have none.
-    fn write(self, name: Option<&str>, value: &impl Serialize, written: &mut Vec<u8>) {
-        if self == StreamFormat::EventStream {
-            if let Some(name) = name {
-                written.extend_from_slice(format!("event: {name}\n").as_bytes());
-            }
-            written.extend_from_slice(b"data: ");
-        }
-        // Writing string-keyed JSON to memory cannot fail, and the output has no line breaks.
-        let _ = serde_json::to_writer(&mut *written, value);
-        written.extend_from_slice(if self == StreamFormat::EventStream { b"\n\n" } else { b"\n" });
-    }
-
-    fn keepalive(self) -> &'static [u8] {
-        match self {
-            StreamFormat::EventStream => b":\n\n",
-            StreamFormat::JsonLines => b"\n",
-        }
-    }
-}
-
 impl Deliveries {
     /// `missing` lists the brokers that the subscriptions have not reached yet.
-    pub(crate) fn new(
+    pub(super) fn new(
         source: Source,
         format: StreamFormat,
         remaining: Option<u64>,

@@ -8,19 +8,17 @@ use crate::app::App;
 use crate::http::filters::Values;
 use crate::http::header_text;
 use crate::http::parameters::Parameters;
+use crate::http::stream::StreamFormat;
 use crate::problem::Problem;
 use crate::topics;
-use axum::body::Body;
 use axum::extract::State;
-use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, USER_AGENT};
-use axum::http::{HeaderMap, HeaderName};
-use axum::response::{IntoResponse, Response};
-use deliveries::{Deliveries, StreamFormat};
+use axum::http::HeaderMap;
+use axum::http::header::USER_AGENT;
+use axum::response::Response;
+use deliveries::Deliveries;
 use enroute_filter::{Filter, Limits};
 use source::{ReplayStart, Source};
 
-/// The value "no" disables response buffering in nginx.
-const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 /// Maximum filters per stream.
 pub(crate) const MAX_FILTERS: usize = 100;
 
@@ -32,13 +30,10 @@ pub(crate) async fn subscribe(
 ) -> Result<Response, Problem> {
     parameters.only(&["filter", ":NAME", "topic", "since", "count", "document"])?;
     let values = Values::of(&parameters)?;
-    let (filters, count) = (filters(&parameters, &values, &caller)?, parameters.number("count")?);
+    let filters = requested_filters(&parameters, &values)?.into_iter().map(|filter| caller.authorize_filter(filter));
+    let (filters, count) = (filters.collect::<Result<_, _>>()?, parameters.number("count")?);
     let as_documents = parameters.flag("document")?;
-    let format = if header_text(&headers, ACCEPT).contains("text/event-stream") {
-        StreamFormat::EventStream
-    } else {
-        StreamFormat::JsonLines
-    };
+    let format = StreamFormat::of(&headers);
     let (client, permit) = app.stream(&caller, header_text(&headers, USER_AGENT)).await?;
     let past = ReplayStart::of(&parameters, &headers)?;
     let past = past.or_else(|| (format == StreamFormat::EventStream).then(ReplayStart::now));
@@ -53,11 +48,11 @@ pub(crate) async fn subscribe(
     for warning in parameters.all("filter").flat_map(|text| values.warnings(text)) {
         deliveries.warn(&warning);
     }
-    let headers = [(CONTENT_TYPE, format.content_type()), (CACHE_CONTROL, "no-store"), (ACCEL_BUFFERING, "no")];
-    Ok((headers, Body::from_stream(deliveries.into_stream())).into_response())
+    Ok(format.response(deliveries.into_stream()))
 }
 
-fn filters(parameters: &Parameters, values: &Values<'_>, caller: &Caller) -> Result<Vec<Filter>, Problem> {
+/// Returns the request's filters, each restricted to its topics.
+pub(super) fn requested_filters(parameters: &Parameters, values: &Values<'_>) -> Result<Vec<Filter>, Problem> {
     let mut filters = parameters.all("filter").map(|text| values.parse(text)).collect::<Result<Vec<_>, _>>()?;
     let topics = parameters.all("topic").map(topics::filter).collect::<Result<Vec<_>, _>>()?;
     if filters.is_empty() && !topics.is_empty() {
@@ -66,9 +61,7 @@ fn filters(parameters: &Parameters, values: &Values<'_>, caller: &Caller) -> Res
     match filters.len() {
         0 => Err(Problem::bad("no_filter", "the request has no filter or topic")
             .hint("add a filter, such as ?filter=dest='SFO'; filter=TRUE matches every event")),
-        1..=MAX_FILTERS => {
-            filters.into_iter().map(|filter| caller.authorize_filter(within(filter, &topics)?)).collect()
-        }
+        1..=MAX_FILTERS => filters.into_iter().map(|filter| within(filter, &topics)).collect(),
         many => Err(Problem::bad("limit_filters", format!("{many} filters, at most {MAX_FILTERS} allowed"))
             .hint("combine some with OR, or open another stream")
             .with("limit", MAX_FILTERS)),
@@ -77,8 +70,11 @@ fn filters(parameters: &Parameters, values: &Values<'_>, caller: &Caller) -> Res
 
 /// Restricts a filter to any of the given topics, if there are some.
 fn within(filter: Filter, topics: &[Filter]) -> Result<Filter, Problem> {
+    if topics.is_empty() { Ok(filter) } else { Ok(union(topics)?.and(&filter, &Limits::default())?) }
+}
+
+/// Returns the filter that matches the events of any of these.
+pub(super) fn union(filters: &[Filter]) -> Result<Filter, Problem> {
     let limits = Limits::default();
-    let any = topics.iter().try_fold(Filter::never(), |any, topic| any.or(topic, &limits));
-    let within = if topics.is_empty() { Ok(filter) } else { any.and_then(|any| any.and(&filter, &limits)) };
-    within.map_err(Problem::from)
+    Ok(filters.iter().try_fold(Filter::never(), |any, filter| any.or(filter, &limits))?)
 }

@@ -8,7 +8,7 @@ use crate::http::output::missing;
 use crate::http::parameters::Parameters;
 use crate::problem::Problem;
 use axum::http::HeaderMap;
-use enroute_filter::{Filter, Limits};
+use enroute_filter::Filter;
 use enroute_session::{Client, ClientError, Delivery, Replay, ResumeToken};
 use futures::future::try_join_all;
 use std::sync::Arc;
@@ -162,10 +162,7 @@ impl Source {
 }
 
 async fn replay(client: &Client, filters: &[Filter], past: &ReplayStart) -> Result<Replay, Problem> {
-    let limits = Limits::default();
-    let any = filters.iter().try_fold(Filter::never(), |any, filter| any.or(filter, &limits));
-    let any = any?;
-    client.replay("1", any, past.age(), past.position.last_events()).await.map_err(Problem::from)
+    client.replay("1", super::union(filters)?, past.age(), past.position.last_events()).await.map_err(Problem::from)
 }
 
 fn names() -> impl Iterator<Item = String> {

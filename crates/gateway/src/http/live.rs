@@ -1,0 +1,190 @@
+//! `GET /v1/live`: streams the rows of a live query, and then their changes.
+
+use super::filters::Values;
+use super::header_text;
+use super::input::duration;
+use super::parameters::Parameters;
+use super::stream::{CHUNK_BYTES, KEEPALIVE_INTERVAL, StreamFormat};
+use super::subscribe::{requested_filters, union};
+use crate::access::{Caller, REVOKED, ended_by_rules};
+use crate::app::App;
+use crate::problem::Problem;
+use crate::topics;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::http::header::USER_AGENT;
+use axum::response::Response;
+use enroute_filter::Filter;
+use enroute_session::Client;
+use enroute_session::live::{Change, LiveQuery, Query, Source, TableOptions};
+use futures::stream::unfold;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::sync::CancellationToken;
+
+/// The parameters that define a private table.
+const TABLE_PARAMETERS: [&str; 5] = ["filter", "topic", "key", "order", "since"];
+const QUERY_PARAMETERS: [&str; 8] = ["table", "where", ":NAME", "select", "every", "silent", "stale_after", "once"];
+/// The size of a private table, which each request keeps in the broker's process.
+const MAX_TABLE_BYTES: usize = 16 << 20;
+/// Longer than any retention, but small enough for time arithmetic not to overflow.
+const MAX_DURATION: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+const NARROWED: &str =
+    "this user may read only part of the table's scope; a row stays unchanged if its next event is outside that part";
+
+pub(crate) async fn live(
+    State(app): State<App>,
+    caller: Caller,
+    parameters: Parameters,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    parameters.only(&[&TABLE_PARAMETERS[..], &QUERY_PARAMETERS].concat())?;
+    let values = Values::of(&parameters)?;
+    let (query, is_once) = (query(&parameters, &values)?, parameters.flag("once")?);
+    let filters = parameters.all("filter").chain(parameters.all("where"));
+    let mut warnings: Vec<String> = filters.flat_map(|text| values.warnings(text)).collect();
+    let source = match parameters.single("table")? {
+        Some(name) => named_table(name, &parameters, &caller)?,
+        None => private_table(&parameters, &values, &caller, &mut warnings)?,
+    };
+    let (client, permit) = app.stream(&caller, header_text(&headers, USER_AGENT)).await?;
+    let format = StreamFormat::of(&headers);
+    let mut changes = Changes {
+        query: client.live(source, query).await?,
+        client,
+        caller,
+        format,
+        written: Vec::new(),
+        stopping: app.stopping(),
+        is_once,
+        is_over: false,
+        _permit: permit,
+    };
+    // A browser that reconnects still has the rows of its previous connection.
+    changes.notify("reset", true.into());
+    for warning in warnings {
+        changes.notify("warning", warning.into());
+    }
+    Ok(format.response(unfold(changes, |mut changes| async move { Some((Ok(changes.next().await?), changes)) })))
+}
+
+fn optional_duration(parameters: &Parameters, name: &str) -> Result<Option<Duration>, Problem> {
+    duration(name, parameters.single(name)?, Duration::ZERO..=MAX_DURATION)
+}
+
+fn query(parameters: &Parameters, values: &Values<'_>) -> Result<Query, Problem> {
+    let filter = parameters.single("where")?.map(|text| values.parse(text)).transpose()?;
+    let selected = parameters.all("select").flat_map(|names| names.split(',')).map(str::trim);
+    let mut query = Query::new(filter.unwrap_or_else(Filter::always)).select(selected);
+    if let Some(interval) = optional_duration(parameters, "every")? {
+        query = query.every(interval);
+    }
+    if let Some(period) = optional_duration(parameters, "silent")? {
+        query = query.silent(period);
+    }
+    if let Some(timeout) = optional_duration(parameters, "stale_after")? {
+        query = query.timeout(timeout);
+    }
+    Ok(query)
+}
+
+fn named_table(name: &str, parameters: &Parameters, caller: &Caller) -> Result<Source, Problem> {
+    if let Some(other) = TABLE_PARAMETERS.into_iter().find(|other| parameters.all(other).next().is_some()) {
+        return Err(Problem::bad("invalid_argument", format!("{other} cannot be combined with table"))
+            .hint("a named table has its own scope and key; choose its rows with where"));
+    }
+    caller.authorize_table(name)?;
+    Ok(Source::named(name))
+}
+
+fn private_table(
+    parameters: &Parameters,
+    values: &Values<'_>,
+    caller: &Caller,
+    warnings: &mut Vec<String>,
+) -> Result<Source, Problem> {
+    let key = parameters.single("key")?.ok_or_else(|| {
+        Problem::bad("invalid_argument", "the request has no table or key")
+            .hint("name a table, as in ?table=north, or define one, as in ?filter=kind='order'&key=order")
+    })?;
+    let scope = union(&requested_filters(parameters, values)?)?;
+    if caller.is_restricted_reader() && !caller.may_read_all(&scope) {
+        warnings.push(NARROWED.to_owned());
+    }
+    // The check precedes the table, so that a forbidden event cannot replace, evict or remove a row either.
+    let (reader, checks_topics) = (caller.clone(), parameters.all("topic").next().is_some());
+    let mut table = TableOptions::new(caller.authorize_subscription(scope)?, key)
+        .max_bytes(MAX_TABLE_BYTES)
+        .admit(move |event| reader.may_read(event) && !(checks_topics && topics::is_contradictory(event)));
+    if let Some(attribute) = parameters.single("order")? {
+        table = table.order(attribute);
+    }
+    if let Some(period) = optional_duration(parameters, "since")? {
+        table = table.since(period);
+    }
+    Ok(table.into())
+}
+
+/// The response body. Dropping it ends the query and its broker session.
+struct Changes {
+    query: LiveQuery,
+    client: Client,
+    caller: Caller,
+    format: StreamFormat,
+    /// Encoded output that has not been sent yet.
+    written: Vec<u8>,
+    stopping: CancellationToken,
+    /// Whether the stream ends after the first snapshot.
+    is_once: bool,
+    is_over: bool,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Changes {
+    /// Waits for the next chunk. Returns `None` at the end of the stream.
+    async fn next(&mut self) -> Option<Vec<u8>> {
+        while self.written.is_empty() {
+            if self.is_over {
+                return None;
+            }
+            tokio::select! {
+                biased;
+                () = self.stopping.cancelled() => self.end("the gateway is shutting down"),
+                () = self.caller.revoked().cancelled() => self.end(REVOKED),
+                error = ended_by_rules(Some(self.client.clone())) => self.end(&error.to_string()),
+                change = self.query.next() => match change {
+                    Some(change) => self.write_all(change),
+                    None => {
+                        let reason = self.query.ended().map(|error| error.to_string());
+                        self.end(reason.as_deref().unwrap_or("the broker closed the session"));
+                    }
+                },
+                () = tokio::time::sleep(KEEPALIVE_INTERVAL) => { // sleep: keepalive
+                    self.written.extend_from_slice(self.format.keepalive());
+                }
+            }
+        }
+        Some(std::mem::take(&mut self.written))
+    }
+
+    /// Encodes a change and any others that are already available.
+    fn write_all(&mut self, first: Change) {
+        let mut next = Some(first);
+        while let Some(change) = next {
+            self.format.write_text(change.name(), &change.to_json(), &mut self.written);
+            self.is_over = self.is_once && matches!(change, Change::Ready | Change::Stale);
+            next = if self.is_over || self.written.len() >= CHUNK_BYTES { None } else { self.query.try_next() };
+        }
+    }
+
+    fn notify(&mut self, name: &str, value: Value) {
+        self.format.write_text(name, &json!({ name: value }).to_string(), &mut self.written);
+    }
+
+    fn end(&mut self, reason: &str) {
+        self.is_over = true;
+        self.notify("ended", reason.into());
+    }
+}
