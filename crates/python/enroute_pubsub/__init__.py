@@ -11,7 +11,7 @@
 """
 
 from . import _native, aio
-from ._blocking import Client, Delivery, Node, Publisher, Subscription, connect, node
+from ._blocking import Client, Delivery, LiveQuery, Node, Publisher, Subscription, connect, node
 from ._errors import (
     AccessDeniedError,
     ClosedError,
@@ -27,12 +27,14 @@ from ._errors import (
     TimedOutError,
     UnavailableError,
 )
+from ._live import Change
 from ._model import Connection, Event, Gap, Message, Receipt
 
 __version__ = _native.VERSION
 
 __all__ = [
     "AccessDeniedError",
+    "Change",
     "Client",
     "ClosedError",
     "Connection",
@@ -45,6 +47,7 @@ __all__ = [
     "Gap",
     "IncompleteHistoryError",
     "InvalidArgumentError",
+    "LiveQuery",
     "Message",
     "NoRespondersError",
     "Node",

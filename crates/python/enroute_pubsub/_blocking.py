@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from . import _lifetime, _native
 from ._core import BaseClient, BaseDelivery, BaseNode, BasePublisher, BaseSubscription, GapHandler, M, plain_message
 from ._errors import ForkedError, error
+from ._live import BaseLiveQuery, Change, query_of, table_of
 from ._model import Event, Message, Receipt
 from ._options import (
     ConnectOptions,
@@ -156,6 +157,45 @@ class Subscription(BaseSubscription[M]):
         self.close()
 
 
+class LiveQuery(BaseLiveQuery):
+    """An iterator of changes. It ends when it or its client is closed, and raises an error for any other end."""
+
+    def next(self, timeout: Duration | None = None) -> Change:
+        """Waits for the next change. Raises TimedOutError after the timeout, or ClosedError after a close."""
+        change = self._receive(Deadline(timeout))
+        if change is None:
+            raise error("closed", "the live query has been closed")
+        return change
+
+    def close(self) -> None:
+        """Ends the query."""
+        with suppress(ForkedError):
+            self._query.close()
+
+    def _receive(self, deadline: Deadline) -> Change | None:
+        while (fields := block(self._query.next(), deadline)) is not None:
+            if (change := self._accept(fields)) is not None:
+                return change
+        return None
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Change:
+        change = self._receive(NEVER)
+        if change is None:
+            raise StopIteration
+        return change
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, exception: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self.close()
+
+
 class Publisher(BasePublisher):
     """An idempotent producer: the broker stores each of its events once, across reconnections and restarts.
 
@@ -265,6 +305,40 @@ class Client(BaseClient):
                 of the client wait, and the broker applies its `slow_subscriber` policy.
         """
         return Subscription(self, block(self._subscribe(filter, params, since, capacity, when_full)), plain_message)
+
+    def live(
+        self,
+        filter: str | None = None,
+        *,
+        key: str | None = None,
+        order: str | None = None,
+        since: Duration | None = None,
+        table: str | None = None,
+        where: str = "TRUE",
+        params: Params | None = None,
+        select: Sequence[str] | None = None,
+        every: Duration | None = None,
+        silent: Duration | None = None,
+        stale_after: Duration | None = None,
+    ) -> LiveQuery:
+        """Starts a live query, which reports the matching rows of a table and then their changes.
+
+        Args:
+            filter: The scope of a private table: every event about its keys, whatever their state.
+            key: The attribute that identifies a row of that table.
+            order: The attribute whose greatest value marks a key's latest event.
+            since: First reads the durable events of this period. Without it, a private table starts empty.
+            table: The name of a table that is served elsewhere, instead of the four arguments above.
+            where: The condition that a row must meet to be in the result.
+            params: The values of the parameters in `filter` and `where`.
+            select: Keeps only these attributes and the key. Other attributes cause no update.
+            every: Reports at most one change per key in this interval.
+            silent: Updates a row with `silent=True` after this time without an event.
+            stale_after: The time without an answer after which the result is stale. The default is 30 seconds.
+        """
+        source = table_of(table, filter, params, key, order, since)
+        query = query_of(where, params, select, every, silent, stale_after)
+        return LiveQuery(self, block(self._native.live(source, query)))
 
     def durable(
         self, name: str, filter: str | None = None, *, params: Params | None = None, force: bool = False

@@ -1,6 +1,7 @@
 from types import GenericAlias
 from typing import Any, Generic, Literal, TypeAlias, TypeVar, final
 
+from ._live import ChangeFields, Query, Table
 from ._options import ConnectOptions, Data, FilePath
 
 __all__ = [
@@ -9,6 +10,7 @@ __all__ = [
     "Consumer",
     "Event",
     "Filter",
+    "LiveQuery",
     "LoopSignal",
     "Message",
     "Operation",
@@ -85,6 +87,11 @@ class Consumer:
     def close(self) -> Operation[None]: ...
 
 @final
+class LiveQuery:
+    def next(self) -> Operation[ChangeFields | None]: ...
+    def close(self) -> None: ...
+
+@final
 class Replies:
     def next(self) -> Operation[Event | None]: ...
 
@@ -97,6 +104,7 @@ class Client:
     def publisher(self, name: str, allow_failover: bool) -> Operation[int]: ...
     def subscribe(self, name: str, filter: Filter, capacity: int, when_full: str) -> Operation[Consumer]: ...
     def replay(self, name: str, filter: Filter, since: str | float) -> Operation[Consumer]: ...
+    def live(self, table: Table, query: Query) -> Operation[LiveQuery]: ...
     def durable(self, name: str, filter: Filter | None, force: bool) -> Operation[Consumer]: ...
     def shared(
         self, name: str, filter: Filter | None, force: bool, max_in_flight: int, ack_wait: float | None, key: str | None

@@ -4,7 +4,7 @@
         async for message in await client.subscribe("dep_delay >= 60"):
             print(message.data)
 
-A call that returns a client or a subscription can be awaited, or used in `async with`.
+A call that returns a client, a subscription or a live query can be awaited, or used in `async with`.
 
 Every wait can be cancelled. A cancelled read loses no message, and a cancelled subscribe leaves no subscription. A
 cancelled publish may or may not have published its event.
@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 from . import _lifetime, _native
 from ._core import BaseClient, BaseDelivery, BaseNode, BasePublisher, BaseSubscription, GapHandler, M, plain_message
 from ._errors import ForkedError, error
+from ._live import BaseLiveQuery, Change, query_of, table_of
 from ._model import Event, Message, Receipt
 from ._opening import opening
 from ._options import (
@@ -46,7 +47,7 @@ from ._wait import NEVER, Deadline, must_yield, suspend, yield_now
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-__all__ = ["Client", "Delivery", "Node", "Publisher", "Subscription", "connect", "node"]
+__all__ = ["Client", "Delivery", "LiveQuery", "Node", "Publisher", "Subscription", "connect", "node"]
 
 
 @opening
@@ -151,6 +152,47 @@ class Subscription(BaseSubscription[M]):
         await self.close()
 
 
+class LiveQuery(BaseLiveQuery):
+    """An iterator of changes. It ends when it or its client is closed, and raises an error for any other end."""
+
+    async def next(self, timeout: Duration | None = None) -> Change:
+        """Waits for the next change. Raises TimedOutError after the timeout, or ClosedError after a close."""
+        change = await self._receive(Deadline(timeout))
+        if change is None:
+            raise error("closed", "the live query has been closed")
+        return change
+
+    async def close(self) -> None:
+        """Ends the query."""
+        with suppress(ForkedError):
+            self._query.close()
+
+    async def _receive(self, deadline: Deadline) -> Change | None:
+        if must_yield():
+            await yield_now()
+        while (fields := await suspend(self._query.next(), deadline)) is not None:
+            if (change := self._accept(fields)) is not None:
+                return change
+        return None
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Change:
+        change = await self._receive(NEVER)
+        if change is None:
+            raise StopAsyncIteration
+        return change
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, exception: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        await self.close()
+
+
 class Publisher(BasePublisher):
     """An idempotent producer: the broker stores each of its events once, across reconnections and restarts."""
 
@@ -237,6 +279,27 @@ class Client(BaseClient):
         return Subscription(
             self, await suspend(self._subscribe(filter, params, since, capacity, when_full)), plain_message
         )
+
+    @opening
+    async def live(
+        self,
+        filter: str | None = None,
+        *,
+        key: str | None = None,
+        order: str | None = None,
+        since: Duration | None = None,
+        table: str | None = None,
+        where: str = "TRUE",
+        params: Params | None = None,
+        select: Sequence[str] | None = None,
+        every: Duration | None = None,
+        silent: Duration | None = None,
+        stale_after: Duration | None = None,
+    ) -> LiveQuery:
+        """Starts a live query, which reports the matching rows of a table and then their changes."""
+        source = table_of(table, filter, params, key, order, since)
+        query = query_of(where, params, select, every, silent, stale_after)
+        return LiveQuery(self, await suspend(self._native.live(source, query)))
 
     @opening
     async def durable(

@@ -5,6 +5,7 @@ use crate::encode;
 use crate::event::Event;
 use crate::failure::Failure;
 use crate::filter::Filter;
+use crate::live::{LiveQuery, QueryFields, QueryState, TableFields};
 use crate::operation::{Operation, spawn};
 use crate::outbox::Outbox;
 use crate::runtime::{ProcessBound, runtime};
@@ -33,6 +34,7 @@ struct Session {
     /// Separate from `outbox`, so that the code which numbers the events is the one that learns of a failure.
     producer_outbox: Outbox,
     consumers: Mutex<Vec<Weak<ConsumerState>>>,
+    queries: Mutex<Vec<Weak<QueryState>>>,
     is_closed: AtomicBool,
 }
 
@@ -53,17 +55,21 @@ impl Session {
 
     fn attach(&self, source: Source) -> Consumer {
         let state = ConsumerState::new(self.client.clone(), source);
-        let mut consumers = self.consumers.lock();
-        if consumers.len() == consumers.capacity() {
-            consumers.retain(|consumer| consumer.strong_count() > 0);
-        }
-        consumers.push(Arc::downgrade(&state));
+        track(&mut self.consumers.lock(), &state);
         Consumer::new(state)
     }
 
     fn node(&self) -> Result<&Node, Failure> {
         self.node.as_ref().ok_or_else(|| Failure::new("internal", "this client has no embedded broker"))
     }
+}
+
+/// Adds an object to those that end with the session, and forgets the dropped ones before the list grows.
+fn track<T>(list: &mut Vec<Weak<T>>, object: &Arc<T>) {
+    if list.len() == list.capacity() {
+        list.retain(|object| object.strong_count() > 0);
+    }
+    list.push(Arc::downgrade(object));
 }
 
 pub(crate) fn duration(seconds: f64) -> Result<Duration, Failure> {
@@ -121,6 +127,7 @@ impl Client {
             producer: AsyncMutex::default(),
             producer_outbox: Outbox::default(),
             consumers: Mutex::default(),
+            queries: Mutex::default(),
             is_closed: AtomicBool::new(false),
         })))
     }
@@ -210,6 +217,15 @@ impl Client {
         let (session, filter, token) = (self.session()?, filter.parsed()?, since.for_replay()?);
         Ok(Operation::new(async move {
             Ok(session.attach(Source::Replay(session.client.resume(&name, filter, &token).await?)))
+        }))
+    }
+
+    fn live(&self, table: TableFields<'_>, query: QueryFields<'_>) -> Result<Operation, Failure> {
+        let (session, source, query) = (self.session()?, table.into_source()?, query.into_query()?);
+        Ok(Operation::new(async move {
+            let state = QueryState::new(session.client.live(source, query).await?);
+            track(&mut session.queries.lock(), &state);
+            Ok(LiveQuery(ProcessBound::new(state)))
         }))
     }
 
@@ -370,6 +386,9 @@ impl Client {
     fn close(&self) -> Result<Operation, Failure> {
         let session = self.0.get()?.clone();
         session.is_closed.store(true, Ordering::Relaxed);
+        for query in session.queries.lock().drain(..).filter_map(|query| query.upgrade()) {
+            query.close();
+        }
         let consumers = std::mem::take(&mut *session.consumers.lock());
         let acks: Vec<_> = consumers.iter().filter_map(Weak::upgrade).map(|consumer| consumer.close()).collect();
         let closing = session.clone();

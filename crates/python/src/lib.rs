@@ -16,6 +16,7 @@ mod event;
 mod failure;
 mod filter;
 mod flat;
+mod live;
 mod operation;
 mod outbox;
 mod runtime;
@@ -33,6 +34,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<consumer::Message>()?;
     module.add_class::<event::Event>()?;
     module.add_class::<filter::Filter>()?;
+    module.add_class::<live::LiveQuery>()?;
     module.add_class::<operation::Operation>()?;
     module.add_class::<waker::LoopSignal>()?;
     module.add_class::<waker::Waker>()?;

@@ -36,6 +36,7 @@ def interrupt(call):
 def test_ctrl_c_ends_every_wait_and_leaves_the_client_usable(broker, client, local):
     closing = enroute.connect(broker.address)
     quiet, orders, publisher = client.subscribe("n = 2"), client.durable("orders", "n = 1"), client.publisher("meter")
+    live = client.live("n = 2", key="n")
     publisher.publish({"n": 1})
     order = orders.next(WAIT)
     broker.freeze()
@@ -50,6 +51,8 @@ def test_ctrl_c_ends_every_wait_and_leaves_the_client_usable(broker, client, loc
     for call in [
         lambda: list(quiet),
         lambda: quiet.next(WAIT),
+        lambda: list(live),
+        lambda: client.live(table="north"),
         lambda: client.publish({}),
         client.flush,
         lambda: publisher.publish({}),
@@ -71,6 +74,8 @@ def test_ctrl_c_ends_every_wait_and_leaves_the_client_usable(broker, client, loc
     order.ack(WAIT)
     client.publish({"n": 2})
     assert numbers(quiet, 1) == [2]
+    while 2 not in live.rows:
+        live.next(WAIT)
     offline.close()
 
 

@@ -1,0 +1,104 @@
+"""The parts of live queries that never wait, which both APIs share."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from types import MappingProxyType
+from typing import Any, Literal, TypeAlias
+
+from . import _native
+from ._errors import error
+from ._options import Duration, Params, logger, optional_seconds, parse_filter
+from ._values import decode
+
+Key: TypeAlias = str | int | float | bool | datetime
+ChangeKind: TypeAlias = Literal["enter", "update", "leave", "ready", "stale", "lost"]
+ChangeFields: TypeAlias = tuple[ChangeKind | Literal["warning"], str, list[tuple[str, int]]]
+Table: TypeAlias = "str | tuple[_native.Filter, str, str | None, float | None]"
+Query: TypeAlias = "tuple[_native.Filter, list[str], float | None, float | None, float | None]"
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A change of a live query's result, or of its state.
+
+    Attributes:
+        kind: A row can `"enter"`, `"update"` or `"leave"`. The result is complete at `"ready"`, and may be outdated
+            from `"stale"` until the next `"ready"`. `"lost"` reports events that have not reached the table.
+        key: The row's key, or None unless the change concerns a row.
+        data: The row that has entered or was updated. For other kinds, it is empty.
+        silent: Whether the key has had no event for the query's `silent` period.
+        why: The reason why the row has left.
+        lost: The number of events that the table has missed. A gap or a lost connection counts as one.
+    """
+
+    kind: ChangeKind
+    key: Key | None = None
+    data: dict[str, Any] = field(default_factory=dict)
+    silent: bool = False
+    why: Literal["unmatched", "evicted", "reset"] | None = None
+    lost: int = 0
+
+
+def table_of(
+    table: str | None,
+    filter: str | None,
+    params: Params | None,
+    key: str | None,
+    order: str | None,
+    since: Duration | None,
+) -> Table:
+    if table is not None:
+        if (filter, key, order, since) != (None, None, None, None):
+            raise error("invalid_argument", "table excludes filter, key, order and since; choose its rows with where")
+        return table
+    if filter is None or key is None:
+        raise error("invalid_argument", "a live query needs a table, or a filter and a key")
+    return parse_filter(filter, params), key, order, optional_seconds("since", since)
+
+
+def query_of(
+    where: str,
+    params: Params | None,
+    select: Sequence[str] | None,
+    every: Duration | None,
+    silent: Duration | None,
+    stale_after: Duration | None,
+) -> Query:
+    return (
+        parse_filter(where, params),
+        [select] if isinstance(select, str) else list(select or []),
+        optional_seconds("every", every),
+        optional_seconds("silent", silent),
+        optional_seconds("stale_after", stale_after),
+    )
+
+
+class BaseLiveQuery:
+    def __init__(self, client: object, query: _native.LiveQuery) -> None:
+        # The reference keeps the client open.
+        self._client = client
+        self._query = query
+        self._rows: dict[Key, dict[str, Any]] = {}
+
+    @property
+    def rows(self) -> Mapping[Key, dict[str, Any]]:
+        """The result by key, after the changes that have been read so far."""
+        return MappingProxyType(self._rows)
+
+    def _accept(self, fields: ChangeFields) -> Change | None:
+        """Applies a change to the rows. A warning is logged instead."""
+        kind, text, times = fields
+        members = decode(text, times)
+        if kind == "warning":
+            logger.warning("%s", members["warning"])
+            return None
+        if kind in ("enter", "update"):
+            self._rows[members["key"]] = members["attributes"]
+            return Change(kind, members["key"], members["attributes"], members.get("silent", False))
+        if kind == "leave":
+            self._rows.pop(members["key"], None)
+            return Change(kind, members["key"], why=members["why"])
+        return Change(kind, lost=members.get("lost", 0))
