@@ -18,6 +18,7 @@ import { InvalidInputError, checkOptions, closedError } from "./errors.js";
 import type { Content, Params, Receiver } from "./event.js";
 import { Feed, sinceText } from "./feed.js";
 import type { Json, JsonObject } from "./json.js";
+import { type LiveOptions, type LiveQuery, LiveStream, liveParameters } from "./live.js";
 import {
   type BatchReceipt,
   type PublishOptions,
@@ -37,6 +38,7 @@ export interface Status {
 }
 
 const CONSUMER_OPTIONS = ["signal", "params", "onGap", "ackWait"] as const;
+const TABLE_OPTIONS = ["table", "filter", "key", "order", "since"] as const;
 
 /** Returns a client for a broker's HTTP gateway, such as `http://localhost:7480`. It connects with its first call. */
 export function connect(address: string | URL, options: ClientOptions = {}): Client {
@@ -116,6 +118,20 @@ export class Client {
     feed.add(subscription);
     await subscription.start(signal);
     return subscription;
+  }
+
+  /** Starts a live query, which reports the matching rows of a table and then their changes. */
+  async live<T = JsonObject>(options: LiveOptions): Promise<LiveQuery<T>> {
+    checkOptions(options, [...TABLE_OPTIONS, "signal", "where", "params", "select", "every", "silent", "staleAfter"]);
+    if (this.#isClosed) throw closedError();
+    options.signal?.throwIfAborted();
+    const query = [...liveParameters(options), ...queryOf(options.params ?? {})];
+    const live: LiveStream<T> = new LiveStream(this.#transport, query, options.signal, () =>
+      this.#receivers.delete(live),
+    );
+    this.#receivers.add(live);
+    await live.start();
+    return live;
   }
 
   /**

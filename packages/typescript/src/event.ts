@@ -94,7 +94,7 @@ export interface Receiver<M> extends AsyncIterable<M> {
   close(options?: Abortable): Promise<void>;
 }
 
-export async function* iterate<M>(receiver: Receiver<M>): AsyncGenerator<M, void> {
+export async function* iterate<M>(receiver: Pick<Receiver<M>, "next" | "close">): AsyncGenerator<M, void> {
   try {
     for (let message = await receiver.next(); message !== null; message = await receiver.next()) yield message;
   } finally {

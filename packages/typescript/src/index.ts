@@ -28,6 +28,7 @@ export {
 } from "./errors.js";
 export type { Content, Delivery, Gap, Params, ReceiveOptions, Receiver, TraceContext } from "./event.js";
 export type { Json, JsonObject } from "./json.js";
+export type { Change, Key, LiveOptions, LiveQuery, LiveSource } from "./live.js";
 export type {
   BatchReceipt,
   DeliveryOptions,

@@ -137,7 +137,7 @@ export class Transport {
       throw new InvalidInputError(
         "too_many_connections",
         `${this.maxWaitingConnections} connections to ${this.#base.origin} are already waiting for events`,
-        "close a consumer or a replay; behind an HTTP/2 proxy, raise `maxWaitingConnections`",
+        "close a consumer, a replay or a live query; behind an HTTP/2 proxy, raise `maxWaitingConnections`",
       );
     }
     const { origin } = this.#base;

@@ -2,18 +2,10 @@
 
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
-import { once } from "node:events";
-import { existsSync, readFileSync } from "node:fs";
-import { createServer } from "node:http";
-import { delimiter, join } from "node:path";
+import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { chromium } from "playwright-core";
+import { skip, startBrowser } from "./chromium.mjs";
 import { Broker, LONG, numbers } from "./support.mjs";
-
-const executablePath = ["chromium", "chromium-browser", "google-chrome"]
-  .flatMap((name) => process.env.PATH.split(delimiter).map((directory) => join(directory, name)))
-  .find(existsSync);
-const skip = !executablePath && !process.env.ENROUTE_REQUIRE_TOOLS && "Chromium is not installed";
 
 function serveFile(request, response) {
   if (!/^\/\w+\.js$/.test(request.url)) return response.writeHead(200, { "content-type": "text/html" }).end();
@@ -22,18 +14,9 @@ function serveFile(request, response) {
 }
 
 test("in Chromium", { skip }, async (t) => {
-  assert.ok(executablePath, "Chromium is not on the PATH");
-  const server = createServer(serveFile).listen(0, "127.0.0.1");
-  await once(server, "listening");
-  t.after(() => server.close().closeAllConnections());
-  const { port } = server.address();
+  const { page, port, uncaught } = await startBrowser(t, serveFile);
   const user = `[[gateway.users]]\nname = "ann"\ntoken = "sha256:${createHash("sha256").update("a").digest("hex")}"`;
   const broker = await Broker.start(t, `[gateway]\norigins = ["http://127.0.0.1:${port}"]\n${user}`);
-  const browser = await chromium.launch({ executablePath, args: ["--disable-quic"], timeout: 2 * LONG });
-  t.after(() => browser.close());
-  const page = await browser.newPage();
-  const uncaught = [];
-  page.on("pageerror", (error) => uncaught.push(error));
 
   async function open(host) {
     await page.goto(`http://${host}:${port}/`, { timeout: LONG });
@@ -50,6 +33,22 @@ test("in Chromium", { skip }, async (t) => {
     await open("localhost");
     const hint = await page.evaluate(() => globalThis.client.status().catch((error) => error.hint));
     assert.match(hint, /origins/);
+  });
+
+  await t.test("closed live queries free their connections", async () => {
+    await open("127.0.0.1");
+    const keys = await page.evaluate(async (all) => {
+      const { client } = globalThis;
+      const keys = [];
+      for (const id of all) {
+        for await (const change of await client.live({ filter: "kind = 'row'", key: "id" })) {
+          if (change.kind === "ready") await client.publish({ kind: "row", id });
+          if (change.kind === "enter" && keys.push(change.key)) break;
+        }
+      }
+      return keys;
+    }, numbers(8));
+    assert.deepEqual(keys, numbers(8));
   });
 
   await t.test("twenty subscriptions and three consumers leave room for calls", async () => {

@@ -1,0 +1,29 @@
+// Chromium, and a web server for its pages.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { existsSync } from "node:fs";
+import { createServer } from "node:http";
+import { delimiter, join } from "node:path";
+import { chromium } from "playwright-core";
+import { LONG } from "./support.mjs";
+
+const executablePath = ["chromium", "chromium-browser", "google-chrome"]
+  .flatMap((name) => process.env.PATH.split(delimiter).map((directory) => join(directory, name)))
+  .find(existsSync);
+export const skip = !executablePath && !process.env.ENROUTE_REQUIRE_TOOLS && "Chromium is not installed";
+
+/** Starts a web server and a browser that stop with the test. `uncaught` collects the page's exceptions. */
+export async function startBrowser(t, serve) {
+  assert.ok(executablePath, "Chromium is not on the PATH");
+  const server = createServer(serve).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  t.after(() => server.close().closeAllConnections());
+  const browser = await chromium.launch({ executablePath, args: ["--disable-quic"], timeout: 2 * LONG });
+  t.after(() => browser.close());
+  const page = await browser.newPage();
+  page.setDefaultTimeout(LONG);
+  const uncaught = [];
+  page.on("pageerror", (error) => uncaught.push(error));
+  return { page, port: server.address().port, uncaught };
+}
