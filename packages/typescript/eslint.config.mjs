@@ -28,6 +28,11 @@ export default typescript.config(
     languageOptions: { globals: Object.fromEntries(nodeGlobals.map((name) => [name, "readonly"])) },
   },
   {
+    // The type checker knows the globals of browsers.
+    files: ["board/*.js"],
+    rules: { "no-undef": "off" },
+  },
+  {
     // The dashboard's scripts share one scope, so the type checker finds undefined names instead.
     files: ["dashboard/*.js"],
     languageOptions: { sourceType: "script" },
