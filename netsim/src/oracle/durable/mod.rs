@@ -521,6 +521,11 @@ impl Subscription {
         if is_backfilled && (source.lost(event).is_some() || self.gaps.iter().any(|gap| event.is_in(gap))) {
             return true;
         }
+        // A seek to an event needs a backfill too, unless the broker's log has all events since then.
+        let is_sought = self.first_event.is_some() && event.is_older(self.moved);
+        if is_sought && self.gaps.iter().any(|gap| gap.is_unreachable() && event.is_in(gap)) {
+            return true;
+        }
         if event.host == home {
             return source.lost(event) != Some(Cause::Released)
                 && source.excuse(event, &self.gaps, reliable, |_| false).is_some();

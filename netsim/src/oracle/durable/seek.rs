@@ -3,7 +3,8 @@
 //! 1. After a seek to the start, every retained event is owed again, as for a new subscription from the start.
 //! 2. After a seek to the end, no earlier event is owed, and none that was in the broker's log may be delivered.
 //! 3. After a seek to an event, that event and the later ones of its source are owed, and the earlier ones must not be
-//!    delivered. The past events of other sources are optional, because sources have no common order.
+//!    delivered. The past events of other sources are optional, because sources have no common order. If that source is
+//!    reported as unreachable, its events from before the seek are no longer owed.
 //!
 //! The usual rules for order and duplicates apply from the new position on.
 
