@@ -105,6 +105,16 @@ pub(crate) fn stores(entry: &[u8], event: &Event) -> bool {
     entry.ends_with(event.as_bytes())
 }
 
+/// The name of the subscription for which an entry was fetched by a backfill. No other subscription reads that entry.
+fn backfilled_for(entry: &[u8]) -> Option<&[u8]> {
+    /// The first byte of such an entry. The name follows, after its length.
+    const BACKFILLED_TAG: u8 = 15;
+    match entry {
+        [BACKFILLED_TAG, length, rest @ ..] => rest.get(..usize::from(*length)),
+        _ => None,
+    }
+}
+
 /// Whether a gap includes a position in the log of a broker.
 pub(crate) fn covers(gap: &Gap, broker: BrokerId, at: Position) -> bool {
     gap.until.origin == broker && Position::from(gap.after) < at && at <= Position::from(gap.until)
@@ -150,6 +160,12 @@ impl Log<'_> {
             let is_relevant = is_lost_at_source || *cause != Cause::Released && stores(&entry.bytes, &event.event);
             is_relevant && gaps.iter().any(|gap| covers(gap, self.broker, entry.at))
         })
+    }
+
+    /// Whether the log has a readable entry from which a durable subscription can get an event.
+    pub(crate) fn has_for(&self, event: &Event, name: &str) -> bool {
+        let is_for_other = |entry: &[u8]| backfilled_for(entry).is_some_and(|owner| owner != name.as_bytes());
+        self.segments.readable().any(|entry| stores(&entry.bytes, event) && !is_for_other(&entry.bytes))
     }
 
     /// Whether the log has a readable entry with an event.

@@ -36,3 +36,8 @@ fn readers_follow_a_source_that_goes_back() {
 fn a_replay_that_skips_most_of_the_log_is_complete() {
     run_file("testdata", "replay-skips.toml");
 }
+
+#[test]
+fn a_backfill_does_not_block_the_filter_change_of_another_subscription() {
+    run_file("testdata", "filter-change-during-other-backfill.toml");
+}

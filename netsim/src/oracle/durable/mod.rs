@@ -261,7 +261,8 @@ impl DurableOracle {
             (_, None) => false,
         };
         let is_discarded = |(number, event): &(usize, &ReliableEvent)| {
-            let is_waiting = subscription.is_owed(event) && !is_acknowledged(*number) && log.has(&event.event);
+            let is_waiting =
+                subscription.is_owed(event) && !is_acknowledged(*number) && log.has_for(&event.event, &place.1);
             is_waiting && !filter.matches(&event.event) && !log.reports(event, false, &subscription.gaps)
         };
         reliable.acknowledged().find(is_discarded).map(|(number, _)| number)
