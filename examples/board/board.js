@@ -1,7 +1,9 @@
 // Shows two live queries. The broker keeps the latest event of each flight and airport, and sends only the changes.
 
 /** @typedef {Record<string, unknown>} Row */
-/** @typedef {{ rows: Map<unknown, Row>, isReady: boolean, counts: Record<string, number>, close(): void }} Result */
+/**
+ * @typedef {{ rows: Map<unknown, Row>, isReady: boolean, counts: Record<string, number>, source: EventSource }} Result
+ */
 
 const BROKER = new URLSearchParams(location.search).get("broker") ?? "http://127.0.0.1:7480";
 const AIRPORTS = { EWR: "Newark", JFK: "Kennedy", LGA: "LaGuardia" };
@@ -19,7 +21,7 @@ const form = /** @type {HTMLFormElement} */ (byId("query"));
 function watch(parameters) {
   const source = new EventSource(`${BROKER}/v1/live?${new URLSearchParams(parameters)}`);
   /** @type {Result} */
-  const result = { rows: new Map(), isReady: false, counts: {}, close: () => source.close() };
+  const result = { rows: new Map(), isReady: false, counts: {}, source };
   /** @type {(name: string, apply: (change: { key: unknown, attributes: Row }) => unknown) => void} */
   const on = (name, apply) => {
     source.addEventListener(name, ({ data }) => {
@@ -113,7 +115,9 @@ function render() {
   byId("date").textContent = time ? `, ${date.replace(",", "")}` : "";
   byId("clock").textContent = time?.slice(11) ?? "--:--";
 
-  const status = flights.isReady ? "Live" : `Waiting for ${BROKER}`;
+  let status = flights.isReady ? "Live" : "Waiting for the broker";
+  // A browser does not reconnect after an error response.
+  if (flights.source.readyState === EventSource.CLOSED) status = "The broker refused: check its origins, and reload";
   // A screen reader would repeat a status that is written again.
   if (byId("status").textContent !== status) byId("status").textContent = status;
   document.body.classList.toggle("stale", !flights.isReady);
@@ -130,7 +134,7 @@ function scheduleRender() {
 const airports = watch({ table: "airports" });
 let flights = watchFlights();
 form.addEventListener("change", () => {
-  flights.close();
+  flights.source.close();
   flights = watchFlights();
 });
 render();

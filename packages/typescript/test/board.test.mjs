@@ -59,6 +59,8 @@ test("the board of delayed flights", { skip }, async (t) => {
     });
   }
 
+  await page.goto(`http://localhost:${port}/?broker=${broker.url}`);
+  await page.getByText("check its origins").waitFor();
   await page.setViewportSize({ width: 860, height: 620 });
   await page.goto(`http://127.0.0.1:${port}/?broker=${broker.url}`);
   await page.getByText("No flight is this late.").waitFor();
@@ -78,7 +80,7 @@ test("the board of delayed flights", { skip }, async (t) => {
 
   await t.test("reports an outage, and then drops the rows that the new table lacks", async () => {
     await broker.kill();
-    await page.getByText("Waiting for http").waitFor();
+    await page.getByText("Waiting for the broker").waitFor();
     await broker.restart();
     await page.getByText("No flight is this late.").waitFor();
     await replay("2013-01-13T18:00", "2013-01-13T19:00");
