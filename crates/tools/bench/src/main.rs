@@ -58,6 +58,8 @@ enum Command {
     Replay(replay::Options),
     /// Measure the CPU time of publishing and receiving JSON, optionally beside another build
     Json(enroute_bench::json::Options),
+    /// Measure the intake and memory of a live query's table, or the traffic on a leaf's uplink
+    Live(enroute_bench::live::Options),
     /// Measure the longest steps of a broker's core, with the largest filters and events
     Steps,
     /// Run one child process of `forward`
@@ -192,6 +194,7 @@ fn run(command: Command) -> Result<(), String> {
         Command::Replay(options) => replay::run(&options),
         Command::Place(options) => placing::run(&options),
         Command::Json(options) => enroute_bench::json::run(&options),
+        Command::Live(options) => enroute_bench::live::run(&options),
         Command::Steps => steps::run(),
         Command::ForwardRole(options) => forward::play(&options),
     }

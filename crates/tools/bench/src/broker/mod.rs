@@ -3,6 +3,7 @@
 pub mod arrays;
 pub mod filtering;
 pub mod json;
+pub mod live;
 pub mod mqtt;
 pub mod placing;
 pub mod replay;
