@@ -98,6 +98,8 @@ impl SessionState {
         let result = match left {
             Ok(filter) => {
                 self.requests.active.narrow(name.clone(), filter);
+                // This wakes the tables of live queries, which drop the rows that they may no longer read.
+                self.status.send_modify(|_| {});
                 Ok(Subscribed::Partial { missing: Vec::new() })
             }
             Err(refusal) => {
