@@ -92,7 +92,7 @@ pub(crate) struct Options {
     /// exist, the replay starts at --since, or now.
     #[arg(long, value_name = "FILE", help_heading = REPLAY)]
     pub(super) resume_file: Option<PathBuf>,
-    /// From the history, print only the newest event for each value of this attribute
+    /// From the history, print only the newest event for each value of this attribute. See also `enroute live`
     #[arg(long, value_name = "ATTR", value_parser = arguments::attribute, help_heading = REPLAY)]
     pub(super) newest_by: Option<String>,
 
