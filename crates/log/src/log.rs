@@ -16,6 +16,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// A commit checks the modification time of its segment only after a pause of this many milliseconds. Once that time
+/// has been read, Linux updates it with the next write, which would make each of many consecutive syncs slower.
+const VERIFY_AFTER_PAUSE_MS: u64 = 20;
+
 /// The settings of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -109,14 +113,20 @@ impl Log {
     pub fn commit(&mut self, clock: u64, running: Duration) -> Result<Position, Error> {
         self.check(&[])?;
         let Some(last) = self.buffer.last() else { return Ok(self.stamp.stored) };
-        self.verify_summaries();
         let running = running.as_millis() as u64;
+        self.summarise();
+        if running.abs_diff(self.stamp.running) >= VERIFY_AFTER_PAUSE_MS {
+            self.verify_summaries();
+        }
         let stamp = Stamp { stored: self.stamp.stored, clock, running };
         let bytes = self.buffer.seal(self.seed(), self.end, stamp);
         let mut written = self.disk.write(&self.file, self.end, bytes);
         // The space of the spare segment is needed now.
         if written.as_ref().is_err_and(is_full) && fs::remove_file(self.dir.join(SPARE_FILE)).is_ok() {
             written = self.disk.write(&self.file, self.end, bytes);
+        }
+        if let Some(summaries) = &mut self.summaries {
+            summaries.note_write();
         }
         written.map_err(|e| self.on_write_error(e))?;
         self.disk.sync(&self.file).map_err(|e| self.fail(e))?;
@@ -411,9 +421,6 @@ impl Log {
 
     /// Converts a write error. Only a full disk permits a retry.
     fn on_write_error(&mut self, error: io::Error) -> Error {
-        if let Some(summaries) = &mut self.summaries {
-            summaries.note_own_write();
-        }
         if is_full(&error) { Error::Full { dir: self.dir.clone() } } else { self.fail(error) }
     }
 

@@ -13,7 +13,7 @@ use crc32c::crc32c;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 const MAGIC: &[u8] = b"ENRT-SUM";
 const SUFFIX: &str = ".summary";
@@ -25,14 +25,13 @@ const MAX_EXCESS_BYTES: u64 = 16 << 20;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct FileVersion {
     bytes: u64,
-    modified: Duration,
+    pub(super) modified: SystemTime,
 }
 
 impl FileVersion {
     pub(super) fn of(path: &Path) -> Option<FileVersion> {
         let metadata = fs::metadata(path).ok()?;
-        let modified = metadata.modified().ok()?.duration_since(UNIX_EPOCH).unwrap_or_else(|early| early.duration());
-        Some(FileVersion { bytes: metadata.len(), modified })
+        Some(FileVersion { bytes: metadata.len(), modified: metadata.modified().ok()? })
     }
 }
 
@@ -50,11 +49,12 @@ pub(super) struct Fingerprint {
 
 impl Fingerprint {
     fn header(&self) -> Vec<u8> {
+        let modified = self.file.modified.duration_since(UNIX_EPOCH).unwrap_or_else(|early| early.duration());
         let mut bytes = MAGIC.to_vec();
-        for word in [self.version, self.seeds[0], self.seeds[1], self.file.modified.subsec_nanos()] {
+        for word in [self.version, self.seeds[0], self.seeds[1], modified.subsec_nanos()] {
             bytes.put_u32_le(word);
         }
-        for word in [self.file.modified.as_secs(), self.file.bytes, self.number] {
+        for word in [modified.as_secs(), self.file.bytes, self.number] {
             bytes.put_u64_le(word);
         }
         put_position(&mut bytes, self.last);

@@ -5,8 +5,8 @@
 //! 1. The summaries of the last segment are in memory. They are built from the file when the log is opened, and then
 //!    from each commit.
 //! 2. Those of a sealed segment are in one [file](file), which is written once and never synced.
-//! 3. Summaries count only while their segment has the length and the modification time that this log left it with.
-//!    Otherwise reads skip nothing in that segment, so they find any damage, and the summaries are built again.
+//! 3. Summaries count only while no other program has written to their segment, as its modification time shows.
+//!    Otherwise reads skip nothing there, so they find any damage. Once the segment is sealed, they are built again.
 //! 4. Summaries cover a segment from its start up to its first unreadable write, so known damage is never skipped.
 //!
 //! No failure in this module is an error of the log. It only makes reads slower.
@@ -22,6 +22,7 @@ use bytes::Bytes;
 use file::{FileVersion, Fingerprint};
 use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The most sealed segments whose summaries stay in memory.
 const MAX_CACHED_SEGMENTS: usize = 4;
@@ -61,8 +62,8 @@ pub(crate) struct Summaries {
     settings: SummarySettings,
     reader: Reader,
     active: BlockBuilder,
-    /// The last segment's file as the log's own writes have left it.
-    active_version: Option<FileVersion>,
+    /// No write of this log has given the last segment a later modification time.
+    last_write: SystemTime,
     /// The sealed segments that were read last, oldest use first.
     cache: VecDeque<(Fingerprint, Vec<Block>)>,
     /// The sealed segments that need a rebuild, including the one in progress.
@@ -77,45 +78,43 @@ impl Summaries {
     pub(crate) fn open(settings: SummarySettings, reader: Reader) -> Summaries {
         let mut table = reader.table();
         let mut missing: BTreeSet<u64> = (table.segments[0].number..table.last().number).collect();
-        let active = BlockBuilder::new(table.last(), &settings);
+        let (mut active, newest) = (BlockBuilder::new(table.last(), &settings), table.newest);
         drop(table);
         for number in file::numbers(&settings.dir) {
             if !missing.remove(&number) {
                 file::remove(&settings.dir, number);
             }
         }
+        let version = FileVersion::of(&segment::path(&reader.dir, active.number));
+        let last_write = version.map_or(UNIX_EPOCH, |version| version.modified);
+        // After an error, the segment stays without further summaries until it is sealed.
+        let _ = active.read(&reader.dir, newest, u64::MAX);
         let (cache, failed) = (VecDeque::new(), BTreeSet::new());
-        let mut summaries =
-            Summaries { settings, reader, active, active_version: None, cache, missing, rebuild: None, failed };
-        summaries.note_own_write();
-        while summaries.catch_up() {}
-        summaries
+        Summaries { settings, reader, active, last_write, cache, missing, rebuild: None, failed }
     }
 
-    /// Drops the summaries of the last segment if another program has changed its file. Call it before each write.
+    /// Drops the summaries of the last segment if another program has written to it since this log did.
     pub(crate) fn verify_active(&mut self) {
-        let version = self.version_of(self.active.number);
-        if std::mem::replace(&mut self.active_version, version) != version {
+        if self.version_of(self.active.number).is_none_or(|version| version.modified > self.last_write) {
             self.active = BlockBuilder::new(self.reader.table().last(), &self.settings);
         }
     }
 
-    /// Adds the writes of a commit, which start at `offset` in the last segment.
-    pub(crate) fn add_commit(&mut self, offset: u64, writes: &Bytes) {
-        self.note_own_write();
-        self.active.add_commit(offset, writes);
+    /// Records that this log has just written to the last segment, or has tried to.
+    pub(crate) fn note_write(&mut self) {
+        self.last_write = SystemTime::now();
     }
 
-    /// Accepts the current state of the last segment's file.
-    pub(crate) fn note_own_write(&mut self) {
-        self.active_version = self.version_of(self.active.number);
+    /// Adds the writes of a commit, which start at `offset` in the last segment.
+    pub(crate) fn add_commit(&mut self, offset: u64, writes: &Bytes) {
+        self.active.add_commit(offset, writes);
     }
 
     /// Stores the summaries of the segment that has just been sealed.
     pub(crate) fn seal(&mut self) {
         let next = BlockBuilder::new(self.reader.table().last(), &self.settings);
         let sealed = std::mem::replace(&mut self.active, next);
-        self.note_own_write();
+        self.note_write();
         match self.fingerprint(sealed.number).filter(|it| it.last == sealed.reached) {
             Some(fingerprint) => self.store(fingerprint, sealed),
             None => _ = self.missing.insert(sealed.number),
@@ -133,9 +132,6 @@ impl Summaries {
 
     /// Does one step of building the missing summaries. Returns false if there was nothing to do.
     pub(crate) fn rebuild_step(&mut self) -> bool {
-        if self.catch_up() {
-            return true;
-        }
         let Some((fingerprint, mut builder)) = self.rebuild.take() else { return self.begin_rebuild() };
         match builder.read(&self.reader.dir, fingerprint.last, REBUILD_STEP_BYTES) {
             Ok(()) if !builder.is_stopped && builder.reached < fingerprint.last => {
@@ -145,16 +141,6 @@ impl Summaries {
             Err(_) => self.give_up(fingerprint.number),
         }
         true
-    }
-
-    /// Reads a part of the last segment that is not summarised yet. Returns false if there is no readable one.
-    fn catch_up(&mut self) -> bool {
-        let newest = self.reader.table().newest;
-        let is_behind = !self.active.is_stopped && self.active.reached < newest;
-        if is_behind && self.active.read(&self.reader.dir, newest, REBUILD_STEP_BYTES).is_err() {
-            self.active.is_stopped = true;
-        }
-        is_behind
     }
 
     /// Starts with the newest segment, which most reads cover. Returns false if none needs a rebuild.

@@ -32,7 +32,7 @@ impl Summaries {
 
 fn read_segment(
     reader: &Reader,
-    mut blocks: &[Block],
+    blocks: &[Block],
     after: &After,
     max_bytes: usize,
     selector: &dyn Selector,
@@ -42,13 +42,21 @@ fn read_segment(
     let mut scanner = WriteScanner::new(path(&reader.dir, plan.number), plan.seed, &plan.index_entry, plan.upto)?;
     let (mut entries, mut last_omitted, mut index) = (Vec::new(), None, vec![plan.index_entry]);
     let (mut selected_bytes, mut scanned_bytes, mut has_skipped) = (0, 0, false);
+    // The offset of the last write that is known to be needed.
+    let mut needed_upto = 0;
     while scanner.reached < plan.upto
         && (entries.is_empty() || selected_bytes < max_bytes && scanned_bytes / SCAN_FACTOR < max_bytes)
     {
         let has_begun = !entries.is_empty();
-        if has_begun && let Some(write) = skip_blocks(&mut blocks, scanner.offset, selector) {
-            scanner.skip_to(&write)?;
-            has_skipped = true;
+        if has_begun
+            && scanner.offset > needed_upto
+            && let Some((first, last)) = next_writes(blocks, scanner.offset, selector)
+        {
+            needed_upto = last.offset;
+            if first.offset > scanner.offset {
+                scanner.skip_to(&first)?;
+                has_skipped = true;
+            }
         }
         let write = match scanner.next(|head| has_begun || after.overlaps(head)) {
             Ok(write) => write,
@@ -77,14 +85,13 @@ fn read_segment(
     Ok(ReadResult { entries, end: plan.is_last && scanner.reached >= plan.upto, lost: None })
 }
 
-/// Finds the next write to read, if that is not the one at `offset`, and drops the blocks before it.
+/// The first and the last write of the next needed block, which may contain `offset`. `None` beyond all blocks.
 ///
-/// The last write of the last block is always read, because its last entry tells the caller where to continue.
-fn skip_blocks(blocks: &mut &[Block], offset: u64, selector: &dyn Selector) -> Option<IndexEntry> {
-    *blocks = &blocks[blocks.partition_point(|block| block.last_write.offset < offset)..];
-    let write = match blocks.iter().find(|block| selector.may_select(&block.summary)) {
-        Some(block) => block.first_write,
-        None => blocks.last()?.last_write,
-    };
-    (write.offset > offset).then_some(write)
+/// If no block is needed, the very last write still is, because its last entry tells the caller where to continue.
+fn next_writes(blocks: &[Block], offset: u64, selector: &dyn Selector) -> Option<(IndexEntry, IndexEntry)> {
+    let rest = &blocks[blocks.partition_point(|block| block.last_write.offset < offset)..];
+    match rest.iter().find(|block| selector.may_select(&block.summary)) {
+        Some(block) => Some((block.first_write, block.last_write)),
+        None => rest.last().map(|block| (block.last_write, block.last_write)),
+    }
 }

@@ -7,7 +7,7 @@ use enroute_testkit::{Random, seed};
 use std::cell::Cell;
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 struct FirstBytes(Vec<u8>);
 
@@ -126,7 +126,7 @@ fn damage(dir: &Directory, number: u64) {
     bytes[68 + 8 * 228 + 100] ^= 1;
     fs::write(&path, bytes).unwrap();
     // The clock of a file system may not have advanced since the log's last write.
-    File::options().write(true).open(path).unwrap().set_modified(UNIX_EPOCH).unwrap();
+    File::options().write(true).open(path).unwrap().set_modified(SystemTime::now() + Duration::from_hours(1)).unwrap();
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn damage_in_a_block_without_a_match_is_reported_until_it_is_repaired() {
     compare(&mut log, 7);
     damage(&dir, 1);
     damage(&dir, 3);
-    commit(&mut log, [7]);
+    commit(&mut log, [7; 20]);
     for _ in 0..2 {
         assert_eq!(compare(&mut log, 7).0.lost, [at(1, 45), at(1, 245)]);
         rebuild(&mut log);
@@ -185,7 +185,7 @@ fn damage_in_a_block_without_a_match_is_reported_until_it_is_repaired() {
     let mut log = open(&dir);
     for _ in 0..2 {
         let (outcome, _) = compare(&mut log, 7);
-        assert!(outcome.lost.is_empty() && outcome.selected.len() == 16, "{outcome:?}");
+        assert!(outcome.lost.is_empty() && outcome.selected.len() == 35, "{outcome:?}");
         rebuild(&mut log);
     }
 }
