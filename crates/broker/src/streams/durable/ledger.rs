@@ -335,7 +335,11 @@ impl Ledger {
                     self.change(&eviction.name, |subscription| subscription.evict(eviction));
                 }
             }
-            LogRecord::GapForOne { name, gap } => self.change(name, |subscription| subscription.add_gap(*gap)),
+            LogRecord::GapForOne { name, gap } => self.change(name, |subscription| {
+                subscription.add_gap(*gap);
+                // A later seek across this gap must ask the sources again, or it would omit the events silently.
+                subscription.details.complete_after = Some(at);
+            }),
             LogRecord::Backfilled { name, id, .. } => {
                 self.change(name, |subscription| _ = subscription.details.backfilled.insert(id.origin, (*id).into()));
             }
