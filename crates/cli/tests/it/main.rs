@@ -16,6 +16,7 @@ mod health;
 mod import;
 mod input;
 mod leaves;
+mod live;
 #[cfg(all(unix, feature = "gateway"))]
 mod load_balancer;
 mod logging;

@@ -13,6 +13,7 @@ mod hostile;
 mod in_process;
 mod interest;
 mod links;
+mod live;
 mod liveness;
 mod membership;
 mod neighbours;
