@@ -177,7 +177,8 @@ impl Config {
             let (name, options, starting) =
                 (table.name.clone(), table.options().map_err(Failure::new)?, starting.clone());
             let software = format!("enroute {} as table {name}", env!("CARGO_PKG_VERSION"));
-            let session = enroute_node::Options { software, ..Default::default() };
+            // The broker's policy for slow subscribers may disconnect a table during a burst.
+            let session = enroute_node::Options { software, reconnect: true, ..Default::default() };
             let client = node.client_with(session).await.context("cannot connect a table to the broker")?;
             tasks.spawn(async move {
                 let table = serve(&client, &name, options).await;

@@ -71,13 +71,14 @@ impl Sender {
             self.is_advertised.store(true, Ordering::Relaxed);
             result = match self.client.advertise(&self.name, self.outgoing.clone()).await {
                 Ok(_) => self.client.publish(event).await,
-                Err(error) => Err(error),
+                Err(ClientError::Disconnected { .. }) => return Ok(()),
+                Err(error) => return Err(error),
             };
         }
         match result {
-            // The reader repeats its ask, and the end of the session also ends the subscription.
-            Ok(_) | Err(ClientError::Disconnected { .. } | ClientError::Refused(Refusal::ShuttingDown)) => Ok(()),
-            Err(error) => Err(error),
+            Err(error @ ClientError::Refused(Refusal::NotPermitted(_))) => Err(error),
+            // Other failures pass, and the reader repeats its ask. The end of the session also ends the subscription.
+            _ => Ok(()),
         }
     }
 }
