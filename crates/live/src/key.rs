@@ -2,7 +2,7 @@
 
 use enroute_filter::{Number, Timestamp, Value, ValueRef};
 use std::cmp::Ordering;
-use std::sync::Arc;
+use triomphe::ThinArc;
 
 const BOOL: u8 = 0;
 const INT: u8 = 1;
@@ -11,16 +11,25 @@ const STRING: u8 = 3;
 const TIME: u8 = 4;
 
 /// The value of a key attribute, encoded as a type byte and the value's bytes. Values that are equal in a filter, such
-/// as 7 and 7.0, are the same key. Cloning is cheap.
+/// as 7 and 7.0, are the same key. It is one shared pointer, since tables and readers hold millions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(pub(crate) Arc<[u8]>);
+pub struct Key(pub(crate) ThinArc<(), u8>);
 
 impl Key {
     /// Returns the key for a value, or `None` for NaN.
     pub fn new(value: ValueRef<'_>) -> Option<Key> {
         let mut bytes = Vec::new();
         encode(value, &mut bytes)?;
-        Some(Key(bytes.into()))
+        Some(Key::encoded(&bytes))
+    }
+
+    /// Wraps the result of [`encode`].
+    pub(crate) fn encoded(bytes: &[u8]) -> Key {
+        Key(ThinArc::from_header_and_slice((), bytes))
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0.slice
     }
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Key> {
@@ -30,7 +39,7 @@ impl Key {
     /// Returns the key's value.
     pub fn to_value(&self) -> Value {
         // Every constructor encodes a value, so the fallback is unreachable.
-        decode(&self.0).map_or(Value::Bool(false), ValueRef::to_value)
+        decode(self.as_bytes()).map_or(Value::Bool(false), ValueRef::to_value)
     }
 }
 

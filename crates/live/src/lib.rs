@@ -30,6 +30,7 @@
 
 mod change;
 mod key;
+mod key_map;
 mod message;
 mod options;
 mod reader;

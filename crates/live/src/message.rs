@@ -137,8 +137,8 @@ impl Entry {
             Entry::Row { attributes, is_silent, .. } => {
                 (if *is_silent { SILENT_ROW } else { ROW }, attributes.as_bytes())
             }
-            Entry::Removal(key, LeaveReason::Evicted) => (EVICTED, &key.0),
-            Entry::Removal(key, _) => (UNMATCHED, &key.0),
+            Entry::Removal(key, LeaveReason::Evicted) => (EVICTED, key.as_bytes()),
+            Entry::Removal(key, _) => (UNMATCHED, key.as_bytes()),
         }
     }
 

@@ -1,8 +1,8 @@
 //! A reader, which asks a table for pages and turns them into changes.
 
+use crate::key_map::KeyMap;
 use crate::message::{MAX_PAGE_BYTES, digest};
-use crate::{Ask, Change, Counters, Entry, Key, LeaveReason, Page, PageId, Query, Row, Warning};
-use foldhash::HashMap;
+use crate::{Ask, Change, Counters, Entry, LeaveReason, Page, PageId, Query, Row, Warning};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,9 +18,9 @@ const TARGET_PAGE_TIME: Duration = Duration::from_secs(1);
 pub struct Reader {
     query: Arc<Query>,
     /// The digests of the result's rows, without those in `unconfirmed`.
-    rows: HashMap<Key, u64>,
+    rows: KeyMap<u64>,
     /// The rows from before the current snapshot that it has not mentioned yet.
-    unconfirmed: HashMap<Key, u64>,
+    unconfirmed: KeyMap<u64>,
     cursor: Option<PageId>,
     /// The cursor before that, and the incarnation before the cursor's. They reveal a second table.
     previous_cursor: Option<PageId>,
@@ -43,8 +43,8 @@ impl Reader {
     pub fn new(query: Query) -> Reader {
         Reader {
             query: query.into(),
-            rows: HashMap::default(),
-            unconfirmed: HashMap::default(),
+            rows: KeyMap::default(),
+            unconfirmed: KeyMap::default(),
             cursor: None,
             previous_cursor: None,
             previous_incarnation: None,
@@ -121,7 +121,9 @@ impl Reader {
         if page.is_first {
             // An unfinished snapshot may have left unconfirmed rows.
             let earlier = std::mem::replace(&mut self.unconfirmed, std::mem::take(&mut self.rows));
-            self.unconfirmed.extend(earlier);
+            for (key, digest) in earlier.iter() {
+                self.unconfirmed.insert(key, *digest);
+            }
             self.is_ready = false;
         }
         changes.extend(page.entries.iter().filter_map(|entry| self.apply(entry)));
@@ -139,7 +141,7 @@ impl Reader {
         match entry {
             Entry::Row { key, attributes, is_silent } => {
                 let digest = digest(attributes, *is_silent);
-                let old = self.rows.insert(key.clone(), digest).or_else(|| self.unconfirmed.remove(key));
+                let old = self.rows.insert(key, digest).or_else(|| self.unconfirmed.remove(key));
                 let silent = self.query.silent.map(|_| *is_silent);
                 let row = || Row { key: key.to_value(), attributes: attributes.clone(), silent };
                 match old {
@@ -156,9 +158,8 @@ impl Reader {
 
     /// Removes the rows that the snapshot has not confirmed.
     fn sweep(&mut self, changes: &mut Vec<Change>) {
-        let mut keys: Vec<Key> = std::mem::take(&mut self.unconfirmed).into_keys().collect();
-        keys.sort_unstable();
-        changes.extend(keys.iter().map(|key| Change::Leave { key: key.to_value(), why: LeaveReason::Reset }));
+        let rows = std::mem::take(&mut self.unconfirmed);
+        changes.extend(rows.iter().map(|(key, _)| Change::Leave { key: key.to_value(), why: LeaveReason::Reset }));
     }
 
     fn on_second_table(&mut self, changes: &mut Vec<Change>) {

@@ -16,6 +16,9 @@ const MIN_VIEW_BYTES: usize = 256 << 20;
 /// A full table forgets a reader that has not asked for this long. That costs the reader a snapshot.
 const MIN_IDLE_TIME: Duration = Duration::from_secs(60);
 
+/// The number of events whose rows are loaded together.
+const PREFETCHED_EVENTS: usize = 32;
+
 /// The size of a table, and its totals since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
@@ -98,10 +101,10 @@ impl Table {
             return;
         }
         self.events += 1;
+        let has_key = self.read_key(event);
         let Contents { rows, counters, now, connected, .. } = &mut self.contents;
         let order_of = |name| event.get(name).and_then(key::normalise);
         let order = self.options.order.as_deref().map(|name| (name, order_of(name)));
-        let has_key = event.get(&self.options.key).and_then(|key| key::encode(key, &mut self.key_buffer)).is_some();
         if !has_key || matches!(order, Some((_, None))) {
             counters.ignored += 1;
             return;
@@ -123,37 +126,53 @@ impl Table {
         }
         // The copy also releases the read buffer that the event is a part of. An empty payload exceeds no limit.
         let Ok(event) = event.with_payload(&[], &Limits::default()) else { return };
-        let key = found.map_or_else(|| Key(self.key_buffer[..].into()), |(_, old)| old.key.clone());
         let slot = found.map(|(slot, _)| slot);
-        rows.put(slot, StoredRow { key, event, id, published, stamp: Stamp::at(millis(*connected)) });
+        rows.put(&self.key_buffer, slot, StoredRow { event, id, published, stamp: Stamp::at(millis(*connected)) });
         while self.is_overfull()
-            && let Some(oldest) = self.oldest()
+            && let Some(oldest) = self.contents.rows.oldest()
         {
             self.contents.counters.evicted += 1;
-            self.evict(oldest);
+            self.evict(&oldest);
         }
+    }
+
+    /// Like [`Table::put`] for each event. A large table is much faster this way, because its cache misses overlap.
+    pub fn put_all(&mut self, events: &[(EventId, Event, Duration)]) {
+        for events in events.chunks(PREFETCHED_EVENTS) {
+            let mut hashes = [0; PREFETCHED_EVENTS];
+            for ((_, event, _), hash) in events.iter().zip(&mut hashes) {
+                if self.read_key(event) {
+                    *hash = self.contents.rows.prefetch_key(&self.key_buffer);
+                }
+            }
+            self.contents.rows.prefetch_rows(&hashes[..events.len()]);
+            for (id, event, age) in events {
+                self.put(*id, event, *age);
+            }
+        }
+    }
+
+    /// Encodes the event's key into the buffer. Returns false if it has none.
+    fn read_key(&mut self, event: &Event) -> bool {
+        event.get(&self.options.key).and_then(|key| key::encode(key, &mut self.key_buffer)).is_some()
     }
 
     fn is_overfull(&self) -> bool {
         self.contents.rows.len() > self.options.max_rows || self.contents.rows.bytes() > self.options.max_bytes
     }
 
-    fn oldest(&self) -> Option<Stamp> {
-        self.contents.rows.range(..).next().map(|row| row.stamp)
-    }
-
-    fn evict(&mut self, stamp: Stamp) {
-        let Some(key) = self.contents.rows.remove(stamp) else { return };
+    fn evict(&mut self, key: &Key) {
+        self.contents.rows.remove(key);
         for view in self.views.values_mut() {
-            view.on_evicted(&key);
+            view.on_evicted(key);
         }
     }
 
     /// Evicts the rows outside a scope that access rules have narrowed.
     pub fn narrow(&mut self, scope: &Filter) {
-        let outside = self.contents.rows.range(..).filter(|row| !scope.matches(&row.event));
-        for stamp in outside.map(|row| row.stamp).collect::<Vec<_>>() {
-            self.evict(stamp);
+        let outside = self.contents.rows.iter().filter(|(_, row)| !scope.matches(&row.event));
+        for key in outside.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.evict(&key);
         }
     }
 

@@ -1,18 +1,18 @@
 //! The state that a table keeps for one reader.
 
+use crate::key_map::KeyMap;
 use crate::message::{MAX_PAGE_BYTES, digest};
 use crate::options::millis;
 use crate::rows::{Rows, Stamp};
 use crate::{Ask, Counters, Entry, Key, LeaveReason, Page, PageId, Query};
 use enroute_filter::Event;
-use foldhash::HashMap;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The most keys that a view visits before the table takes in events again.
 const VISITS_PER_TURN: usize = 4_096;
-/// The average memory for one sent row, including the free space of the hash map.
+/// The average memory for one sent row, including the free space of the index.
 const BYTES_PER_ROW: usize = 48;
 
 /// The parts of a table that its views read.
@@ -47,7 +47,7 @@ struct PendingAsk {
 pub(crate) struct View {
     query: Arc<Query>,
     /// The digest of each row that the reader has.
-    sent: HashMap<Key, u64>,
+    sent: KeyMap<u64>,
     /// The keys among them that were evicted since the last round began.
     evicted: BTreeSet<Key>,
     /// The table's next stamp and its clock when the last round began.
@@ -72,7 +72,7 @@ impl View {
     pub(crate) fn new(query: Arc<Query>) -> View {
         View {
             query,
-            sent: HashMap::default(),
+            sent: KeyMap::default(),
             evicted: BTreeSet::new(),
             round_stamp: Stamp::default(),
             round_clock: 0,
@@ -155,14 +155,13 @@ impl View {
     fn begin_round(&mut self, table: &Contents) {
         // An evicted key that has come back is among the changed ones.
         let evicted = std::mem::take(&mut self.evicted);
-        self.unvisited.extend(evicted.into_iter().filter(|key| table.rows.find(&key.0).is_none()));
+        self.unvisited.extend(evicted.into_iter().filter(|key| table.rows.find(key.as_bytes()).is_none()));
         if let Some(from) = self.first_not_silent(self.round_clock)
             && let Some(until) = self.first_not_silent(table.clock())
         {
-            let silent = table.rows.range(from..until).take_while(|row| row.stamp < self.round_stamp);
-            self.unvisited.extend(silent.map(|row| row.key.clone()));
+            self.unvisited.extend(table.rows.keys(from..until.min(self.round_stamp)).cloned());
         }
-        self.unvisited.extend(table.rows.range(self.round_stamp..).map(|row| row.key.clone()));
+        self.unvisited.extend(table.rows.keys(self.round_stamp..table.rows.next_stamp()).cloned());
         (self.round_stamp, self.round_clock) = (table.rows.next_stamp(), table.clock());
     }
 
@@ -173,7 +172,7 @@ impl View {
 
     /// Returns the entry that brings the reader up to date on a key, if it needs one.
     fn visit(&mut self, table: &Contents, key: Key) -> Option<Entry> {
-        let stored = table.rows.find(&key.0).map(|(_, row)| row);
+        let stored = table.rows.find(key.as_bytes()).map(|(_, row)| row);
         let Some(row) = stored.filter(|row| self.query.filter.matches(&row.event)) else {
             self.sent.remove(&key)?;
             let why = if stored.is_some() { LeaveReason::Unmatched } else { LeaveReason::Evicted };
@@ -182,14 +181,14 @@ impl View {
         let is_silent = self.first_not_silent(table.clock()).is_some_and(|first| row.stamp < first);
         let attributes = project(&row.event, &table.key_attribute, &self.query.select);
         let digest = digest(&attributes, is_silent);
-        if self.sent.insert(key.clone(), digest) == Some(digest) {
+        if self.sent.insert(&key, digest) == Some(digest) {
             return None;
         }
         Some(Entry::Row { key, attributes, is_silent })
     }
 
     pub(crate) fn on_evicted(&mut self, key: &Key) {
-        if self.sent.contains_key(key) {
+        if self.sent.find(key.as_bytes()).is_some() {
             self.evicted.insert(key.clone());
         }
     }
@@ -198,8 +197,8 @@ impl View {
     pub(crate) fn next_wake(&self, table: &Contents) -> Option<Duration> {
         let until_deadline = self.pending?.deadline.saturating_sub(table.now);
         let until_silence = || {
-            let next = table.rows.range(self.first_not_silent(self.round_clock)?..).next()?;
-            let silent_at = Duration::from_millis(next.stamp.clock().saturating_add(millis(self.query.silent?)));
+            let next = table.rows.first_from(self.first_not_silent(self.round_clock)?)?;
+            let silent_at = Duration::from_millis(next.clock().saturating_add(millis(self.query.silent?)));
             Some(silent_at.saturating_sub(table.connected))
         };
         Some(if self.is_in_round {

@@ -301,7 +301,7 @@ impl Schedule {
                 let Update { key, version, broker, x, y } = update;
                 let event = Event::builder().attribute("key", key as i64).attribute("version", version);
                 let id = EventId { origin: BrokerId(broker), incarnation: 1, sequence: version.into() };
-                self.table.put(id, &event.attribute("x", x).attribute("y", y).build().unwrap(), Duration::ZERO);
+                self.table.put_all(&[(id, event.attribute("x", x).attribute("y", y).build().unwrap(), Duration::ZERO)]);
                 self.reference.put(update, self.clock, self.max_rows);
             }
         }

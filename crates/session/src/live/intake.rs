@@ -70,9 +70,8 @@ impl Intake {
             self.table.set_caught_up();
         }
         let arrived = self.first.take().into_iter().chain(std::iter::from_fn(|| self.events.try_next()));
-        for (delivery, age) in arrived.take(EVENTS_PER_TURN) {
-            self.table.put(delivery.id, &delivery.event, age);
-        }
+        let events = arrived.take(EVENTS_PER_TURN).map(|(delivery, age)| (delivery.id, delivery.event, age));
+        self.table.put_all(&events.collect::<Vec<_>>());
         let scope = self.client.narrowed(&self.name).filter(|scope| self.narrowed.as_ref() != Some(scope))?;
         self.table.narrow(&scope);
         self.narrowed = Some(scope.clone());

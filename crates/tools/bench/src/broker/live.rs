@@ -57,7 +57,7 @@ fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Fail
 
 fn reading(device: usize, round: usize) -> Result<Event, Failure> {
     let event = Event::builder().attribute("kind", "reading").attribute("site", "north");
-    let event = event.attribute("device", format!("sensor-{device:07}")).attribute("round", round as i64);
+    let event = event.attribute("device", format!("sensor-{device:06}")).attribute("round", round as i64);
     let celsius = 20.0 + ((device * 7 + round) % 1_000) as f64 / 100.0;
     Ok(event.attribute("celsius", celsius).attribute("humidity", 40).attribute("volts", 3.3).build()?)
 }
