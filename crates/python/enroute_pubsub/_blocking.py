@@ -312,7 +312,7 @@ class Client(BaseClient):
         *,
         key: str | None = None,
         order: str | None = None,
-        since: Duration | None = None,
+        since: Position | None = None,
         table: str | None = None,
         where: str = "TRUE",
         params: Params | None = None,
@@ -327,7 +327,7 @@ class Client(BaseClient):
             filter: The scope of a private table: every event about its keys, whatever their state.
             key: The attribute that identifies a row of that table.
             order: The attribute whose greatest value marks a key's latest event.
-            since: First reads the durable events of this period. Without it, a private table starts empty.
+            since: First reads the durable events since `"start"`, a duration before now or a datetime.
             table: The name of a table that is served elsewhere, instead of the four arguments above.
             where: The condition that a row must meet to be in the result.
             params: The values of the parameters in `filter` and `where`.

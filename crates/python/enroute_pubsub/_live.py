@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
+from time import time
 from types import MappingProxyType
 from typing import Any, Literal, TypeAlias
 
 from . import _native
 from ._errors import error
-from ._options import Duration, Params, logger, optional_seconds, parse_filter
+from ._options import Duration, Params, Position, logger, optional_seconds, parse_filter, position
 from ._values import decode
 
 Key: TypeAlias = str | int | float | bool | datetime
@@ -48,7 +49,7 @@ def table_of(
     params: Params | None,
     key: str | None,
     order: str | None,
-    since: Duration | None,
+    since: Position | None,
 ) -> Table:
     if table is not None:
         if (filter, key, order, since) != (None, None, None, None):
@@ -56,7 +57,10 @@ def table_of(
         return table
     if filter is None or key is None:
         raise error("invalid_argument", "a live query needs a table, or a filter and a key")
-    return parse_filter(filter, params), key, order, optional_seconds("since", since)
+    period = None if since is None else time() if since == "start" else position("since", since)
+    if isinstance(period, str):
+        raise error("invalid_argument", f'since is {since!r}, and not "start", a duration or a datetime')
+    return parse_filter(filter, params), key, order, period
 
 
 def query_of(

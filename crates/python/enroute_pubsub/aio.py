@@ -287,7 +287,7 @@ class Client(BaseClient):
         *,
         key: str | None = None,
         order: str | None = None,
-        since: Duration | None = None,
+        since: Position | None = None,
         table: str | None = None,
         where: str = "TRUE",
         params: Params | None = None,

@@ -58,7 +58,7 @@ def test_a_named_table_is_stale_until_it_is_served_and_reports_silence(broker, c
 
 
 def test_a_query_continues_after_a_restart_of_the_broker(broker, client):
-    live = client.live(**ORDERS, since=3600, where="state = 'open'")
+    live = client.live(**ORDERS, since="start", where="state = 'open'")
     client.publish(order(1, 1), durable=True)
     until(live, lambda change: change.key == 1)
     broker.kill()
@@ -97,6 +97,7 @@ def test_ignored_events_are_logged(local, caplog):
         {**ORDERS, "key": ""},
         {**ORDERS, "every": -1},
         {**ORDERS, "silent": 0},
+        {**ORDERS, "since": "yesterday"},
         {"table": "north", "stale_after": 0},
     ],
 )
