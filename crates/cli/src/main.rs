@@ -28,8 +28,12 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    let small_pages = memory::SmallPages::begin();
     let matches = Arguments::command().get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    // A program that `sub` starts would inherit the setting.
+    let is_plain_subscriber = matches!(&arguments.command, Command::Sub(options) if !options.runs_program());
+    let _small_pages = is_plain_subscriber.then_some(small_pages);
     connection::set_command(matches.subcommand_name().unwrap_or_default());
     logging::report_panics();
     let result = logging::start(&arguments).and_then(|()| dispatch(arguments.command));

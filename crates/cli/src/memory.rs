@@ -48,6 +48,33 @@ pub(crate) async fn defer_huge_pages(node: std::sync::Arc<enroute_node::Node>) {
     let _ = disable_transparent_huge_pages(false);
 }
 
+/// Keeps transparent huge pages disabled until it is dropped.
+///
+/// Clearing a huge page can take longer than a whole filtered replay, and a subscriber has no use for one.
+pub(crate) struct SmallPages {
+    #[cfg(target_os = "linux")]
+    were_huge_pages_enabled: bool,
+}
+
+impl SmallPages {
+    pub(crate) fn begin() -> SmallPages {
+        SmallPages {
+            #[cfg(target_os = "linux")]
+            were_huge_pages_enabled: rustix::thread::transparent_huge_pages_are_disabled() == Ok(false)
+                && rustix::thread::disable_transparent_huge_pages(true).is_ok(),
+        }
+    }
+}
+
+impl Drop for SmallPages {
+    fn drop(&mut self) {
+        #[cfg(target_os = "linux")]
+        if self.were_huge_pages_enabled {
+            let _ = rustix::thread::disable_transparent_huge_pages(false);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

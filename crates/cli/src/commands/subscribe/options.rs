@@ -111,6 +111,10 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    pub(crate) fn runs_program(&self) -> bool {
+        self.exec.is_some() || self.reply.is_some()
+    }
+
     pub(super) fn format(&self) -> EventFormat {
         EventFormat { full: self.full, document: self.document }
     }
