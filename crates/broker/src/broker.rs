@@ -126,7 +126,7 @@ impl Broker {
 
     /// The filter of a pending [`Output::Fetch`], if the driver may omit entries from its result. That is optional.
     pub fn read_filter(&self, read: u64) -> Option<crate::ReadFilter> {
-        self.streams.storage.read_filter(read)
+        self.streams.read_filter(read)
     }
 
     /// Lets the deliveries to a client list [`Handles`] instead of names, which is much faster if an event matches many

@@ -360,6 +360,11 @@ impl Log {
         self.summaries.as_mut().is_some_and(Summaries::rebuild_step)
     }
 
+    /// The latest reason why the summaries of a segment could not be built or stored, if there is a new one.
+    pub fn take_summary_error(&mut self) -> Option<Error> {
+        self.summaries.as_mut()?.error.take()
+    }
+
     /// As [`Log::read`], but omits the entries that are not selected, and does not read blocks without selected ones.
     /// A log without summaries omits nothing.
     ///

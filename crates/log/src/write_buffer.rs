@@ -6,6 +6,8 @@ use bytes::Bytes;
 use crc32c::crc32c;
 
 /// A write of this size takes no more entries, because readers always load whole writes.
+///
+/// Never raise it: a check of the log assumes that no shorter write has split a commit. Older logs used 1 MiB.
 pub(crate) const WRITE_BYTES: usize = 128 << 10;
 /// The capacity that the buffer keeps after a commit.
 const RETAINED_CAPACITY: usize = 4 << 20;

@@ -16,7 +16,7 @@ mod file;
 mod read;
 
 use crate::reader::Reader;
-use crate::segment;
+use crate::{Error, segment};
 use blocks::{Block, BlockBuilder};
 use bytes::Bytes;
 use file::{FileVersion, Fingerprint};
@@ -71,6 +71,8 @@ pub(crate) struct Summaries {
     rebuild: Option<(Fingerprint, BlockBuilder)>,
     /// The sealed segments whose summaries could not be built or stored. They are tried again after a restart.
     failed: BTreeSet<u64>,
+    /// The latest such failure, until the owner of the log takes it.
+    pub(crate) error: Option<Error>,
 }
 
 impl Summaries {
@@ -90,7 +92,7 @@ impl Summaries {
         // After an error, the segment stays without further summaries until it is sealed.
         let _ = active.read(&reader.dir, newest, u64::MAX);
         let (cache, failed) = (VecDeque::new(), BTreeSet::new());
-        Summaries { settings, reader, active, last_write, cache, missing, rebuild: None, failed }
+        Summaries { settings, reader, active, last_write, cache, missing, rebuild: None, failed, error: None }
     }
 
     /// Drops the summaries of the last segment if another program has written to it since this log did.
@@ -138,7 +140,10 @@ impl Summaries {
                 self.rebuild = Some((fingerprint, builder));
             }
             Ok(()) => self.store(fingerprint, builder),
-            Err(_) => self.give_up(fingerprint.number),
+            Err(error) => {
+                self.error = Some(error);
+                self.give_up(fingerprint.number);
+            }
         }
         true
     }
@@ -161,7 +166,8 @@ impl Summaries {
 
     fn store(&mut self, fingerprint: Fingerprint, builder: BlockBuilder) {
         self.missing.remove(&fingerprint.number);
-        if file::write(&self.settings.dir, &fingerprint, &builder.finish()).is_err() {
+        if let Err(error) = file::write(&self.settings.dir, &fingerprint, &builder.finish()) {
+            self.error = Some(Error::io("write to", &self.settings.dir)(error));
             file::remove(&self.settings.dir, fingerprint.number);
             self.give_up(fingerprint.number);
         }

@@ -207,6 +207,7 @@ fn a_directory_that_cannot_be_written_stops_neither_the_log_nor_the_rebuild() {
     let mut log = filled(&dir, 7);
     assert_eq!(compare(&mut log, 7).0.selected.len(), 15);
     assert!(!log.rebuild_summaries());
+    assert!(log.take_summary_error().is_some() && log.take_summary_error().is_none());
 }
 
 #[test]

@@ -109,6 +109,9 @@ impl Writer {
             }
             if let Some(log) = &mut self.log {
                 log.summarise();
+                if let Some(error) = log.take_summary_error() {
+                    tracing::warn!(%error, "a segment has no summaries, so filtered replays of it are slower");
+                }
             }
             if is_tick {
                 self.due = None;
@@ -308,6 +311,7 @@ impl Writer {
                 self.report_damage(&error, from_log(upto));
                 Fetched { lost: Some(from_log(upto)), ..Fetched::default() }
             }
+            Err(_) if read.filter.as_ref().is_some_and(ReadFilter::is_optional) => Fetched::default(),
             // The entries may be intact, as when the process is out of file descriptors. Any answer would skip them.
             Err(error) => {
                 if !self.context.problems.all().iter().any(|problem| problem.kind == LOG_UNREADABLE) {

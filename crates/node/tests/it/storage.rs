@@ -1,6 +1,6 @@
 //! The log of a node: restarts, restores, retention and producers.
 
-use crate::support::{client, directory, event, filter, start, within};
+use crate::support::{client, directory, event, event_with_payload, filter, number, start, within};
 use enroute_node::{ClientError, Mode, Node, RejectionKind, Settings, backup, chain_digest, check_log};
 use std::fs;
 use std::path::Path;
@@ -91,6 +91,31 @@ async fn a_segment_that_is_lost_at_run_time_degrades_the_node() {
     fs::write(path.join("log/00000001.log"), "").unwrap();
     let _consumer = within("attach", client.durable("all", filter("n > 0"))).await.unwrap();
     within("a problem", async { while !is_damaged(&node).await {} }).await;
+}
+
+#[tokio::test]
+async fn a_filtered_replay_is_complete_with_stored_summaries_and_from_a_backup_without_them() {
+    let (path, copy) = (directory("summaries"), directory("summaries-backup"));
+    let mut settings = Settings::default();
+    settings.log_bytes = 8 << 20;
+    let node = start(Node::builder().data_dir(&path).settings(settings)).await;
+    let publisher = client(&node).await;
+    for n in 0..40 {
+        within("publish", publisher.publish_as(Mode::Durable, event_with_payload(n, 64 << 10))).await.unwrap();
+    }
+    within("shutdown", node.shutdown()).await;
+    backup(&path, &copy).unwrap();
+    assert!(path.join("log.summaries/00000001.summary").exists() && !copy.join("log.summaries").exists());
+    for dir in [path, copy] {
+        let node = start_in(&dir).await;
+        let client = client(&node).await;
+        let replay = client.replay("past", filter("n IN (9, 30)"), std::time::Duration::from_hours(1), None);
+        let (mut replay, mut numbers) = (within("replay", replay).await.unwrap(), Vec::new());
+        while let Some(delivery) = within("an event", replay.next_past()).await {
+            numbers.push(number(&delivery.event));
+        }
+        assert_eq!(numbers, [9, 30]);
+    }
 }
 
 #[tokio::test]

@@ -2,8 +2,9 @@
 
 use super::scan::Task;
 use super::summary::BlockFilter;
-use super::{LogRecord, ReadPurpose, Storage, entry};
+use super::{LogRecord, ReadPurpose, entry};
 use crate::common::PeerFilter;
+use crate::streams::Streams;
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use std::sync::Arc;
@@ -32,40 +33,51 @@ impl Content {
 /// The driver may omit all other entries from its result, except for two. The first entry of the requested range shows
 /// where and when that range starts. The last entry that the driver has examined shows where the next read continues.
 #[derive(Clone, Debug)]
-pub struct ReadFilter(Arc<PeerFilter>);
+pub struct ReadFilter {
+    filter: Arc<PeerFilter>,
+    is_optional: bool,
+}
 
 impl ReadFilter {
     /// Whether the read needs an entry.
     pub fn needs(&self, entry: &Bytes) -> bool {
         match Content::of(entry) {
-            Content::Event(event) => self.0.may_match(&event),
+            Content::Event(event) => self.filter.may_match(&event),
             Content::Required => true,
             Content::Other => false,
         }
     }
 
+    /// Whether the core has the events in memory too. If such a read fails, the driver should answer with
+    /// [`Fetched::default`](crate::Fetched) instead of trying again.
+    pub fn is_optional(&self) -> bool {
+        self.is_optional
+    }
+
     /// Prepares the test of whole blocks of entries. This takes time in proportion to the size of the filter.
     pub fn for_blocks(&self) -> BlockFilter {
         let mut blocks = BlockFilter::default();
-        for constraints in self.0.necessary_constraints() {
+        for constraints in self.filter.necessary_constraints() {
             blocks.add_conjunction(&constraints);
         }
         blocks
     }
 }
 
-impl Storage {
+impl Streams {
     /// The filter of a pending read, unless the read needs all events.
     pub(crate) fn read_filter(&self, read: u64) -> Option<ReadFilter> {
-        let of_subscription =
-            |name: &str| Some(Arc::new(PeerFilter::exact(&self.ledger.subscriptions.get(name)?.filter)));
-        let filter = match self.reads.get(&read)? {
+        let subscriptions = &self.storage.ledger.subscriptions;
+        let of_subscription = |name: &str| Some(Arc::new(PeerFilter::exact(&subscriptions.get(name)?.filter)));
+        let purpose = self.storage.reads.get(&read)?;
+        let filter = match purpose {
             ReadPurpose::Response(response) => response.filter.clone(),
             ReadPurpose::Subscription(name, None) => of_subscription(name),
             ReadPurpose::Scan(scan) if let Task::Count(count) = &scan.task => of_subscription(count.only_name()?),
             ReadPurpose::Subscription(_, Some(_)) | ReadPurpose::Session(..) | ReadPurpose::Scan(_) => None,
-        };
-        filter.filter(|filter| *filter.requested != Filter::always()).map(ReadFilter)
+        }?;
+        let is_optional = matches!(purpose, ReadPurpose::Response(response) if self.continues_in_memory(response));
+        (is_optional || *filter.requested != Filter::always()).then_some(ReadFilter { filter, is_optional })
     }
 }
 

@@ -43,6 +43,14 @@ fn events_in_memory_are_replayed_without_a_gap_after_the_log_has_lost_them() {
 }
 
 #[test]
+fn events_in_memory_are_replayed_while_the_log_cannot_be_read() {
+    let (mut world, broker) = with_rare_matches();
+    world.unreadable.insert(broker, 0);
+    assert_replay_is_complete(&mut world, broker);
+    assert_eq!(world.unreadable[&broker], 0, "the only read was optional");
+}
+
+#[test]
 fn a_wider_filter_applies_to_the_events_that_were_omitted_from_an_earlier_read() {
     let mut world = World::new();
     let broker = world.start_with_log("home");

@@ -309,15 +309,14 @@ impl World {
                         }
                         InFlight::Stored(upto) => self.store(broker, upto),
                         InFlight::Read(read, after, bytes) => {
+                            let filter = self.brokers.get(&broker).and_then(|it| it.read_filter(read));
                             let fetched = match self.unreadable.get_mut(&broker) {
+                                Some(_) if filter.as_ref().is_some_and(|it| it.is_optional()) => Fetched::default(),
                                 Some(tries) => {
                                     *tries += 1;
                                     Fetched { end: true, ..Fetched::default() }
                                 }
-                                None => {
-                                    let filter = self.brokers.get(&broker).and_then(|it| it.read_filter(read));
-                                    self.disks[&broker].read(after, bytes, filter)
-                                }
+                                None => self.disks[&broker].read(after, bytes, filter),
                             };
                             Input::Fetched { read, fetched }
                         }
