@@ -152,14 +152,18 @@ impl fmt::Display for Warning {
                  raise its limits"
             ),
             Warning::Ignored(events) => {
-                write!(f, "the table ignores events that lack its key or order attribute ({events} so far)")
+                write!(
+                    f,
+                    "the table ignores events whose key or order attribute is missing, an array or an object \
+                     ({events} so far)"
+                )
             }
             Warning::Unordered => f.write_str(
                 "several brokers publish events for the same key, so the latest is an estimate: give the table an \
                  order attribute",
             ),
             Warning::DuplicateName => {
-                f.write_str("two tables answer to this name, and the query follows one of them: stop or rename one")
+                f.write_str("two tables answer to this name, and each query follows one of them: stop or rename one")
             }
         }
     }

@@ -93,7 +93,7 @@ pub struct Ask {
 pub enum Reply {
     /// The answer to an ask.
     Page(Arc<Page>),
-    /// The table has just started, so it has missed all earlier asks.
+    /// The table has just started or reconnected, so it may have missed asks.
     Started,
     /// The table does not serve this reader, for the given reason.
     Refused(String),

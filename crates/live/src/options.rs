@@ -162,6 +162,9 @@ impl Query {
         }
         for name in &self.select {
             check_name("a selected attribute", name)?;
+            if name == "*" || name.ends_with(".*") {
+                return Err(format!("cannot select {name}: name an object to get all its members, or select nothing"));
+            }
         }
         if self.silent.is_some_and(|silent| silent < Duration::from_millis(1)) {
             return Err("the time after which a row is silent must be at least 1ms".into());

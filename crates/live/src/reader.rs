@@ -86,9 +86,9 @@ impl Reader {
         Some(Ask { query: self.query.clone(), cursor: self.cursor, is_pinned, page_bytes: self.page_bytes })
     }
 
-    /// Makes an unanswered ask due again, because the table has just started.
-    pub fn on_table_started(&mut self) {
-        if self.asked.is_some() {
+    /// Makes an unanswered ask due again, because the table has just started or either side has reconnected.
+    pub fn ask_again(&mut self) {
+        if self.asked.is_some() && !self.has_seen_two_tables {
             self.due = Duration::ZERO;
         }
     }

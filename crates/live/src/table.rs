@@ -50,6 +50,7 @@ pub struct Table {
     next_page: PageId,
     is_connected: bool,
     is_caught_up: bool,
+    has_rival: bool,
     events: u64,
     /// The key of the current event. Reusing the buffer saves an allocation per event.
     key_buffer: Vec<u8>,
@@ -70,6 +71,7 @@ impl Table {
             next_page: PageId { incarnation, number: 1 },
             is_connected: true,
             is_caught_up: options.since.is_none(),
+            has_rival: false,
             events: 0,
             key_buffer: Vec::new(),
             options,
@@ -186,8 +188,11 @@ impl Table {
                 return Some(Reply::Refused("the table cannot read this query: it may run an older release".into()));
             }
         };
-        if ask.is_pinned && ask.cursor.is_some_and(|cursor| cursor.incarnation != self.next_page.incarnation) {
-            return None;
+        if ask.cursor.is_some_and(|cursor| cursor.incarnation != self.next_page.incarnation) {
+            self.has_rival |= self.views.get(&reader).is_some_and(|view| view.has_answered_other(ask.cursor));
+            if ask.is_pinned {
+                return None;
+            }
         }
         let limit = self.options.max_readers;
         if !self.views.contains_key(&reader) && self.views.len() >= limit && !self.forget_idle_reader() {
@@ -237,6 +242,11 @@ impl Table {
     /// The time from the last [`Table::serve`] until it must be called again, even if nothing arrives.
     pub fn next_wake(&self) -> Option<Duration> {
         self.views.values().filter(|_| self.can_serve()).filter_map(|view| view.next_wake(&self.contents)).min()
+    }
+
+    /// Whether a reader has accepted another table's page instead of this one's, so that two tables have one name.
+    pub fn has_rival(&self) -> bool {
+        self.has_rival
     }
 
     /// The totals that pages report to readers.

@@ -187,6 +187,11 @@ impl View {
         Some(Entry::Row { key, attributes, is_silent })
     }
 
+    /// Whether the last page was the answer to another cursor.
+    pub(crate) fn has_answered_other(&self, cursor: Option<PageId>) -> bool {
+        self.last_page.as_ref().is_some_and(|page| page.after != cursor)
+    }
+
     pub(crate) fn on_evicted(&mut self, key: &Key) {
         if self.sent.find(key.as_bytes()).is_some() {
             self.evicted.insert(key.clone());
@@ -225,9 +230,12 @@ fn project(row: &Event, key: &str, select: &[String]) -> Event {
         // Sharing the buffer would add a reference count to every stored row.
         return row.unshared();
     }
+    let is_part = |part: &str, whole: &str| {
+        part.strip_prefix(whole).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+    };
+    // An array is one attribute, so selecting a part of it selects all of it.
     let is_within = |name: &str, selected: &str| {
-        name.strip_prefix(selected)
-            .is_some_and(|rest| matches!(rest, "" | Event::ARRAY_SUFFIX) || rest.starts_with('.'))
+        is_part(name, selected) || name.strip_suffix(Event::ARRAY_SUFFIX).is_some_and(|array| is_part(selected, array))
     };
     let mut projection = Event::builder();
     for (name, value) in row.attributes() {

@@ -8,12 +8,17 @@ use crate::filter_text::Parameters;
 use crate::output::{Printer, reader_gone, tell};
 use crate::runtime::{Interrupts, current_thread};
 use clap::{ArgGroup, Args};
-use enroute_client::Client;
-use enroute_client::live::{Change, LiveQuery, Query, Source, Warning, ask_filter};
+use enroute_client::live::{Change, LiveQuery, Query, Source, Warning, ask_filter, page_filter};
+use enroute_client::{Client, ClientError, Refusal};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
+const NO_ANSWER_HINT: &str = "check the table's name, and that it is running and reachable";
+
 #[derive(Args)]
+#[command(
+    override_usage = "enroute live [OPTIONS] --key <ATTRIBUTE> <SCOPE>\n       enroute live [OPTIONS] --table <NAME>"
+)]
 #[command(group(ArgGroup::new("source").required(true).args(["scope", "table"])))]
 pub(crate) struct Options {
     /// The filter for a private table. It must match all events about the keys, whatever their state
@@ -102,9 +107,11 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         }
         close_session(&client).await;
         interrupts.interruptible(run.printer.finish()).await?;
-        let is_done = run.is_ready && !options.exit_when_ready;
-        result
-            .unwrap_or_else(|| if is_done { Ok(()) } else { Err(Failure::new("timed out without a complete result")) })
+        result.unwrap_or_else(|| match &options.table {
+            _ if run.is_ready && !options.exit_when_ready => Ok(()),
+            Some(name) => Err(Failure::new(format!("timed out waiting for the table '{name}'")).hint(NO_ANSWER_HINT)),
+            None => Err(Failure::new("timed out without a complete result")),
+        })
     })
 }
 
@@ -123,7 +130,15 @@ impl Run<'_> {
             // Without an advertisement, the network would tell this broker of every subscription.
             client.advertise_nowait("asks", ask_filter(name)).await.context("cannot advertise")?;
         }
-        let live = self.live.insert(client.live(source, query).await.context("cannot start the live query")?);
+        let live = client.live(source, query).await.map_err(|error| match (&error, &self.options.table) {
+            (ClientError::Refused(Refusal::NotPermitted(_)), Some(name)) => {
+                let (asks, pages) = (ask_filter(name), page_filter(name));
+                Failure::new(format!("the broker's access rules do not grant the table '{name}'"))
+                    .hint(format!("this client's rule needs {asks} in `publish`, and {pages} in `subscribe`"))
+            }
+            _ => Failure::new("cannot start the live query").because(&error),
+        });
+        let live = self.live.insert(live?);
         let mut is_complete = true;
         loop {
             let mut next = live.try_next();
@@ -148,8 +163,7 @@ impl Run<'_> {
                 }
                 (Change::Ready, _) => self.is_ready = true,
                 (Change::Stale, Some(name)) if self.options.exit_when_ready => {
-                    return Err(Failure::new(format!("the table '{name}' does not answer"))
-                        .hint("check its name, and that it is running and reachable"));
+                    return Err(Failure::new(format!("the table '{name}' does not answer")).hint(NO_ANSWER_HINT));
                 }
                 (Change::Stale, _) => self.is_ready = false,
                 _ => {}

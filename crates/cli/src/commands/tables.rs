@@ -140,8 +140,7 @@ struct TableSection {
     scope: Filter,
     key: String,
     order: Option<String>,
-    #[serde(default, deserialize_with = "units::optional_duration")]
-    since: Option<Duration>,
+    since: Option<String>,
     max_rows: Option<usize>,
     #[serde(default, deserialize_with = "units::optional_size")]
     max_size: Option<usize>,
@@ -151,6 +150,11 @@ struct TableSection {
 impl TableSection {
     fn options(&self) -> Result<TableOptions, String> {
         let TableSection { name, scope, key, order, since, max_rows, max_size, max_readers } = self.clone();
+        let since = since.map(|text| match text.trim().parse::<f64>() {
+            Ok(_) => Err("a duration needs a unit, such as 7d".to_owned()),
+            Err(_) => period(&text),
+        });
+        let since = since.transpose().map_err(|error| format!("in `since` of the table {name:?}: {error}"))?;
         let table = TableArguments { order, since, max_rows, max_size };
         let options = check_table_name(&name).and_then(|()| table.apply(TableOptions::new(scope, key), max_readers));
         options.map_err(|error| format!("in the table {name:?}: {error}"))

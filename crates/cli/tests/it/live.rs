@@ -97,6 +97,28 @@ fn a_reader_converges_after_a_cut_link_and_a_restart_of_the_table() {
     board.wait_until_equal(&BTreeMap::new());
 }
 
+/// Without the table's announcements, the readers would repeat their asks only after the test's deadline.
+#[test]
+fn readers_resume_promptly_when_the_broker_of_a_table_restarts() {
+    let scratch = Scratch::new("live-restart");
+    let file = scratch.write("enroute.toml", "[[table]]\nname = 't'\nscope = 'k > 0'\nkey = 'k'\nsince = 'start'");
+    let listen = format!("/ip4/127.0.0.1/tcp/{}", enroute_testkit::reserve_port().unwrap());
+    let start = || Broker::start_at(&listen, &["--config", &file, "--data-dir", &scratch.path("data")]);
+    let hub = start();
+    let leaf = Broker::start(&["--leaf", &hub.address]);
+    until("the attachment", || leaf.status(), |status| status["broker"]["uplink"]["path"][0] == *hub.id);
+    let mut boards = [&hub, &leaf].map(|broker| Board::start(broker, &["--table", "t", "--stale-after", "5m"]));
+    for board in &mut boards {
+        board.wait_for("ready");
+    }
+    hub.running.kill();
+    let hub = start();
+    hub.run(&["pub", "--durable"], r#"{"k":1}"#).succeeds();
+    for board in &mut boards {
+        board.wait_for("key");
+    }
+}
+
 #[test]
 fn a_private_table_prints_changes_and_silence() {
     let broker = Broker::start(&[]);

@@ -324,7 +324,7 @@ impl Schedule {
             for client in self.clients.iter_mut().filter(|it| reader == Some(it.id) || reader == Some(ReaderId::ALL)) {
                 match Reply::from_event(&event) {
                     Some(Reply::Page(page)) => client.on_page(&page, self.now)?,
-                    Some(Reply::Started) => client.reader.on_table_started(),
+                    Some(Reply::Started) => client.reader.ask_again(),
                     Some(Reply::Refused(_)) | None => return Err("a reply is a refusal or cannot be read"),
                 }
             }

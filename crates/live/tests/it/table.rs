@@ -73,6 +73,7 @@ fn rows_keep_their_arrays_and_nesting() {
     for (select, attributes) in [
         (&[][..], order),
         (&["tags", "customer"], r#"{"customer":{"tier":"gold"},"k":"a\"","tags":["x",1]}"#),
+        (&["tags[0]"], r#"{"k":"a\"","tags":["x",1]}"#),
         (&["customer.tier", "missing", "enroute"], r#"{"customer":{"tier":"gold"},"k":"a\""}"#),
     ] {
         let mut pair = Pair::new(options(), Query::new("'x' IN tags".parse().unwrap()).select(select.to_vec()));
@@ -202,6 +203,7 @@ fn a_reader_of_two_tables_warns_and_stays_with_one() {
         }
     }
     assert_eq!((changes, asks), (vec![Change::Ready, Change::Warning(Warning::DuplicateName)], 2));
+    assert_eq!(tables.each_ref().map(Table::has_rival), [false, true]);
 }
 
 #[test]

@@ -16,6 +16,8 @@ const MAX_UNCONFIRMED: usize = 4_096;
 pub(super) struct Channel {
     incoming: Subscription,
     sender: Arc<Sender>,
+    /// The session's number of lost connections when [`Channel::next`] last reported one.
+    interruptions: u64,
     unconfirmed: FuturesUnordered<BoxFuture<'static, Result<(), ClientError>>>,
 }
 
@@ -32,7 +34,8 @@ impl Channel {
         let name = unique_name();
         let incoming = client.subscription(&name, incoming).await?;
         let sender = Arc::new(Sender { client: client.clone(), outgoing, name, is_advertised: AtomicBool::new(false) });
-        Ok(Channel { incoming, sender, unconfirmed: FuturesUnordered::new() })
+        let interruptions = client.connection().borrow().interruptions();
+        Ok(Channel { incoming, sender, interruptions, unconfirmed: FuturesUnordered::new() })
     }
 
     /// Sends a message, and waits until the broker has accepted or refused it.
@@ -47,15 +50,24 @@ impl Channel {
         }
     }
 
-    /// Waits for the next incoming event. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Event, ClientError> {
+    /// Waits for the next incoming event. Returns `None` after a reconnect, which may have lost some. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Option<Event>, ClientError> {
+        let (mut connection, known) = (self.sender.client.connection(), self.interruptions);
         loop {
+            let reconnected = async {
+                let status = connection.wait_for(|status| status.is_connected() && status.interruptions() > known);
+                status.await.map(|status| status.interruptions())
+            };
             tokio::select! {
                 biased;
                 Some(result) = self.unconfirmed.next() => result?,
+                Ok(interruptions) = reconnected => {
+                    self.interruptions = interruptions;
+                    return Ok(None);
+                }
                 next = self.incoming.next() => {
                     let ended = || self.incoming.ended().unwrap_or_else(session_ended);
-                    return next.map(|delivery| delivery.event).ok_or_else(ended);
+                    return next.map(|delivery| Some(delivery.event)).ok_or_else(ended);
                 }
             }
         }

@@ -144,7 +144,11 @@ impl TableLink {
     /// Waits for a reply from a named table, or until a private table needs a turn. Cancel safe.
     async fn next(&mut self) -> Result<Option<Reply>, ClientError> {
         match self {
-            TableLink::Named(_, channel) => Ok(Reply::from_event(&channel.next().await?)),
+            TableLink::Named(_, channel) => Ok(match channel.next().await? {
+                Some(event) => Reply::from_event(&event),
+                // The reader's own reconnect has the same remedy as the table's.
+                None => Some(Reply::Started),
+            }),
             TableLink::Private(intake) => {
                 let delay = intake.table.next_wake();
                 tokio::select! {
@@ -219,7 +223,7 @@ impl QueryTask {
     fn on_reply(&mut self, reply: Option<Reply>) -> Result<(), ClientError> {
         match reply {
             Some(Reply::Page(page)) => _ = self.reader.on_page(&page, self.started.elapsed(), &mut self.changes),
-            Some(Reply::Started) => self.reader.on_table_started(),
+            Some(Reply::Started) => self.reader.ask_again(),
             Some(Reply::Refused(reason)) => return Err(RejectionKind::InUse.refusal(reason).into()),
             None => {}
         }

@@ -9,9 +9,16 @@ use enroute_filter::Event;
 use enroute_live::{Change, Counters, ReaderId, Reply, Request, TableOptions, TableStats, Warning, check_table_name};
 use enroute_protocol::{ask_filter, page_filter};
 use futures::future::BoxFuture;
+use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 use tracing::Instrument;
+
+/// A table announces its start or reconnect several times, because the brokers of its readers may still be
+/// reconnecting too. The delay doubles from the first to the last.
+const FIRST_ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(250);
+const LAST_ANNOUNCEMENT_DELAY: Duration = Duration::from_secs(8);
 
 /// A named table that this client serves, returned by [`Client::serve_table`]. Dropping it stops the table.
 ///
@@ -45,7 +52,8 @@ fn start(client: Client, name: String, options: TableOptions) -> BoxFuture<'stat
         // Either may wait for an unreachable broker, and local events must not be missed meanwhile.
         let (intake, channel) = futures::future::try_join(Intake::start(&client, options), channel).await?;
         let (sender, state) = watch::channel((TableStats::default(), None));
-        let mut task = TableTask { name, intake, channel, logged: Counters::default(), next_logged_loss: 1 };
+        let (logged, announcement) = (Counters::default(), Some((Instant::now(), FIRST_ANNOUNCEMENT_DELAY)));
+        let mut task = TableTask { name, intake, channel, announcement, logged, next_logged_loss: 1 };
         let run = async move {
             loop {
                 task.turn();
@@ -86,6 +94,8 @@ struct TableTask {
     name: String,
     intake: Intake,
     channel: Channel,
+    /// The time of the last announcement, and the delay until the next.
+    announcement: Option<(Instant, Duration)>,
     logged: Counters,
     /// An overloaded table loses events all the time, so their total is logged only when it has doubled.
     next_logged_loss: u64,
@@ -117,21 +127,37 @@ impl TableTask {
 
     async fn wait(&mut self) -> Result<(), ClientError> {
         tokio::task::coop::consume_budget().await;
-        let delay = self.intake.table.next_wake();
+        if let Some((_, delay)) = self.announcement.filter(|(last, delay)| last.elapsed() >= *delay) {
+            self.announce(delay * 2);
+        }
+        let until_announcement = self.announcement.map(|(last, delay)| delay.saturating_sub(last.elapsed()));
+        let delay = self.intake.table.next_wake().into_iter().chain(until_announcement).min();
         tokio::select! {
             result = self.intake.changed() => result?,
-            event = self.channel.next() => self.on_request(&event?),
+            event = self.channel.next() => match event? {
+                Some(event) => self.on_request(&event),
+                None => self.announce(FIRST_ANNOUNCEMENT_DELAY),
+            },
             () = wake_after(delay) => {}
         }
         Ok(())
+    }
+
+    fn announce(&mut self, next_delay: Duration) {
+        self.channel.send(Reply::Started.to_event(&self.name, ReaderId::ALL));
+        self.announcement = (next_delay <= LAST_ANNOUNCEMENT_DELAY).then(|| (Instant::now(), next_delay));
     }
 
     fn on_request(&mut self, event: &Event) {
         let Some((reader, request)) = Request::from_event(event) else { return };
         // The table needs the current time for the ask's deadline.
         self.update();
+        let had_rival = self.intake.table.has_rival();
         if let Some(reply) = self.intake.table.request(reader, request) {
             self.channel.send(reply.to_event(&self.name, reader));
+        }
+        if self.intake.table.has_rival() && !had_rival {
+            tracing::warn!(table = self.name, "{}", Warning::DuplicateName);
         }
     }
 }
