@@ -53,6 +53,13 @@ impl StreamFormat {
         self.finish(written);
     }
 
+    /// Writes the event that `write` appends as one line of JSON.
+    pub(super) fn write_event(self, written: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+        self.begin(None, written);
+        write(written);
+        self.finish(written);
+    }
+
     /// Writes an object that is already one line of JSON.
     pub(super) fn write_text(self, name: &str, json: &str, written: &mut Vec<u8>) {
         self.begin(Some(name), written);

@@ -8,10 +8,9 @@ use crate::{payload, topics};
 use enroute_protocol::Gap;
 use enroute_session::Delivery;
 use futures::stream::{Stream, unfold};
-use serde::Serialize;
 use serde_json::json;
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::io::Write;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -35,15 +34,6 @@ pub(crate) struct Deliveries {
     start: Option<ReplayStart>,
     is_over: bool,
     _permit: OwnedSemaphorePermit,
-}
-
-/// An event as `enroute sub --full` prints it.
-#[derive(Serialize)]
-struct Full<'a> {
-    id: String,
-    subscriptions: &'a [Arc<str>],
-    #[serde(flatten)]
-    content: Content<'a>,
 }
 
 impl Deliveries {
@@ -150,11 +140,15 @@ impl Deliveries {
         if self.checks_topics && !self.as_documents {
             content.payload = payload::or_document(&delivery.event);
         }
-        let full = Full { id: delivery.id.to_string(), subscriptions: &delivery.subscriptions, content };
         if let Some(start) = &self.start {
             self.written.extend_from_slice(format!("id: {}\n", start.advanced(&self.source)).as_bytes());
         }
-        self.format.write(None, &full, &mut self.written);
+        self.format.write_event(&mut self.written, |out| {
+            // The fields are those of `enroute sub --full`. Writing to memory cannot fail.
+            let _ = write!(out, r#"{{"id":"{}","subscriptions":"#, delivery.id);
+            let _ = serde_json::to_writer(&mut *out, &delivery.subscriptions[..]);
+            content.finish_object(out);
+        });
     }
 
     fn report_losses(&mut self) {
