@@ -77,13 +77,18 @@ pub(super) fn restore(event: &Event, prefix: &str) -> Option<String> {
     }
     // The recursion limit of serde_json also bounds that of `Restorer::object`.
     let members: Vec<Json> = serde_json::from_str(event.get(&[prefix, Event::SHAPE].concat())?.as_str()?).ok()?;
-    let attributes = event.attributes().filter_map(|(name, value)| Some((name.strip_prefix(prefix)?, value)));
+    let attributes = event.attributes().filter_map(|(name, value)| Some((without_prefix(name, prefix)?, value)));
     let mut unused = Vec::with_capacity(event.attribute_count());
     unused.extend(attributes.filter(|(name, _)| *name != Event::SHAPE).map(Some));
     let mut restorer =
         Restorer { unused, prefix: String::new(), document: String::with_capacity(event.text().len() * 2) };
     restorer.object(&members)?;
     restorer.unused.iter().all(Option::is_none).then_some(restorer.document)
+}
+
+/// The prefix is usually empty. Its pointer then dangles, which makes glibc's `memcmp` very slow on CPUs with AVX-512.
+fn without_prefix<'n>(name: &'n str, prefix: &str) -> Option<&'n str> {
+    if prefix.is_empty() { Some(name) } else { name.strip_prefix(prefix) }
 }
 
 struct Restorer<'e> {
@@ -126,7 +131,7 @@ impl<'e> Restorer<'e> {
             }
             position => {
                 let (name, value) = self.unused.get_mut(usize::try_from(position.as_u64()?).ok()?)?.take()?;
-                let key = name.strip_prefix(&self.prefix)?;
+                let key = without_prefix(name, &self.prefix)?;
                 let array = key.strip_suffix(Event::ARRAY_SUFFIX);
                 push_key(&mut self.document, array.unwrap_or(key));
                 match array {
