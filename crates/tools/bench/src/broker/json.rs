@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 /// Timeout for a connection, a read or a subscriber.
 const TIMEOUT: Duration = Duration::from_secs(120);
+const CONFIG: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/broker/json.toml");
 
 /// Parameters of the benchmark.
 #[derive(clap::Args)]
@@ -35,7 +36,7 @@ pub struct Options {
     #[arg(long, default_value_t = 3, value_parser = count(1..))]
     rounds: usize,
     /// The paths to measure, separated by commas
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "pub,http,mqtt,sub,sse")]
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "pub,http,mqtt,sub,stream")]
     paths: Vec<DataPath>,
 }
 
@@ -45,7 +46,7 @@ enum DataPath {
     Http,
     Mqtt,
     Sub,
-    Sse,
+    Stream,
 }
 
 impl DataPath {
@@ -56,7 +57,7 @@ impl DataPath {
             DataPath::Http => ("`POST /v1/events`", "broker"),
             DataPath::Mqtt => ("MQTT PUBLISH, QoS 0", "broker"),
             DataPath::Sub => ("`enroute sub`", "`sub`"),
-            DataPath::Sse => ("server-sent events", "broker"),
+            DataPath::Stream => ("`GET /v1/events`", "broker"),
         }
     }
 }
@@ -148,7 +149,7 @@ impl Broker<'_> {
     fn start(program: &Path) -> Result<Broker<'_>, Failure> {
         let (port, http_port, mqtt_port) = (free_port()?, free_port()?, free_port()?);
         let mut command = Command::new(program);
-        command.args(["run", "--listen", &format!("/ip4/127.0.0.1/tcp/{port}")]);
+        command.args(["run", "--config", CONFIG, "--listen", &format!("/ip4/127.0.0.1/tcp/{port}")]);
         command.args(["--http", &format!("127.0.0.1:{http_port}"), "--mqtt", &format!("127.0.0.1:{mqtt_port}")]);
         let mut process = Process::start_server(&program.display().to_string(), &mut command, port, "node started")?;
         process.address = format!("/ip4/127.0.0.1/tcp/{port}");
@@ -160,7 +161,7 @@ impl Broker<'_> {
             DataPath::Sub => Some(self.subscribe("TRUE", input.count)?),
             // QoS 0 has no receipts, so a subscriber checks that the fields of some payloads became attributes.
             DataPath::Mqtt => Some(self.subscribe("kind = 'weather'", input.text.matches("\"weather\"").count())?),
-            DataPath::Pub | DataPath::Http | DataPath::Sse => None,
+            DataPath::Pub | DataPath::Http | DataPath::Stream => None,
         };
         let (started, broker_before, mut children_before) =
             (Instant::now(), self.process.processor_seconds(), children_seconds()?);
@@ -168,7 +169,7 @@ impl Broker<'_> {
             DataPath::Pub | DataPath::Sub => self.publish(input)?,
             DataPath::Http => self.post(input)?,
             DataPath::Mqtt => self.publish_mqtt(input)?,
-            DataPath::Sse => self.stream(input)?,
+            DataPath::Stream => self.stream(input)?,
         }
         if let Some(subscriber) = subscriber {
             children_before = children_seconds()?;
@@ -176,7 +177,7 @@ impl Broker<'_> {
         }
         let cpu_seconds = match path {
             DataPath::Pub | DataPath::Sub => children_seconds()? - children_before,
-            DataPath::Http | DataPath::Mqtt | DataPath::Sse => self.process.processor_seconds() - broker_before,
+            DataPath::Http | DataPath::Mqtt | DataPath::Stream => self.process.processor_seconds() - broker_before,
         };
         Ok(Run { seconds: started.elapsed().as_secs_f64(), cpu_seconds })
     }
@@ -231,17 +232,17 @@ impl Broker<'_> {
         if replies == *b"\x20\x02\0\0\x40\x02\0\x01" { Ok(()) } else { Err(format!("MQTT replies {replies:?}").into()) }
     }
 
-    /// Receives what `pub` publishes as server-sent events.
+    /// Receives what `pub` publishes as JSON lines. Server-sent events use the same encoder.
     fn stream(&self, input: &Input) -> Result<(), Failure> {
         let mut socket = connect(self.http_port)?;
-        let headers = "Host: localhost\r\nAccept: text/event-stream";
-        write!(socket, "GET /v1/events?filter=TRUE&count={} HTTP/1.0\r\n{headers}\r\n\r\n", input.count)?;
+        write!(socket, "GET /v1/events?filter=TRUE&count={} HTTP/1.0\r\nHost: localhost\r\n\r\n", input.count)?;
         let mut response = BufReader::with_capacity(256 << 10, socket);
         // The response starts when the subscription is active.
         response.fill_buf()?;
         let reader = std::thread::spawn(move || {
-            let lines = response.split(b'\n').map_while(Result::ok);
-            lines.filter(|line| line.starts_with(br#"data: {"id""#)).count()
+            // Any other line in the body is a notice of a loss, or the heartbeat of an idle stream.
+            let body = response.split(b'\n').map_while(Result::ok).skip_while(|line| line != b"\r").skip(1);
+            body.take_while(|line| line.starts_with(br#"{"id""#)).count()
         });
         self.publish(input)?;
         match reader.join() {
