@@ -23,10 +23,17 @@ impl World {
         if let Err(unsettled) = fresh.settle(Duration::from_secs(6), Duration::from_secs(600)) {
             return self.complain(format!("the freshly built network does not converge: {unsettled}"));
         }
+        let waiting_leaves = self.oracle.durable.homes_awaiting_sources().filter(|&home| self.net.is_leaf(home));
+        let relays: BTreeSet<usize> = waiting_leaves.filter_map(|leaf| self.net.chain(leaf).last().copied()).collect();
         for host in 0..self.hosts.len() {
             let (Some(mut mine), Some(mut other)) = (self.status(host), fresh.status(host)) else { continue };
             if sources.contains(&host) {
                 (other.clients, other.advertisements) = (mine.clients, mine.advertisements);
+            }
+            // A core broker keeps the filter of a leaf's backfill for as long as that waits for a source.
+            if relays.contains(&host) {
+                other.forest_nodes = mine.forest_nodes;
+                other.predicates.clone_from(&mine.predicates);
             }
             // An offline leaf keeps the scope that its buffered events need. A fresh build has no such events.
             if mine.uplink.as_ref().is_some_and(|uplink| uplink.kept_events > 0) {

@@ -26,6 +26,11 @@ fn an_offline_leaf_reports_its_core_broker_for_unknown_sources() {
 }
 
 #[test]
+fn a_backfill_at_a_leaf_may_wait_for_a_source_that_has_lost_its_log() {
+    run_file("testdata", "backfill-awaits-emptied-source.toml");
+}
+
+#[test]
 fn readers_follow_a_source_that_goes_back() {
     run_file("testdata", "backfill-then-source-goes-back.toml");
     run_file("testdata", "reliable-source-goes-back.toml");

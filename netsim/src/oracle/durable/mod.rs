@@ -318,6 +318,14 @@ impl DurableOracle {
         self.subscriptions.iter().map(|(place, it)| (place, it.client, &it.filter))
     }
 
+    /// The brokers with a subscription whose backfill may still wait for a source that it has reported as unreachable.
+    pub(crate) fn homes_awaiting_sources(&self) -> impl Iterator<Item = usize> {
+        let may_wait = |it: &Subscription| {
+            (it.backfill.is_some() || it.first_event.is_some()) && it.gaps.iter().any(|gap| gap.is_unreachable())
+        };
+        self.subscriptions.iter().filter(move |(_, it)| may_wait(it)).map(|((host, _), _)| *host)
+    }
+
     /// The brokers with a subscription that matches an event.
     pub(crate) fn homes(&self, event: &Event) -> impl Iterator<Item = usize> {
         self.subscriptions.iter().filter(|(_, it)| it.filter.matches(event)).map(|((host, _), _)| *host)
