@@ -8,6 +8,7 @@ use crate::forward::enroute::{MAX_IN_FLIGHT, subscribe_all};
 use crate::forward::input::foreign;
 use crate::forward::network::free_port;
 use crate::siege::start_broker;
+use crate::table::rounded;
 use enroute_client::{Builder, connect};
 use enroute_filter::Filter;
 use std::path::PathBuf;
@@ -61,8 +62,9 @@ async fn measure(options: &Options) -> Result<(), Failure> {
         }
         looks.tick().await;
     }
-    println!("| subscriptions | to place all | the broker's memory | started again: serves others | has all again |");
+    println!("| subscriptions | time to add them | broker's memory | restart: serving after | all restored after |");
     println!("| ---: | ---: | ---: | ---: | ---: |");
-    println!("| {count} | {placing:.1?} | {megabytes} MB | {serves:.1?} | {:.1?} |", begun.elapsed());
+    let [adding, serving, restored] = [placing, serves, begun.elapsed()].map(|time| time.as_secs_f64());
+    println!("| {} | {adding:.1} s | {megabytes} MB | {serving:.2} s | {restored:.1} s |", rounded(count as f64));
     Ok(())
 }

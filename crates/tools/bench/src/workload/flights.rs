@@ -21,6 +21,7 @@ use crate::random::Random;
 use enroute_filter::{Comparison, Constraint, Event, Filter, JsonReader, Test, Value, ValueRef};
 use std::collections::BTreeMap;
 use std::io::Read;
+use std::sync::{Arc, LazyLock};
 
 static STREAM: &[u8] = include_bytes!("nyc-2013-01.jsonl.gz");
 
@@ -38,26 +39,40 @@ pub(crate) fn json_lines() -> String {
 }
 
 /// Generator of the workload `flights`.
+#[derive(Clone)]
 pub struct Flights {
-    events: Vec<Event>,
+    events: Arc<[Event]>,
     /// For each attribute, the indices of the events that have it.
-    with_attribute: BTreeMap<String, Vec<usize>>,
+    with_attribute: Arc<BTreeMap<String, Vec<usize>>>,
+    kinds: Arc<[(String, Kind)]>,
 }
 
 impl Flights {
-    /// Decompresses the month's events, which are embedded in the program.
+    /// Returns the month's events, which are embedded in the program and parsed only once.
     pub fn read() -> Flights {
+        static MONTH: LazyLock<Flights> = LazyLock::new(Flights::parse);
+        MONTH.clone()
+    }
+
+    fn parse() -> Flights {
         let text = json_lines();
         let reader = JsonReader { times: vec!["time_hour".to_owned()], ..JsonReader::default() };
         let read = |line| reader.read(line).expect("each line of the stream is an event").0;
-        let events: Vec<Event> = text.lines().map(read).collect();
-        let mut with_attribute: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+        let events: Arc<[Event]> = text.lines().map(read).collect();
+        let mut attributes: BTreeMap<&str, (Kind, Vec<usize>)> = BTreeMap::new();
         for (number, event) in events.iter().enumerate() {
-            for (name, _) in event.attributes() {
-                with_attribute.entry(name.to_owned()).or_default().push(number);
+            for (name, value) in event.attributes() {
+                let (kind, numbers) = attributes.entry(name).or_insert((kind_of(value), Vec::new()));
+                // The data writes whole floats as integers.
+                if matches!(value, ValueRef::Float(_)) {
+                    *kind = Kind::Float;
+                }
+                numbers.push(number);
             }
         }
-        Flights { events, with_attribute }
+        let kinds = attributes.iter().map(|(name, (kind, _))| ((*name).to_owned(), *kind)).collect();
+        let with_attribute = attributes.into_iter().map(|(name, (_, numbers))| (name.to_owned(), numbers)).collect();
+        Flights { events, with_attribute: Arc::new(with_attribute), kinds }
     }
 
     /// An event that has the attribute.
@@ -178,24 +193,19 @@ fn start(value: ValueRef<'_>, characters: usize) -> String {
     }
 }
 
+fn kind_of(value: ValueRef<'_>) -> Kind {
+    match value {
+        ValueRef::Bool(_) => Kind::Bool,
+        ValueRef::Int(_) => Kind::Int,
+        ValueRef::Float(_) => Kind::Float,
+        ValueRef::String(_) => Kind::String,
+        ValueRef::Time(_) => Kind::Time,
+    }
+}
+
 impl Generator for Flights {
     fn attributes(&self) -> Vec<(String, Kind)> {
-        let kind_of = |event: &Event, name: &str| match event.get(name) {
-            None => unreachable!("the event has the attribute"),
-            Some(ValueRef::Bool(_)) => Kind::Bool,
-            Some(ValueRef::Int(_)) => Kind::Int,
-            Some(ValueRef::Float(_)) => Kind::Float,
-            Some(ValueRef::String(_)) => Kind::String,
-            Some(ValueRef::Time(_)) => Kind::Time,
-        };
-        let attribute = |(name, numbers): (&String, &Vec<usize>)| {
-            let mut kinds = numbers.iter().map(|number| kind_of(&self.events[*number], name));
-            let first = kinds.next().expect("an attribute is of some event");
-            // The data writes whole floats as integers.
-            let kind = if kinds.any(|kind| kind == Kind::Float) { Kind::Float } else { first };
-            (name.clone(), kind)
-        };
-        self.with_attribute.iter().map(attribute).collect()
+        self.kinds.to_vec()
     }
 
     fn filter(&self, random: &mut Random) -> Filter {

@@ -22,6 +22,11 @@ use stream::Publisher;
 const STREAM: &str = "flights";
 /// SASL PLAIN for RabbitMQ's default user, who can connect only over loopback.
 const CREDENTIALS: &[u8] = b"\0guest\0guest";
+/// Maximum unconfirmed messages in a live run. A larger window makes larger chunks, and the broker no faster.
+const LIVE_WINDOW: usize = 1_024;
+/// Maximum unconfirmed messages while the stream is filled for replays. The broker writes all waiting messages as one
+/// chunk, and a replay can skip more of small chunks.
+const FILL_WINDOW: usize = 256;
 /// The time without any data after which events count as lost.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -52,7 +57,7 @@ fn run(job: &Job, port: u16, publisher: &mut Publisher, entries: &[Vec<u8>]) -> 
     let digests = std::thread::scope(|scope| {
         let pairs = consumers.iter_mut().zip(&job.queries);
         let threads: Vec<_> = pairs.map(|(consumer, query)| scope.spawn(|| consumer.receive(query.matches))).collect();
-        publisher.publish(entries, job.events)?;
+        publisher.publish(entries, job.events, if job.queries.is_empty() { FILL_WINDOW } else { LIVE_WINDOW })?;
         threads.into_iter().map(|thread| thread.join().expect("a consumer does not panic")).collect::<Result<_, _>>()
     })?;
     let seconds = start.elapsed().as_secs_f64();

@@ -1,6 +1,5 @@
 //! A minimal publisher for RabbitMQ's stream protocol.
 
-use super::job::WINDOW;
 use super::{CREDENTIALS, STREAM, connect, read_frame, unexpected};
 use crate::Failure;
 use std::io::{BufReader, Write};
@@ -49,12 +48,12 @@ impl Publisher {
         Ok(publisher)
     }
 
-    /// Publishes `count` of the [entries](entry) in a cycle, and waits until all are confirmed.
-    pub(super) fn publish(&mut self, entries: &[Vec<u8>], count: usize) -> Result<(), Failure> {
+    /// Publishes `count` of the [entries](entry) in a cycle, with at most `window` unconfirmed, and waits for all.
+    pub(super) fn publish(&mut self, entries: &[Vec<u8>], count: usize, window: usize) -> Result<(), Failure> {
         let (mut sent, mut confirmed, mut batch) = (0, 0, Vec::new());
         while confirmed < count {
-            let size = BATCH_SIZE.min(count - sent);
-            if size == 0 || sent + size > confirmed + WINDOW {
+            let size = BATCH_SIZE.min(window).min(count - sent);
+            if size == 0 || sent + size > confirmed + window {
                 confirmed += self.read_confirmations()?;
                 continue;
             }

@@ -2,10 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum unacknowledged publications, which is the window of an Enroute session.
-#[allow(dead_code, reason = "only RabbitMQ's client has to enforce it")]
-pub(crate) const WINDOW: usize = 4_096;
-
 /// The first argument of RabbitMQ's client.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Ports {

@@ -70,7 +70,7 @@ const MATCHING: Figure = Figure {
 
 pub(super) fn by_subscriptions(quick: bool) -> Experiment {
     let (runs, subscriptions): (u64, &[usize]) =
-        if quick { (1, &[300, 1_000]) } else { (3, &[1_000, 5_000, 10_000, 25_000, 50_000, 100_000]) };
+        if quick { (1, &[100, 300]) } else { (3, &[1_000, 5_000, 10_000, 25_000, 50_000, 100_000]) };
     Experiment {
         engines: ENGINES,
         x_label: "subscriptions",

@@ -46,11 +46,8 @@ const BY_SUBSCRIPTIONS: Figure = Figure {
 };
 
 pub(super) fn by_attributes(quick: bool) -> Experiment {
-    let (runs, subscriptions, attributes): (u64, usize, &[usize]) = if quick {
-        (2, 500, &[50, 250, 500])
-    } else {
-        (RUNS, 5_000, &[50, 100, 150, 200, 250, 300, 350, 400, 450, 500])
-    };
+    let (runs, subscriptions, attributes): (u64, usize, &[usize]) =
+        if quick { (2, 200, &[50, 500]) } else { (RUNS, 5_000, &[50, 100, 150, 200, 250, 300, 350, 400, 450, 500]) };
     Experiment {
         engines: ENGINES,
         x_label: "attributes",
@@ -64,7 +61,7 @@ pub(super) fn by_attributes(quick: bool) -> Experiment {
 
 pub(super) fn by_subscriptions(quick: bool) -> Experiment {
     let (runs, subscriptions): (u64, &[usize]) =
-        if quick { (2, &[300, 1_000]) } else { (RUNS, &[1_000, 5_000, 10_000, 25_000, 50_000, 75_000, 100_000]) };
+        if quick { (1, &[100, 300]) } else { (RUNS, &[1_000, 5_000, 10_000, 25_000, 50_000, 75_000, 100_000]) };
     Experiment {
         engines: ENGINES,
         x_label: "subscriptions",
