@@ -25,12 +25,26 @@ impl Broker {
 
     /// Delivers an event as soon as the session has granted credit.
     pub(super) async fn deliver(&mut self, sequence: u64, names: &[&str]) {
+        self.use_credit().await;
+        self.send(&ServerFrame::Delivery(delivery(sequence, names, &event()))).await;
+    }
+
+    /// As [`Broker::deliver`], for the subscription with handle 0, which `name` defines.
+    async fn deliver_by_handle(&mut self, name: Option<&str>) {
+        let (mut handles, mut bytes) = (enroute_protocol::Handles::default(), BytesMut::new());
+        handles.matching.push(0);
+        handles.definitions.extend(name.map(|name| (0, name.into())));
+        enroute_wire::encode_handle_delivery(receipt(1).id, event().as_bytes(), &handles, &mut bytes).unwrap();
+        self.use_credit().await;
+        self.stream.write_all(&bytes).await.unwrap();
+    }
+
+    async fn use_credit(&mut self) {
         while self.credit == 0 {
             let frame = self.next().await;
             assert!(matches!(frame, ClientFrame::Credit { .. } | ClientFrame::KeepAlive), "{frame:?}");
         }
         self.credit -= 1;
-        self.send(&ServerFrame::Delivery(delivery(sequence, names, &event()))).await;
     }
 }
 
@@ -160,4 +174,23 @@ async fn subscriptions_survive_a_reconnect_and_end_with_the_session_or_a_refusal
     assert_eq!(take(&mut kept, 1).await, [3], "what came before the end is still given");
     assert_eq!(kept.next().await, None);
     assert!(matches!(kept.ended(), Some(ClientError::Disconnected { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn handles_do_not_outlive_their_connection() {
+    let (client, mut broker, mut streams) = start(reconnecting(), 8).await;
+    let mut stream = subscription(&client, &mut broker, "a", WhenFull::DropOldest).await;
+    for name in [Some("a"), None] {
+        broker.deliver_by_handle(name).await;
+        assert_eq!(take(&mut stream, 1).await, [1]);
+    }
+    drop(broker);
+    // The session ends a connection that uses the handle without defining it again.
+    let mut broker = Broker::accept(streams.recv().await.unwrap(), 8).await;
+    broker.confirm().await;
+    broker.deliver_by_handle(None).await;
+    let mut status = client.connection();
+    let is_refusal = |error: &ClientError| error.to_string().contains("handle 0 is not defined");
+    status.wait_for(|status| status.last_error().is_some_and(is_refusal)).await.unwrap();
+    assert_eq!(stream.try_next(), None);
 }

@@ -2,13 +2,14 @@
 #![no_main]
 
 use bytes::BytesMut;
-use enroute_wire::{ClientFrame, ControlFrame, DataFrame, Frame, FrameReader, ServerFrame, Traffic};
+use enroute_wire::{ClientFrame, ControlFrame, DataFrame, Frame, FrameReader, HandleDelivery, ServerFrame, Traffic};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: (u8, &[u8])| {
     let (kind, bytes) = input;
     let traffic = [Traffic::Control, Traffic::Data, Traffic::FromClient, Traffic::ToClient][usize::from(kind % 4)];
     for frame in frames(traffic, bytes) {
+        let _ = HandleDelivery::decode(&frame);
         let mut written = BytesMut::new();
         let encoded = match traffic {
             Traffic::Control => ControlFrame::decode(&frame).map(|read| read.encode(&mut written)),
