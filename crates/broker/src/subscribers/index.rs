@@ -111,9 +111,9 @@ impl SubscriptionIndex {
     }
 
     /// Prefetches the memory for inserting these filters.
-    pub(crate) fn prefetch_insertions(&self, filters: &[&Filter]) {
+    pub(crate) fn prefetch_insertions(&self, client: ClientId, filters: &[&Filter]) {
         if !self.matcher.is_deferring() {
-            let ids = self.owners.subscriptions.next_numbers().map(|slot| Slot(slot).matcher_id());
+            let ids = self.owners.likely_slots(client).map(Slot::matcher_id);
             self.matcher.possibly_stale().prefetch_subscriptions(ids.zip(filters.iter().copied()));
         }
     }
@@ -247,7 +247,7 @@ mod tests {
         let mut index = SubscriptionIndex::default();
         let name = |number: u64| Arc::<str>::from(format!("{}{number}", "é, ".repeat(number as usize % 7)));
         let insert = |index: &mut SubscriptionIndex, number: u64| {
-            let holder = Holder { client: ClientId(number % 2), uses_handles: number % 2 == 1, handle: number as u32 };
+            let holder = Holder { client: ClientId(number % 2), uses_handles: number % 2 == 1 };
             let name = Name::new(name(number), number as usize);
             index.insert(holder, Subscription { name, created_at: Time(number), filter: Filter::always() })
         };
@@ -258,7 +258,7 @@ mod tests {
         for number in 2_000..2_500 {
             insert(&mut index, number);
         }
-        assert_eq!(index.owners.subscriptions.bound(), 2_000, "slots are reused");
+        assert_eq!(index.owners.slot_bound(), 2_048, "slots are reused");
         index.insert_leaf_filter(LinkId(9), SubscriptionId(700), &Conjunction::always());
 
         let (event, mut defined) = (Event::builder().build().expect("an event"), BTreeMap::new());

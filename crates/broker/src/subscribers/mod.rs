@@ -163,12 +163,11 @@ impl Clients {
         interests: &mut Interests,
     ) -> RootChange {
         let Client { subscriptions: names, uses_handles, .. } = self.clients.entry(client).or_default();
-        let (handle, replaced) = names.handle_for(name, &self.index);
         // A replacement inherits the creation time, and so the right to events that were published before it.
-        let created_at = replaced.map_or(now, |replaced| self.index[replaced].created_at);
+        let created_at = names.get(name, &self.index).map_or(now, |replaced| self.index[replaced].created_at);
         let subscription =
             Subscription { name: Name::new(name.clone(), names.len()), created_at, filter: Filter::clone(filter) };
-        let slot = self.index.insert(Holder { client, uses_handles: *uses_handles, handle }, subscription);
+        let slot = self.index.insert(Holder { client, uses_handles: *uses_handles }, subscription);
         let replaced = names.insert(name, slot, &self.index);
         let replaced = replaced.map(|replaced| self.index.remove(replaced));
         interests.change(&[(slot.forest_id(), filter.clone())], replaced.as_slice())
@@ -353,8 +352,8 @@ impl Clients {
     }
 
     /// Prefetches the memory that inserting these subscriptions will need.
-    pub(crate) fn prefetch_subscriptions(&self, client: ClientId, coming: &[(&str, &Filter)], net: &mut Network) {
-        let Some(client) = self.clients.get(&client) else { return };
+    pub(crate) fn prefetch_subscriptions(&self, id: ClientId, coming: &[(&str, &Filter)], net: &mut Network) {
+        let Some(client) = self.clients.get(&id) else { return };
         for (name, _) in coming {
             client.subscriptions.prefetch(name);
         }
@@ -365,7 +364,7 @@ impl Clients {
         for constraint in constraints {
             prefetch_all(std::slice::from_ref(constraint.test()));
         }
-        self.index.prefetch_insertions(&filters);
+        self.index.prefetch_insertions(id, &filters);
         net.interest.prefetch(&conjunctions);
     }
 }

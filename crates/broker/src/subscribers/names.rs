@@ -9,7 +9,7 @@ const VACANT: u32 = u32::MAX;
 /// The slots of a client's subscriptions. The names are stored only in the slots, because a client can have a million.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
-    /// The index is the subscription's [handle](crate::Handles). The order is the same in every run.
+    /// The order is the same in every run.
     slots: Pages<u32>,
     /// Maps the hash of a name to its index in `slots`.
     directory: Directory,
@@ -27,14 +27,6 @@ impl Names {
 
     pub(crate) fn get(&self, name: &str, index: &SubscriptionIndex) -> Option<Slot> {
         self.number(name, index).map(|number| Slot(self.slots[number]))
-    }
-
-    /// The handle that a name has or will get when it is inserted, and its current slot.
-    pub(crate) fn handle_for(&self, name: &str, index: &SubscriptionIndex) -> (u32, Option<Slot>) {
-        match self.number(name, index) {
-            Some(number) => (number, Some(Slot(self.slots[number]))),
-            None => (self.slots.next_numbers().next().expect("the numbers do not end"), None),
-        }
     }
 
     /// Sets the slot of a name, and returns its previous one.
@@ -90,14 +82,11 @@ mod tests {
             let (gone, expected) = if step % 3 == 0 {
                 (names.remove(&name, &index), map.remove(&name))
             } else {
-                let (handle, _) = names.handle_for(&name, &index);
-                let holder = Holder { client: ClientId(1), uses_handles: true, handle };
+                let holder = Holder { client: ClientId(1), uses_handles: true };
                 let (created_at, filter) = (Time(0), Filter::always());
                 let slot =
                     index.insert(holder, Subscription { name: Name::new(name.clone(), map.len()), created_at, filter });
-                let replaced = names.insert(&name, slot, &index);
-                assert_eq!(names.number(&name, &index), Some(handle));
-                (replaced, map.insert(name, slot.0))
+                (names.insert(&name, slot, &index), map.insert(name, slot.0))
             };
             assert_eq!((gone.map(|slot| slot.0), names.len()), (expected, map.len()));
             if let Some(slot) = gone {

@@ -1,8 +1,9 @@
 //! Maps the ids that the matcher reports to the recipients of an event.
 //!
-//! An event can match thousands of subscriptions, and reading the name of each would take several cache misses. A dense
-//! table of [`Key`]s therefore gives the client and the [handle](Handles) of each subscription. A name is read only to
-//! define a handle, or for a delivery that lists names.
+//! An event can match thousands of subscriptions, and reading anything about each would take a cache miss. Slots are
+//! therefore allocated in [`Block`]s that belong to one client. The table of blocks is small enough to stay in the CPU
+//! cache, and gives the client and the [handle](Handles) of each slot. A subscription itself is read only to define its
+//! handle, or for a delivery that lists names.
 
 use super::index::{Slot, Subscription};
 use crate::{ClientId, Handles, LinkId, Time};
@@ -10,10 +11,12 @@ use enroute_filter::RawText;
 use enroute_matcher::SubscriptionId;
 use enroute_tables::{Order, Pages, prefetch};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+/// The number of slots in a block, which has one bit of a word for each.
+const BLOCK_SLOTS: u32 = u64::BITS;
 /// Up to this many matches of one event are sorted without an allocation.
 const INLINE_MATCHES: usize = 16;
 /// A client with more subscriptions gets a handle even for a single match, because its names are rarely in the cache.
@@ -33,20 +36,44 @@ pub(crate) enum Receiver {
     Leaf(LinkId),
 }
 
-/// The client of a new subscription, and the subscription's handle.
+/// The client of a new subscription.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Holder {
     pub(crate) client: ClientId,
     pub(crate) uses_handles: bool,
-    pub(crate) handle: u32,
 }
 
-/// The part of a subscription that a delivery with handles needs.
+/// Consecutive slots of one client, which have consecutive handles.
+#[derive(Clone, Copy)]
+struct Block {
+    /// The index in [`Owners::subscribers`].
+    subscriber: u32,
+    first_handle: u32,
+    /// One bit for each slot whose handle a delivery has defined.
+    defined: u64,
+}
+
+/// The subscriptions of a block.
+#[derive(Default)]
+struct Contents {
+    /// One bit for each slot that has a subscription.
+    used: u64,
+    /// It grows on demand, because most clients have few subscriptions.
+    subscriptions: Vec<Option<Subscription>>,
+}
+
+/// The number of a slot's block, and the slot's offset in it.
+#[inline]
+fn locate(slot: Slot) -> (u32, u32) {
+    (slot.0 / BLOCK_SLOTS, slot.0 % BLOCK_SLOTS)
+}
+
+/// The client and the handle of a match.
 #[derive(Clone, Copy)]
 struct Key {
     /// The index in [`Owners::subscribers`].
     subscriber: u32,
-    /// The handle, possibly marked as [`UNDEFINED`].
+    /// The handle, or the slot marked as [`UNDEFINED`], which [`Owners::define`] replaces.
     handle: u32,
 }
 
@@ -55,6 +82,10 @@ struct Subscriber {
     client: ClientId,
     uses_handles: bool,
     subscriptions: u32,
+    /// Its blocks that have a free slot.
+    open_blocks: BTreeSet<u32>,
+    /// Numbers the ranges of handles that its blocks have.
+    handle_ranges: Pages<()>,
 }
 
 impl Subscriber {
@@ -79,9 +110,9 @@ impl Run {
 /// See the [module documentation](self).
 #[derive(Default)]
 pub(super) struct Owners {
-    pub(super) subscriptions: Pages<Option<Subscription>>,
-    /// Indexed by slot.
-    keys: Pages<Key>,
+    blocks: Pages<Block>,
+    /// Has the same numbers as `blocks`. It is kept apart, so that those take few cache lines.
+    contents: Pages<Contents>,
     subscribers: Pages<Subscriber>,
     subscriber_numbers: BTreeMap<ClientId, u32>,
     /// No subscription was created after this time.
@@ -90,44 +121,92 @@ pub(super) struct Owners {
 }
 
 impl Owners {
-    pub(super) fn insert(&mut self, Holder { client, uses_handles, handle }: Holder, new: Subscription) -> Slot {
-        let add = || self.subscribers.insert(Subscriber { client, uses_handles, subscriptions: 0 });
-        let subscriber = *self.subscriber_numbers.entry(client).or_insert_with(add);
-        self.subscribers[subscriber].subscriptions += 1;
+    pub(super) fn insert(&mut self, Holder { client, uses_handles }: Holder, new: Subscription) -> Slot {
+        let number = *self.subscriber_numbers.entry(client).or_insert_with(|| {
+            let (open_blocks, handle_ranges) = (BTreeSet::new(), Pages::default());
+            self.subscribers.insert(Subscriber { client, uses_handles, subscriptions: 0, open_blocks, handle_ranges })
+        });
+        let subscriber = &mut self.subscribers[number];
+        subscriber.subscriptions += 1;
+        let block = subscriber.open_blocks.first().copied().unwrap_or_else(|| {
+            let first_handle = subscriber.handle_ranges.insert(()) * BLOCK_SLOTS;
+            let block = self.blocks.insert(Block { subscriber: number, first_handle, defined: 0 });
+            self.contents.insert(Contents::default());
+            subscriber.open_blocks.insert(block);
+            block
+        });
         self.newest = self.newest.max(new.created_at);
-        let (slot, key) = (self.subscriptions.insert(Some(new)), Key { subscriber, handle: handle | UNDEFINED });
-        if (slot as usize) < self.keys.bound() {
-            self.keys[slot] = key;
-        } else {
-            self.keys.insert(key);
+        let Contents { used, subscriptions } = &mut self.contents[block];
+        let offset = used.trailing_ones();
+        match subscriptions.get_mut(offset as usize) {
+            Some(place) => *place = Some(new),
+            None => subscriptions.push(Some(new)),
         }
-        Slot(slot)
+        *used |= 1 << offset;
+        if *used == u64::MAX {
+            subscriber.open_blocks.remove(&block);
+        }
+        Slot(block * BLOCK_SLOTS + offset)
     }
 
     pub(super) fn remove(&mut self, slot: Slot) -> Subscription {
-        let subscription = self.subscriptions[slot.0].take().expect("a subscription is removed once");
-        self.subscriptions.vacate(slot.0);
-        let number = self.keys[slot.0].subscriber;
+        let (block, offset) = locate(slot);
+        let contents = &mut self.contents[block];
+        let subscription = contents.subscriptions[offset as usize].take().expect("a subscription is removed once");
+        contents.used &= !(1 << offset);
+        self.blocks[block].defined &= !(1 << offset);
+        let Block { subscriber: number, first_handle, .. } = self.blocks[block];
         let subscriber = &mut self.subscribers[number];
         subscriber.subscriptions -= 1;
+        if contents.used == 0 {
+            *contents = Contents::default();
+            subscriber.open_blocks.remove(&block);
+            subscriber.handle_ranges.vacate(first_handle / BLOCK_SLOTS);
+            self.blocks.vacate(block);
+            self.contents.vacate(block);
+        } else {
+            subscriber.open_blocks.insert(block);
+        }
         if subscriber.subscriptions == 0 {
             self.subscriber_numbers.remove(&subscriber.client);
             self.subscribers.vacate(number);
         }
-        if self.subscriptions.is_empty() {
+        if self.blocks.is_empty() {
             *self = Owners { leaves: std::mem::take(&mut self.leaves), ..Owners::default() };
         }
         subscription
     }
 
+    /// The slots that a client's next subscriptions will probably get.
+    pub(super) fn likely_slots(&self, client: ClientId) -> impl Iterator<Item = Slot> {
+        let open = self.subscriber_numbers.get(&client).and_then(|it| self.subscribers[*it].open_blocks.first());
+        let open = open.map(|&block| (block, self.contents[block].used));
+        open.into_iter().chain(self.blocks.next_numbers().map(|block| (block, 0))).flat_map(|(block, used)| {
+            let free = (0..BLOCK_SLOTS).filter(move |offset| used & 1 << offset == 0);
+            free.map(move |offset| Slot(block * BLOCK_SLOTS + offset))
+        })
+    }
+
+    /// An upper bound on all slots.
+    #[cfg(test)]
+    pub(super) fn slot_bound(&self) -> usize {
+        self.blocks.bound() * BLOCK_SLOTS as usize
+    }
+
+    #[inline]
+    fn place(&self, slot: Slot) -> &Option<Subscription> {
+        let (block, offset) = locate(slot);
+        &self.contents[block].subscriptions[offset as usize]
+    }
+
     #[inline]
     pub(super) fn subscription(&self, slot: Slot) -> &Subscription {
-        self.subscriptions[slot.0].as_ref().expect("a subscription with a slot has not been removed")
+        self.place(slot).as_ref().expect("a subscription with a slot has not been removed")
     }
 
     #[inline]
     pub(super) fn client(&self, slot: Slot) -> ClientId {
-        self.subscribers[self.keys[slot.0].subscriber].client
+        self.subscribers[self.blocks[locate(slot).0].subscriber].client
     }
 
     /// The recipient of an event that matches only one subscription, which is the usual case.
@@ -152,7 +231,7 @@ impl Owners {
                 let subscriber = &self.subscribers[keys[0].subscriber];
                 if !subscriber.gets_handles(keys.len()) {
                     for slot in ids.iter().filter_map(|id| Slot::of(*id)) {
-                        prefetch(&self.subscriptions[slot.0]);
+                        prefetch(self.place(slot));
                     }
                 }
                 runs.push(Run { client: subscriber.client, start: start as u32, length: keys.len() as u32 });
@@ -184,7 +263,7 @@ impl Owners {
         }
     }
 
-    /// The key of each match. An undefined handle is replaced by its slot, which [`Owners::define`] needs.
+    /// The key of each match.
     fn keys_of(&self, matching: &[SubscriptionId], latest: Time) -> SmallVec<[Key; INLINE_MATCHES]> {
         let mut keys = SmallVec::from_elem(NO_KEY, matching.len());
         let all_existed = self.newest <= latest;
@@ -192,8 +271,10 @@ impl Owners {
             if let Some(slot) = Slot::of(*id)
                 && (all_existed || self.subscription(slot).created_at <= latest)
             {
-                let Key { subscriber, handle } = self.keys[slot.0];
-                *place = Key { subscriber, handle: if handle & UNDEFINED == 0 { handle } else { slot.0 | UNDEFINED } };
+                let (block, offset) = locate(slot);
+                let Block { subscriber, first_handle, defined } = self.blocks[block];
+                let handle = if defined & 1 << offset == 0 { slot.0 | UNDEFINED } else { first_handle + offset };
+                *place = Key { subscriber, handle };
             }
         }
         keys
@@ -224,10 +305,11 @@ impl Owners {
         }
         for handle in handles.matching.iter_mut().filter(|handle| **handle & UNDEFINED != 0) {
             let slot = Slot(*handle & !UNDEFINED);
-            let stored = self.keys[slot.0].handle;
-            *handle = stored & !UNDEFINED;
-            if stored & UNDEFINED != 0 {
-                self.keys[slot.0].handle = *handle;
+            let (block, offset) = locate(slot);
+            let block = &mut self.blocks[block];
+            *handle = block.first_handle + offset;
+            if block.defined & 1 << offset == 0 {
+                block.defined |= 1 << offset;
                 handles.definitions.push((*handle, self.subscription(slot).name.text().clone()));
             }
         }
