@@ -179,7 +179,8 @@ impl Kind {
             Kind::StatusRequest => ("status request", &[FromClient], 8),
             Kind::Reply => ("reply", &[ToClient], MAX_CONTROL),
             Kind::Status => ("status", &[ToClient], MAX_STATUS),
-            Kind::Delivery => ("delivery", &[ToClient], DELIVERY),
+            // Defining a handle takes eight bytes more than listing its name. This leaves room for two million.
+            Kind::Delivery => ("delivery", &[ToClient], DELIVERY + MAX_DELIVERY_NAMES),
             Kind::Credit => ("credit", &[FromClient], 4),
             Kind::Receipts => ("receipts", &[ToClient], RECEIPTS_SIZE),
             Kind::Lost => ("lost events", &[ToClient], 8),

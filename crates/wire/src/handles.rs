@@ -183,6 +183,15 @@ mod tests {
     }
 
     #[test]
+    fn a_million_names_that_fit_a_delivery_also_fit_as_definitions() {
+        const COUNT: usize = 1 << 20;
+        let (mut handles, name) = (Handles::default(), Arc::from("x".repeat(crate::MAX_DELIVERY_NAMES / COUNT - 1)));
+        handles.matching.resize(COUNT, 0);
+        handles.definitions.resize(COUNT, (0, name));
+        assert!(handle_delivery_size(&vec![0; crate::MAX_EVENT], &handles) <= KIND.max_content());
+    }
+
+    #[test]
     fn only_definitions_are_kept_of_a_dropped_frame() {
         let (mut kept, mut with_names) = (BytesMut::new(), BytesMut::new());
         let subscriptions = vec![Arc::from(""); 128].into();
