@@ -2,7 +2,7 @@
 
 use crate::allocation;
 use crate::driver::cannot_write;
-use crate::forward::input::{Events, of_others};
+use crate::forward::input::Events;
 use crate::forward::network::System;
 use crate::forward::role::Role;
 use crate::forward::run::{Plan, measure_all};
@@ -106,7 +106,7 @@ pub fn play(options: &RoleOptions) -> Result<(), String> {
             enroute::subscribe(address, *connections, system == System::EnrouteInline.name())
         }
         Role::Foreign { address, subscriptions, clients, brokers } => {
-            foreign::serve(address, *clients, *brokers, of_others(input.as_ref(), *subscriptions))
+            foreign::serve(address, *clients, *brokers, *subscriptions, input.as_ref())
         }
     };
     result.map_err(|error| error.to_string())

@@ -3,13 +3,13 @@
 use crate::Failure;
 use crate::clock::thread_time;
 use crate::forward::enroute::{MAX_IN_FLIGHT, broker_config};
-use crate::forward::input::Events;
+use crate::forward::input::{Events, of_others};
 use crate::forward::role::{Meter, serve_subscriber, tell_ready};
 use crate::workload::Input;
 use enroute_client::Client;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
-use enroute_node::Node;
+use enroute_node::{Compression, Node, Settings};
 use futures::StreamExt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use tokio::runtime;
 /// The matcher is timed over whole cycles of the events, for at least this long.
 const MIN_MATCHER_TIME: Duration = Duration::from_millis(200);
 
-/// Spreads the subscriptions over clients in turn, and counts their matches until standard input ends. With
+/// Spreads the subscriptions evenly over clients, and counts their matches until standard input ends. With
 /// `brokers`, this process runs that many brokers with a link to `address`, and the clients are theirs.
 ///
 /// # Errors
@@ -27,13 +27,18 @@ pub fn serve(
     address: &str,
     clients: usize,
     brokers: usize,
-    filters: impl Iterator<Item = Filter>,
+    subscriptions: usize,
+    input: Option<&Input>,
 ) -> Result<(), Failure> {
     let runtime = runtime::Builder::new_multi_thread().enable_all().build()?;
     let (meter, mut nodes, mut sessions) = (Arc::new(Meter::default()), Vec::new(), Vec::new());
     runtime.block_on(async {
         for _ in 0..brokers {
-            let node = Node::builder().config(broker_config()).peer(address.parse()?).start().await?;
+            // These brokers share the CPU, so their links would look slow and the measured broker would compress.
+            let mut settings = Settings::default();
+            settings.compression = Some(Compression::Off);
+            let node =
+                Node::builder().settings(settings).config(broker_config()).peer(address.parse()?).start().await?;
             node.joined(1).await?;
             nodes.push(node);
         }
@@ -44,9 +49,11 @@ pub fn serve(
             });
         }
         let subscribe = |(number, filter): (usize, Filter)| {
-            let client = &sessions[number % sessions.len()];
+            // One client subscribes after another, so that its requests travel in batches.
+            let client = &sessions[number * sessions.len() / subscriptions];
             async move { client.subscribe(&number.to_string(), filter).await }
         };
+        let filters = of_others(input, subscriptions);
         let mut placing = futures::stream::iter(filters.enumerate()).map(subscribe).buffer_unordered(MAX_IN_FLIGHT);
         while placing.next().await.transpose()?.is_some() {}
         Ok::<_, Failure>(())
