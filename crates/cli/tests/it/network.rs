@@ -102,11 +102,9 @@ fn full_output_names_the_subscriptions() {
 #[test]
 fn timeout_fails_only_with_a_pending_count() {
     let broker = Broker::start(&[]);
-    broker.subscriber(&["a = 1", "--timeout", "100ms"]).end().succeeds();
-    broker
-        .subscriber(&["a = 1", "--timeout", "0.1", "--count", "1"])
-        .end()
-        .fails("error: timed out after 0 of 1 events");
+    // On a busy machine, the time may be over before the subscription is confirmed.
+    broker.run(&["sub", "a = 1", "--timeout", "100ms"], "").succeeds();
+    broker.run(&["sub", "a = 1", "--timeout", "0.1", "--count", "1"], "").fails("error: timed out after 0 of 1 events");
 }
 
 #[test]
