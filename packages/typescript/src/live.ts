@@ -26,7 +26,7 @@ export type LiveSource =
       key: string;
       /** The attribute whose greatest value marks a key's latest event. */
       order?: string | undefined;
-      /** First reads the durable events of this period, such as `"7d"`. Without it, each connection starts empty. */
+      /** First reads the durable events since `"start"`, a duration such as `"7d"`, or a time in RFC 3339. */
       since?: string | undefined;
     };
 

@@ -178,7 +178,7 @@ impl Definition {
 }
 
 /// Parses `start`, `end`, a duration, a date, a time or an event id.
-fn position(text: &str) -> Result<StartPosition, Problem> {
+pub(super) fn position(text: &str) -> Result<StartPosition, Problem> {
     // A date would also parse as an event id, so it is tried first.
     let time = text.parse::<Timestamp>().or_else(|_| format!("{text}T00:00:00Z").parse());
     let position = match (text, time) {

@@ -1,5 +1,6 @@
 //! `GET /v1/live`: streams the rows of a live query, and then their changes.
 
+use super::durable::position;
 use super::filters::Values;
 use super::header_text;
 use super::input::duration;
@@ -11,15 +12,16 @@ use crate::app::App;
 use crate::problem::Problem;
 use crate::topics;
 use axum::extract::State;
-use axum::http::HeaderMap;
 use axum::http::header::USER_AGENT;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use enroute_filter::Filter;
+use enroute_protocol::StartPosition;
 use enroute_session::Client;
 use enroute_session::live::{Change, LiveQuery, Query, Source, TableOptions};
 use futures::stream::unfold;
 use serde_json::{Value, json};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
@@ -59,6 +61,8 @@ pub(crate) async fn live(
         written: Vec::new(),
         stopping: app.stopping(),
         is_once,
+        has_answered: false,
+        ended: None,
         is_over: false,
         _permit: permit,
     };
@@ -66,6 +70,14 @@ pub(crate) async fn live(
     changes.notify("reset", true.into());
     for warning in warnings {
         changes.notify("warning", warning.into());
+    }
+    // A script that fetches a snapshot relies on the status.
+    while is_once && !changes.has_answered {
+        if let Some(reason) = changes.ended {
+            return Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "no_snapshot", reason)
+                .hint("check the table's name, and that it is running and reachable"));
+        }
+        changes.wait().await;
     }
     Ok(format.response(unfold(changes, |mut changes| async move { Some((Ok(changes.next().await?), changes)) })))
 }
@@ -75,7 +87,8 @@ fn optional_duration(parameters: &Parameters, name: &str) -> Result<Option<Durat
 }
 
 fn query(parameters: &Parameters, values: &Values<'_>) -> Result<Query, Problem> {
-    let filter = parameters.single("where")?.map(|text| values.parse(text)).transpose()?;
+    let filter = parameters.single("where")?.map(|text| values.parse(text)).transpose();
+    let filter = filter.map_err(|problem| problem.with("parameter", "where"))?;
     let selected = parameters.all("select").flat_map(|names| names.split(',')).map(str::trim);
     let mut query = Query::new(filter.unwrap_or_else(Filter::always)).select(selected);
     if let Some(interval) = optional_duration(parameters, "every")? {
@@ -106,7 +119,7 @@ fn private_table(
     warnings: &mut Vec<String>,
 ) -> Result<Source, Problem> {
     let key = parameters.single("key")?.ok_or_else(|| {
-        Problem::bad("invalid_argument", "the request has no table or key")
+        Problem::bad("invalid_argument", "a query without a table needs a key")
             .hint("name a table, as in ?table=north, or define one, as in ?filter=kind='order'&key=order")
     })?;
     let scope = union(&requested_filters(parameters, values)?)?;
@@ -121,8 +134,13 @@ fn private_table(
     if let Some(attribute) = parameters.single("order")? {
         table = table.order(attribute);
     }
-    if let Some(period) = optional_duration(parameters, "since")? {
-        table = table.since(period);
+    if let Some(text) = parameters.single("since")? {
+        table = table.since(match position(text)? {
+            StartPosition::Start => UNIX_EPOCH.elapsed().unwrap_or_default(),
+            StartPosition::End => Duration::ZERO,
+            StartPosition::Ago(period) => period,
+            _ => return Err(Problem::bad("position", "since must be start, a duration or a time, not an event id")),
+        });
     }
     Ok(table.into())
 }
@@ -138,6 +156,10 @@ struct Changes {
     stopping: CancellationToken,
     /// Whether the stream ends after the first snapshot.
     is_once: bool,
+    /// Whether the table has sent anything.
+    has_answered: bool,
+    /// The reason why the stream has ended early.
+    ended: Option<String>,
     is_over: bool,
     _permit: OwnedSemaphorePermit,
 }
@@ -149,24 +171,29 @@ impl Changes {
             if self.is_over {
                 return None;
             }
-            tokio::select! {
-                biased;
-                () = self.stopping.cancelled() => self.end("the gateway is shutting down"),
-                () = self.caller.revoked().cancelled() => self.end(REVOKED),
-                error = ended_by_rules(Some(self.client.clone())) => self.end(&error.to_string()),
-                change = self.query.next() => match change {
-                    Some(change) => self.write_all(change),
-                    None => {
-                        let reason = self.query.ended().map(|error| error.to_string());
-                        self.end(reason.as_deref().unwrap_or("the broker closed the session"));
-                    }
-                },
-                () = tokio::time::sleep(KEEPALIVE_INTERVAL) => { // sleep: keepalive
-                    self.written.extend_from_slice(self.format.keepalive());
-                }
-            }
+            self.wait().await;
         }
         Some(std::mem::take(&mut self.written))
+    }
+
+    /// Waits until there is something to send, and encodes it.
+    async fn wait(&mut self) {
+        tokio::select! {
+            biased;
+            () = self.stopping.cancelled() => self.end("the gateway is shutting down"),
+            () = self.caller.revoked().cancelled() => self.end(REVOKED),
+            error = ended_by_rules(Some(self.client.clone())) => self.end(&error.to_string()),
+            change = self.query.next() => match change {
+                Some(change) => self.write_all(change),
+                None => {
+                    let reason = self.query.ended().map(|error| error.to_string());
+                    self.end(reason.as_deref().unwrap_or("the broker closed the session"));
+                }
+            },
+            () = tokio::time::sleep(KEEPALIVE_INTERVAL) => { // sleep: keepalive
+                self.written.extend_from_slice(self.format.keepalive());
+            }
+        }
     }
 
     /// Encodes a change and any others that are already available.
@@ -174,7 +201,12 @@ impl Changes {
         let mut next = Some(first);
         while let Some(change) = next {
             self.format.write_text(change.name(), &change.to_json(), &mut self.written);
-            self.is_over = self.is_once && matches!(change, Change::Ready | Change::Stale);
+            self.has_answered |= change != Change::Stale;
+            match change {
+                Change::Ready if self.is_once => self.is_over = true,
+                Change::Stale if self.is_once => self.end("the table does not answer"),
+                _ => {}
+            }
             next = if self.is_over || self.written.len() >= CHUNK_BYTES { None } else { self.query.try_next() };
         }
     }
@@ -184,7 +216,7 @@ impl Changes {
     }
 
     fn end(&mut self, reason: &str) {
-        self.is_over = true;
+        (self.is_over, self.ended) = (true, Some(reason.to_owned()));
         self.notify("ended", reason.into());
     }
 }

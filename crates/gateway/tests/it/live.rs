@@ -55,7 +55,7 @@ async fn rows_enter_change_and_leave() {
     let site = Site::of(Node::builder().data_dir(scratch("live-rows")), "").await;
     let stored = json!([{ "id": 1, "v": 2, "n": 7, "a": { "b": [1] } }, { "id": 1, "v": 1, "n": 0 }]);
     post(&site, "events?durable", stored).await;
-    let query = "filter=v%3E0&key=id&order=v&since=1h&where=n%3E:least&:least:=5&select=a,n";
+    let query = "filter=v%3E0&key=id&order=v&since=start&where=n%3E:least&:least:=5&select=a,n";
     let (mut stream, rows) = open(&site, query).await;
     assert_eq!(rows, [enter(1, json!({ "id": 1, "n": 7, "a": { "b": [1] } }))]);
     post(&site, "events", json!({ "id": 1, "v": 3, "n": 8 })).await;
@@ -82,9 +82,6 @@ async fn server_sent_events_are_named_and_a_key_cannot_add_one() {
     }
     let row = enter(key, json!({ "id": key, "n": 1 }));
     assert_eq!(json!(events), json!([["reset", { "reset": true }], ["enter", row], ["ready", { "ready": true }]]));
-
-    let missing = site.call("GET /v1/live?table=south&once&stale_after=1s", "", "").await;
-    assert_eq!(missing.body, "{\"reset\":true}\n{\"stale\":true}\n");
 }
 
 #[tokio::test]
@@ -97,6 +94,8 @@ async fn invalid_queries_are_refused() {
         ("table=", "400 invalid_argument"),
         ("table=north&since=1h", "400 invalid_argument"),
         ("table=north&where=TRUE&where=FALSE", "400 parameter_value"),
+        ("table=south&once&stale_after=1s", "504 no_snapshot"),
+        ("filter=TRUE&key=id&since=2200-01-01", "400 position"),
         ("table=north&every=5", "400 duration"),
         ("table=north&silent=0s", "400 invalid_argument"),
         ("table=north&stale_after=2h", "400 invalid_argument"),
@@ -131,7 +130,7 @@ async fn a_private_table_shows_nothing_beyond_its_readers_rights() {
 
     let mut streams = Vec::new();
     for name in ["ann", "bob"] {
-        let (stream, objects) = open(&site, &format!("topic=%23&key=id&since=1h&select=n&token={name}")).await;
+        let (stream, objects) = open(&site, &format!("topic=%23&key=id&since=2020-01-01&select=n&token={name}")).await;
         assert!(matches!(&objects[..], [it] if it["warning"].to_string().contains("only part")), "{objects:?}");
         streams.push(stream);
         assert_eq!(error(&site, &format!("table=north&token={name}")).await, "403 not_allowed");
