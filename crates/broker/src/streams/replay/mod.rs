@@ -499,8 +499,9 @@ impl Streams {
         let (mut late, unsent_before) = (Vec::new(), self.replays.unsent.len());
         for key in &keys {
             let Some(replay) = self.replays.replays.get_mut(key) else { continue };
-            let has_room = replay.window.has_room();
-            if stream == Some(Stream::Durable) {
+            let is_durable = stream == Some(Stream::Durable);
+            let has_room = if is_durable { replay.window.has_room() } else { replay.window.has_room_for_burst() };
+            if is_durable {
                 let progress = replay.sources.entry(id.origin).or_insert(Progress::after(Position::default()));
                 if !progress.is_live {
                     late.push(key);
@@ -517,7 +518,7 @@ impl Streams {
                 self.replays.count_dropped(key, 1, &mut net.cx);
             }
             if has_room {
-                self.replays.deliver(key, id, event, stream == Some(Stream::Durable), age, net);
+                self.replays.deliver(key, id, event, is_durable, age, net);
             }
         }
         if self.replays.unsent.len() > unsent_before {

@@ -143,11 +143,11 @@ fn a_slow_client_of_a_leaf_gets_a_long_replay_at_its_own_pace() {
 fn best_effort_events_that_do_not_fit_the_window_are_reported_together() {
     let mut site = Site::new(LAYOUTS[0]);
     replay(&mut site, HOUR, vec![]);
-    for value in 1..=5_000 {
+    for value in 1..=50_500 {
         site.world.publish(site.reader, 1, event("x", value));
     }
     site.world.advance(SETTLE_TIME);
-    assert_eq!(inbox(&site).dropped, [5_000 - inbox(&site).durable.len() as u64]);
+    assert_eq!((inbox(&site).durable.len(), &inbox(&site).dropped[..]), (50_000, &[500][..]));
 }
 
 #[test]
