@@ -110,7 +110,7 @@ fn an_answer_must_choose_the_highest_common_version() {
     let bytes = Sample::Control(ControlFrame::HelloAck(ack)).to_bytes();
     let error = Sample::from_bytes(Traffic::Control, &bytes).unwrap_err();
     assert_eq!(error.to_string(), "a malformed hello acknowledgement frame: version 3 was chosen instead of 2");
-    let error = ServerFrame::decode(frame(Kind::ServerHello, &[4, 0])).unwrap_err();
+    let error = ServerFrame::decode(frame(Kind::ServerHello, &(CLIENT_VERSIONS.max + 1).to_le_bytes())).unwrap_err();
     assert!(matches!(error, WireError::NoCommonVersion { .. }), "{error}");
 }
 
