@@ -84,7 +84,7 @@ def test_ignored_events_are_logged(local, caplog):
         for id in (1, 2):
             local.publish(order(id, 1))
             until(live, lambda change: change.kind == "enter")
-    assert "lack its key" in caplog.text
+    assert "the table ignores events" in caplog.text
 
 
 @pytest.mark.parametrize(
