@@ -1,0 +1,1 @@
+//! Replicated brokers: three processes that act as one broker.
