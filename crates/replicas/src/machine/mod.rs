@@ -1,0 +1,17 @@
+//! The replicated state machine.
+
+use serde::{Deserialize, Serialize};
+
+/// The payload of a Raft entry.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Command;
+
+impl std::fmt::Display for Command {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("command")
+    }
+}
+
+/// The result of applying a [`Command`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Outcome;

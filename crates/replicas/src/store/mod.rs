@@ -1,0 +1,5 @@
+//! A replica's data on disk.
+
+/// The files of a snapshot.
+#[derive(Clone, Debug)]
+pub(crate) struct SnapshotFiles;
