@@ -38,7 +38,8 @@ fn default_directives(command: &Command, verbose: u8) -> String {
     match verbose.max(least) {
         0 if matches!(command, Command::Table(_)) => "error,enroute_session::live=warn",
         0 => "error",
-        1 => "error,enroute=info",
+        // The Raft library logs an error for each message to a replica that is down.
+        1 => "error,enroute=info,openraft=off",
         2 => "warn,enroute=debug",
         _ => "trace",
     }

@@ -57,7 +57,7 @@ pub use enroute_session::{
     Subscribe, Subscribed, Subscription, SubscriptionTrace, Task, Trace, Verdict, WaitingEvent, WhenFull, chain_digest,
 };
 pub use enroute_session::{DiskUsage, KEEP_ALIVE_RANGE, LinkTraffic, Resources};
-pub use enroute_session::{KeyedReceipt, TraceContext};
+pub use enroute_session::{KeyedReceipt, ReplicaRole, ReplicaSetStatus, ReplicaStatus, TraceContext};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use enroute_wire::WireError;
 pub use libp2p::identity::Keypair;

@@ -10,6 +10,7 @@ declare function setText(node: Node, text: string): void;
 declare function clock(time: number): string;
 declare function counted(count: number, one: string, many?: string): string;
 declare function duration(seconds: number): string;
+declare function number(value: number): string;
 declare function rate(value: number): string;
 
 declare function drawCurve(curve: SVGElement, values: number[]): number;

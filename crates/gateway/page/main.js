@@ -24,6 +24,7 @@ function show(status, now) {
   if (!shownAt) showFilter(EXAMPLES[0][1]);
   network = readStatus(status, now);
   showResources(status.resources, now);
+  showReplicas(status.replicas);
   shownAt = now;
   isMeasuring = true;
   chosen ??= network.id;

@@ -37,6 +37,7 @@
 //! | `app.rs` | the sessions with the broker |
 //! | `topics.rs`, `payload.rs` | topics and payloads as attributes, and topic filters as filters |
 //! | `problem.rs` | the error type of all requests |
+//! | `probes.rs` | the probes and metrics of one replica of a replicated broker |
 //! | `http/` | the HTTP API and the dashboard, described by `openapi.json` |
 //! | `mqtt/` | the MQTT server |
 
@@ -51,6 +52,7 @@ mod http;
 mod mqtt;
 mod payload;
 mod policy;
+mod probes;
 mod problem;
 mod rights;
 mod server;
@@ -63,5 +65,6 @@ pub use access::Behalf;
 pub use auth::passwords::hash_password;
 pub use config::{CertificateName, Listener, MqttLimits};
 pub use config::{DEFAULT_ADDRESS, DEFAULT_MQTT_ADDRESS, GatewayConfig, User, View, parse_address, parse_mqtt_address};
+pub use probes::ReplicaProbes;
 pub use server::{Gateway, GatewayError};
 pub use token::{TokenHash, new_token};

@@ -330,7 +330,7 @@ impl Socket {
 }
 
 /// Binds an address. With `is_one_family`, an IPv6 address leaves IPv4 to another listener.
-fn listen(address: SocketAddr, is_one_family: bool) -> io::Result<TcpListener> {
+pub(crate) fn listen(address: SocketAddr, is_one_family: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv6() { TcpSocket::new_v6()? } else { TcpSocket::new_v4()? };
     if address.is_ipv6() && is_one_family {
         socket2::SockRef::from(&socket).set_only_v6(true)?;
@@ -341,7 +341,7 @@ fn listen(address: SocketAddr, is_one_family: bool) -> io::Result<TcpListener> {
 }
 
 /// Passes each accepted connection to `serve`, with its permit.
-async fn accept(
+pub(crate) async fn accept(
     listener: TcpListener,
     permits: Arc<Semaphore>,
     serve: impl Fn(TcpStream, SocketAddr, OwnedSemaphorePermit),
@@ -362,7 +362,7 @@ async fn accept(
 }
 
 /// Serves the requests of one HTTP connection.
-async fn serve_http(
+pub(crate) async fn serve_http(
     stream: Box<dyn Bytestream>,
     router: Router,
     stopping: CancellationToken,

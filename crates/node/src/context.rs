@@ -62,6 +62,8 @@ pub(crate) struct Context {
     pub(crate) problems: Problems,
     /// The source of the MQTT clients in the status.
     pub(crate) devices: Mutex<Option<Arc<dyn enroute_session::DeviceDirectory>>>,
+    /// The source of the replicas in the status.
+    pub(crate) replicas: OnceLock<Box<dyn Fn() -> enroute_session::ReplicaSetStatus + Send + Sync>>,
     pub(crate) health: HealthTracker,
     resources: ResourceMeter,
     pub(crate) remote_addresses: RemoteAddresses,
@@ -185,6 +187,7 @@ impl Context {
             is_disk_full: AtomicBool::new(false),
             problems: Problems::default(),
             devices: Mutex::default(),
+            replicas: OnceLock::new(),
             health: HealthTracker::new(),
             resources: ResourceMeter::new(),
             remote_addresses: RemoteAddresses::default(),
@@ -414,6 +417,7 @@ impl Context {
             }
         }
         report.resources = Some(self.resources.measure(self.config.data_dir.as_deref()).await);
+        report.replicas = self.replicas.get().map(|status| status());
         let devices = self.devices.lock().clone();
         if let Some(devices) = devices {
             report.mqtt = devices.status().await;

@@ -99,6 +99,11 @@ impl Node {
         *self.context.devices.lock() = Some(directory);
     }
 
+    /// Adds the roles and the lag of this broker's replicas to the status. Only the first call has an effect.
+    pub fn report_replicas(&self, status: impl Fn() -> enroute_session::ReplicaSetStatus + Send + Sync + 'static) {
+        let _ = self.context.replicas.set(Box::new(status));
+    }
+
     /// Removes the problem of this kind, if there is one.
     pub fn clear_problem(&self, kind: &str) {
         self.context.problems.clear(kind);

@@ -85,6 +85,7 @@ pub use status::health::{Health, HealthMonitor, HealthState, QueueKind};
 pub use status::node::{
     AccessStatus, ClientStatus, LinkQueueStatus, LinkReason, MemberStatus, NodeStatus, PeerStatus, RefusedStatus,
 };
+pub use status::replicas::{ReplicaRole, ReplicaSetStatus, ReplicaStatus};
 pub use status::report::{DroppedEvents, LinkCompression, LinkTraffic, StatusReport};
 pub use status::resources::{DiskUsage, Resources};
 pub use trace_context::TraceContext;

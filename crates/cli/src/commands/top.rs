@@ -1,6 +1,8 @@
 //! `enroute top`: a live view of a broker's problems and its slowest and busiest clients and links.
 
-use super::status::{Names, client_address, devices_summary, durable_table, health, no_status, resource_usage};
+use super::status::{
+    Names, client_address, devices_summary, durable_table, health, no_status, replicas_table, resource_usage,
+};
 use crate::connection::BrokerOption;
 use crate::failure::Failure;
 use crate::output::{Output, reader_gone};
@@ -106,6 +108,9 @@ impl Rates<'_> {
             "{health}{resources}\nevents/s: {published} published, {delivered} delivered, {forwarded} forwarded{mqtt}\n\n\
              {clients}\n\n{links}"
         );
+        if let Some(set) = &report.replicas {
+            text += &format!("\n\n{}", section("replicas", replicas_table(set), rows));
+        }
         let groups = self.groups(&status.broker.groups);
         if !groups.is_empty() {
             let heading = ["group", "acked/s", "members", "in flight", "queued"];

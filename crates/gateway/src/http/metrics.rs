@@ -9,9 +9,9 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Response};
 use enroute_protocol::{DurableInfo, GroupStatus, MqttStatus};
-use enroute_session::{Health, NodeStatus, Resources, StatusReport};
+use enroute_session::{Health, NodeStatus, ReplicaRole, ReplicaSetStatus, ReplicaStatus, Resources, StatusReport};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -96,13 +96,35 @@ pub(crate) async fn metrics(
 ) -> Result<impl IntoResponse, Problem> {
     let mut families = families(&app.observer_of(&caller).await?.report().await?);
     families.extend(mqtt.map(|mqtt| refused_messages(&mqtt)));
-    let accepted = header_text(&headers, ACCEPT);
-    let is_open = accepted.contains("application/openmetrics-text");
+    Ok(respond(&families, &headers))
+}
+
+/// The metrics of one replica. It serves them in any role, whereas only the leader has the broker's.
+pub(crate) fn replica_metrics(replica: &ReplicaStatus, headers: &HeaderMap) -> Response {
+    let gauge = |name, help, value: Option<u64>| {
+        Family::new(name, help, false, BTreeMap::from_iter(value.map(|value| (String::new(), value as f64))))
+    };
+    let is_leader = replica.role == ReplicaRole::Leader;
+    let labels = [("role", &replica.role.to_string()), ("version", &replica.version.clone().unwrap_or_default())];
+    let labels = labels.map(|(name, value)| label(name, value)).join(",");
+    let families = [
+        gauge("replica_ready", "1 if this replica is a voter that has caught up.", Some(replica.ready.into())),
+        gauge("replica_leader", "1 if this replica is the leader.", Some(is_leader.into())),
+        gauge("replica_term", "The Raft term, which grows with each election.", Some(replica.term)),
+        gauge("replica_applied_index", "The last Raft entry that this replica has applied.", Some(replica.applied)),
+        gauge("replica_lag_entries", "Raft entries that the leader has and this replica lacks.", replica.lag),
+        Family::new("replica_info", "This replica's role and version.", false, [(labels, 1.0)]),
+    ];
+    respond(&families, headers)
+}
+
+fn respond(families: &[Family], headers: &HeaderMap) -> Response {
+    let is_open = header_text(headers, ACCEPT).contains("application/openmetrics-text");
     let content_type = match is_open {
         true => "application/openmetrics-text; version=1.0.0; charset=utf-8",
         false => "text/plain; version=0.0.4; charset=utf-8",
     };
-    Ok(([(CONTENT_TYPE, content_type)], write(&families, is_open)))
+    ([(CONTENT_TYPE, content_type)], write(families, is_open)).into_response()
 }
 
 fn families(report: &StatusReport) -> Vec<Family> {
@@ -124,6 +146,7 @@ fn families(report: &StatusReport) -> Vec<Family> {
     families.extend(report.extension.iter().flat_map(|extension| of_durable(&extension.durable)));
     families.extend(report.mqtt.iter().flat_map(of_mqtt));
     families.extend(report.resources.iter().flat_map(of_resources));
+    families.extend(report.replicas.iter().flat_map(of_replica_set));
     families.extend(of_links(status));
     families.extend(of_groups(status));
     let software = [(label("software", &status.software), 1.0)];
@@ -145,6 +168,19 @@ fn of_resources(resources: &Resources) -> [Family; 6] {
         gauge("log_size_bytes", "Size of the log's files, including reserved space.", disk.map(|it| it.log_bytes)),
         gauge("disk_available_bytes", "Free space in the log's file system.", disk.map(|it| it.available_bytes)),
         gauge("disk_size_bytes", "Size of the log's file system.", disk.map(|it| it.size_bytes)),
+    ]
+}
+
+/// The series of each replica, as the leader sees it.
+fn of_replica_set(set: &ReplicaSetStatus) -> [Family; 3] {
+    let family = |name: &str, help, value: fn(&ReplicaStatus) -> Option<u64>| {
+        let samples = set.replicas.iter().filter_map(|it| Some((label("replica", &it.address), value(it)? as f64)));
+        Family { name: format!("replica_set_{name}"), help, is_counter: false, samples: samples.collect() }
+    };
+    [
+        family("leader", "1 for the replica that is the leader.", |it| Some((it.role == ReplicaRole::Leader).into())),
+        family("ready", "1 if the replica is a voter that has caught up.", |it| Some(it.ready.into())),
+        family("lag_entries", "Raft entries that the leader has and the replica lacks.", |it| it.lag),
     ]
 }
 

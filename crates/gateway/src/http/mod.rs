@@ -19,6 +19,7 @@ mod subscribe;
 mod trace;
 
 pub(crate) use consumers::Consumers;
+pub(crate) use metrics::replica_metrics;
 pub(crate) use parameters::Parameters;
 
 use crate::app::App;
@@ -111,7 +112,7 @@ fn header_text(headers: &HeaderMap, name: impl AsHeaderName) -> &str {
 }
 
 /// Returns a JSON response, with a trailing line break for terminals.
-fn json(value: &impl Serialize) -> Response {
+pub(crate) fn json(value: &impl Serialize) -> Response {
     // Plain structs under string keys always serialise.
     let text = serde_json::to_string(value).unwrap_or_default();
     ([(CONTENT_TYPE, "application/json")], text + "\n").into_response()

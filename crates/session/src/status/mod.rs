@@ -3,6 +3,7 @@
 pub(crate) mod devices;
 pub(crate) mod health;
 pub(crate) mod node;
+pub(crate) mod replicas;
 pub(crate) mod report;
 pub(crate) mod resources;
 pub(crate) mod revocations;

@@ -1,7 +1,7 @@
 //! The complete status of a broker: the released [`NodeStatus`] and the members that were added beside it.
 
 use crate::status::health::{Health, HealthMonitor};
-use crate::{Client, ClientError, ClientStatus, NodeStatus, Resources};
+use crate::{Client, ClientError, ClientStatus, NodeStatus, ReplicaSetStatus, Resources};
 use enroute_filter::Event;
 use enroute_protocol::{MqttStatus, StatusExt};
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,9 @@ pub struct StatusReport {
     pub link_compression: BTreeMap<u64, LinkCompression>,
     /// The CPU time, memory and disk space, or `None` if the broker is older than 0.1.2.
     pub resources: Option<Resources>,
+    /// The roles and the lag of the replicas, or `None` if the broker is not replicated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<ReplicaSetStatus>,
 }
 
 /// The compression of a link between brokers. The byte counts cover only the events that were compressed.
@@ -104,6 +107,7 @@ struct Additions {
     mqtt: Option<MqttStatus>,
     link_compression: BTreeMap<u64, LinkCompression>,
     resources: Option<Resources>,
+    replicas: Option<ReplicaSetStatus>,
 }
 
 impl StatusReport {
@@ -116,21 +120,21 @@ impl StatusReport {
     /// [`ClientError::Protocol`] if the text is not a broker's status.
     pub fn from_json(json: &str) -> Result<StatusReport, ClientError> {
         let status: NodeStatus = serde_json::from_str(json).map_err(ClientError::protocol)?;
-        let Additions { health, extension, dropped, client_addresses, link_compression, link_traffic, mqtt, resources } =
-            serde_json::from_str(json).map_err(ClientError::protocol)?;
-        let (health, dropped) = match health {
-            Some(health) => (health, dropped),
+        let additions: Additions = serde_json::from_str(json).map_err(ClientError::protocol)?;
+        let (health, dropped) = match additions.health {
+            Some(health) => (health, additions.dropped),
             None => HealthMonitor::assess_snapshot(&status),
         };
         Ok(StatusReport {
             health,
-            extension,
+            extension: additions.extension,
             dropped,
-            client_addresses,
-            link_compression,
-            link_traffic,
-            mqtt,
-            resources,
+            client_addresses: additions.client_addresses,
+            link_compression: additions.link_compression,
+            link_traffic: additions.link_traffic,
+            mqtt: additions.mqtt,
+            resources: additions.resources,
+            replicas: additions.replicas,
             ..StatusReport::from(status)
         })
     }
@@ -218,6 +222,7 @@ mod tests {
         report.health = Health::new(vec![Problem::new("from_a_later_release", "a cause", "a remedy")]);
         report.extension = Some(StatusExt::default());
         report.dropped.links = 3;
+        report.replicas = Some(ReplicaSetStatus { leader: Some("a:7441".into()), ..ReplicaSetStatus::default() });
         report.resources = Some(Resources { memory_bytes: Some(1 << 20), ..Resources::default() });
         report.client_addresses.insert(7, "192.0.2.1:4000".into());
         assert_eq!(report.client_names.values().collect::<Vec<_>>(), ["billing", "mqtt5 this as that"]);

@@ -2,12 +2,18 @@
 
 use super::names::Names;
 use crate::table::printable;
+use enroute_broker::Problem;
 use enroute_client::Health;
 
 /// Returns the broker's state, followed by two lines for each problem.
 pub(crate) fn health(health: &Health, names: &Names<'_>) -> String {
-    let mut text = format!("{} is {}", names.own(), health.state);
-    for problem in &health.problems {
+    format!("{} is {}{}", names.own(), health.state, problems(&health.problems))
+}
+
+/// Returns two lines for each problem, each with a line break before it.
+pub(crate) fn problems(problems: &[Problem]) -> String {
+    let mut text = String::new();
+    for problem in problems {
         let [kind, cause, remedy] = [&problem.kind, &problem.cause, &problem.remedy].map(|text| printable(text));
         text += &format!("\n  {kind}: {cause}\n    remedy: {remedy}");
     }

@@ -3,6 +3,7 @@
 mod devices;
 mod health;
 mod names;
+mod replicas;
 mod resources;
 mod summary;
 mod tables;
@@ -15,8 +16,9 @@ use crate::table::count;
 use clap::Args;
 pub(crate) use devices::devices_summary;
 use enroute_client::{ClientError, StatusReport};
-pub(crate) use health::health;
+pub(crate) use health::{health, problems};
 pub(crate) use names::Names;
+pub(crate) use replicas::replicas_table;
 pub(crate) use resources::resource_usage;
 pub(crate) use tables::{client_address, durable_table};
 
@@ -78,6 +80,7 @@ pub(crate) fn no_status(error: ClientError) -> Failure {
 fn render(report: &StatusReport, details: bool) -> String {
     let names = Names::of(&report.status);
     let mut sections = vec![health(&report.health, &names), summary::summary(report, &names, details)];
+    sections.extend(report.replicas.as_ref().map(|set| format!("replicas\n{}", replicas_table(set))));
     let mut devices = devices::devices_table(report.mqtt.as_ref(), &names);
     let omitted = devices.truncate(if details { usize::MAX } else { SUMMARY_ROWS }) as u64;
     match omitted + report.mqtt.as_ref().map_or(0, |mqtt| mqtt.devices_left_out) {

@@ -1,0 +1,84 @@
+//! The probes and metrics of one replica of a replicated broker.
+//!
+//! A follower relays the gateway's ports to the leader, so their `/healthz` and `/metrics` describe the broker. This
+//! server describes the process that it runs in. It needs no token and changes nothing.
+
+use crate::GatewayError;
+use crate::http::{json, replica_metrics};
+use crate::problem::Problem;
+use crate::server::{accept, listen, serve_http};
+use axum::Router;
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
+use axum::routing::get;
+use enroute_session::ReplicaStatus;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// Maximum concurrent connections. Further ones wait in the listen backlog.
+const MAX_CONNECTIONS: usize = 256;
+
+type StatusSource = Arc<dyn Fn() -> ReplicaStatus + Send + Sync>;
+
+/// Serves a replica's `/healthz`, `/readyz`, `/status` and `/metrics` until it is dropped.
+#[derive(Debug)]
+pub struct ReplicaProbes {
+    address: SocketAddr,
+    _stop: DropGuard,
+}
+
+impl ReplicaProbes {
+    /// Starts the server on the current tokio runtime. It calls `status` for each request.
+    ///
+    /// # Errors
+    /// [`GatewayError::Listen`].
+    pub fn start(address: SocketAddr, status: StatusSource) -> Result<ReplicaProbes, GatewayError> {
+        let bound = listen(address, false).and_then(|listener| Ok((listener.local_addr()?, listener)));
+        let (address, listener) = bound.map_err(|reason| GatewayError::Listen { address, reason })?;
+        let router = Router::new()
+            .route("/healthz", get(is_alive))
+            .route("/readyz", get(is_ready))
+            .route("/status", get(describe))
+            .route("/metrics", get(metrics))
+            .with_state(status);
+        let stop = CancellationToken::new();
+        let stopping = stop.clone();
+        let accept = accept(listener, Arc::new(Semaphore::new(MAX_CONNECTIONS)), move |stream, _, permit| {
+            tokio::spawn(serve_http(Box::new(stream), router.clone(), stopping.clone(), permit));
+        });
+        tokio::spawn(stop.clone().run_until_cancelled_owned(accept));
+        Ok(ReplicaProbes { address, _stop: stop.drop_guard() })
+    }
+
+    /// The address on which it listens.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+}
+
+/// A replica without a majority is alive, because restarting it would not help.
+async fn is_alive() -> &'static str {
+    "ok\n"
+}
+
+/// Followers are ready too. If only the leader were, a rolling update would never proceed.
+async fn is_ready(State(status): State<StatusSource>) -> Result<&'static str, Problem> {
+    let replica = status();
+    if replica.ready {
+        return Ok("ok\n");
+    }
+    let cause = replica.problem.unwrap_or_else(|| format!("its role is {}", replica.role));
+    let detail = format!("this replica is not a voter that has caught up with a leader: {cause}");
+    Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "replica_not_ready", detail))
+}
+
+async fn describe(State(status): State<StatusSource>) -> Response {
+    json(&status())
+}
+
+async fn metrics(State(status): State<StatusSource>, headers: HeaderMap) -> Response {
+    replica_metrics(&status(), &headers)
+}
