@@ -44,7 +44,7 @@ pub use live::{
 pub use message::{
     AnnouncedFilter, BrokerIncarnation, Digest, EventFrame, Interest, InterestPart, LinkEnd, LinkState, MAX_ADDRESSES,
     MAX_INVITATION, Message, Payload, RecordVersions, Routed, RoutedBody, Scope, ScopeRecord, extended_start_nonce,
-    is_extended, is_reliable, start_nonce,
+    is_extended, is_reliable, is_replicated, replicated_start_nonce, start_nonce,
 };
 pub use status::{
     BrokerStatus, Counters, DurableStatus, DurableSubscriptionStatus, GroupStatus, ImperfectStatus, LeafStatus,

@@ -65,9 +65,23 @@ pub fn is_reliable(start_nonce: u64) -> bool {
 /// The next 16 bits of the start nonce of a broker that knows the control messages of release 0.1.2.
 const EXTENDED_MARKER: u32 = 0xa712;
 
+/// The next bit, which is set in the start nonce of a replicated broker.
+const REPLICATED_BIT: u16 = 1 << 15;
+
 /// As [`start_nonce`], for a broker that also knows the control messages of release 0.1.2.
 pub fn extended_start_nonce(random: u16) -> u64 {
-    start_nonce(EXTENDED_MARKER << 16 | u32::from(random))
+    start_nonce(EXTENDED_MARKER << 16 | u32::from(random & !REPLICATED_BIT))
+}
+
+/// As [`extended_start_nonce`], for a broker whose log is replicated. A successor on another machine may replace such a
+/// broker at any time, so it fences its replies, and other brokers wait for it during a failover.
+pub fn replicated_start_nonce(random: u16) -> u64 {
+    extended_start_nonce(random) | u64::from(REPLICATED_BIT)
+}
+
+/// Whether the broker with this start nonce is replicated.
+pub fn is_replicated(start_nonce: u64) -> bool {
+    start_nonce >> 15 == replicated_start_nonce(0) >> 15
 }
 
 /// Whether the broker with this start nonce knows the control messages of release 0.1.2. One start in 65,536 of release
