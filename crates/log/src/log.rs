@@ -244,6 +244,11 @@ impl Log {
         let _ = fs::remove_file(self.dir.join(SPARE_FILE));
     }
 
+    /// Changes the settings. Segments that exist keep their size.
+    pub fn set_settings(&mut self, settings: Settings) {
+        self.settings = settings;
+    }
+
     /// The running time of the first commit in the last segment, or `None` if that segment has no entries.
     pub fn active_since(&self) -> Option<Duration> {
         self.first_commit

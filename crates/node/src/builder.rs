@@ -16,6 +16,7 @@ use crate::security::membership::Membership;
 use crate::security::{expiry, revocations};
 use crate::storage::data_dir::{self, DataDir, stored_incarnation};
 use crate::storage::file_writer::FileWriter;
+use crate::storage::replication::{ReplicatedFiles, ReplicatedStorage};
 use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, neighbours, storage};
 use bytes::Bytes;
 use enroute_broker::{Broker, Config, Identity, Time};
@@ -165,7 +166,17 @@ impl NodeBuilder {
     /// # Errors
     /// Any [`NodeError`] except `Stopped`. No task is left running after an error.
     pub async fn start(self) -> Result<Node, NodeError> {
-        self.start_boxed().await
+        self.start_boxed(None).await
+    }
+
+    /// Starts the node on a replicated storage, in place of a data directory. This is not a stable interface.
+    ///
+    /// # Errors
+    /// As [`NodeBuilder::start`].
+    #[doc(hidden)]
+    pub async fn start_replicated(mut self, storage: ReplicatedStorage) -> Result<Node, NodeError> {
+        self.config.data_dir = Some(storage.dir.clone());
+        self.start_boxed(Some(Box::new(storage))).await
     }
 
     /// Starts a leaf broker without a listener or a data directory. A program that never calls [`NodeBuilder::start`]
@@ -183,16 +194,21 @@ impl NodeBuilder {
 
     /// Boxed, so that the node's code is compiled once with this crate and not again in each program that starts a
     /// node.
-    fn start_boxed(self) -> BoxFuture<'static, Result<Node, NodeError>> {
-        Box::pin(self.start_node::<true>())
+    fn start_boxed(self, replicated: Option<Box<ReplicatedStorage>>) -> BoxFuture<'static, Result<Node, NodeError>> {
+        Box::pin(self.start_node::<true>(replicated))
     }
 
     fn start_small_boxed(self) -> BoxFuture<'static, Result<Node, NodeError>> {
-        Box::pin(self.start_node::<false>())
+        Box::pin(self.start_node::<false>(None))
     }
 
     /// `FULL_FEATURED` is a constant, so that the linker omits the code that a small node never calls.
-    async fn start_node<const FULL_FEATURED: bool>(self) -> Result<Node, NodeError> {
+    async fn start_node<const FULL_FEATURED: bool>(
+        self,
+        replicated: Option<Box<ReplicatedStorage>>,
+    ) -> Result<Node, NodeError> {
+        let mut replicated = replicated.filter(|_| FULL_FEATURED);
+        let replicated_files = replicated.as_ref().map(|storage| storage.files());
         let NodeBuilder { mut config, mut settings, mut core, keypair, access } = self;
         config.check()?;
         let transport_options = settings.transport_options()?;
@@ -204,32 +220,43 @@ impl NodeBuilder {
         }
         core.merging = config.merging();
         (core.kept_events, core.kept_bytes) = (config.kept_events, config.kept_bytes);
-        let data_dir = if FULL_FEATURED { config.data_dir.as_ref().map(DataDir::open).transpose()? } else { None };
+        let is_local = FULL_FEATURED && replicated.is_none();
+        let data_dir = if is_local { config.data_dir.as_ref().map(DataDir::open).transpose()? } else { None };
         let keypair = choose_keypair(data_dir.as_ref(), keypair)?;
-        restore_membership::<FULL_FEATURED>(&mut config, &mut settings, keypair.public().to_peer_id())?;
+        let own = keypair.public().to_peer_id();
+        restore_membership::<FULL_FEATURED>(replicated_files.as_ref(), &mut config, &mut settings, own)?;
         config.keep_alive_ms = settings.link_profile.keep_alive_ms(&config);
         let bound = settings.membership()?.1.and_then(|(invitation, _)| invitation.filters()).map(Arc::new);
         let access = Access::load(access, bound).map_err(NodeError::Config)?;
         let storage = data_dir.as_ref().map(|dir| storage::Storage::open(dir, &settings)).transpose()?;
-        let incarnation = storage.as_ref().map_or_else(unix_milliseconds, storage::Storage::incarnation);
-        let (admission, invitation) = admission_of(&config, &settings, keypair.public().to_peer_id())?;
+        let (incarnation, start_nonce) = match &replicated {
+            Some(replicated) => (replicated.incarnation, enroute_broker::replicated_start_nonce(rand::random())),
+            None => (
+                storage.as_ref().map_or_else(unix_milliseconds, storage::Storage::incarnation),
+                enroute_broker::extended_start_nonce(rand::random()),
+            ),
+        };
+        let (admission, invitation) = admission_of(&config, &settings, own)?;
         let membership = Membership::of(&config, &settings)?;
         let connection_limit = ConnectionLimit::from_system();
         let mut swarm = transport::build::<FULL_FEATURED>(&keypair, connection_limit, &transport_options)?;
         let mut streams = swarm.behaviour().streams.new_control();
         let acceptors = Acceptors::register(&mut streams).map_err(|error| NodeError::Transport(error.to_string()))?;
 
-        let (control, control_inputs) = mpsc::channel(event_loop::CONTROL_CAPACITY);
+        let (mut control, mut control_inputs) = mpsc::channel(event_loop::CONTROL_CAPACITY);
+        if FULL_FEATURED && let Some(replicated) = &mut replicated {
+            replicated.swap_channel(&mut control, &mut control_inputs);
+        }
         let (traffic, traffic_items) = mpsc::channel(event_loop::TRAFFIC_CAPACITY);
         let (commands, swarm_commands) = mpsc::channel(SWARM_COMMAND_CAPACITY);
-        let context = Arc::new(Context::new(ContextParts {
+        let mut context = Context::new(ContextParts {
             config,
             settings,
             keypair,
             access,
             admission,
             invitation,
-            start_nonce: enroute_broker::extended_start_nonce(rand::random()),
+            start_nonce,
             incarnation,
             limits: core.limits.clone(),
             max_clients: core.clients,
@@ -237,23 +264,28 @@ impl NodeBuilder {
             control,
             traffic,
             swarm: commands,
-        }));
+        });
+        context.replicated_files = replicated_files;
+        let context = Arc::new(context);
         if FULL_FEATURED {
-            if let Some(data_dir) = data_dir.as_ref().filter(|_| context.admission.network().is_some()) {
-                revocations::load(data_dir.path(), &context.admission)?;
+            if let Some(dir) = context.config.data_dir.as_ref().filter(|_| context.admission.network().is_some()) {
+                revocations::load(dir, &context)?;
             }
             listen(&mut swarm, &context).await?;
         }
 
-        let started = Instant::now();
+        let started = replicated.as_ref().map_or_else(Instant::now, |storage| storage.started);
         let broker = Broker::new(identity_of(&context, incarnation), core, Time(0));
         let (mut log, mut file_writer) = (None, None);
         if FULL_FEATURED && let Some(data_dir) = data_dir {
             log = storage.map(|storage| storage.start(&context, started));
             file_writer = Some(FileWriter::start(&context, data_dir, stored_incarnation(incarnation)));
+        } else if FULL_FEATURED && let Some(replicated) = replicated {
+            let (requests, recovered, files) = replicated.start(&context);
+            (log, file_writer) = (Some((requests, recovered)), Some(files));
         }
         if FULL_FEATURED && let (Some(dir), Some(file_writer)) = (&context.config.data_dir, &file_writer) {
-            membership.store(dir, file_writer);
+            membership.store(dir, context.replicated_files.as_ref(), file_writer);
         }
         let event_loop = EventLoop::new(context.clone(), broker, started, file_writer.clone(), log);
         context.spawn_critical("the core's task", event_loop.run(control_inputs, traffic_items).boxed());
@@ -284,6 +316,7 @@ impl NodeBuilder {
 
 /// Completes the settings from the data directory, which a small node does not have.
 fn restore_membership<const FULL_FEATURED: bool>(
+    replicated: Option<&ReplicatedFiles>,
     config: &mut NodeConfig,
     settings: &mut Settings,
     own: PeerId,
@@ -291,7 +324,7 @@ fn restore_membership<const FULL_FEATURED: bool>(
     if !FULL_FEATURED {
         return settings.check_membership(config);
     }
-    let restored = settings.restore_membership(config, Some(own))?.join(", ");
+    let restored = settings.restore_membership_from(replicated, config, Some(own))?.join(", ");
     if !restored.is_empty() {
         tracing::info!(
             restored,

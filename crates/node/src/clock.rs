@@ -29,7 +29,13 @@ pub(crate) fn latest_incarnation() -> Option<u64> {
 
 /// The broker's downtime: `earlier` up to the moment `stopped`, in milliseconds since 1970, and the time since then.
 pub(crate) fn downtime_since(stopped: u64, earlier: Duration) -> Duration {
-    downtime(UNIX_EPOCH.checked_add(Duration::from_millis(stopped)).unwrap_or(UNIX_EPOCH), SystemTime::now(), earlier)
+    downtime_between(stopped, unix_milliseconds(), earlier)
+}
+
+/// As the downtime of a broker that starts now, for one that starts at another moment.
+pub fn downtime_between(stopped: u64, started: u64, earlier: Duration) -> Duration {
+    let time = |milliseconds| UNIX_EPOCH.checked_add(Duration::from_millis(milliseconds)).unwrap_or(UNIX_EPOCH);
+    downtime(time(stopped), time(started), earlier)
 }
 
 /// Downtime counts towards the time to live of events, so a doubtful clock adds nothing to it. A clock that went back

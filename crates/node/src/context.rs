@@ -12,6 +12,7 @@ use crate::resources::ResourceMeter;
 use crate::security::access::Access;
 use crate::security::admission::Admission;
 use crate::security::signatures::VerifiedRecords;
+use crate::storage::replication::ReplicatedFiles;
 use crate::{NodeConfig, Settings};
 use bytes::Bytes;
 use enroute_broker::{BrokerId, ClientId, LinkId, Role, StatusExt, WatchId};
@@ -60,6 +61,10 @@ pub(crate) struct Context {
     /// Whether durable events are waiting for disk space.
     pub(crate) is_disk_full: AtomicBool,
     pub(crate) problems: Problems,
+    /// The small files, if they are replicated instead of being in the data directory.
+    pub(crate) replicated_files: Option<ReplicatedFiles>,
+    /// Held while the list of revocations is changed and stored, so that an older list never replaces a newer one.
+    pub(crate) revocations_lock: Mutex<()>,
     /// The source of the MQTT clients in the status.
     pub(crate) devices: Mutex<Option<Arc<dyn enroute_session::DeviceDirectory>>>,
     /// The source of the replicas in the status.
@@ -186,6 +191,8 @@ impl Context {
             incarnation: AtomicU64::new(parts.incarnation),
             is_disk_full: AtomicBool::new(false),
             problems: Problems::default(),
+            replicated_files: None,
+            revocations_lock: Mutex::default(),
             devices: Mutex::default(),
             replicas: OnceLock::new(),
             health: HealthTracker::new(),

@@ -102,4 +102,6 @@ pub use security::invitation::{Invitation, Invited, read_invitation, revoke};
 pub use security::revocations::REVOCATION;
 pub use security::signatures::Signatures;
 pub use storage::data_dir::{DataDir, read_keypair};
+#[doc(hidden)]
+pub use storage::replication;
 pub use storage::{BackupReport, LogDamage, LogReport, LostRange, backup, check_log, repair_log};

@@ -201,6 +201,13 @@ impl<'a> RequestReader<'a> {
         &mut self,
         traffic: impl FnOnce(ClientId, OwnedSemaphorePermit) -> Traffic,
     ) -> Result<(), SessionEnd> {
+        if !self.authorizer.unreplicated.is_empty() {
+            let events = std::mem::take(&mut self.authorizer.unreplicated);
+            // Boxed, so that the rare wait does not enlarge every client's task.
+            if !Box::pin(crate::security::revocations::replicate(self.context, events)).await {
+                return Err(stopped(()));
+            }
+        }
         let permit = Arc::clone(self.permits).acquire_owned().await.map_err(stopped)?;
         self.context.traffic.send(traffic(self.entry.id, permit)).await.map_err(stopped)
     }

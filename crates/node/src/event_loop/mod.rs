@@ -20,7 +20,6 @@ use crate::neighbours::KnownBroker;
 use crate::security::macs::MacKeys;
 use crate::security::signatures::Signer;
 use crate::storage::LogRequest;
-use crate::storage::data_dir::stored_incarnation;
 use crate::storage::file_writer::FileWriter;
 use enroute_broker::{
     Broker, BrokerId, ClientId, CloseReason, ConfigExt, Input, InputExt, Interested, LeafMessage, LinkId, LinkState,
@@ -520,7 +519,7 @@ impl EventLoop {
     /// exceeds it again.
     fn store_incarnation(&self, incarnation: u64) {
         if let Some(file_writer) = &self.file_writer {
-            file_writer.write(stored_incarnation(incarnation));
+            file_writer.write_incarnation(incarnation);
         }
         self.context.incarnation.store(self.broker.incarnation().max(incarnation), Ordering::Release);
     }

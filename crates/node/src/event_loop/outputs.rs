@@ -3,7 +3,7 @@
 use super::{Endpoint, EventLoop};
 use crate::clients::outbox::{Outbox, Receipts};
 use crate::event_loop::backlog::{PushOutcome, Queued, WakeUp};
-use crate::storage::LogRequest;
+use crate::storage::replication::{Fetch, LogRequest};
 use enroute_broker::{ClientId, Delivery, EventFrame, LinkId, Message, Output, OutputExt, Reply};
 use enroute_wire::{ServerFrame, ServerFrameExt};
 
@@ -119,7 +119,12 @@ impl EventLoop {
             Output::Append { at, entry } => self.send_to_log(LogRequest::Append { at, entry }),
             Output::Checkpoint(checkpoint) => self.send_to_log(LogRequest::Checkpoint(checkpoint)),
             Output::Fetch { read, after, bytes } => {
-                self.send_to_log(LogRequest::Fetch { read, after, bytes, filter: self.broker.read_filter(read) });
+                self.send_to_log(LogRequest::Fetch(Fetch {
+                    read,
+                    after,
+                    bytes,
+                    filter: self.broker.read_filter(read),
+                }));
             }
             Output::Gap { client, gap } => self.enqueue(client, |outbox| outbox.push_gap(gap)),
             Output::Reply { client, request, reply } => self.enqueue(client, |outbox| outbox.reply(request, reply)),

@@ -70,7 +70,7 @@ impl AddressBook {
     }
 
     /// Returns the members and the number of invalid lines.
-    fn parse(text: &str) -> (AddressBook, usize) {
+    pub(super) fn parse(text: &str) -> (AddressBook, usize) {
         let (mut members, mut bad) = (AddressBook::default(), 0);
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
             let address = line.trim().parse::<Multiaddr>().ok();

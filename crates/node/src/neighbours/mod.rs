@@ -108,7 +108,12 @@ struct Dial {
 impl NeighbourSelector {
     /// Creates the selector with the address book from the data directory.
     pub(crate) fn open(context: &Shared, limits: LinkLimits, now: Instant) -> NeighbourSelector {
-        let mut remembered = context.config.data_dir.as_deref().map(AddressBook::load).unwrap_or_default();
+        let mut remembered = match &context.replicated_files {
+            Some(files) => {
+                AddressBook::parse(&String::from_utf8_lossy(&files.get(address_book::FILE).unwrap_or_default())).0
+            }
+            None => context.config.data_dir.as_deref().map(AddressBook::load).unwrap_or_default(),
+        };
         remembered.retain(|peer| *peer != context.peer);
         let measures = !context.config.has_long_keep_alive();
         NeighbourSelector {

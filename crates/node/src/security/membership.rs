@@ -3,6 +3,7 @@
 use crate::security::invitation::read_invitation;
 use crate::storage::data_dir::{read_if_exists, replace};
 use crate::storage::file_writer::FileWriter;
+use crate::storage::replication::ReplicatedFiles;
 use crate::{NodeConfig, NodeError, Settings};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
@@ -32,20 +33,21 @@ impl Membership {
     }
 
     /// A directory without the file belongs to an open broker.
-    fn read(dir: &Path) -> Result<Membership, NodeError> {
+    fn read(dir: &Path, replicated: Option<&ReplicatedFiles>) -> Result<Membership, NodeError> {
         let path = dir.join(FILE);
-        let Some(bytes) = read_if_exists(&path)? else { return Ok(Membership::default()) };
+        let stored = replicated.map_or_else(|| read_if_exists(&path), |files| Ok(files.get(FILE)))?;
+        let Some(bytes) = stored else { return Ok(Membership::default()) };
         serde_json::from_slice(&bytes)
             .map_err(|error| NodeError::Damaged { path, reason: format!("{error}. {REMEDY}") })
     }
 
     /// Writes the file if it differs. If that fails, the broker still starts, and `file_writer` warns and keeps trying.
-    pub(crate) fn store(&self, dir: &Path, file_writer: &FileWriter) {
-        if Membership::read(dir).is_ok_and(|stored| stored == *self) {
+    pub(crate) fn store(&self, dir: &Path, replicated: Option<&ReplicatedFiles>, file_writer: &FileWriter) {
+        if Membership::read(dir, replicated).is_ok_and(|stored| stored == *self) {
             return;
         }
         let text = serde_json::to_string(self).expect("the fields are strings and a boolean") + "\n";
-        if replace(dir, FILE, text.as_bytes()).is_err() {
+        if replicated.is_some() || replace(dir, FILE, text.as_bytes()).is_err() {
             file_writer.write((FILE, text));
         }
     }
@@ -100,8 +102,17 @@ impl Settings {
         config: &mut NodeConfig,
         own: Option<PeerId>,
     ) -> Result<Vec<&'static str>, NodeError> {
+        self.restore_membership_from(None, config, own)
+    }
+
+    pub(crate) fn restore_membership_from(
+        &mut self,
+        replicated: Option<&ReplicatedFiles>,
+        config: &mut NodeConfig,
+        own: Option<PeerId>,
+    ) -> Result<Vec<&'static str>, NodeError> {
         let restored = match config.data_dir.as_deref().filter(|_| !self.open_network) {
-            Some(dir) => Membership::read(dir)?.apply(config, self, own)?,
+            Some(dir) => Membership::read(dir, replicated)?.apply(config, self, own)?,
             None => Vec::new(),
         };
         self.check_membership(config)?;

@@ -9,7 +9,7 @@
 //!
 //! A broker that learns of a revocation in either way publishes it, for the brokers that were cut off with it.
 
-use crate::context::Shared;
+use crate::context::{Context, Shared};
 use crate::event_loop::ControlInput;
 use crate::security::access::Principal;
 use crate::security::admission::Admission;
@@ -57,9 +57,11 @@ const LINES_PER_EVENT: usize = 100;
 const LINES_PER_REPLY: usize = 3_000;
 
 /// Loads the stored revocations. An unreadable file is an error, because ignoring it would admit revoked peers.
-pub(crate) fn load(dir: &Path, admission: &Admission) -> Result<(), NodeError> {
-    let path = dir.join(FILE);
-    let Some(bytes) = read_if_exists(&path)? else { return Ok(()) };
+pub(crate) fn load(dir: &Path, context: &Context) -> Result<(), NodeError> {
+    let (path, admission) = (dir.join(FILE), &context.admission);
+    let stored =
+        context.replicated_files.as_ref().map_or_else(|| read_if_exists(&path), |files| Ok(files.get(FILE)))?;
+    let Some(bytes) = stored else { return Ok(()) };
     // The file is only ever written with a revocation in it.
     if bytes.is_empty() {
         return Err(NodeError::Damaged { path, reason: format!("it is empty. {REMEDY}") });
@@ -73,10 +75,12 @@ pub(crate) fn load(dir: &Path, admission: &Admission) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Refuses a client's event that looks like a revocation but would have no effect at this broker.
+/// Refuses a client's event that looks like a revocation but would have no effect at this broker. A replicated broker
+/// adds a revocation to `unreplicated`, for [`replicate`].
 #[inline(never)]
-pub(crate) fn check_published(admission: &Admission, event: &Event) -> Result<(), String> {
+pub(crate) fn check_published(context: &Context, event: &Event, unreplicated: &mut Vec<Event>) -> Result<(), String> {
     let Some(value) = event.get(REVOCATION) else { return Ok(()) };
+    let admission = &context.admission;
     let line = value.as_str().unwrap_or_default();
     // Brokers pass revocations on in the payload.
     if line.is_empty() && !event.payload().is_empty() {
@@ -86,7 +90,10 @@ pub(crate) fn check_published(admission: &Admission, event: &Event) -> Result<()
         return Err("the revocation is invalid or incomplete: publish the output of `enroute network revoke`".into());
     };
     match admission.network() {
-        _ if admission.trusts(network) => Ok(()),
+        _ if admission.trusts(network) => {
+            unreplicated.extend(context.replicated_files.as_ref().map(|_| event.clone()));
+            Ok(())
+        }
         Some(own) => Err(format!(
             "the revocation is signed by network {network}, but this broker belongs to network {own}: check \
              --network-key and --broker"
@@ -95,6 +102,45 @@ pub(crate) fn check_published(admission: &Admission, event: &Event) -> Result<()
             "this broker is not in a closed network, so it cannot enforce a revocation: publish it at a broker of \
              network {network}, or remove the peer from `allow`"
         )),
+    }
+}
+
+/// Enforces the revocations in events that a client has published at a replicated broker, and waits until they are
+/// replicated. The events get their receipts only afterwards. Returns false if the node has stopped first.
+pub(crate) async fn replicate(context: &Context, events: Vec<Event>) -> bool {
+    let Some(files) = &context.replicated_files else { return true };
+    let (peers, stored) = {
+        let _guard = context.revocations_lock.lock();
+        let peers = events.iter().flat_map(|event| add_new(&context.admission, event).0).collect();
+        // A revocation that is known may still be on its way to the other replicas, so the list is always stored.
+        let lines = context.admission.revocations();
+        (peers, (!lines.is_empty()).then(|| files.write(FILE, to_text(&lines))))
+    };
+    disconnect(context, peers).await;
+    match stored {
+        Some(stored) => stored.await.is_ok(),
+        None => true,
+    }
+}
+
+/// Adds the revocations in an event to the list, and returns the peers and the lines of those that are new.
+fn add_new(admission: &Admission, event: &Event) -> (Vec<PeerId>, Vec<String>) {
+    let payload = event.payload();
+    let own = event.get(REVOCATION).and_then(|value| value.as_str());
+    let lines = own.into_iter().chain(std::str::from_utf8(&payload).unwrap_or_default().lines());
+    lines.filter_map(|line| Some((admission.revoke(line)?, line.trim().to_owned()))).unzip()
+}
+
+async fn disconnect(context: &Context, revoked: Vec<PeerId>) {
+    for peer in revoked {
+        if peer == context.peer {
+            tracing::warn!("the network has revoked this broker's earlier invitations");
+        } else if context.admission.must_disconnect(&peer) {
+            tracing::warn!(%peer, "the network has revoked the invitation of a peer");
+            let _ = context.control.send(ControlInput::Evict(peer)).await;
+        } else {
+            tracing::warn!(%peer, "a revoked peer stays connected, because it has a newer invitation");
+        }
     }
 }
 
@@ -238,24 +284,15 @@ impl RevocationClient<'_> {
     /// Stores and enforces the new revocations in an event. `pass_on` also publishes them to the whole network.
     async fn apply(&self, event: &Event, pass_on: bool) {
         let admission = &self.context.admission;
-        let payload = event.payload();
-        let own = event.get(REVOCATION).and_then(|value| value.as_str());
-        let lines = own.into_iter().chain(std::str::from_utf8(&payload).unwrap_or_default().lines());
-        let (peers, lines): (Vec<PeerId>, Vec<String>) =
-            lines.filter_map(|line| Some((admission.revoke(line)?, line.trim().to_owned()))).unzip();
-        if let Some(file_writer) = self.file_writer.filter(|_| !peers.is_empty()) {
-            file_writer.write((FILE, to_text(&admission.revocations())));
-        }
-        for peer in peers {
-            if peer == self.context.peer {
-                tracing::warn!("the network has revoked this broker's earlier invitations");
-            } else if admission.must_disconnect(&peer) {
-                tracing::warn!(%peer, "the network has revoked the invitation of a peer");
-                let _ = self.context.control.send(ControlInput::Evict(peer)).await;
-            } else {
-                tracing::warn!(%peer, "a revoked peer stays connected, because it has a newer invitation");
+        let (peers, lines) = {
+            let _guard = self.context.revocations_lock.lock();
+            let (peers, lines) = add_new(admission, event);
+            if let Some(file_writer) = self.file_writer.filter(|_| !peers.is_empty()) {
+                file_writer.write((FILE, to_text(&admission.revocations())));
             }
-        }
+            (peers, lines)
+        };
+        disconnect(self.context, peers).await;
         for chunk in lines.chunks(LINES_PER_EVENT).filter(|_| pass_on) {
             if let Ok(event) = Event::builder().attribute(REVOCATION, "").payload(to_text(chunk).into_bytes()).build() {
                 // If this fails, the next exchange or hourly request repairs it.

@@ -1,7 +1,8 @@
 //! Writes the small files of the data directory in the background, and retries until it succeeds.
 
 use crate::context::Context;
-use crate::storage::data_dir::{DataDir, replace};
+use crate::storage::LogRequest;
+use crate::storage::data_dir::{DataDir, replace, stored_incarnation};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -12,9 +13,12 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// A file's name and its new content.
 type FileUpdate = (&'static str, String);
 
-/// A handle to the task that writes the files.
+/// A handle to the task that writes the files, or to the replicated storage that replaces it.
 #[derive(Clone)]
-pub(crate) struct FileWriter(mpsc::UnboundedSender<FileUpdate>);
+pub(crate) enum FileWriter {
+    Local(mpsc::UnboundedSender<FileUpdate>),
+    Replicated(mpsc::UnboundedSender<LogRequest>),
+}
 
 impl FileWriter {
     /// Tries to write the first file, and starts the task. The task keeps the directory locked until all handles are
@@ -23,13 +27,24 @@ impl FileWriter {
         let (sender, updates) = mpsc::unbounded_channel();
         let files = Files { data_dir, unwritten: BTreeMap::from([first]), is_failing: false };
         context.spawn(write(files.write(), updates));
-        FileWriter(sender)
+        FileWriter::Local(sender)
     }
 
     /// Schedules the atomic replacement of a file.
-    pub(crate) fn write(&self, file: FileUpdate) {
+    pub(crate) fn write(&self, (name, content): FileUpdate) {
         // After the task has been cancelled, nothing more is stored.
-        let _ = self.0.send(file);
+        match self {
+            FileWriter::Local(updates) => drop(updates.send((name, content))),
+            FileWriter::Replicated(requests) => drop(requests.send(LogRequest::File { name, content, stored: None })),
+        }
+    }
+
+    /// Schedules the storing of an incarnation. A replicated storage keeps it in order with the log's entries.
+    pub(crate) fn write_incarnation(&self, incarnation: u64) {
+        match self {
+            FileWriter::Local(_) => self.write(stored_incarnation(incarnation)),
+            FileWriter::Replicated(requests) => drop(requests.send(LogRequest::Incarnation(incarnation))),
+        }
     }
 }
 

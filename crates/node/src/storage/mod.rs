@@ -10,9 +10,11 @@
 
 mod backup;
 pub(crate) mod data_dir;
+mod fetch;
 pub(crate) mod file_writer;
 mod gaps;
 mod repair;
+pub mod replication;
 mod retention;
 mod summaries;
 mod writer;
@@ -25,8 +27,9 @@ use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use crate::{DataDir, NodeError, Settings};
 use bytes::Bytes;
-use enroute_broker::{After, InputExt, LogEntry, Position, Problem, ReadFilter, Recovered};
+use enroute_broker::{InputExt, LogEntry, Position, Problem, Recovered};
 use enroute_log::{Entry, Error, Log, LogFiles};
+use fetch::Fetch;
 use gaps::{Cause, PendingGap};
 use retention::Limits;
 use std::path::{Path, PathBuf};
@@ -43,25 +46,42 @@ const LOG_DAMAGED: &str = "log_damaged";
 /// The interval at which retention is applied and failed writes and reads are retried.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A request to the log's thread.
-pub(crate) enum LogRequest {
+/// A request to the log's thread, or to a [replicated storage](replication).
+#[derive(Debug)]
+pub enum LogRequest {
+    /// See [`Output::Append`](enroute_broker::Output::Append).
     Append {
+        /// The position of the entry.
         at: Position,
+        /// Its content.
         entry: Bytes,
     },
+    /// See [`Output::Checkpoint`](enroute_broker::Output::Checkpoint).
     Checkpoint(Bytes),
-    Fetch {
-        read: u64,
-        after: After,
-        bytes: usize,
-        filter: Option<ReadFilter>,
-    },
+    /// Reads entries.
+    Fetch(Fetch),
+    /// Allows retention to delete entries.
     Release {
+        /// The last position that may be deleted.
         upto: Position,
     },
-    /// The core has appended its record of the pending gaps.
+    /// Only for the log's thread: the core has appended its record of the pending gaps.
     GapsAppended,
+    /// Only for the log's thread: time has passed.
     Tick,
+    /// Only for a replicated storage: the node's retention limits. This is the first request.
+    Limits(Limits),
+    /// Only for a replicated storage: later runs must have a higher incarnation than this.
+    Incarnation(u64),
+    /// Only for a replicated storage: replaces a small file.
+    File {
+        /// The name that the file has in an ordinary data directory.
+        name: &'static str,
+        /// The new content.
+        content: String,
+        /// Answered when the file is stored.
+        stored: Option<oneshot::Sender<()>>,
+    },
 }
 
 /// An opened log whose thread has not started yet.
@@ -222,14 +242,17 @@ fn copy_owner_to_all(from: &Path, to: &Path) {
     }
 }
 
-fn entry_of(entry: Entry) -> LogEntry {
+/// Converts an entry of the log for the core.
+pub fn entry_of(entry: Entry) -> LogEntry {
     LogEntry { at: from_log(entry.position), ran: entry.running, bytes: entry.bytes }
 }
 
-fn from_log(position: enroute_log::Position) -> Position {
+/// Converts a position of the log for the core.
+pub fn from_log(position: enroute_log::Position) -> Position {
     Position { incarnation: position.life, number: position.number }
 }
 
-fn to_log(position: Position) -> enroute_log::Position {
+/// Converts a position of the core for the log.
+pub fn to_log(position: Position) -> enroute_log::Position {
     enroute_log::Position { life: position.incarnation, number: position.number }
 }

@@ -15,37 +15,46 @@ const MIB: u64 = 1 << 20;
 
 /// The retention limits.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
+pub struct Limits {
     bytes: u64,
     age: Duration,
 }
 
 /// The oldest segment, which exceeds a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Due {
+pub struct Due {
     /// Its last position.
-    pub(super) upto: Position,
-    pub(super) is_over_size: bool,
+    pub upto: Position,
+    /// Whether the log exceeds the size limit, and not only the age limit.
+    pub is_over_size: bool,
 }
 
 impl Limits {
-    pub(super) fn new(settings: &Settings) -> Limits {
+    /// Takes the limits from a node's settings.
+    pub fn new(settings: &Settings) -> Limits {
         Limits { bytes: settings.log_bytes, age: settings.max_age() }
     }
 
-    pub(super) fn log_settings(self) -> enroute_log::Settings {
+    /// The segment size that suits these limits.
+    pub fn log_settings(self) -> enroute_log::Settings {
         let largest = enroute_log::Settings::default().segment_bytes;
         enroute_log::Settings {
             segment_bytes: (self.bytes / u64::from(SEGMENTS_PER_LIMIT) / MIB * MIB).clamp(MIB, largest),
         }
     }
 
+    /// Whether the last segment is large or old enough for a new one to begin.
+    pub fn is_segment_due(self, log: &Log, running: Duration) -> bool {
+        log.wants_checkpoint() || self.is_active_segment_old(log, running)
+    }
+
     /// Whether the last segment spans enough time to be sealed, which lets retention delete it later.
-    pub(super) fn is_active_segment_old(self, log: &Log, running: Duration) -> bool {
+    fn is_active_segment_old(self, log: &Log, running: Duration) -> bool {
         log.active_since().is_some_and(|since| running.saturating_sub(since) >= self.age / SEGMENTS_PER_LIMIT)
     }
 
-    pub(super) fn due(self, log: &Log, running: Duration) -> Option<Due> {
+    /// The oldest segment, if it exceeds a limit.
+    pub fn due(self, log: &Log, running: Duration) -> Option<Due> {
         let part = log.oldest_segment()?;
         let is_over_size = log.used_bytes() > self.bytes;
         let upto = from_log(enroute_log::Position { number: part.before.number - 1, ..part.before });

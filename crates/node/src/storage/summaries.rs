@@ -9,7 +9,8 @@ pub(super) const DIRECTORY: &str = "log.summaries";
 /// With blocks of this size, summaries take about 2 % of the log.
 const BLOCK_BYTES: u64 = 256 << 10;
 
-pub(super) fn settings(data_dir: &Path) -> SummarySettings {
+/// The settings for the summaries of the log in a data directory.
+pub fn settings(data_dir: &Path) -> SummarySettings {
     SummarySettings {
         dir: data_dir.join(DIRECTORY),
         version: SummaryBuilder::VERSION,

@@ -1,14 +1,14 @@
 //! The log's thread. Everything that the core appends while the disk is busy goes into the next commit.
 
+use super::fetch::Fetch;
 use super::retention::{Due, Limits};
-use super::summaries::{self, Selection};
-use super::{LOG_DAMAGED, LogRequest, entry_of, from_log, gaps, log_files, to_log};
+use super::{LOG_DAMAGED, LogRequest, from_log, gaps, log_files, summaries, to_log};
 use crate::clock::unix_milliseconds;
 use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use bytes::Bytes;
-use enroute_broker::{After, Fetched, Input, InputExt, Position, Problem, ReadFilter, Time};
-use enroute_log::{Error, Log, ReadResult};
+use enroute_broker::{Fetched, Input, InputExt, Position, Problem, ReadFilter};
+use enroute_log::{Error, Log};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -24,13 +24,6 @@ const RECORD_INTERVAL: Duration = Duration::from_secs(5);
 const LOG_UNREADABLE: &str = "log_unreadable";
 const RETENTION_FAILED: &str = "retention_failed";
 
-struct Read {
-    number: u64,
-    after: After,
-    bytes: usize,
-    filter: Option<ReadFilter>,
-}
-
 pub(super) struct Writer {
     context: Shared,
     data_dir: PathBuf,
@@ -45,7 +38,7 @@ pub(super) struct Writer {
     recorded: Duration,
     is_recording_failing: bool,
     /// Reads to repeat at the next tick.
-    failed_reads: Vec<Read>,
+    failed_reads: Vec<Fetch>,
     /// The last damage that was logged, by the end of its range.
     logged_damage: Option<Position>,
     /// The last request to release a segment.
@@ -94,12 +87,11 @@ impl Writer {
                 match item {
                     LogRequest::Append { at, entry } => self.append(at, entry),
                     LogRequest::Checkpoint(checkpoint) => self.begin_segment(&checkpoint),
-                    LogRequest::Fetch { read, after, bytes, filter } => {
-                        reads.push(Read { number: read, after, bytes, filter });
-                    }
+                    LogRequest::Fetch(fetch) => reads.push(fetch),
                     LogRequest::Release { upto } => self.release(upto),
                     LogRequest::GapsAppended => self.are_gaps_appended = true,
                     LogRequest::Tick => is_tick = true,
+                    LogRequest::Limits(_) | LogRequest::Incarnation(_) | LogRequest::File { .. } => {}
                 }
                 next = work.try_recv().ok();
             }
@@ -198,7 +190,7 @@ impl Writer {
 
     fn wants_segment(&self) -> bool {
         let Some(log) = self.log.as_ref().filter(|_| !self.has_failed) else { return false };
-        (log.wants_checkpoint() || self.limits.is_active_segment_old(log, self.running()))
+        self.limits.is_segment_due(log, self.running())
             && self.next_segment_attempt.is_none_or(|at| at <= Instant::now())
     }
 
@@ -293,20 +285,9 @@ impl Writer {
         }
     }
 
-    fn fetch(&mut self, read: Read) {
-        let after = match read.after {
-            After::Position(position) => enroute_log::After::Position(to_log(position)),
-            After::Ran(ran) => enroute_log::After::Ran(ran.since(Time(0))),
-        };
-        let found = match (&mut self.log, &read.filter) {
-            (Some(log), Some(filter)) => log.read_selected(after, read.bytes, &Selection::new(filter)),
-            (Some(log), None) => log.read(after, read.bytes),
-            (None, _) => Ok(ReadResult::default()),
-        };
-        let fetched = match found {
-            Ok(ReadResult { entries, end, lost }) => {
-                Fetched { entries: entries.into_iter().map(entry_of).collect(), end, lost: lost.map(from_log) }
-            }
+    fn fetch(&mut self, read: Fetch) {
+        let fetched = match self.log.as_mut().map_or(Ok(Fetched::default()), |log| read.read_from(log)) {
+            Ok(fetched) => fetched,
             Err(error @ Error::Unreadable { upto, .. }) => {
                 self.report_damage(&error, from_log(upto));
                 Fetched { lost: Some(from_log(upto)), ..Fetched::default() }
@@ -325,7 +306,7 @@ impl Writer {
         if self.failed_reads.is_empty() {
             self.context.problems.clear(LOG_UNREADABLE);
         }
-        self.send(Input::Fetched { read: read.number, fetched });
+        self.send(Input::Fetched { read: read.read, fetched });
     }
 
     fn report_damage(&mut self, error: &Error, upto: Position) {

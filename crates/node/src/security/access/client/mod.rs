@@ -53,6 +53,8 @@ pub(crate) struct ClientAuthorizer {
     /// The refusal for numbered events, if a reload has given that id to another rule.
     lost_producer: Option<Refusal>,
     pub(crate) rate_limiter: RateLimiter,
+    /// The published revocations that have to be replicated before the core gets the client's next requests.
+    pub(crate) unreplicated: Vec<Event>,
 }
 
 impl ClientAuthorizer {
@@ -83,6 +85,7 @@ impl ClientAuthorizer {
             producer: None,
             lost_producer: None,
             rate_limiter,
+            unreplicated: Vec::new(),
         }
     }
 
@@ -105,7 +108,7 @@ impl ClientAuthorizer {
             return false;
         }
         if event.attribute_count() == 1
-            && let Err(reason) = revocations::check_published(&self.context.admission, event)
+            && let Err(reason) = revocations::check_published(&self.context, event, &mut self.unreplicated)
         {
             self.refuse(request, RejectionKind::InvalidArgument.refusal(reason));
             return false;

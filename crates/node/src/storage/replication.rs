@@ -1,0 +1,148 @@
+//! The interface through which `enroute-replicas` replaces a node's log thread and file writer. It is not stable.
+//!
+//! The node sends [`LogRequest`]s through a [`NodePort`], and the storage answers with the core's inputs. The storage
+//! has to keep these rules:
+//!
+//! 1. Requests are stored in order. [`Input::Stored`] therefore also confirms all earlier incarnations and files.
+//! 2. A fetch sees all entries that were reported as stored before its answer.
+//! 3. A storage that can no longer store halts the node. It never reports a failure or a gap to the core.
+
+pub use super::fetch::Fetch;
+pub use super::retention::{Due, Limits};
+pub use super::summaries::settings as summary_settings;
+pub use super::{LogRequest, entry_of, from_log, to_log};
+pub use crate::clock::downtime_between;
+
+use super::file_writer::FileWriter;
+use crate::context::Shared;
+use crate::event_loop::{CONTROL_CAPACITY, ControlInput};
+use bytes::Bytes;
+use enroute_broker::{Input, InputExt, Recovered};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender, WeakUnboundedSender};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// The storage for one run of a node; see [`NodeBuilder::start_replicated`](crate::NodeBuilder::start_replicated).
+pub struct ReplicatedStorage {
+    /// The incarnation of this run, which is already stored.
+    pub incarnation: u64,
+    /// The content of the log.
+    pub recovered: Recovered,
+    /// The content of the small files, by name.
+    pub files: BTreeMap<String, Bytes>,
+    /// The directory that contains the log. The node only measures its size.
+    pub dir: PathBuf,
+    /// The moment from which both the node and the storage count this run's running time.
+    pub(crate) started: Instant,
+    requests: UnboundedSender<LogRequest>,
+    control: mpsc::Sender<ControlInput>,
+    inputs: mpsc::Receiver<ControlInput>,
+    halt: CancellationToken,
+}
+
+/// The storage's end of the connection to a node.
+#[derive(Debug)]
+pub struct NodePort {
+    /// The node's requests. The channel closes when the node has stopped.
+    pub requests: UnboundedReceiver<LogRequest>,
+    /// The moment from which the node counts this run's running time.
+    pub started: Instant,
+    control: mpsc::Sender<ControlInput>,
+}
+
+impl NodePort {
+    /// Passes an input to the core, unless the node has stopped.
+    pub async fn send(&self, input: Input) {
+        let _ = self.control.send(ControlInput::Storage(input)).await;
+    }
+
+    /// Asks the core to release the oldest segment.
+    pub async fn send_retention_due(&self, Due { upto, is_over_size }: Due) {
+        let _ = self.control.send(ControlInput::StorageExt(InputExt::RetentionDue { upto, is_over_size })).await;
+    }
+}
+
+impl ReplicatedStorage {
+    /// Creates both ends of the connection. Cancelling `halt` stops the node immediately, without draining its queues.
+    /// A node that shuts down waits for `halt`, so cancel it when the last request is stored.
+    pub fn new(incarnation: u64, recovered: Recovered, halt: CancellationToken) -> (ReplicatedStorage, NodePort) {
+        let (requests, received) = mpsc::unbounded_channel();
+        let (control, inputs) = mpsc::channel(CONTROL_CAPACITY);
+        let (started, files, dir) = (Instant::now(), BTreeMap::new(), PathBuf::new());
+        let port = NodePort { requests: received, started, control: control.clone() };
+        (ReplicatedStorage { incarnation, recovered, files, dir, started, requests, control, inputs, halt }, port)
+    }
+
+    /// Sends a request in place of a node, for tests of the storage.
+    pub fn send(&self, request: LogRequest) {
+        let _ = self.requests.send(request);
+    }
+
+    /// Receives an input in place of a node, for tests of the storage. Returns `None` after the halt.
+    pub async fn next_input(&mut self) -> Option<Input> {
+        loop {
+            if let ControlInput::Storage(input) = self.halt.run_until_cancelled(self.inputs.recv()).await?? {
+                return Some(input);
+            }
+        }
+    }
+
+    /// Takes the channel that the event loop has to use for its control inputs.
+    pub(crate) fn swap_channel(
+        &mut self,
+        control: &mut mpsc::Sender<ControlInput>,
+        inputs: &mut mpsc::Receiver<ControlInput>,
+    ) {
+        std::mem::swap(&mut self.control, control);
+        std::mem::swap(&mut self.inputs, inputs);
+    }
+
+    pub(crate) fn files(&self) -> ReplicatedFiles {
+        ReplicatedFiles { at_start: self.files.clone(), requests: self.requests.downgrade() }
+    }
+
+    /// Connects the storage to a node that is about to run.
+    pub(crate) fn start(self, context: &Shared) -> (UnboundedSender<LogRequest>, Recovered, FileWriter) {
+        self.send(LogRequest::Limits(Limits::new(&context.settings)));
+        let (halt, halt_tasks, stopping) = (self.halt, context.halt.clone(), context.stopping.clone());
+        context.spawn(async move {
+            halt.cancelled().await;
+            halt_tasks.cancel();
+            stopping.cancel();
+        });
+        (self.requests.clone(), self.recovered, FileWriter::Replicated(self.requests))
+    }
+}
+
+impl fmt::Debug for ReplicatedStorage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ReplicatedStorage").field("incarnation", &self.incarnation).finish_non_exhaustive()
+    }
+}
+
+/// The small files of a replicated node.
+pub(crate) struct ReplicatedFiles {
+    at_start: BTreeMap<String, Bytes>,
+    /// Weak, because the storage waits for the channel to close, and a stopped node's handle may live on.
+    requests: WeakUnboundedSender<LogRequest>,
+}
+
+impl ReplicatedFiles {
+    /// The content of a file when the node started.
+    pub(crate) fn get(&self, name: &str) -> Option<Vec<u8>> {
+        self.at_start.get(name).map(|content| content.to_vec())
+    }
+
+    /// Replaces a file. The receiver is answered when the file is replicated, and fails if the node stops first.
+    pub(crate) fn write(&self, name: &'static str, content: String) -> oneshot::Receiver<()> {
+        let (stored, receiver) = oneshot::channel();
+        if let Some(requests) = self.requests.upgrade() {
+            let _ = requests.send(LogRequest::File { name, content, stored: Some(stored) });
+        }
+        receiver
+    }
+}
