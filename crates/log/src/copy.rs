@@ -4,7 +4,7 @@
 //! that still has its name after it was read was therefore read intact.
 
 use crate::check::{Report, heads, read_run};
-use crate::disk::sync_directory;
+use crate::disk::{RealDisk, sync_directory};
 use crate::format::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::recovery::create_directory;
 use crate::segment::{self, looks_truncated};
@@ -46,7 +46,9 @@ impl LogFiles {
         sync_directory(&target.dir).map_err(Error::io("sync", &target.dir))?;
         if let Some((before, after)) = before.zip(self.read_state()?) {
             let state = State { first_segment: after.first_segment, oldest: after.oldest, ..before };
-            StateFile::new(&target.state).write_synced(&state).map_err(Error::io("write", &target.state))?;
+            StateFile::new(&target.state)
+                .write_synced(&mut RealDisk, &state)
+                .map_err(Error::io("write", &target.state))?;
         }
         target.check()
     }

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};
 use std::path::Path;
 
-/// Writes to segments. The provided methods are those of a real disk.
-pub(crate) trait Disk: Send {
+/// Writes to segments and to the state file. The provided methods are those of a real disk.
+pub trait Disk: Send {
     /// Writes all of `bytes` at `offset`.
     fn write(&mut self, mut file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
         file.seek(SeekFrom::Start(offset))?;
@@ -23,7 +23,9 @@ pub(crate) trait Disk: Send {
     }
 }
 
-pub(crate) struct RealDisk;
+/// The disk as the operating system provides it.
+#[derive(Clone, Copy, Debug)]
+pub struct RealDisk;
 
 impl Disk for RealDisk {}
 
@@ -42,6 +44,18 @@ fn reserve(file: &File, bytes: u64) -> io::Result<()> {
 fn reserve(_: &File, _: u64) -> io::Result<()> {
     Ok(())
 }
+
+/// Drops a file from the page cache, which would hide damage on the disk from the next read.
+#[cfg(target_os = "linux")]
+pub(crate) fn evict(path: &Path) {
+    if let Ok(file) = File::open(path) {
+        // This is only advice, and the read reports a file that cannot be used.
+        let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn evict(_: &Path) {}
 
 /// Makes the creation, renaming and removal of files in `dir` durable.
 pub(crate) fn sync_directory(dir: &Path) -> io::Result<()> {

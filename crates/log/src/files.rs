@@ -1,6 +1,6 @@
 //! A log together with its state file.
 
-use crate::disk::RealDisk;
+use crate::disk::{Disk, RealDisk};
 use crate::state::State;
 use crate::{Error, Log, Recovered, Settings, recovery};
 use std::path::PathBuf;
@@ -28,6 +28,17 @@ pub struct Opening {
     pub downtime: Duration,
 }
 
+/// How [`LogFiles::open_strict`] treats an unreadable write that the state file does not prove to be committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Strictness {
+    /// It is damage if a later commit follows it.
+    Original,
+    /// It is torn, and is removed with everything after it. This is for a log whose end the caller can write again,
+    /// and is required after [`Log::end_batch`], because a crash can persist the batches of a commit in any order.
+    Replayable,
+}
+
 impl LogFiles {
     /// Names the log's directory and its state file. Neither has to exist.
     pub fn new(dir: impl Into<PathBuf>, state: impl Into<PathBuf>) -> LogFiles {
@@ -46,7 +57,24 @@ impl LogFiles {
     /// # Errors
     /// As [`Log::open`]. After [`Error::Damaged`], use [`LogFiles::repair`].
     pub fn open(&self, settings: Settings) -> Result<(Log, Recovered, Opening), Error> {
-        recovery::open_verified(&self.dir, Some(self), settings, Box::new(RealDisk))
+        recovery::open_verified(&self.dir, Some(self), Strictness::Original, settings, Box::new(RealDisk))
+    }
+
+    /// Opens an existing log as [`LogFiles::open`] does, but reports a missing or unreadable state file as damage.
+    ///
+    /// # Errors
+    /// As [`Log::open`].
+    pub fn open_strict(
+        &self,
+        strictness: Strictness,
+        settings: Settings,
+        disk: Box<dyn Disk>,
+    ) -> Result<(Log, Recovered, Opening), Error> {
+        if self.read_state()?.is_none() {
+            let cure = "the state file is missing or unreadable".into();
+            return Err(Error::Damaged { file: self.state.clone(), offset: 0, cure });
+        }
+        recovery::open_verified(&self.dir, Some(self), strictness, settings, disk)
     }
 
     pub(crate) fn read_state(&self) -> Result<Option<State>, Error> {

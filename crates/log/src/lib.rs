@@ -36,6 +36,7 @@
 //! - [`LogFiles::open`] also compares the log with a state file, and checks the end of each sealed segment. It detects
 //!   truncated and missing segments. [`LogFiles::check`] reads everything, and [`LogFiles::repair`] keeps what is
 //!   readable.
+//! - [`LogFiles::open_strict`] also requires the state file. [`Reader::verify`] reads a whole segment of an open log.
 //! - Reads verify the checksums of the entries that they return.
 //! - After a failed sync the content of the disk is unknown, and another sync does not reveal it. The log then rejects
 //!   writes until it is reopened.
@@ -96,6 +97,7 @@ mod check;
 mod copy;
 mod disk;
 mod error;
+mod extent;
 mod files;
 mod format;
 mod lock;
@@ -111,8 +113,10 @@ mod tests;
 mod write_buffer;
 
 pub use check::{Damage, Loss, Report};
+pub use disk::{Disk, RealDisk};
 pub use error::Error;
-pub use files::{LogFiles, Opening};
+pub use extent::Extent;
+pub use files::{LogFiles, Opening, Strictness};
 pub use log::{Log, SegmentInfo, Settings};
 pub use reader::{After, Entries, Entry, ReadResult, Reader};
 pub use recovery::Recovered;

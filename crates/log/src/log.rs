@@ -99,6 +99,12 @@ impl Log {
         Ok(())
     }
 
+    /// Gives the entries that were appended since the last call their own times, in place of those of the next commit.
+    /// Open a log that is written in this way with [`Strictness::Replayable`](crate::Strictness::Replayable).
+    pub fn end_batch(&mut self, clock: u64, running: Duration) {
+        self.buffer.end_batch(clock, running.as_millis() as u64);
+    }
+
     /// The size of the buffered entries. The log does not limit it.
     pub fn uncommitted_bytes(&self) -> usize {
         self.buffer.len()
@@ -119,6 +125,7 @@ impl Log {
             self.verify_summaries();
         }
         let stamp = Stamp { stored: self.stamp.stored, clock, running };
+        let (first, stamp_of_last) = self.buffer.outer_stamps(stamp);
         let bytes = self.buffer.seal(self.seed(), self.end, stamp);
         let mut written = self.disk.write(&self.file, self.end, bytes);
         // The space of the spare segment is needed now.
@@ -130,15 +137,15 @@ impl Log {
         }
         written.map_err(|e| self.on_write_error(e))?;
         self.disk.sync(&self.file).map_err(|e| self.fail(e))?;
-        let index_entry = IndexEntry { offset: self.end, stamp };
+        let index_entry = IndexEntry { offset: self.end, stamp: first };
         self.end += self.buffer.len() as u64;
-        self.stamp = Stamp { stored: last, ..stamp };
+        self.stamp = Stamp { stored: last, ..stamp_of_last };
         let writes = self.buffer.take();
         match self.summaries {
             Some(_) => self.unsummarised = Some((index_entry.offset, writes)),
             None => self.buffer.recycle(writes),
         }
-        self.first_commit.get_or_insert(Duration::from_millis(running));
+        self.first_commit.get_or_insert(Duration::from_millis(first.running));
         (self.time, self.downtime) = (stamp, 0);
         self.update_state();
         let mut table = self.reader.table();
@@ -290,7 +297,7 @@ impl Log {
     fn write_state(
         &mut self,
         is_closed: bool,
-        write: fn(&mut StateFile, &State) -> io::Result<()>,
+        write: fn(&mut StateFile, &mut dyn Disk, &State) -> io::Result<()>,
     ) -> Result<(), Error> {
         let Some(file) = &mut self.state_file else { return Ok(()) };
         let mut table = self.reader.table();
@@ -303,7 +310,7 @@ impl Log {
             is_closed,
         };
         drop(table);
-        write(file, &state).map_err(|error| Error::io("write", file.path())(error))
+        write(file, &mut *self.disk, &state).map_err(|error| Error::io("write", file.path())(error))
     }
 
     /// The segment that can be deleted next. `None` if there is only one.

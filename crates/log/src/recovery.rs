@@ -9,7 +9,7 @@ use crate::segment::{self, MISSING, NEW_FILE, Segment, TRUNCATED, WriteScanner};
 use crate::segment::{add_to_index, ends_at, looks_truncated, path, read_header, scan_trailer};
 use crate::state::{State, StateFile};
 use crate::write_buffer::WriteBuffer;
-use crate::{Error, LogFiles, Opening};
+use crate::{Error, LogFiles, Opening, Strictness};
 use crc32c::crc32c;
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -31,13 +31,14 @@ pub struct Recovered {
 }
 
 pub(crate) fn open(dir: &Path, settings: Settings, disk: Box<dyn Disk>) -> Result<(Log, Recovered), Error> {
-    open_verified(dir, None, settings, disk).map(|(log, recovered, _)| (log, recovered))
+    open_verified(dir, None, Strictness::Original, settings, disk).map(|(log, recovered, _)| (log, recovered))
 }
 
 /// Opens a log. With `files`, it verifies the log's extent first, and keeps the state file up to date afterwards.
 pub(crate) fn open_verified(
     dir: &Path,
     files: Option<&LogFiles>,
+    strictness: Strictness,
     settings: Settings,
     mut disk: Box<dyn Disk>,
 ) -> Result<(Log, Recovered, Opening), Error> {
@@ -65,7 +66,7 @@ pub(crate) fn open_verified(
             files.is_some() && looks_truncated(last.bytes, byte_at(&file, tail.end).map_err(Error::io("read", &path))?)
         }
     };
-    if is_truncated || tail.precedes_commit {
+    if is_truncated || (tail.precedes_commit && strictness == Strictness::Original) {
         let mut cure = TRUNCATED.to_owned();
         if files.is_none() {
             cure +=
@@ -176,7 +177,7 @@ fn not_written(dir: &Path, error: io::Error) -> Error {
     if is_full(&error) { Error::Full { dir: dir.to_owned() } } else { Error::io("write to", dir)(error) }
 }
 
-fn read_checkpoint(path: &Path, file: &mut File) -> Result<Vec<u8>, Error> {
+pub(crate) fn read_checkpoint(path: &Path, file: &mut File) -> Result<Vec<u8>, Error> {
     let (header, _) = read_header(path, file)?;
     let mut checkpoint = Vec::new();
     let length = u64::from(header.checkpoint_bytes);

@@ -3,7 +3,7 @@
 //! Each file is replaced atomically and the state file last, so an interrupted repair can be run again.
 
 use crate::check::{Report, Salvage, Survey, head_at, intact_entries};
-use crate::disk::sync_directory;
+use crate::disk::{RealDisk, sync_directory};
 use crate::format::{SegmentHeader, Stamp, WRITE_HEADER_BYTES, WriteHeader};
 use crate::lock::Lock;
 use crate::recovery::create_directory;
@@ -33,7 +33,7 @@ impl LogFiles {
                 survey.segments.push(Salvage { number: 1, is_damaged: true, ..Salvage::default() });
             }
             self.rewrite_segments(&survey, originals).map_err(Error::io("repair", &self.dir))?;
-            let written = StateFile::new(&self.state).write_synced(&state_after(&survey));
+            let written = StateFile::new(&self.state).write_synced(&mut RealDisk, &state_after(&survey));
             written.map_err(Error::io("write", &self.state))?;
         }
         Ok(survey.report)

@@ -4,7 +4,7 @@
 //! is written only after the data that it describes is synced, so it is always a lower bound.
 
 use crate::Position;
-use crate::disk::{Disk, RealDisk, sync_directory};
+use crate::disk::{Disk, sync_directory};
 use crate::format::{Stamp, put_position, put_stamp, take_position, take_stamp};
 use bytes::{Buf, BufMut};
 use crc32c::crc32c;
@@ -98,27 +98,27 @@ impl StateFile {
     }
 
     /// Writes a record that survives the end of the process, but not necessarily a power failure.
-    pub(crate) fn write(&mut self, state: &State) -> io::Result<()> {
-        let Some(file) = &self.file else { return self.create(state) };
+    pub(crate) fn write(&mut self, disk: &mut dyn Disk, state: &State) -> io::Result<()> {
+        let Some(file) = &self.file else { return self.create(disk, state) };
         let sequence = self.sequence + 1;
-        RealDisk.write(file, sequence % 2 * SLOT_BYTES as u64, &state.encode(sequence))?;
+        disk.write(file, sequence % 2 * SLOT_BYTES as u64, &state.encode(sequence))?;
         self.sequence = sequence;
         Ok(())
     }
 
-    pub(crate) fn write_synced(&mut self, state: &State) -> io::Result<()> {
-        self.write(state)?;
-        self.file.as_ref().map_or(Ok(()), File::sync_data)
+    pub(crate) fn write_synced(&mut self, disk: &mut dyn Disk, state: &State) -> io::Result<()> {
+        self.write(disk, state)?;
+        self.file.as_ref().map_or(Ok(()), |file| disk.sync(file))
     }
 
     /// Fills both slots, so that no record of an earlier run remains.
-    fn create(&mut self, state: &State) -> io::Result<()> {
+    fn create(&mut self, disk: &mut dyn Disk, state: &State) -> io::Result<()> {
         let mut options = File::options();
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         let file = options.write(true).create(true).truncate(false).open(&self.path)?;
-        RealDisk.write(&file, 0, &state.encode(0).repeat(2))?;
-        file.sync_all()?;
+        disk.write(&file, 0, &state.encode(0).repeat(2))?;
+        disk.sync(&file)?;
         sync_directory(self.path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")))?;
         self.file = Some(file);
         Ok(())

@@ -27,6 +27,18 @@ struct Write {
     /// The offset of its header in the buffer.
     start: usize,
     last: Position,
+    /// The clock and the running time of its batch, once that has ended.
+    time: Option<(u64, u64)>,
+    /// The last position of the batch before its own, if that is in the same commit.
+    after: Option<Position>,
+}
+
+impl Write {
+    /// Each batch is stamped like a commit of its own, so that a check can tell which entries a damaged write held.
+    fn stamp(&self, commit: Stamp) -> Stamp {
+        let (clock, running) = self.time.unwrap_or((commit.clock, commit.running));
+        Stamp { stored: self.after.unwrap_or(commit.stored), clock, running }
+    }
 }
 
 impl WriteBuffer {
@@ -42,14 +54,30 @@ impl WriteBuffer {
     pub(crate) fn append(&mut self, position: Position, entry: &[u8]) {
         self.bytes.truncate(self.length);
         match self.writes.last_mut() {
-            Some(write) if self.bytes.len() - write.start < WRITE_BYTES => write.last = position,
-            _ => {
-                self.writes.push(Write { start: self.bytes.len(), last: position });
+            Some(write) if write.time.is_none() && self.bytes.len() - write.start < WRITE_BYTES => {
+                write.last = position
+            }
+            previous => {
+                let after =
+                    previous.and_then(|write| if write.time.is_some() { Some(write.last) } else { write.after });
+                self.writes.push(Write { start: self.bytes.len(), last: position, time: None, after });
                 self.bytes.resize(self.bytes.len() + WRITE_HEADER_BYTES, 0);
             }
         }
         put_entry(&mut self.bytes, position, entry);
         self.length = self.bytes.len();
+    }
+
+    pub(crate) fn end_batch(&mut self, clock: u64, running: u64) {
+        for write in self.writes.iter_mut().rev().take_while(|write| write.time.is_none()) {
+            write.time = Some((clock, running));
+        }
+    }
+
+    /// The stamps that the first and the last write get in a commit.
+    pub(crate) fn outer_stamps(&self, commit: Stamp) -> (Stamp, Stamp) {
+        let stamp = |write: Option<&Write>| write.map_or(commit, |write| write.stamp(commit));
+        (stamp(self.writes.first()), stamp(self.writes.last()))
     }
 
     /// Fills in the headers for an offset in a segment. The result is padded with zeros to a page boundary, because the
@@ -58,6 +86,7 @@ impl WriteBuffer {
         let mut end = self.length;
         for write in self.writes.iter().rev() {
             let (head, entries) = self.bytes[write.start..end].split_at_mut(WRITE_HEADER_BYTES);
+            let stamp = write.stamp(stamp);
             let sealed =
                 WriteHeader { stamp, last: write.last, length: entries.len() as u64, checksum: crc32c(entries) };
             head.copy_from_slice(&sealed.encode(seed, offset + write.start as u64));
