@@ -7,6 +7,7 @@
 //! | `members` | known brokers, one address per line (`neighbours/address_book.rs`); optional |
 //! | `membership`, `revocations` | see `security/membership.rs` and `security/revocations.rs` |
 //! | `log`, `log.*` | see `storage/mod.rs` |
+//! | `replica/` | the data and the key of a replica; a node refuses such a directory |
 //! | `lock` | locked while a node runs |
 
 use crate::NodeError;
@@ -19,6 +20,7 @@ use std::path::{Path, PathBuf};
 const KEY: &str = "identity.key";
 const INCARNATION: &str = "incarnation";
 pub(crate) const LOCK: &str = "lock";
+const REPLICA: &str = "replica";
 
 const KEY_REMEDY: &str = "restore it from a backup, or delete it to start with a new identity";
 
@@ -43,11 +45,13 @@ impl DataDir {
     /// [`NodeError::DataDirInUse`] if another node holds the lock, [`NodeError::DataDir`] if it cannot be used.
     pub fn open(path: impl Into<PathBuf>) -> Result<DataDir, NodeError> {
         let path = path.into();
+        refuse_replica(&path)?;
         create(&path).map_err(|source| failed("create", &path, source))?;
         let file = path.join(LOCK);
         let lock = open_lock(&file).map_err(|source| failed("open", &file, source))?;
         match lock.as_ref().map_or(Ok(()), File::try_lock) {
-            Ok(()) => Ok(DataDir { path, _lock: lock }),
+            // A conversion may have ended since the first check.
+            Ok(()) => refuse_replica(&path).map(|()| DataDir { path, _lock: lock }),
             Err(TryLockError::WouldBlock) => Err(NodeError::DataDirInUse { path }),
             Err(TryLockError::Error(source)) => Err(failed("lock", &file, source)),
         }
@@ -125,11 +129,22 @@ pub(crate) fn stored_incarnation(incarnation: u64) -> (&'static str, String) {
 
 /// Refuses a path where no broker has ever run, so that a mistyped one is not taken for an empty data directory.
 pub(crate) fn require_data_dir(path: &Path) -> Result<(), NodeError> {
+    refuse_replica(path)?;
     let names = path.read_dir().map_err(|source| failed("read", path, source))?;
     match names.flatten().any(|entry| [KEY, INCARNATION].iter().any(|name| entry.file_name() == *name)) {
         true => Ok(()),
         false => Err(failed("use", path, io::Error::other("it is not the data directory of a broker"))),
     }
+}
+
+/// Refuses the directory of a replica, whose data is valid only together with that of the other replicas.
+fn refuse_replica(path: &Path) -> Result<(), NodeError> {
+    if !path.join(REPLICA).join(KEY).exists() && !path.join(REPLICA).join("raft").exists() {
+        return Ok(());
+    }
+    let reason = "it belongs to a replica, which checks its own log and is restored by its set. Start it with \
+                  `enroute run --replicas FILE`, or make it a single broker with `enroute replicas detach`";
+    Err(failed("use", path, io::Error::other(reason)))
 }
 
 /// Opens the lock file. Other users may not even read it, because read access is enough to lock it.
@@ -180,7 +195,7 @@ pub(crate) fn create(path: &Path) -> io::Result<()> {
 /// # Errors
 /// [`NodeError::DataDir`], [`NodeError::Damaged`].
 pub fn read_keypair(data_dir: &Path) -> Result<Option<Keypair>, NodeError> {
-    let path = data_dir.join(KEY);
+    let path = Some(data_dir.join(REPLICA).join(KEY)).filter(|it| it.exists()).unwrap_or_else(|| data_dir.join(KEY));
     let Some(bytes) = read(&path, MAX_FILE_BYTES)? else { return Ok(None) };
     warn_if_accessible_to_others(&path);
     // For an empty file, the decoder's error misleadingly names another key type.
