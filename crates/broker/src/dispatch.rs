@@ -51,7 +51,10 @@ impl Broker {
                     self.retained.activate(&mut self.streams, &mut self.local, &mut self.net);
                 }
             }
-            Input::Stored { upto, is_full } => self.streams.on_stored(upto, is_full, &mut self.local, &mut self.net),
+            Input::Stored { upto, is_full } => {
+                self.streams.on_stored(upto, is_full, &mut self.local, &mut self.net);
+                self.finish_fenced_jump(upto);
+            }
             Input::Fetched { read, fetched } => self.streams.on_fetched(read, fetched, &mut self.local, &mut self.net),
             Input::StorageFailed { reason } => self.streams.storage.on_storage_failed(reason, &mut self.net.cx),
             Input::PeersTried => {
@@ -110,7 +113,7 @@ impl Broker {
             Timer::FloodLinkState => net.router.flood_link_state(&mut net.cx),
             Timer::JumpIncarnation => {
                 if let Some(incarnation) = net.router.take_delayed_jump(&net.cx) {
-                    self.restart_above(incarnation);
+                    self.begin_jump(incarnation);
                 }
             }
             Timer::ResendOffer(link) => net.router.on_offer_again_due(link, &mut net.cx),
@@ -208,7 +211,7 @@ impl Broker {
             }
             InputExt::Command { client, request, command: CommandExt::FindRetained(query), readable } => {
                 match Retained::find(&query, readable.as_ref(), streams, &net.cx) {
-                    Ok(reply) => net.cx.reply_ext(client, request, reply),
+                    Ok(reply) => streams.storage.reply_ext_fenced(client, request, reply, &mut net.cx),
                     Err(refusal) => net.cx.refuse(client, request, refusal),
                 }
             }
@@ -228,7 +231,7 @@ impl Broker {
                 let done = admitted
                     .and_then(|()| streams.on_command_ext(client, request, command, readable.as_ref(), local, net));
                 if let Err(refusal) = done {
-                    net.cx.refuse(client, request, refusal);
+                    streams.storage.refuse_fenced(client, request, refusal, &mut net.cx);
                 }
             }
             InputExt::LeafRights { link, readable } => {
@@ -420,7 +423,11 @@ impl Broker {
                     self.net.interest.note_newcomer(link.neighbour, &self.net.router, &self.net.cx);
                 }
                 self.on_peer_changed(origin);
+                let outdated = self.net.router.link_to_predecessor(&record);
                 self.net.router.flood(&Message::LinkState(record), Some(link), &mut self.net.cx);
+                if let Some(outdated) = outdated {
+                    self.close(outdated, CloseReason::OldIncarnation);
+                }
                 self.net.interest.sync_if_scope_changed(origin, &mut self.net.router, &mut self.net.cx);
             }
         }
@@ -514,6 +521,7 @@ impl Broker {
     fn on_peer_changed(&mut self, broker: BrokerId) {
         self.net.interest.view_changed_by(broker, &self.net.router, &self.net.cx);
         self.streams.invite(broker, &mut self.net);
+        self.streams.storage.repeat_lookups(broker, &mut self.net);
         self.retained.on_core_peer_changed(broker, &self.streams, &mut self.net);
     }
 
@@ -527,28 +535,6 @@ impl Broker {
         self.streams.remove_reader(broker);
         self.net.cx.timers.set(Timer::Resync(broker), None);
         self.on_peer_changed(broker);
-    }
-
-    fn on_impersonated(&mut self, incarnation: u64) {
-        if let Some(incarnation) = self.net.router.note_impersonation(incarnation, &mut self.net.cx) {
-            self.restart_above(incarnation);
-        }
-    }
-
-    /// Starts an incarnation above that of an impersonator, and announces everything again.
-    fn restart_above(&mut self, incarnation: u64) {
-        self.sessions.on_network_changed();
-        let Broker { net, streams, .. } = self;
-        for broker in net.router.jump_above(incarnation, &mut net.cx) {
-            net.interest.on_channel_dropped(broker);
-        }
-        net.interest.clear_remote_interest(&net.router, &mut net.cx);
-        streams.remove_readers(net);
-        net.interest.announce_new_scope_version(&mut net.router, &mut net.cx);
-        let publishers: Vec<BrokerId> = net.router.topology().publishers().map(|(broker, _)| broker).collect();
-        for broker in publishers {
-            net.interest.sync_if_scope_changed(broker, &mut net.router, &mut net.cx);
-        }
     }
 }
 

@@ -304,6 +304,9 @@ pub enum Output {
         reason: CloseReason,
     },
     /// Store this incarnation so that the next start exceeds it.
+    ///
+    /// A [replicated](crate::replicated_start_nonce) broker outputs this twice: before an [`Output::Append`], and again
+    /// when that entry is stored and it starts to use the incarnation. Its driver must store both in order.
     StoreIncarnation(u64),
     /// Another party keeps using this broker's identity. The messages do not show whether it is a second broker with
     /// the same key or a forger. A driver that knows of a second broker shuts down. Otherwise it continues, as the core

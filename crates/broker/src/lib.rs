@@ -99,6 +99,7 @@ mod extension;
 mod groups;
 mod interest;
 mod io;
+mod jumps;
 mod pipeline;
 mod recipients;
 mod requests;

@@ -6,10 +6,14 @@
 //!
 //! The clock does not limit signed records and authenticated neighbours. A broker whose clock was once far ahead has to
 //! keep its high incarnation, because the positions in its log must ascend.
+//!
+//! A replicated broker may have heard of its own successor. It jumps only when its log has stored the new incarnation,
+//! which never happens to a deposed leader. No output can therefore name an incarnation that the next leader does not
+//! exceed.
 
 use super::Router;
 use crate::context::{Context, Timer};
-use crate::{BrokerId, LinkId, Notice, Output, Time};
+use crate::{BrokerId, LinkId, Notice, Output, Position, Time};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -38,6 +42,8 @@ pub(super) struct Incarnations {
     jumps: VecDeque<Time>,
     /// The highest forged incarnation that this broker has not superseded yet.
     above: Option<u64>,
+    /// The position that a jump waits for, and the incarnation that it supersedes.
+    fenced: Option<(Position, u64)>,
 }
 
 impl Incarnations {
@@ -94,7 +100,11 @@ impl Router {
 
     /// Another broker uses this identity. Returns an incarnation to [jump above](Router::jump_above) now, if any.
     pub(crate) fn note_impersonation(&mut self, incarnation: u64, cx: &mut Context) -> Option<u64> {
-        let Incarnations { jumps, above, .. } = &mut self.incarnations;
+        let Incarnations { jumps, above, fenced, .. } = &mut self.incarnations;
+        if fenced.is_some() {
+            *above = (*above).max(Some(incarnation));
+            return None;
+        }
         while jumps.pop_front_if(|at| cx.now.since(*at) > JUMP_WINDOW).is_some() {}
         if jumps.len() < MAX_IMMEDIATE_JUMPS {
             return Some(incarnation);
@@ -108,7 +118,18 @@ impl Router {
 
     /// Ends the delay between jumps. Returns an incarnation to jump above, if one still has to be superseded.
     pub(crate) fn take_delayed_jump(&mut self, cx: &Context) -> Option<u64> {
-        self.incarnations.above.take().filter(|&above| above >= cx.identity.incarnation)
+        let Incarnations { above, fenced, .. } = &mut self.incarnations;
+        above.take_if(|_| fenced.is_none()).filter(|&above| above >= cx.identity.incarnation)
+    }
+
+    /// Postpones the jump above an incarnation until the log is stored up to a position.
+    pub(crate) fn fence_jump(&mut self, incarnation: u64, fence: Position) {
+        self.incarnations.fenced = Some((fence, incarnation));
+    }
+
+    /// Returns the incarnation to jump above, if a jump has waited for this part of the log.
+    pub(crate) fn take_fenced_jump(&mut self, stored: Position) -> Option<u64> {
+        self.incarnations.fenced.take_if(|(fence, _)| *fence <= stored).map(|(_, incarnation)| incarnation)
     }
 
     /// Starts an incarnation above that of an impersonator. Returns the brokers whose channels were dropped.

@@ -4,6 +4,7 @@
 mod batch;
 mod channel;
 mod cost;
+mod failover;
 mod flood;
 mod forward;
 mod incarnation;
@@ -21,6 +22,7 @@ pub use links::LONG_WAY;
 pub use preload::Members;
 
 pub(crate) use channel::{CHANNEL_WINDOW, ChannelEvent};
+pub(crate) use failover::FAILOVER_TIMEOUT;
 pub(crate) use flood::RecordUpdate;
 pub(crate) use forward::SentCopies;
 pub(crate) use incarnation::{accepts_authenticated, implausible_incarnation};

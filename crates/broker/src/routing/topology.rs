@@ -274,6 +274,11 @@ impl Topology {
         self.unreachable.get(&broker).copied()
     }
 
+    /// The known brokers without a route, each with the time since when.
+    pub(super) fn unreachable(&self) -> impl Iterator<Item = (BrokerId, Time)> {
+        self.unreachable.iter().map(|(broker, since)| (*broker, *since))
+    }
+
     /// The record versions to offer to a new neighbour: those of this broker and of all reachable ones.
     pub(super) fn offer(&self) -> Vec<RecordVersions> {
         let held = |record: &LinkState| {

@@ -206,8 +206,11 @@ impl Sessions {
         if access != Access::End && !is_housekeeping(access) {
             lower.streams.storage.start_delivering(&name);
         }
-        self.respond_later(&name, Pending { circuit, response: Response::Opened(snapshot), filter }, is_kept, lower);
-        if !needs_log || matches!(access, Access::End | Access::Resume { is_shared: false }) {
+        // A deposed leader does not know the sessions of its successor, so even a clean start has to wait for the log.
+        let is_fenced = lower.streams.storage.is_fenced(&lower.net.cx);
+        let pending = Pending { circuit, response: Response::Opened(snapshot), filter };
+        self.respond_later(&name, pending, is_kept || is_fenced, lower);
+        if !is_fenced && (!needs_log || matches!(access, Access::End | Access::Resume { is_shared: false })) {
             self.limit_wait_for_log(&name, lower);
         }
         Ok(())
@@ -389,10 +392,11 @@ impl Sessions {
     }
 
     /// Sends a response after the earlier ones about the name, and if `needs_log` after all entries so far are stored.
-    fn respond_later(&mut self, name: &str, pending: Pending, needs_log: bool, lower: &Layers) {
+    fn respond_later(&mut self, name: &str, pending: Pending, needs_log: bool, lower: &mut Layers) {
         let Some(occupied) = self.home.occupied.get_mut(name) else { return };
         if needs_log {
-            occupied.awaited = lower.streams.storage.last_appended();
+            let storage = &mut lower.streams.storage;
+            occupied.awaited = storage.fence(&mut lower.net.cx).unwrap_or(storage.last_appended());
         }
         self.home.last_pending += 1;
         self.home.commits.insert((occupied.awaited, self.home.last_pending), pending);

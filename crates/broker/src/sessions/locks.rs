@@ -6,12 +6,17 @@
 //!
 //! An answer follows the sender's announcements in the same channel. With all answers, the directory therefore has
 //! every session of the name that an earlier claim has created.
+//!
+//! A replicated broker may have been deposed, and then lacks the sessions of its successor. It handles a query only
+//! behind a fence, and its own lock waits for a fence as for one more answer.
 
 use super::circuits::home_unreachable;
 use super::{Layers, PeerKind, SessionTimer, Sessions};
-use crate::BrokerId;
 use crate::envelope::session::{CircuitId, Findings, Place, Response, SessionMessage};
 use crate::interest::Network;
+use crate::routing::FAILOVER_TIMEOUT;
+use crate::streams::Storage;
+use crate::{BrokerId, Position};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +32,24 @@ pub(super) struct Locks {
     waiting: BTreeSet<Arc<str>>,
     /// The highest ticket so far.
     ticket: u64,
+    /// The queries that wait for a fence at a position, each with its sender, which may be this broker.
+    fenced: VecDeque<(Position, BrokerId, Arc<str>, u64)>,
+}
+
+impl Locks {
+    pub(super) fn has_passed_fence(&self, storage: &Storage) -> bool {
+        self.fenced.front().is_some_and(|(fence, ..)| *fence <= storage.last_stored())
+    }
+
+    /// Queues a query behind a fence. Returns false if the broker needs none.
+    fn fence(&mut self, from: BrokerId, name: &Arc<str>, ticket: u64, lower: &mut Layers) -> bool {
+        let storage = &mut lower.streams.storage;
+        let Some(fence) = storage.fence(&mut lower.net.cx) else { return false };
+        if storage.log_failure().is_none() {
+            self.fenced.push_back((fence, from, name.clone(), ticket));
+        }
+        true
+    }
 }
 
 #[derive(Debug, Default)]
@@ -38,6 +61,8 @@ struct Lock {
     reported: Vec<Place>,
     /// The queries that are answered when the lock is released.
     deferred: Vec<(BrokerId, u64)>,
+    /// Whether a replicated peer has failed over instead of answering.
+    lacks_answer: bool,
 }
 
 #[derive(Debug, Default)]
@@ -82,7 +107,9 @@ impl Sessions {
     }
 
     fn ask_for_lock(&mut self, name: &Arc<str>, lower: &mut Layers) {
-        let Some(lock) = self.locks.by_name.get_mut(name) else { return };
+        if !self.locks.by_name.contains_key(name) {
+            return;
+        }
         if self.peers.responsive(PeerKind::Parent).next().is_some() {
             // This leaf has gained a parent since the requests arrived. Their claimants ask again.
             for circuit in self.locks.by_name.remove(name).unwrap_or_default().claimants {
@@ -92,18 +119,41 @@ impl Sessions {
             return;
         }
         self.locks.ticket = self.locks.ticket.saturating_add(1);
-        let (ticket, pending) = (self.locks.ticket, self.peers.responsive(PeerKind::Core).collect::<BTreeSet<_>>());
+        let (ticket, mut pending) = (self.locks.ticket, self.peers.responsive(PeerKind::Core).collect::<BTreeSet<_>>());
         for peer in &pending {
             self.peers.send(*peer, &SessionMessage::Query { name: name.clone(), ticket });
         }
+        let own = lower.net.cx.identity.id;
+        if self.locks.fence(own, name, ticket, lower) {
+            pending.insert(own);
+        }
         let is_alone = pending.is_empty();
-        lock.state = State::Asking { ticket, pending };
+        if let Some(lock) = self.locks.by_name.get_mut(name) {
+            lock.state = State::Asking { ticket, pending };
+        }
         if is_alone {
             self.grant(name, lower);
         }
     }
 
-    pub(super) fn on_query(&mut self, from: BrokerId, name: Arc<str>, ticket: u64, lower: &mut Layers) {
+    pub(super) fn on_query_received(&mut self, from: BrokerId, name: Arc<str>, ticket: u64, lower: &mut Layers) {
+        if !self.locks.fence(from, &name, ticket, lower) {
+            self.on_query(from, name, ticket, lower);
+        }
+    }
+
+    /// Handles the queries whose fences are stored.
+    pub(super) fn pass_fences(&mut self, lower: &mut Layers) {
+        let stored = lower.streams.storage.last_stored();
+        while let Some((_, from, name, ticket)) = self.locks.fenced.pop_front_if(|(fence, ..)| *fence <= stored) {
+            match from == lower.net.cx.identity.id {
+                true => self.on_answer(from, &name, ticket, Vec::new(), lower),
+                false => self.on_query(from, name, ticket, lower),
+            }
+        }
+    }
+
+    fn on_query(&mut self, from: BrokerId, name: Arc<str>, ticket: u64, lower: &mut Layers) {
         self.locks.ticket = self.locks.ticket.max(ticket);
         let goes_first = |lock: &&mut Lock| match lock.state {
             State::Waiting => false,
@@ -146,10 +196,12 @@ impl Sessions {
     /// Stops waiting for the answers of a peer whose channel has ended.
     pub(super) fn stop_asking(&mut self, peer: BrokerId, lower: &mut Layers) {
         let mut asking = Vec::new();
+        self.locks.fenced.retain(|(_, from, ..)| *from != peer);
         for (name, lock) in &mut self.locks.by_name {
             lock.deferred.retain(|(from, _)| *from != peer);
-            if let State::Asking { ticket, .. } = lock.state {
-                asking.push((name.clone(), ticket));
+            if let State::Asking { ticket, pending } = &lock.state {
+                lock.lacks_answer |= pending.contains(&peer) && lower.net.router.is_replicated(peer);
+                asking.push((name.clone(), *ticket));
             }
         }
         for (name, ticket) in asking {
@@ -183,12 +235,23 @@ impl Sessions {
         let Some(lock) = self.locks.by_name.get_mut(name) else { return };
         let Some(&circuit) = lock.claimants.front() else { return };
         let state = std::mem::replace(&mut lock.state, State::Granted);
-        let has_all_answers = matches!(state, State::Asking { pending, .. } if pending.is_empty());
+        let has_all_answers =
+            matches!(state, State::Asking { pending, .. } if pending.is_empty()) && !lock.lacks_answer;
         let reported = std::mem::take(&mut lock.reported);
         self.timers.set(SessionTimer::Lock(circuit), None);
         let places = self.find_places(name, &reported, lower);
-        let is_complete = has_all_answers && self.peers.are_all_heard();
+        let is_complete = has_all_answers && self.peers.are_all_heard() && !self.awaits_failover(lower);
         self.respond(circuit, Response::Granted(Findings { places, is_complete }), lower.net);
+    }
+
+    /// Whether a failover may hide a session: that of another core broker, of the parent, or this broker's own, after
+    /// which its former peers have yet to return.
+    fn awaits_failover(&self, lower: &Layers) -> bool {
+        let Layers { streams, net, .. } = lower;
+        let is_successor = streams.storage.is_fenced(&net.cx) && net.cx.now < net.cx.started_at + FAILOVER_TIMEOUT;
+        net.router.failing_over(&net.cx).next().is_some()
+            || self.peers.awaits_parent(net.cx.now)
+            || is_successor && !self.former_peers.is_empty()
     }
 
     /// Releases the lock of a circuit that has ended, or withdraws its request.

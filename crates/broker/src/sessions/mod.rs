@@ -17,6 +17,8 @@
 //!    name arise, the one with the lower stamp is **superseded**: it ends when its home learns of that, and is never
 //!    reported as due.
 //! 6. After a restart, no session is reported as due until the former peers have announced their sessions.
+//! 7. A replicated broker answers a query, grants a lock and opens a session only behind a fence in its log. During its
+//!    failover, it and its peers count each other as silent, so that neither creates a second session.
 //!
 //! A broker sends nothing until a client or a leaf uses sessions. Restricted brokers and old releases take no part.
 
@@ -132,7 +134,7 @@ impl Sessions {
                 for session in &mut page.sessions {
                     session.holder = self.home.holder_of(&session.name);
                 }
-                lower.net.cx.reply_ext(client, request, ReplyExt::SessionPage(page));
+                lower.streams.storage.reply_ext_fenced(client, request, ReplyExt::SessionPage(page), &mut lower.net.cx);
             }
             _ => {
                 self.activate();
@@ -185,6 +187,7 @@ impl Sessions {
             || !self.inbox.is_empty()
             || streams.storage.has_session_work()
             || self.home.has_commits(&streams.storage)
+            || self.locks.has_passed_fence(&streams.storage)
     }
 
     /// Does the work that the last input has caused. Returns whether there was any.
@@ -207,6 +210,7 @@ impl Sessions {
                 self.on_message(from, message, lower);
             }
             self.start_waiting_locks(lower);
+            self.pass_fences(lower);
             self.serve_holders(lower);
         }
         self.check_absences(lower);
@@ -237,7 +241,7 @@ impl Sessions {
             SessionMessage::Announce { home, name, standing } => self.on_announce(from, home, &name, standing, lower),
             SessionMessage::HomeGone { home } => self.on_home_gone(from, home),
             SessionMessage::Supersede { home, name, floor } => self.supersede(home, &name, floor, lower),
-            SessionMessage::Query { name, ticket } => self.on_query(from, name, ticket, lower),
+            SessionMessage::Query { name, ticket } => self.on_query_received(from, name, ticket, lower),
             SessionMessage::Answer { name, ticket, places } => self.on_answer(from, &name, ticket, places, lower),
             SessionMessage::Open(circuit, target) => self.on_open(from, circuit, *target, lower),
             SessionMessage::Request(circuit, request) => self.on_request(from, circuit, request, lower),

@@ -5,7 +5,8 @@ use super::{Layers, SessionTimer, Sessions};
 use crate::context::Context;
 use crate::envelope::session::{Epoch, Packet, SessionMessage};
 use crate::interest::Network;
-use crate::{BrokerId, LinkId, Neighbour, Role, is_extended};
+use crate::routing::FAILOVER_TIMEOUT;
+use crate::{BrokerId, LinkId, Neighbour, Role, Time, is_extended, is_replicated};
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -50,6 +51,9 @@ pub(super) struct Peers {
     last_epoch: u64,
     /// Whether the latest parent knows sessions.
     has_capable_parent: bool,
+    has_replicated_parent: bool,
+    /// The end of the wait for a new parent, after a replicated one was lost.
+    parent_awaited_until: Time,
     /// Brokers that may not read or publish everything. They could otherwise take over any session.
     restricted_cores: BTreeSet<BrokerId>,
     restricted_links: BTreeSet<LinkId>,
@@ -132,6 +136,11 @@ impl Peers {
         })
     }
 
+    /// Whether this leaf has just lost a replicated parent, whose successor is about to take over.
+    pub(super) fn awaits_parent(&self, now: Time) -> bool {
+        now < self.parent_awaited_until
+    }
+
     fn is_restricted(&self, peer: BrokerId, kind: PeerKind) -> bool {
         match kind {
             PeerKind::Core => self.restricted_cores.contains(&peer),
@@ -189,6 +198,7 @@ impl Sessions {
         // A second uplink is refused.
         if neighbour.role == Role::Parent && net.interest.uplink.as_ref().is_some_and(|it| it.parent().is_none()) {
             self.peers.has_capable_parent = is_extended(neighbour.start_nonce);
+            self.peers.has_replicated_parent = is_replicated(neighbour.start_nonce);
         }
     }
 
@@ -246,6 +256,10 @@ impl Sessions {
         // The messages that have arrived count, and must not be taken for those of the next channel.
         while let Some((from, message)) = self.inbox.pop_front() {
             self.on_message(from, message, lower);
+        }
+        let is_parent = |peer: &Peer| peer.kind == PeerKind::Parent && peer.is_synced;
+        if self.peers.has_replicated_parent && self.peers.all.get(&id).is_some_and(is_parent) {
+            self.peers.parent_awaited_until = lower.net.cx.now + FAILOVER_TIMEOUT;
         }
         if self.peers.all.get(&id).is_some_and(Peer::is_up) {
             self.drop_routes_through(id);
@@ -352,6 +366,7 @@ impl Sessions {
     fn note_answered(&mut self, peer: BrokerId, kind: PeerKind, lower: &mut Layers) {
         self.former_peers.remove(&peer);
         if kind == PeerKind::Parent {
+            self.peers.parent_awaited_until = Time::default();
             let others =
                 lower.streams.storage.session_peers().iter().filter(|(id, role)| **id != peer && **role != Role::Leaf);
             for other in others.map(|(id, _)| *id).collect::<Vec<_>>() {

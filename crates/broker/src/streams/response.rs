@@ -53,6 +53,8 @@ pub(crate) struct Response {
     pub(super) skips_unwanted: bool,
     /// At a proxy: whether the leaf has responded with all the events that it had.
     pub(super) has_leaf_head: bool,
+    /// At a replicated broker: whether a fence has shown that no successor wrote the reader's position.
+    pub(super) is_past_fence: bool,
 }
 
 /// A part of a stream that was read from the log.
@@ -90,6 +92,7 @@ impl Response {
             limit: None,
             skips_unwanted: false,
             has_leaf_head: false,
+            is_past_fence: false,
         }
     }
 
@@ -183,6 +186,9 @@ impl Streams {
         if self.sources[origin].is_partial {
             return self.fetch_from_leaf(response, since.unwrap_or_default(), net);
         } else if since.is_none() && is_own {
+            if self.storage.fence_response(&response, &mut net.cx) {
+                return;
+            }
             self.skip_lost_positions(&mut response, net);
         } else if since.is_none() && !self.sources[origin].knows_position(response.at, origin.1) {
             return self.fetch_from_leaf(response, Duration::ZERO, net);

@@ -521,7 +521,8 @@ impl EventLoop {
         if let Some(file_writer) = &self.file_writer {
             file_writer.write_incarnation(incarnation);
         }
-        self.context.incarnation.store(self.broker.incarnation().max(incarnation), Ordering::Release);
+        // A replicated core has not moved to the incarnation yet, and no hello may name it before it is committed.
+        self.context.incarnation.store(self.broker.incarnation(), Ordering::Release);
     }
 
     fn status(&mut self) -> NodeStatus {

@@ -87,7 +87,7 @@ impl Streams {
                     info.is_catching_up = is_catching_up;
                 }
                 page.absent_homes = self.storage.absent_homes(net);
-                net.cx.reply_ext(client, request, ReplyExt::DurablePage(page));
+                self.storage.reply_ext_fenced(client, request, ReplyExt::DurablePage(page), &mut net.cx);
             }
             CommandExt::DescribeProducer { name } => self.describe_producer(client, request, &name, local, net)?,
             CommandExt::DeleteProducer { name } => self.storage.delete_producer(client, request, name, &mut net.cx)?,
@@ -133,7 +133,7 @@ impl Streams {
                     &net.cx,
                 );
                 info.is_catching_up = self.is_catching_up(net);
-                net.cx.reply_ext(client, request, ReplyExt::Durable(Box::new(info)));
+                self.storage.reply_ext_fenced(client, request, ReplyExt::Durable(Box::new(info)), &mut net.cx);
             }
             DurableCommand::Update { filter, options, change } => {
                 let subscription = self.storage.check_durable(&name)?;

@@ -71,6 +71,8 @@ struct Member {
     is_stalled: bool,
     /// Whether it has handed its keys to others until it finishes an event.
     is_slow: bool,
+    /// The [fence](super::fencing) that has to be stored before it gets any event.
+    fence: Option<Position>,
 }
 
 /// An event that has been read and is not acknowledged.
@@ -127,7 +129,9 @@ impl AckRate {
 
 impl Member {
     fn has_room(&self) -> bool {
-        self.window.has_room() && self.window.len() + self.overdue.len() < usize::from(self.portion.at_once.max(1))
+        self.fence.is_none()
+            && self.window.has_room()
+            && self.window.len() + self.overdue.len() < usize::from(self.portion.at_once.max(1))
     }
 }
 
@@ -176,8 +180,22 @@ impl ConsumerSet {
             next_check: now,
             is_stalled: false,
             is_slow: false,
+            fence: None,
         });
         self.assign_keys();
+    }
+
+    /// Gives a member no events until [`ConsumerSet::admit`] reports that a position is stored.
+    pub(super) fn hold(&mut self, client: ClientId, until: Position) {
+        if let Some(member) = self.member(client) {
+            member.fence = Some(until);
+        }
+    }
+
+    pub(super) fn admit(&mut self, client: ClientId, stored: Position) {
+        if let Some(member) = self.member(client) {
+            member.fence.take_if(|fence| *fence <= stored);
+        }
     }
 
     /// Removes a member, whose events become ready again. If it `crashed`, its oldest event may have been the cause.

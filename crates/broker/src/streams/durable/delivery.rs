@@ -330,7 +330,7 @@ impl Streams {
             return net.cx.reply(client, request, Reply::Stored);
         }
         if let Err(refusal) = self.storage.check_durable(name) {
-            return net.cx.refuse(client, request, refusal);
+            return self.storage.refuse_fenced(client, request, refusal, &mut net.cx);
         }
         let Some(record) = self.storage.acknowledge_durable(client, name, upto, &net.cx) else {
             return net.cx.refuse(client, request, Refusal::TakenOver { name: name.clone() });

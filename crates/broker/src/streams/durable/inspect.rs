@@ -237,7 +237,7 @@ impl Streams {
     ) {
         let Caller { client, request, .. } = locate.caller;
         if let Err(refusal) = check_outcome(outcome).and_then(|()| self.apply_located(locate, local, net)) {
-            net.cx.refuse(client, request, refusal);
+            self.storage.refuse_fenced(client, request, refusal, &mut net.cx);
         }
     }
 

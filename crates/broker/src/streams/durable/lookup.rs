@@ -4,12 +4,17 @@
 //! Clients that look up a new name at several brokers at the same time must end up at the same home. A broker that has
 //! told its client that there is no home therefore counts as about to have it. If two brokers ask each other at the
 //! same time, the one with the lower id wins.
+//!
+//! A replicated broker is silent or unreachable for a few seconds during a failover, and may have the subscription
+//! without having announced it. A lookup therefore waits up to [`FAILOVER_TIMEOUT`] for such a broker. Its successor
+//! starts without links, and waits as long for the homes that its log remembers.
 
-use super::Storage;
 use super::homes::{SESSIONS_NAME, is_announcement, is_claim};
+use super::{OnCommit, Storage};
 use crate::context::{Context, Timer};
 use crate::envelope::{Location, LookupMessage};
 use crate::interest::Network;
+use crate::routing::FAILOVER_TIMEOUT;
 use crate::{BrokerId, ClientId, Home, Refusal, RejectionKind, Reply, RequestId, Time};
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +46,8 @@ struct Lookup {
     pending: Option<BTreeSet<BrokerId>>,
     /// The brokers that have the subscription, and those that are about to have it.
     found: [Vec<BrokerId>; 2],
+    /// The pending brokers that are involved in a failover or may be, each with the end of the wait for it.
+    awaited: BTreeMap<BrokerId, Time>,
     until: Time,
     is_last_try: bool,
     /// Whether the client creates the subscription if it has no home.
@@ -73,6 +80,7 @@ impl Storage {
             name,
             pending: None,
             found: Default::default(),
+            awaited: BTreeMap::new(),
             until,
             is_last_try: false,
             may_create,
@@ -103,8 +111,32 @@ impl Storage {
             || self.lookups.expects(name, net.cx.now) && self.homes.of(name).next().is_none();
         let others =
             net.router.topology().reachable().filter(|broker| !is_here && net.router.supports_streams(*broker));
-        let others: BTreeSet<BrokerId> = others.collect();
+        let mut others: BTreeSet<BrokerId> = others.collect();
+        let awaited = if is_here { BTreeMap::new() } else { self.awaited_brokers(net) };
+        others.extend(awaited.keys());
+        if let Some(lookup) = self.lookups.open.get_mut(&number) {
+            lookup.awaited = awaited;
+        }
         self.query(number, others, net);
+    }
+
+    /// The brokers whose answer a failover may delay, each with the end of the wait for it.
+    fn awaited_brokers(&self, net: &Network) -> BTreeMap<BrokerId, Time> {
+        let replicated = net.router.topology().reachable().filter(|broker| net.router.is_replicated(*broker));
+        let mut awaited: BTreeMap<_, _> = replicated.map(|broker| (broker, net.cx.now + FAILOVER_TIMEOUT)).collect();
+        awaited.extend(net.router.failing_over(&net.cx));
+        let until = net.cx.started_at + FAILOVER_TIMEOUT;
+        if self.is_fenced(&net.cx) && net.cx.now < until {
+            awaited.extend(self.absent_homes(net).into_iter().map(|home| (home, until)));
+        }
+        awaited
+    }
+
+    /// Repeats the queries that wait for a broker which may have returned from a failover.
+    pub(crate) fn repeat_lookups(&self, broker: BrokerId, net: &mut Network) {
+        for (number, lookup) in self.lookups.open.iter().filter(|(_, it)| it.awaited.contains_key(&broker)) {
+            send_query(*number, &lookup.name, &reachable_of([broker], net), net);
+        }
     }
 
     fn query(&mut self, number: u64, others: BTreeSet<BrokerId>, net: &mut Network) {
@@ -113,7 +145,12 @@ impl Storage {
         lookup.pending = Some(others.clone());
         match others.is_empty() {
             true => self.end_lookup(number, net),
-            false => send_query(number, &name, &others, net),
+            false => {
+                // A broker that is not awaited may have lost its route only briefly.
+                let (awaited, mut to): (BTreeSet<_>, _) = others.iter().partition(|it| lookup.awaited.contains_key(it));
+                to.extend(reachable_of(awaited, net));
+                send_query(number, &name, &to, net);
+            }
         }
     }
 
@@ -128,8 +165,11 @@ impl Storage {
                     self.note_remote_home(from, &mut net.cx);
                     self.note_home_in_contact(from, &mut net.cx);
                 }
-                let answer = LookupMessage::Answer { number, location: self.location_of(&name, from, &net.cx) };
-                net.router.send_control(smallvec![from], answer.to_bytes(), &mut net.cx);
+                if is_announcement(number)
+                    || self.defer(OnCommit::Lookup(from, number, name.clone()), &mut net.cx).is_some()
+                {
+                    self.answer_lookup(from, number, &name, net);
+                }
             }
             LookupMessage::Answer { number, location } if is_announcement(number) => {
                 self.homes.on_announcement(number, from, Some(location == Location::Here))
@@ -138,19 +178,27 @@ impl Storage {
         }
     }
 
+    pub(super) fn answer_lookup(&self, asker: BrokerId, number: u64, name: &str, net: &mut Network) {
+        let answer = LookupMessage::Answer { number, location: self.location_of(name, asker, &net.cx) };
+        net.router.send_control(smallvec![asker], answer.to_bytes(), &mut net.cx);
+    }
+
     fn on_location(&mut self, from: BrokerId, number: u64, location: Location, net: &mut Network) {
         let Some(lookup) = self.lookups.open.get_mut(&number) else { return };
         let Some(pending) = &mut lookup.pending else { return };
         if !pending.remove(&from) {
             return;
         }
+        lookup.awaited.remove(&from);
         self.homes.learn(&lookup.name, from, location == Location::Here);
         match location {
             Location::Here => lookup.found[0].push(from),
             Location::Soon if lookup.may_create => lookup.found[1].push(from),
             Location::Soon | Location::No => {}
         }
-        if pending.is_empty() {
+        // Once the home is found, a failover elsewhere must not delay the client.
+        let is_absent = |it: &BrokerId| lookup.awaited.contains_key(it) && net.router.topology().route(*it).is_none();
+        if pending.is_empty() || !lookup.found[0].is_empty() && pending.iter().all(is_absent) {
             self.end_lookup(number, net);
         }
     }
@@ -159,6 +207,8 @@ impl Storage {
         let open = &self.lookups.open;
         // If the asker has already answered this broker's lookup, this broker goes first. Otherwise the lower id does.
         let goes_first = |lookup: &Lookup| match &lookup.pending {
+            // The asker's query has waited for a fence, and its later answer has claimed the name.
+            Some(_) if self.is_fenced(cx) && lookup.found[1].contains(&asker) => false,
             Some(pending) => !pending.contains(&asker) || cx.identity.id < asker,
             None => false,
         };
@@ -183,10 +233,12 @@ impl Storage {
             let Some(lookup) = self.lookups.open.get_mut(&number) else { continue };
             let is_last_try = std::mem::replace(&mut lookup.is_last_try, true);
             let pending = lookup.pending.take().unwrap_or_default();
-            if is_last_try || pending.is_empty() || !lookup.found[0].is_empty() {
+            let wait_until = lookup.awaited.values().copied().max().filter(|until| *until > net.cx.now);
+            if is_last_try && wait_until.is_none() || pending.is_empty() || !lookup.found[0].is_empty() {
                 self.end_lookup(number, net);
             } else {
-                lookup.until = net.cx.now + timeout;
+                let retry_at = net.cx.now + timeout;
+                lookup.until = wait_until.filter(|_| is_last_try).map_or(retry_at, |until| until.min(retry_at));
                 self.query(number, pending, net);
             }
         }
@@ -226,13 +278,17 @@ impl Storage {
         if reply == Reply::Home(None) && self.has_log && may_create {
             expected.insert(name, now + timeout);
         }
-        net.cx.reply(client, request, reply);
+        self.reply_fenced(client, request, reply, &mut net.cx);
     }
 
     /// Cancels the lookups of a client that has disconnected.
     pub(super) fn cancel_lookups(&mut self, client: ClientId) {
         self.lookups.open.retain(|_, lookup| lookup.client != client);
     }
+}
+
+fn reachable_of(brokers: impl IntoIterator<Item = BrokerId>, net: &Network) -> BTreeSet<BrokerId> {
+    brokers.into_iter().filter(|broker| net.router.topology().route(*broker).is_some()).collect()
 }
 
 pub(super) fn send_query(number: u64, name: &str, to: &BTreeSet<BrokerId>, net: &mut Network) {

@@ -15,6 +15,7 @@ mod consumer;
 mod counting;
 mod delivery;
 mod entry;
+mod fencing;
 mod history;
 mod homes;
 mod inspect;
@@ -153,6 +154,12 @@ enum OnCommit {
     ReplyExt(ClientId, RequestId, ReplyExt),
     Gap(Gap),
     Scan(Box<Scan>),
+    /// Starts the deliveries to a consumer of a subscription.
+    Admit(ClientId, Arc<str>),
+    /// Answers another broker's lookup with this number and name.
+    Lookup(BrokerId, u64, String),
+    /// Begins the response to a fetch.
+    Respond(Box<Response>),
     Nothing,
 }
 
@@ -162,6 +169,7 @@ impl OnCommit {
             OnCommit::Publish(_, _, event, _) | OnCommit::DeadLetter(event, _) | OnCommit::Deliver(_, _, event, _) => {
                 event.as_bytes().len()
             }
+            OnCommit::ReplyExt(.., reply) => fencing::reply_size(reply),
             _ => 0,
         }
     }
@@ -312,20 +320,30 @@ impl Storage {
         self.wake_unstored_sessions();
         let unstored = std::mem::take(&mut self.unstored).into_iter().map(|(_, action)| action);
         for action in unstored.chain(self.counting.take_replies()) {
-            match action {
-                OnCommit::Confirm(client, ..) if !self.clients.contains_key(&client) => {}
-                OnCommit::Publish(client, request, ..)
-                | OnCommit::Receipt(client, request)
-                | OnCommit::Confirm(client, request, _)
-                | OnCommit::ReplyExt(client, request, _)
-                | OnCommit::Reply(client, request, _) => {
-                    cx.refuse(client, request, Refusal::StorageFailed { reason: reason.clone() });
-                }
-                OnCommit::Gap(gap) => self.store_gap(gap, cx),
-                OnCommit::Deliver(id, ..) => self.note_dropped(id, cx),
-                OnCommit::Scan(scan) => scan.refuse(Refusal::StorageFailed { reason: reason.clone() }, cx),
-                OnCommit::DeadLetter(..) | OnCommit::Nothing => {}
+            self.abandon(action, cx);
+        }
+    }
+
+    /// Ends an action whose entry will never be stored, because the log has failed.
+    fn abandon(&mut self, action: OnCommit, cx: &mut Context) {
+        let reason = self.failed.as_deref().unwrap_or_default().to_owned();
+        match action {
+            OnCommit::Confirm(client, ..) if !self.clients.contains_key(&client) => {}
+            OnCommit::Publish(client, request, ..)
+            | OnCommit::Receipt(client, request)
+            | OnCommit::Confirm(client, request, _)
+            | OnCommit::ReplyExt(client, request, _)
+            | OnCommit::Reply(client, request, _) => {
+                cx.refuse(client, request, Refusal::StorageFailed { reason });
             }
+            OnCommit::Gap(gap) => self.store_gap(gap, cx),
+            OnCommit::Deliver(id, ..) => self.note_dropped(id, cx),
+            OnCommit::Scan(scan) => scan.refuse(Refusal::StorageFailed { reason }, cx),
+            OnCommit::DeadLetter(..)
+            | OnCommit::Admit(..)
+            | OnCommit::Lookup(..)
+            | OnCommit::Respond(_)
+            | OnCommit::Nothing => {}
         }
     }
 
@@ -541,14 +559,6 @@ impl Streams {
         }
     }
 
-    /// Runs an action when all appended entries are stored, which may be immediately.
-    fn when_stored(&mut self, action: OnCommit, local: &mut Recipients, net: &mut Network) {
-        match self.storage.unstored.back() {
-            Some((at, _)) => self.storage.unstored.push_back((*at, action)),
-            None => self.run_on_commit(self.storage.stored, action, local, net),
-        }
-    }
-
     /// Runs the actions that waited for the log to be stored up to a position.
     fn commit_upto(&mut self, upto: Position, local: &mut Recipients, net: &mut Network) {
         while let Some((at, action)) = self.storage.unstored.pop_front_if(|(at, _)| *at <= upto) {
@@ -575,6 +585,9 @@ impl Streams {
             OnCommit::ReplyExt(client, request, reply) => net.cx.reply_ext(client, request, reply),
             OnCommit::Scan(scan) => self.continue_scan(scan, local, net),
             OnCommit::Gap(gap) => self.storage.deliver_stored_gap(at, gap, &mut net.cx),
+            OnCommit::Admit(client, name) => self.storage.admit_consumer(client, &name, net),
+            OnCommit::Lookup(asker, number, name) => self.storage.answer_lookup(asker, number, &name, net),
+            OnCommit::Respond(response) => self.resume_response(*response, net),
             OnCommit::Nothing => {}
         }
     }

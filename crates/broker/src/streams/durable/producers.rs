@@ -117,10 +117,12 @@ impl Streams {
             }
             let last = last.unwrap_or(0);
             if *number != last + 1 && !self.storage.clients.get(&client).is_some_and(|user| user.allows_sequence_gaps) {
-                return Err(RejectionKind::OutOfSequence.refusal(format_args!(
+                let refusal = RejectionKind::OutOfSequence.refusal(format_args!(
                     "the broker has {last} events of the producer '{name}' and cannot accept number {number}: an earlier \
                      event was refused, or was stored by another broker or before a restore"
-                )));
+                ));
+                self.storage.refuse_fenced(client, request, refusal, &mut net.cx);
+                return Ok(());
             }
         }
         self.storage.check_retention(&mut net.cx)?;

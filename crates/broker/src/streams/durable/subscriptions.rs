@@ -143,6 +143,7 @@ impl Storage {
         consumer.add(client, limits, net.cx.now);
         let gaps = subscription.details.pending_gaps.iter().chain(consumer.gaps.iter().map(|(_, gap)| gap));
         net.cx.out.extend(gaps.map(|&gap| Output::Gap { client, gap }));
+        self.fence_consumer(client, name, &mut net.cx);
         self.check_ack_timeout(client, name, &mut net.cx);
         self.dispatch(name, net);
     }
@@ -198,7 +199,7 @@ impl Streams {
         let mut attachment = Attachment::default();
         (attachment.filter, attachment.shared) = (Some(filter), shared);
         if let Err(refusal) = self.attach(client, request, name, attachment, local, net) {
-            net.cx.refuse(client, request, refusal);
+            self.storage.refuse_fenced(client, request, refusal, &mut net.cx);
         }
     }
 
@@ -241,7 +242,7 @@ impl Streams {
         }
         match existing.filter(|it| it.filter == filter && it.details.settings == settings) {
             // Nothing has to be written, so this works on a full disk too.
-            Some(unchanged) if unchanged.defined_at <= self.storage.stored => {
+            Some(unchanged) if unchanged.defined_at <= self.storage.stored && !self.storage.is_fenced(&net.cx) => {
                 self.storage.begin_consuming(name, client, limits, is_shared, net);
                 net.interest.await_propagation(Requester::Client(client, request), filter, &net.router, &mut net.cx);
             }
