@@ -15,7 +15,7 @@
 //! - Link traffic is taken from the brokers' status, which is polled before each fault and during convergence.
 //! - Leaf brokers, and steps that inspect brokers or reorder messages, are refused by name.
 //!
-//! [`Network`] and [`Proxy`] can also be used without a scenario.
+//! [`Network`] and [`Proxy`] can also be used without a scenario. [`replicas`] is a separate run, for a replica set.
 
 mod client;
 mod clock;
@@ -27,6 +27,7 @@ mod oracle;
 mod process;
 mod proxy;
 mod random;
+pub mod replicas;
 mod report;
 mod requests;
 mod run;

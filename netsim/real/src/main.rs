@@ -2,20 +2,29 @@
 
 use clap::Parser;
 use enroute_netsim::Report;
+use enroute_real::replicas::{Chaos, ChaosReport, is_network_private};
 use enroute_real::{RealError, Settings, Trial, beside, run};
 use std::io::Write;
-use std::path::PathBuf;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
+
+/// Set when this program has started itself again in a new network namespace.
+const UNSHARED: &str = "NETSIM_REAL_UNSHARED";
 
 /// Run a scenario with one real broker process per node, on loopback.
 ///
 /// Exits with 0 if every check passed, 1 after a violation, and 2 if the scenario cannot be run.
 #[derive(Parser)]
-#[command(name = "netsim real", version)]
+#[command(name = "netsim real", version, args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
     /// The scenario file (TOML).
-    file: PathBuf,
+    #[arg(required = true)]
+    file: Option<PathBuf>,
     /// The broker executable. Default: `enroute` in this program's directory.
     #[arg(long, value_name = "PATH")]
     enroute: Option<PathBuf>,
@@ -33,48 +42,100 @@ struct Arguments {
     keep: Option<PathBuf>,
 }
 
-#[tokio::main]
-async fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    let json = arguments.json;
-    let file = arguments.file.display().to_string();
-    let report = match real(arguments).await {
-        Ok(report) => report,
-        Err(error) => {
-            eprintln!("netsim: {file}: {error}");
-            return ExitCode::from(2);
-        }
-    };
-    let text = if json {
-        serde_json::to_string_pretty(&report).expect("a report is plain data") + "\n"
-    } else {
-        report.to_string()
-    };
-    // A reader that closes the pipe early is not an error.
-    let _ = std::io::stdout().write_all(text.as_bytes());
-    if report.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+#[derive(clap::Subcommand)]
+enum Command {
+    /// Kill, freeze, partition, wipe and corrupt three replicas under load, and check the history. Needs root.
+    Replicas(ReplicaArguments),
 }
 
-async fn real(arguments: Arguments) -> Result<Report, RealError> {
-    let trial = Trial::read(&arguments.file)?;
-    let program = match arguments.enroute {
-        Some(program) => program,
-        None => beside(&std::env::current_exe()?, "enroute"),
+#[derive(clap::Args)]
+struct ReplicaArguments {
+    /// The broker executable, built with the feature `replicas`. Default: `enroute` in this program's directory.
+    #[arg(long, value_name = "PATH")]
+    enroute: Option<PathBuf>,
+    /// The seed of the faults.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// The duration of the run. It lasts at least until each kind of fault has happened once.
+    #[arg(long, default_value_t = 5)]
+    minutes: u32,
+    /// Keep the replicas' data directories and logs, and the timeline, in this directory. Use a new one for each run.
+    #[arg(long, value_name = "FOLDER")]
+    keep: Option<PathBuf>,
+}
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    let mut arguments = Arguments::parse();
+    let result = match (arguments.command.take(), arguments.file.take().unwrap_or_default()) {
+        (Some(Command::Replicas(arguments)), _) => match replicas(arguments).await {
+            Ok(report) => Ok((report.to_string(), report.is_good())),
+            Err(error) => Err(error.to_string()),
+        },
+        (None, file) => match (arguments.json, real(&file, arguments).await) {
+            (true, Ok(report)) => {
+                Ok((serde_json::to_string_pretty(&report).expect("a report is plain data") + "\n", report.is_good()))
+            }
+            (false, Ok(report)) => Ok((report.to_string(), report.is_good())),
+            (_, Err(error)) => Err(format!("{}: {error}", file.display())),
+        },
     };
+    match result {
+        Ok((text, is_good)) => {
+            // A reader that closes the pipe early is not an error.
+            let _ = std::io::stdout().write_all(text.as_bytes());
+            if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        }
+        Err(error) => {
+            eprintln!("netsim: {error}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+async fn real(file: &Path, arguments: Arguments) -> Result<Report, RealError> {
+    let trial = Trial::read(file)?;
+    let (program, seed) = (program(arguments.enroute)?, arguments.seed.unwrap_or(trial.seed()));
+    in_folder(arguments.keep, |folder| run(trial, Settings { program, folder, seed, namespaces: arguments.namespaces }))
+        .await
+}
+
+async fn replicas(arguments: ReplicaArguments) -> Result<ChaosReport, RealError> {
+    if !is_network_private() && std::env::var_os(UNSHARED).is_none() {
+        let mut unshare = std::process::Command::new("unshare");
+        unshare.arg("--net").arg(std::env::current_exe()?).args(std::env::args_os().skip(1)).env(UNSHARED, "1");
+        let error = match rustix::process::geteuid().is_root() {
+            true => format!("cannot run `unshare` to create a network namespace: {}", unshare.exec()),
+            false => "this run creates network namespaces, which needs root".to_owned(),
+        };
+        return Err(std::io::Error::other(error).into());
+    }
+    let (program, duration) = (program(arguments.enroute)?, Duration::from_mins(arguments.minutes.into()));
+    in_folder(arguments.keep, async |folder| Ok(Chaos::new(program, folder, arguments.seed, duration).run().await?))
+        .await
+}
+
+fn program(path: Option<PathBuf>) -> std::io::Result<PathBuf> {
+    path.map_or_else(|| Ok(beside(&std::env::current_exe()?, "enroute")), Ok)
+}
+
+/// Runs in the directory `keep` or in a temporary one, until the run ends or a signal interrupts it.
+async fn in_folder<T>(
+    keep: Option<PathBuf>,
+    run: impl AsyncFnOnce(PathBuf) -> Result<T, RealError>,
+) -> Result<T, RealError> {
     let passing = std::env::temp_dir().join(format!("netsim-real-{}", std::process::id()));
-    let folder = arguments.keep.clone().unwrap_or_else(|| passing.clone());
-    let seed = arguments.seed.unwrap_or(trial.seed());
-    let settings = Settings { program, folder, seed, namespaces: arguments.namespaces };
+    let folder = keep.clone().unwrap_or_else(|| passing.clone());
     // Install the handlers before anything runs, so that neither signal skips the cleanup.
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let interrupted = || Err(std::io::Error::from(std::io::ErrorKind::Interrupted).into());
     // Dropping the unfinished run kills the brokers and deletes their namespaces.
     let report = tokio::select! {
-        report = run(trial, settings) => report,
+        report = run(folder) => report,
         _ = interrupt.recv() => interrupted(),
         _ = terminate.recv() => interrupted(),
     };
-    if arguments.keep.is_none() {
+    if keep.is_none() {
         // The directory may not exist yet.
         let _ = std::fs::remove_dir_all(passing);
     }

@@ -50,6 +50,11 @@ impl Namespace {
         Ok(space)
     }
 
+    /// The name by which `ip` knows the namespace. Loopback has none.
+    pub(crate) fn name(&self) -> &str {
+        self.namespace.as_deref().unwrap_or_default()
+    }
+
     /// The command prefix that runs a program in this namespace. The program keeps the prefix's process id.
     pub(crate) fn within(&self) -> Vec<String> {
         let namespace = self.namespace.iter();
@@ -66,12 +71,12 @@ impl Drop for Namespace {
     }
 }
 
-fn ip(arguments: &[&str]) -> io::Result<()> {
+pub(crate) fn ip(arguments: &[&str]) -> io::Result<()> {
     let output = Command::new("ip").args(arguments).output();
     let output = output.map_err(|error| io::Error::other(format!("cannot run `ip` to create namespaces: {error}")))?;
     if output.status.success() {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr);
-    Err(io::Error::other(format!("ip {}: {} (--namespaces needs root)", arguments.join(" "), said.trim())))
+    Err(io::Error::other(format!("ip {}: {} (namespaces need root)", arguments.join(" "), said.trim())))
 }

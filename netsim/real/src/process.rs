@@ -94,7 +94,7 @@ impl Process {
 
     /// Stops or resumes the process.
     pub(crate) fn freeze(&self, frozen: bool) -> io::Result<()> {
-        Ok(kill_process(self.pid()?, if frozen { Signal::STOP } else { Signal::CONT })?)
+        signal(&self.child, if frozen { Signal::STOP } else { Signal::CONT })
     }
 
     /// Makes the disk full, or frees it. Pipes and sockets are unaffected.
@@ -105,7 +105,7 @@ impl Process {
             // The broker has inherited this process's hard limit.
             let maximum = getrlimit(Resource::Fsize).maximum;
             let current = if full { Some(0) } else { maximum };
-            prlimit(Some(self.pid()?), Resource::Fsize, Rlimit { current, maximum })?;
+            prlimit(Some(pid(&self.child)?), Resource::Fsize, Rlimit { current, maximum })?;
             Ok(())
         }
         #[cfg(not(target_os = "linux"))]
@@ -115,11 +115,6 @@ impl Process {
     /// Sets the behaviour of the log's reader.
     pub(crate) fn log_reader(&self, reader: Reader) {
         self.log.reader(reader);
-    }
-
-    fn pid(&self) -> io::Result<Pid> {
-        let id = self.child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
-        id.ok_or_else(|| io::Error::other("the broker exited unexpectedly"))
     }
 
     /// The exit status, if the process has exited.
@@ -156,6 +151,16 @@ impl ProcessConfig {
         }
         table.to_string()
     }
+}
+
+/// Sends a signal to a broker.
+pub(crate) fn signal(child: &Child, signal: Signal) -> io::Result<()> {
+    Ok(kill_process(pid(child)?, signal)?)
+}
+
+fn pid(child: &Child) -> io::Result<Pid> {
+    let id = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
+    id.ok_or_else(|| io::Error::other("the broker exited unexpectedly"))
 }
 
 /// Reads the broker's id and address from the first lines of its output.
