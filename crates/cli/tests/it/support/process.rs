@@ -130,6 +130,12 @@ impl Running {
         }
     }
 
+    /// Standard error up to now.
+    #[allow(dead_code)]
+    pub(crate) fn messages_so_far(&mut self) -> &str {
+        self.stderr.so_far()
+    }
+
     /// Waits until a subscription is active at all brokers.
     pub(crate) fn wait_until_subscribed(&mut self) {
         while !self.wait_for_message("subscribed").starts_with("subscribed") {}

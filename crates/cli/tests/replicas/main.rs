@@ -1,0 +1,13 @@
+//! End-to-end tests of replica sets, with one process for each replica.
+
+#![cfg(unix)]
+
+#[cfg(target_os = "linux")]
+mod chaos;
+mod conversion;
+mod failover;
+mod gateway;
+mod set;
+#[path = "../it/support/mod.rs"]
+#[allow(dead_code, unused_imports)]
+mod support;
