@@ -185,9 +185,6 @@ impl Run {
             let is_outage = kind == FaultKind::Kill && !is_first_round && random.random_bool(0.5);
             let ordinary = Duration::from_millis(random.random_range(0..MAX_FAULT_MILLISECONDS));
             healthy = self.suffer(kind, if is_outage { OUTAGE } else { ordinary }, &healthy, &mut random).await?;
-            if !workload.history(|history| history.anomalies.is_empty()) {
-                return Ok(());
-            }
             if deck.is_empty() {
                 // Damage has more cases than the other faults: one for each kind of file.
                 deck = [&FaultKind::ALL[..], &[FaultKind::Kill, FaultKind::FlipBit, FaultKind::Truncate]].concat();
@@ -283,6 +280,9 @@ impl Run {
         let (deadline, mut since) = (Instant::now() + DEADLINE, Instant::now());
         let mut previous = None;
         loop {
+            if !self.workload.history(|history| history.anomalies.is_empty()) {
+                return Err(io::Error::other("the history has anomalies"));
+            }
             let statuses = self.statuses().await?;
             let ready: Vec<Status> = statuses.iter().flatten().filter(|status| status.ready).cloned().collect();
             let leader = ready.iter().position(|status| status.role == "leader");
