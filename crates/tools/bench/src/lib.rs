@@ -8,6 +8,7 @@
 //!   [`mqtt`] and [`filtering`] compare that process with MQTT brokers and with RabbitMQ, and [`replay`] measures
 //!   its filtered replays.
 //! - `forward/`: [`forward`] measures throughput and latency through chains of brokers.
+//! - `replicas/`: [`replicas`] compares a replica set with JetStream.
 //! - `uplink/`: [`uplink`] compares a leaf broker with an MQTT bridge on throttled links.
 //! - `workload/`: [`workload`] generates seeded subscriptions and events.
 //! - `support/`: [`allocation`], [`clock`], [`driver`], [`machine`] and [`random`] serve all benchmarks.
@@ -16,6 +17,7 @@ mod broker;
 pub mod forward;
 mod interest;
 mod matching;
+pub mod replicas;
 mod support;
 pub mod uplink;
 pub mod workload;

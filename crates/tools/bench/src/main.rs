@@ -46,6 +46,8 @@ enum Command {
     Mqtt(mqtt::Options),
     /// Measure filtered replay and live filtering beside a RabbitMQ stream
     Filtering(filtering::Options),
+    /// Measure the throughput and the failover of three replicas beside JetStream
+    Replicas(enroute_bench::replicas::Options),
     /// Measure a leaf broker beside Mosquitto's bridge over throttled links, in about five minutes
     Uplink(uplink::Options),
     /// Measure one broker with ten thousand idle clients, with and without abusive load
@@ -186,6 +188,7 @@ fn run(command: Command) -> Result<(), String> {
         Command::Forward(options) => forward::run(options),
         Command::Mqtt(options) => mqtt::run(&options),
         Command::Filtering(options) => filtering::run(&options),
+        Command::Replicas(options) => enroute_bench::replicas::run(&options),
         Command::Uplink(options) => uplink::run(&options),
         Command::Siege(options) => siege::run(&options),
         Command::Formulas(options) => formulas::run(&options),
