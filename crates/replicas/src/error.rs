@@ -47,6 +47,19 @@ impl Error {
         move |source| Error::Io { action, path: path.to_owned(), source }
     }
 
+    /// An error in reading stored data. A sector that the disk cannot read is damage.
+    pub(crate) fn read(path: &Path, source: io::Error) -> Error {
+        const EIO: i32 = 5;
+        match cfg!(unix) && source.raw_os_error() == Some(EIO) {
+            true => Error::damaged(path, source),
+            false => Error::io("read", path)(source),
+        }
+    }
+
+    pub(crate) fn refused(path: &Path, reason: impl Into<String>, hint: &str) -> Error {
+        Error::Directory { path: path.to_owned(), reason: reason.into(), hint: hint.into() }
+    }
+
     pub(crate) fn damaged(path: &Path, reason: impl ToString) -> Error {
         Error::Damaged { path: path.to_owned(), reason: reason.to_string() }
     }
@@ -60,6 +73,11 @@ impl From<enroute_log::Error> for Error {
             Log::Unreadable { file, offset, .. } => {
                 Error::damaged(&file, format!("a write is unreadable (at byte {offset})"))
             }
+            Log::NewerFormat { file, version, known } => {
+                let reason = format!("it has format {version}, but this release reads formats up to {known}");
+                Error::refused(&file, reason, "use a newer release")
+            }
+            Log::Io { action: "read", path, source } => Error::read(&path, source),
             Log::Io { action, path, source } => Error::Io { action, path, source },
             Log::Full { dir } => Error::io("write to", &dir)(io::ErrorKind::StorageFull.into()),
             error => Error::Node(error.into()),

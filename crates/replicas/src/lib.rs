@@ -6,4 +6,5 @@ mod store;
 mod types;
 
 pub use error::Error;
+pub use store::{Detached, backup, detach, is_replica};
 pub use types::ReplicaId;

@@ -15,3 +15,11 @@ impl std::fmt::Display for Command {
 /// The result of applying a [`Command`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Outcome;
+
+/// Applies entries to a stopped replica's files.
+pub(crate) fn replay(
+    _: &crate::store::StateFiles,
+    mut entries: impl Iterator<Item = Result<crate::types::Entry, crate::Error>>,
+) -> Result<(), crate::Error> {
+    entries.try_for_each(|entry| entry.map(drop))
+}

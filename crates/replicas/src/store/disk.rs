@@ -1,0 +1,170 @@
+//! The file operations and threads of a replica, which tests replace with a simulation.
+
+#[cfg(test)]
+use super::test_disk::Simulation;
+use crate::Error;
+use enroute_log::Disk as _;
+#[cfg(test)]
+use enroute_log::RealDisk;
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+/// The sizes that govern the Raft log.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    pub(super) segment_bytes: u64,
+    /// How much stays behind the last snapshot.
+    pub(super) kept_bytes: u64,
+    /// How much of the log's end stays in memory.
+    pub(super) cached_bytes: usize,
+    /// How much may be in memory before an append waits for the disk.
+    pub(super) backlog_bytes: usize,
+    /// The size at which a read for replication takes no further entry.
+    pub(super) read_bytes: usize,
+}
+
+/// A disk. Each change to a directory is durable when its method returns.
+#[derive(Clone)]
+pub(crate) struct Disk {
+    pub(super) limits: Limits,
+    #[cfg(test)]
+    pub(super) simulation: Option<std::sync::Arc<Simulation>>,
+}
+
+impl Disk {
+    pub(crate) fn real() -> Disk {
+        Disk {
+            limits: Limits {
+                segment_bytes: 32 << 20,
+                kept_bytes: 256 << 20,
+                cached_bytes: 16 << 20,
+                backlog_bytes: 64 << 20,
+                read_bytes: 1 << 20,
+            },
+            #[cfg(test)]
+            simulation: None,
+        }
+    }
+
+    /// Starts a worker that may block, on a thread of its own.
+    pub(crate) fn spawn(&self, name: &str, worker: impl Future<Output = ()> + Send + 'static) -> Result<(), Error> {
+        #[cfg(test)]
+        if self.simulation.is_some() {
+            tokio::spawn(worker);
+            return Ok(());
+        }
+        let thread = std::thread::Builder::new().name(name.to_owned());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+        let started = runtime.and_then(|runtime| thread.spawn(move || runtime.block_on(worker)));
+        started.map(drop).map_err(Error::io("start the thread", Path::new(name)))
+    }
+
+    /// Runs a function that may block.
+    pub(crate) async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        #[cfg(test)]
+        if self.simulation.is_some() {
+            return work();
+        }
+        match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
+            Ok(result) => result,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down, and is about to drop this task too.
+            Err(Err(_)) => std::future::pending().await,
+        }
+    }
+
+    /// Lets time pass on a simulated disk, as it does in a real one's sync.
+    pub(super) async fn delay(&self) {
+        #[cfg(test)]
+        if let Some(simulation) = &self.simulation {
+            simulation.delay().await;
+        }
+    }
+
+    /// Creates a directory and its parents, which only their owner can access.
+    pub(super) fn create_dir(&self, path: &Path) -> Result<(), Error> {
+        if path.is_dir() {
+            return Ok(());
+        }
+        self.create_dir(parent(path))?;
+        let mut builder = DirBuilder::new();
+        #[cfg(unix)]
+        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+        builder.recursive(true).create(path).and_then(|()| self.sync_parent(path)).map_err(Error::io("create", path))
+    }
+
+    /// Replaces a file atomically: a crash leaves either the old or the new content.
+    pub(super) fn replace(&self, path: &Path, content: &[u8]) -> Result<(), Error> {
+        let (mut disk, new) = (self.clone(), path.with_added_extension("new"));
+        let file = private_file().truncate(true).open(&new);
+        let written = file.and_then(|file| disk.write(&file, 0, content).and_then(|()| disk.sync(&file)));
+        written.map_err(Error::io("write", path))?;
+        self.rename(&new, path)
+    }
+
+    pub(super) fn rename(&self, from: &Path, to: &Path) -> Result<(), Error> {
+        fs::rename(from, to).and_then(|()| self.sync_parent(to)).map_err(Error::io("rename", from))?;
+        if parent(from) != parent(to) {
+            self.sync_parent(from).map_err(Error::io("rename", from))?;
+        }
+        Ok(())
+    }
+
+    /// Gives a file that never changes a second name, or copies it where the file system has no hard links.
+    pub(super) fn link(&self, from: &Path, to: &Path) -> Result<(), Error> {
+        let copy = |_| fs::copy(from, to).and_then(|_| File::options().write(true).open(to)?.sync_all());
+        fs::hard_link(from, to).or_else(copy).and_then(|()| self.sync_parent(to)).map_err(Error::io("link", from))
+    }
+
+    /// Removes a file or a whole directory, if it exists.
+    pub(super) fn remove(&self, path: &Path) -> Result<(), Error> {
+        match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed.and_then(|()| self.sync_parent(path)).map_err(Error::io("remove", path)),
+        }
+    }
+
+    pub(super) fn sync_parent(&self, path: &Path) -> io::Result<()> {
+        #[cfg(test)]
+        if let Some(simulation) = &self.simulation {
+            return simulation.step();
+        }
+        // Windows cannot open a directory, and orders such changes by itself.
+        if cfg!(unix) { File::open(parent(path))?.sync_all() } else { Ok(()) }
+    }
+}
+
+#[cfg(not(test))]
+impl enroute_log::Disk for Disk {}
+
+#[cfg(test)]
+impl enroute_log::Disk for Disk {
+    fn write(&mut self, file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        match &self.simulation {
+            Some(simulation) => simulation.write(file, offset, bytes),
+            None => RealDisk.write(file, offset, bytes),
+        }
+    }
+
+    fn sync(&mut self, file: &File) -> io::Result<()> {
+        self.simulation.as_ref().map_or_else(|| RealDisk.sync(file), |simulation| simulation.sync(file))
+    }
+
+    fn reserve(&mut self, file: &File, bytes: u64) -> io::Result<()> {
+        if self.simulation.is_some() { Ok(()) } else { RealDisk.reserve(file, bytes) }
+    }
+}
+
+/// Options that open or create a file that only its owner can access.
+pub(super) fn private_file() -> OpenOptions {
+    let mut options = File::options();
+    options.read(true).write(true).create(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}

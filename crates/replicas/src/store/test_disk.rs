@@ -1,0 +1,236 @@
+//! A disk for tests, which loses unsynced writes when its power fails and needs no threads.
+//!
+//! The files are real. A failure copies them to a new directory and undoes unsynced sectors there at random, so
+//! whatever still runs on the old directory has no effect. Changes to directories count as durable at once.
+
+use super::Disk;
+use super::disk::Limits;
+use enroute_testkit::Random;
+use parking_lot::Mutex;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+const SECTOR_BYTES: u64 = 512;
+const LIMITS: Limits = Limits {
+    segment_bytes: 16 << 10,
+    kept_bytes: 64 << 10,
+    cached_bytes: 4 << 10,
+    backlog_bytes: 256 << 10,
+    read_bytes: 4 << 10,
+};
+
+/// The disk of one machine. Its files are removed when it is dropped.
+pub(crate) struct TestDisk(Mutex<Arc<Simulation>>);
+
+/// A disk from one start of its machine to the next failure.
+pub(super) struct Simulation {
+    dir: PathBuf,
+    state: Mutex<State>,
+}
+
+struct State {
+    random: Random,
+    /// The former content of each sector that was written since its file's last sync, oldest first.
+    unsynced: Vec<Sector>,
+    is_off: bool,
+    is_full: bool,
+    /// The number of steps that complete before the power fails.
+    steps_left: Option<u64>,
+    /// The disk as the next start finds it, once this one is off.
+    successor: Option<Arc<Simulation>>,
+    syncs: u64,
+}
+
+struct Sector {
+    inode: u64,
+    offset: u64,
+    bytes: Vec<u8>,
+}
+
+impl TestDisk {
+    pub(crate) fn new(seed: u64) -> TestDisk {
+        TestDisk(Mutex::new(Simulation::new(seed)))
+    }
+
+    /// The disk, until the next failure.
+    pub(crate) fn disk(&self) -> Disk {
+        Disk { limits: LIMITS, simulation: Some(self.0.lock().clone()) }
+    }
+
+    /// The data directory, until the next failure.
+    pub(crate) fn path(&self) -> PathBuf {
+        self.0.lock().dir.clone()
+    }
+
+    pub(crate) fn set_full(&self, is_full: bool) {
+        self.0.lock().state.lock().is_full = is_full;
+    }
+
+    /// Cuts the power, unless [`TestDisk::fail_after`] has done so, and turns it on again.
+    pub(crate) fn power_failure(&self) {
+        let mut current = self.0.lock();
+        let successor = current.turn_off(&mut current.state.lock());
+        *current = successor;
+    }
+
+    /// Ends the process that uses the disk. Unlike a power failure, this keeps unsynced writes.
+    pub(crate) fn kill(&self) {
+        self.0.lock().state.lock().unsynced.clear();
+        self.power_failure();
+    }
+
+    /// Replaces the disk with an empty one.
+    pub(crate) fn wipe(&self) {
+        self.kill();
+        fs::remove_dir_all(self.path()).and_then(|()| fs::create_dir(self.path())).unwrap();
+    }
+
+    /// Kills the process, flips a bit in one file or truncates it, and returns that file. The change is always damage.
+    pub(crate) fn corrupt(&self, seed: u64) -> PathBuf {
+        self.kill();
+        let (mut random, root) = (Random(seed), self.path().join("replica"));
+        let mut candidates = vec![(root.join("identity"), u64::MAX), (root.join("state/manifest"), u64::MAX)];
+        for log in ["raft", "state/log"] {
+            let segments =
+                files_in(&root.join(log)).into_iter().filter(|it| it.extension().is_some_and(|it| it == "log"));
+            candidates.extend(segments.map(|segment| (segment, u64::MAX)));
+            // After its header, the last segment may hold unused space.
+            candidates.last_mut().unwrap().1 = 68;
+        }
+        let (path, limit) = random.pick(&candidates).clone();
+        let mut bytes = fs::read(&path).unwrap();
+        let at = random.below(limit.min(bytes.len() as u64)) as usize;
+        if random.below(2) == 0 {
+            bytes[at] ^= 1 << random.below(8)
+        } else {
+            bytes.truncate(at)
+        }
+        fs::write(&path, bytes).unwrap();
+        path
+    }
+
+    /// Cuts the power after this many further writes, syncs and changes to directories.
+    pub(super) fn fail_after(&self, steps: u64) {
+        self.0.lock().state.lock().steps_left = Some(steps);
+    }
+
+    pub(super) fn is_off(&self) -> bool {
+        self.0.lock().state.lock().is_off
+    }
+
+    pub(super) fn syncs(&self) -> u64 {
+        self.0.lock().state.lock().syncs
+    }
+}
+
+impl Simulation {
+    fn new(seed: u64) -> Arc<Simulation> {
+        static COUNT: AtomicU64 = AtomicU64::new(0);
+        // In memory, the syncs of directories take no time.
+        let base = Some(PathBuf::from("/dev/shm")).filter(|it| it.is_dir()).unwrap_or_else(std::env::temp_dir);
+        let dir = base.join(format!("enroute-disk-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed)));
+        let _ = fs::remove_dir_all(&dir);
+        fs::create_dir(&dir).unwrap();
+        let state = State {
+            random: Random(seed),
+            unsynced: Vec::new(),
+            is_off: false,
+            is_full: false,
+            steps_left: None,
+            successor: None,
+            syncs: 0,
+        };
+        Arc::new(Simulation { dir, state: Mutex::new(state) })
+    }
+
+    fn turn_off(&self, state: &mut State) -> Arc<Simulation> {
+        state.is_off = true;
+        state.successor.take().unwrap_or_else(|| {
+            let successor = Simulation::new(state.random.next_u64());
+            state.copy(&self.dir, &successor.dir);
+            successor
+        })
+    }
+
+    /// Counts an operation that has just taken effect.
+    pub(super) fn step(&self) -> io::Result<()> {
+        let mut state = self.state.lock();
+        if state.steps_left == Some(0) && !state.is_off {
+            state.successor = Some(self.turn_off(&mut state));
+        }
+        state.steps_left = state.steps_left.and_then(|steps| steps.checked_sub(1));
+        if state.is_off { Err(io::Error::other("the power has failed")) } else { Ok(()) }
+    }
+
+    pub(super) fn write(&self, file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let (mut state, metadata, end) = (self.state.lock(), file.metadata()?, offset + bytes.len() as u64);
+        if state.is_full && end > metadata.len() {
+            return Err(ErrorKind::StorageFull.into());
+        }
+        // The log opens its state file only for writing.
+        let readable = File::open(format!("/dev/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file)))?;
+        for offset in (offset / SECTOR_BYTES * SECTOR_BYTES..end).step_by(SECTOR_BYTES as usize) {
+            let mut bytes = vec![0; SECTOR_BYTES as usize];
+            readable.read_at(&mut bytes, offset)?;
+            state.unsynced.push(Sector { inode: metadata.ino(), offset, bytes });
+        }
+        file.write_all_at(bytes, offset)?;
+        drop(state);
+        self.step()
+    }
+
+    pub(super) fn sync(&self, file: &File) -> io::Result<()> {
+        let (mut state, inode) = (self.state.lock(), file.metadata()?.ino());
+        state.unsynced.retain(|sector| sector.inode != inode);
+        state.syncs += 1;
+        drop(state);
+        self.step()
+    }
+
+    pub(super) async fn delay(&self) {
+        let delay = Duration::from_millis(self.state.lock().random.below(5));
+        tokio::time::sleep(delay).await; // sleep: the simulated duration of a sync, in paused time
+    }
+}
+
+impl Drop for Simulation {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.dir);
+    }
+}
+
+impl State {
+    fn copy(&mut self, from: &Path, to: &Path) {
+        for path in files_in(from) {
+            let target = to.join(path.file_name().unwrap());
+            if path.is_dir() {
+                fs::create_dir(&target).unwrap();
+                self.copy(&path, &target);
+                continue;
+            }
+            let (mut bytes, inode) = (fs::read(&path).unwrap(), path.metadata().unwrap().ino());
+            // A file loses all, some or few of its unsynced sectors.
+            let odds = *self.random.pick(&[1, 2, 8]);
+            for sector in self.unsynced.iter().rev().filter(|sector| sector.inode == inode) {
+                if self.random.below(odds) == 0 {
+                    for (byte, old) in bytes.iter_mut().skip(sector.offset as usize).zip(&sector.bytes) {
+                        *byte = *old;
+                    }
+                }
+            }
+            fs::write(target, bytes).unwrap();
+        }
+    }
+}
+
+/// The files and directories in a directory, by name.
+pub(super) fn files_in(dir: &Path) -> Vec<PathBuf> {
+    let mut paths: Vec<_> = dir.read_dir().unwrap().map(|file| file.unwrap().path()).collect();
+    paths.sort();
+    paths
+}
