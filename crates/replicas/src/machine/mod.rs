@@ -1,25 +1,236 @@
-//! The replicated state machine.
+//! The replicated state machine: the broker's ordinary log, which receives only committed entries.
+//!
+//! A *life* is one run of the broker's node on a leader. It starts with the entry [`Command::Begin`], and the node's
+//! requests follow in numbered batches. A batch takes effect only if it has the current life and the next number. So a
+//! deposed leader stores nothing, and a refused or repeated proposal leaves neither a hole nor a duplicate.
+//!
+//! ```text
+//! node --> proposer --> Raft --> sequencer --> worker --> event log
+//!  ^        |  ^  ^                  |            |
+//!  '-Stored-'  |  '-----outcome------'            |
+//!              '----fetched entries, limits-------'
+//! ```
+//!
+//! An entry counts as applied when the sequencer has queued it for the worker. It is then synced in the Raft logs of a
+//! majority, and a restart applies it again from there.
 
-use serde::{Deserialize, Serialize};
+mod entry;
+mod event_log;
+mod proposer;
+mod sequencer;
+#[cfg(test)]
+mod tests;
+mod worker;
 
-/// The payload of a Raft entry.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Command;
+pub(crate) use entry::{Command, ENTRY_FORMAT, Outcome};
 
-impl std::fmt::Display for Command {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("command")
+use crate::Error;
+use crate::store::{SnapshotFiles, StateFiles};
+use crate::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
+use enroute_node::replication::ReplicatedStorage;
+use entry::Header;
+use event_log::EventLog;
+use futures::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{Raft, RaftSnapshotBuilder};
+use parking_lot::Mutex;
+use proposer::{Channels, Propose, Proposer};
+use sequencer::Sequencer;
+use std::io;
+use std::sync::Arc;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio_util::sync::CancellationToken;
+use worker::{Job, LifeStart, Worker};
+
+/// The most bytes of applied commands that wait for the worker. Beyond that, a slow disk delays the receipts.
+const MAX_QUEUED_BYTES: usize = 32 << 20;
+
+/// A handle to the state machine.
+#[derive(Clone)]
+pub(crate) struct Machine(Arc<Inner>);
+
+struct Inner {
+    store: StateFiles,
+    /// Jobs that depend on the sequencer are sent under its lock, so that the worker gets them in the same order.
+    sequencer: Mutex<Sequencer>,
+    /// Raft may build a snapshot while it installs one, when the sequencer is older than the event log.
+    snapshot_lock: tokio::sync::Mutex<()>,
+    jobs: UnboundedSender<Job>,
+    queued_bytes: Arc<Semaphore>,
+    snapshot_due: Arc<Notify>,
+    closing: CancellationToken,
+}
+
+impl Machine {
+    /// Opens the event log at the last snapshot, and starts the worker. This blocks.
+    pub(crate) fn open(store: StateFiles) -> Result<Machine, Error> {
+        let (events, sequencer) = EventLog::open(store.clone())?;
+        let (jobs, received) = unbounded_channel();
+        let (snapshot_due, closing) = (Arc::new(Notify::new()), CancellationToken::new());
+        let worker = Worker::new(store.clone(), events, snapshot_due.clone(), closing.clone());
+        store.disk().spawn("event log", worker.run(received))?;
+        let (sequencer, queued_bytes) = (Mutex::new(sequencer), Arc::new(Semaphore::new(MAX_QUEUED_BYTES)));
+        let snapshot_lock = tokio::sync::Mutex::default();
+        Ok(Machine(Arc::new(Inner { store, sequencer, snapshot_lock, jobs, queued_bytes, snapshot_due, closing })))
+    }
+
+    /// Whether any life has ever begun.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.0.sequencer.lock().progress.life.is_some()
+    }
+
+    /// Waits until Raft should build a snapshot: after a checkpoint, or after many entries without one.
+    pub(crate) async fn snapshot_due(&self) {
+        self.0.snapshot_due.notified().await;
+    }
+
+    /// Commits and closes the event log. Call this after Raft has shut down.
+    pub(crate) async fn close(&self) {
+        self.0.closing.cancel();
+        self.0.jobs.closed().await;
+    }
+
+    /// Begins a life, and returns the storage for its node. Returns `None` if this replica cannot lead now.
+    ///
+    /// Cancelling `halt` ends the life and halts its node. The life cancels `halt` when it ends by itself: because a
+    /// later one has begun, the event log has failed, or the node has stopped.
+    pub(crate) async fn begin_life(
+        &self,
+        raft: &Raft<Types, Machine>,
+        clock: u64,
+        halt: CancellationToken,
+    ) -> Option<ReplicatedStorage> {
+        let raft = raft.clone();
+        let propose: Propose = Arc::new(move |command| {
+            let raft = raft.clone();
+            Box::pin(async move { raft.client_write(command).await.ok().map(|response| response.data) })
+        });
+        self.begin_life_with(propose, clock, halt).await
+    }
+
+    async fn begin_life_with(
+        &self,
+        propose: Propose,
+        clock: u64,
+        halt: CancellationToken,
+    ) -> Option<ReplicatedStorage> {
+        let Outcome::Begun { life } = propose(Command::Begin { clock }).await? else { return None };
+        let ((reporter, reports), (started, start)) = (unbounded_channel(), oneshot::channel());
+        {
+            let sequencer = self.0.sequencer.lock();
+            if sequencer.progress.life != Some(life) {
+                return None;
+            }
+            self.0.jobs.send(Job::Lead { life, reports: reporter, started }).ok()?;
+        }
+        let LifeStart { incarnation, clock, recovered, files } = start.await.ok()?;
+        let (base, stored) = (Header { life, number: 0, clock, running: recovered.ran }, recovered.stored);
+        let (mut storage, node) = ReplicatedStorage::new(incarnation, recovered, halt.clone());
+        (storage.files, storage.dir) = (files, self.0.store.dir());
+        let channels = Channels { propose, node, jobs: self.0.jobs.clone(), reports };
+        tokio::spawn(async move {
+            let _halt_at_the_end = halt.drop_guard_ref();
+            halt.run_until_cancelled(Proposer::new(channels, base, stored).run()).await;
+        });
+        Some(storage)
+    }
+
+    async fn apply_entry(&self, entry: Entry) -> io::Result<Outcome> {
+        let bytes = match &entry.payload {
+            openraft::EntryPayload::Normal(command) => command.size().min(MAX_QUEUED_BYTES),
+            _ => 0,
+        };
+        let memory = self.0.queued_bytes.clone().acquire_many_owned(bytes as u32).await.map_err(worker_ended)?;
+        let mut sequencer = self.0.sequencer.lock();
+        let (outcome, command) = sequencer.admit(entry);
+        if let Some(command) = command {
+            self.0.jobs.send(Job::Apply(command, memory)).map_err(worker_ended)?;
+        }
+        Ok(outcome)
+    }
+
+    /// All entries in the event log.
+    #[cfg(test)]
+    pub(crate) async fn read_all(&self) -> Vec<(enroute_broker::Position, bytes::Bytes)> {
+        let (sender, reader) = oneshot::channel();
+        let _ = self.0.jobs.send(Job::Reader(sender));
+        let entries = reader.await.expect("the worker runs").entries(enroute_log::After::Position(Default::default()));
+        let entries = entries.map(|entry| enroute_node::replication::entry_of(entry.expect("the log is readable")));
+        entries.map(|entry| (entry.at, entry.bytes)).collect()
     }
 }
 
-/// The result of applying a [`Command`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Outcome;
+/// The worker has reported the cause to the store.
+fn worker_ended<E>(_: E) -> io::Error {
+    io::Error::other("the event log has failed or is closed")
+}
 
-/// Applies entries to a stopped replica's files.
-pub(crate) fn replay(
-    _: &crate::store::StateFiles,
-    mut entries: impl Iterator<Item = Result<crate::types::Entry, crate::Error>>,
-) -> Result<(), crate::Error> {
-    entries.try_for_each(|entry| entry.map(drop))
+impl RaftStateMachine<Types> for Machine {
+    type SnapshotData = SnapshotFiles;
+    type SnapshotBuilder = Machine;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let meta = self.0.sequencer.lock().meta.clone();
+        Ok((meta.last_log_id, meta.last_membership))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
+    {
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let outcome = self.apply_entry(entry).await?;
+            if let Some(responder) = responder {
+                responder.send(outcome);
+            }
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Machine {
+        self.clone()
+    }
+
+    async fn install_snapshot(&mut self, _: &SnapshotMeta, snapshot: SnapshotFiles) -> io::Result<()> {
+        let _guard = self.0.snapshot_lock.lock().await;
+        let (installed, sequencer) = oneshot::channel();
+        self.0.jobs.send(Job::Install(snapshot, installed)).map_err(worker_ended)?;
+        let sequencer = sequencer.await.map_err(worker_ended)?;
+        *self.0.sequencer.lock() = sequencer;
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        Ok(self.0.store.current_snapshot())
+    }
+}
+
+impl RaftSnapshotBuilder<Types> for Machine {
+    type SnapshotData = SnapshotFiles;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let _guard = self.0.snapshot_lock.lock().await;
+        let (saved, files) = oneshot::channel();
+        let meta = {
+            let sequencer = self.0.sequencer.lock();
+            self.0.jobs.send(Job::Snapshot(sequencer.clone(), saved)).map_err(worker_ended)?;
+            sequencer.meta.clone()
+        };
+        Ok(Snapshot { meta, snapshot: files.await.map_err(worker_ended)? })
+    }
+}
+
+/// Applies the entries that follow the last snapshot, and stores a new one. This blocks, and needs no runtime.
+pub(crate) fn replay(store: &StateFiles, entries: impl Iterator<Item = Result<Entry, Error>>) -> Result<(), Error> {
+    let (mut events, mut sequencer) = EventLog::open(store.clone())?;
+    for entry in entries {
+        if let (_, Some(command)) = sequencer.admit(entry?) {
+            events.apply(&command)?;
+        }
+    }
+    events.commit()?;
+    events.save_snapshot(&sequencer)?;
+    events.delete_released()?;
+    Ok(events.close()?)
 }

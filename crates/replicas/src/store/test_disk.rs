@@ -115,11 +115,11 @@ impl TestDisk {
     }
 
     /// Cuts the power after this many further writes, syncs and changes to directories.
-    pub(super) fn fail_after(&self, steps: u64) {
+    pub(crate) fn fail_after(&self, steps: u64) {
         self.0.lock().state.lock().steps_left = Some(steps);
     }
 
-    pub(super) fn is_off(&self) -> bool {
+    pub(crate) fn is_off(&self) -> bool {
         self.0.lock().state.lock().is_off
     }
 

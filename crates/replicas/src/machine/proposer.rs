@@ -1,0 +1,267 @@
+//! The leader's task that turns the requests of its node into batches, and reports them as stored.
+//!
+//! 1. A request is proposed immediately while few batches are pending. Otherwise requests gather into full batches.
+//! 2. Raft refuses proposals while its lease has lapsed, and then accepts later ones. The [sequencer](super::sequencer)
+//!    ignores those, and the proposer repeats all pending batches in order.
+//! 3. The core takes the end of a fetch for the end of all that is stored. So while a fetch is under way, only its
+//!    answer advances the stored position.
+
+use super::entry::{Batch, BatchBuilder, Command, Header, Outcome, Record};
+use super::worker::{Job, Report, TICK_INTERVAL};
+use enroute_broker::{Input, Position};
+use enroute_node::replication::{Fetch, LogRequest, NodePort, to_log};
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc::error::TryRecvError;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
+
+/// The size at which a batch takes no more records.
+pub(super) const BATCH_BYTES: usize = 1 << 20;
+/// A batch that is not full is proposed only while fewer than this many are pending.
+const MAX_PENDING_PARTIAL: usize = 2;
+/// No more requests are taken while this many batches are pending. The core limits the requests that wait.
+const MAX_PENDING: usize = 8;
+/// The delay before refused batches are proposed again.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// An idle leader proposes an empty batch after this time, because retention ages the log by the batches' running time.
+/// After a crash, at most this much running time counts as downtime.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Proposes a command to Raft. The result is its outcome, or `None` if it was refused or its fate is unknown.
+pub(super) type Propose = Arc<dyn Fn(Command) -> BoxFuture<'static, Option<Outcome>> + Send + Sync>;
+
+/// A batch that is not known to be applied.
+struct Pending {
+    batch: Batch,
+    /// The last position in this batch or an earlier one.
+    upto: Position,
+    /// The callers that wait for its files.
+    waiting: Vec<oneshot::Sender<()>>,
+}
+
+/// The channels of a proposer.
+pub(super) struct Channels {
+    pub(super) propose: Propose,
+    pub(super) node: NodePort,
+    pub(super) jobs: UnboundedSender<Job>,
+    /// Closes when another life begins or the worker fails.
+    pub(super) reports: UnboundedReceiver<Report>,
+}
+
+pub(super) struct Proposer {
+    channels: Channels,
+    /// The number of the last batch, and the times at which the life began.
+    base: Header,
+    segment_bytes: u64,
+    /// The records that are not in a batch yet, and the callers that wait for them.
+    open: BatchBuilder,
+    waiting: Vec<oneshot::Sender<()>>,
+    pending: VecDeque<Pending>,
+    last_batch_at: Instant,
+    /// The answers that Raft still owes, each with the number of its batch.
+    proposals: FuturesUnordered<BoxFuture<'static, (u64, Option<Outcome>)>>,
+    retry_at: Option<Instant>,
+    /// The last position that was requested, applied, and reported to the core.
+    appended: Position,
+    applied: Position,
+    reported: Position,
+    is_segment_due: bool,
+    /// The number of fetches that the worker has not answered.
+    fetching: usize,
+    deferred_fetches: Vec<Fetch>,
+    has_node_stopped: bool,
+}
+
+impl Proposer {
+    /// `base` has the life, its first times and the number 0. `stored` is the last position of earlier lives.
+    pub(super) fn new(channels: Channels, base: Header, stored: Position) -> Proposer {
+        Proposer {
+            channels,
+            base,
+            segment_bytes: enroute_log::Settings::default().segment_bytes,
+            open: BatchBuilder::default(),
+            waiting: Vec::new(),
+            pending: VecDeque::new(),
+            last_batch_at: Instant::now(),
+            proposals: FuturesUnordered::new(),
+            retry_at: None,
+            appended: stored,
+            applied: stored,
+            reported: stored,
+            is_segment_due: false,
+            fetching: 0,
+            deferred_fetches: Vec::new(),
+            has_node_stopped: false,
+        }
+    }
+
+    /// Runs until the life is superseded, the worker has failed, or the node has stopped and all is applied.
+    pub(super) async fn run(mut self) {
+        let mut ticks = interval_at(Instant::now() + TICK_INTERVAL, TICK_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while !(self.has_node_stopped && self.pending.is_empty()) {
+            // With a busy pipeline, the next answer from Raft collects the requests, and each one need not wake this task.
+            let takes_requests = !self.has_node_stopped && self.pending.len() < MAX_PENDING_PARTIAL;
+            let retry_at = self.retry_at;
+            tokio::select! {
+                biased;
+                report = self.channels.reports.recv() => match report {
+                    Some(report) => self.on_report(report).await,
+                    None => return,
+                },
+                Some((number, outcome)) = self.proposals.next() => match outcome {
+                    Some(Outcome::Superseded) => return,
+                    outcome => self.on_outcome(number, outcome),
+                },
+                _ = ticks.tick() => self.tick(),
+                // sleep: retry delay
+                () = async { sleep_until(retry_at.unwrap_or_else(Instant::now)).await }, if retry_at.is_some() => {
+                    self.retry_at = None;
+                    for index in 0..self.pending.len() {
+                        self.propose(index);
+                    }
+                }
+                request = self.channels.node.requests.recv(), if takes_requests => match request {
+                    Some(request) => self.on_request(request),
+                    None => self.on_node_stopped(),
+                },
+            }
+            if self.fetching == 0 {
+                self.report_stored(self.applied).await;
+            }
+            self.take_requests();
+        }
+    }
+
+    fn take_requests(&mut self) {
+        while !self.has_node_stopped && self.pending.len() < MAX_PENDING {
+            match self.channels.node.requests.try_recv() {
+                Ok(request) => self.on_request(request),
+                Err(TryRecvError::Disconnected) => self.on_node_stopped(),
+                Err(TryRecvError::Empty) => break,
+            }
+        }
+        if self.open.len() > 0 && self.pending.len() < MAX_PENDING_PARTIAL {
+            self.close_batch();
+        }
+    }
+
+    fn on_request(&mut self, request: LogRequest) {
+        match request {
+            LogRequest::Append { at, entry } => {
+                self.open.push(Record::Append { at: to_log(at), entry: &entry });
+                self.appended = at;
+            }
+            LogRequest::Checkpoint(content) => {
+                if self.open.len() > 0 {
+                    self.close_batch();
+                }
+                let (after, segment_bytes) = (to_log(self.appended), self.segment_bytes);
+                self.open.push(Record::Checkpoint { after, segment_bytes, content: &content });
+                self.close_batch();
+            }
+            LogRequest::Release { upto } => self.open.push(Record::Release { upto: to_log(upto) }),
+            LogRequest::Incarnation(incarnation) => self.open.push(Record::Incarnation(incarnation)),
+            LogRequest::File { name, content, stored } => {
+                self.open.push(Record::File { name, content: content.as_bytes() });
+                self.waiting.extend(stored);
+            }
+            LogRequest::Fetch(fetch) => self.fetch(fetch),
+            LogRequest::Limits(limits) => {
+                self.segment_bytes = limits.log_settings().segment_bytes;
+                let _ = self.channels.jobs.send(Job::Limits(limits));
+            }
+            LogRequest::GapsAppended | LogRequest::Tick => {}
+        }
+        if self.open.len() >= BATCH_BYTES {
+            self.close_batch();
+        }
+    }
+
+    /// The last batch also records the running time.
+    fn on_node_stopped(&mut self) {
+        self.has_node_stopped = true;
+        self.close_batch();
+    }
+
+    fn tick(&mut self) {
+        if self.pending.is_empty() && self.last_batch_at.elapsed() >= IDLE_INTERVAL {
+            self.close_batch();
+        }
+        for fetch in std::mem::take(&mut self.deferred_fetches) {
+            self.fetch(fetch);
+        }
+    }
+
+    fn close_batch(&mut self) {
+        self.base.number += 1;
+        self.last_batch_at = Instant::now();
+        // The leader's own wall clock may be wrong, so the set's clock advances with the monotonic one.
+        let elapsed = self.last_batch_at - self.channels.node.started;
+        let (clock, running) =
+            (self.base.clock.saturating_add(elapsed.as_millis() as u64), self.base.running + elapsed);
+        let batch = self.open.finish(Header { clock, running, ..self.base });
+        self.pending.push_back(Pending { batch, upto: self.appended, waiting: std::mem::take(&mut self.waiting) });
+        if self.retry_at.is_none() {
+            self.propose(self.pending.len() - 1);
+        }
+    }
+
+    fn propose(&mut self, index: usize) {
+        let batch = self.pending[index].batch.clone();
+        let number = batch.header.number;
+        let outcome = (self.channels.propose)(Command::Batch(batch));
+        self.proposals.push(Box::pin(async move { (number, outcome.await) }));
+    }
+
+    fn on_outcome(&mut self, number: u64, outcome: Option<Outcome>) {
+        if let Some(Outcome::AppliedUpto(applied)) = outcome {
+            while let Some(done) = self.pending.pop_front_if(|pending| pending.batch.header.number <= applied) {
+                self.applied = done.upto;
+                for caller in done.waiting {
+                    let _ = caller.send(());
+                }
+            }
+        }
+        if self.pending.front().is_some_and(|pending| pending.batch.header.number <= number) {
+            self.proposals.clear();
+            self.retry_at = Some(Instant::now() + RETRY_DELAY);
+        }
+    }
+
+    fn fetch(&mut self, fetch: Fetch) {
+        self.fetching += 1;
+        // If the worker has ended, the next turn notices that its reports have too.
+        let _ = self.channels.jobs.send(Job::Fetch { life: self.base.life, fetch });
+    }
+
+    async fn on_report(&mut self, report: Report) {
+        match report {
+            Report::Fetched { read, fetched, newest } => {
+                self.fetching -= 1;
+                self.report_stored(newest).await;
+                self.channels.node.send(Input::Fetched { read, fetched }).await;
+            }
+            Report::FetchDeferred(fetch) => {
+                self.fetching -= 1;
+                self.deferred_fetches.push(fetch);
+            }
+            Report::SegmentDue => self.is_segment_due = true,
+            Report::RetentionDue(due) => self.channels.node.send_retention_due(due).await,
+        }
+    }
+
+    async fn report_stored(&mut self, upto: Position) {
+        if upto > self.reported || self.is_segment_due {
+            self.reported = self.reported.max(upto);
+            let is_full = std::mem::take(&mut self.is_segment_due);
+            self.channels.node.send(Input::Stored { upto: self.reported, is_full }).await;
+        }
+    }
+}

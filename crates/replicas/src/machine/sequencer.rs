@@ -1,0 +1,47 @@
+//! Decides which committed entries take effect. This needs no disk, so a receipt does not wait for the event log.
+
+use super::entry::{Command, Outcome};
+use crate::types::{Entry, SnapshotMeta, StoredMembership};
+use openraft::EntryPayload;
+
+/// The current life, and the number of its last applied batch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Progress {
+    /// The index of the Raft entry that began the life, or `None` before the first one.
+    pub(super) life: Option<u64>,
+    pub(super) number: u64,
+}
+
+/// The part of the state machine that Raft sees.
+#[derive(Clone, Debug)]
+pub(super) struct Sequencer {
+    pub(super) meta: SnapshotMeta,
+    pub(super) progress: Progress,
+}
+
+impl Sequencer {
+    /// Returns the outcome of an entry, and its command if that takes effect.
+    pub(super) fn admit(&mut self, entry: Entry) -> (Outcome, Option<Command>) {
+        self.meta.last_log_id = Some(entry.log_id);
+        match entry.payload {
+            EntryPayload::Blank => (Outcome::Internal, None),
+            EntryPayload::Membership(membership) => {
+                self.meta.last_membership = StoredMembership::new(Some(entry.log_id), membership);
+                (Outcome::Internal, None)
+            }
+            EntryPayload::Normal(begin @ Command::Begin { .. }) => {
+                let life = entry.log_id.index;
+                self.progress = Progress { life: Some(life), number: 0 };
+                (Outcome::Begun { life }, Some(begin))
+            }
+            EntryPayload::Normal(Command::Batch(batch)) if Some(batch.header.life) != self.progress.life => {
+                (Outcome::Superseded, None)
+            }
+            EntryPayload::Normal(Command::Batch(batch)) => {
+                let is_next = batch.header.number == self.progress.number + 1;
+                self.progress.number += u64::from(is_next);
+                (Outcome::AppliedUpto(self.progress.number), is_next.then_some(Command::Batch(batch)))
+            }
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! The thread that owns the [`EventLog`]. It handles its jobs in order, so a fetch sees every entry that was applied
+//! before it.
+
+use super::entry::Command;
+use super::event_log::EventLog;
+use super::sequencer::Sequencer;
+use crate::Error;
+use crate::store::{SnapshotFiles, StateFiles};
+use bytes::Bytes;
+use enroute_broker::{Fetched, Position, Recovered};
+use enroute_log::Error as LogError;
+use enroute_node::replication::{Due, Fetch, Limits, from_log};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
+use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+/// The longest time for which applied entries stay uncommitted. The Raft log has them meanwhile.
+const COMMIT_DELAY: Duration = Duration::from_millis(100);
+/// The interval at which retention is applied, and a full disk is tried again.
+pub(super) const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// A snapshot is due after this many commands without a checkpoint, which bounds the Raft log of a quiet set.
+const COMMANDS_PER_SNAPSHOT: u64 = 65_536;
+/// A snapshot is due after this many bytes of commands, which need not all go into the event log.
+const BYTES_PER_SNAPSHOT: usize = 128 << 20;
+/// `ENFILE` and `EMFILE`, which have these numbers on Linux, macOS and the BSDs.
+const OUT_OF_DESCRIPTORS: [i32; 2] = [23, 24];
+
+/// A request to the worker. If the worker fails, it drops the job's sender.
+pub(super) enum Job {
+    /// The permit stands for the command's memory.
+    Apply(Command, OwnedSemaphorePermit),
+    /// Recovers the state for a life that has just begun, and sends it the reports from now on.
+    Lead {
+        life: u64,
+        reports: UnboundedSender<Report>,
+        started: oneshot::Sender<LifeStart>,
+    },
+    Limits(Limits),
+    Fetch {
+        life: u64,
+        fetch: Fetch,
+    },
+    Snapshot(Sequencer, oneshot::Sender<SnapshotFiles>),
+    Install(SnapshotFiles, oneshot::Sender<Sequencer>),
+    #[cfg(test)]
+    Reader(oneshot::Sender<enroute_log::Reader>),
+}
+
+/// The state with which a life begins.
+pub(super) struct LifeStart {
+    pub(super) incarnation: u64,
+    pub(super) clock: u64,
+    pub(super) recovered: Recovered,
+    pub(super) files: BTreeMap<String, Bytes>,
+}
+
+/// A message from the worker to the proposer.
+pub(super) enum Report {
+    /// The answer to a fetch, which has seen the log up to `newest`.
+    Fetched {
+        read: u64,
+        fetched: Fetched,
+        newest: Position,
+    },
+    /// The fetch has failed for lack of resources, and can be repeated.
+    FetchDeferred(Fetch),
+    /// The last segment needs a checkpoint. This is sent once for each segment.
+    SegmentDue,
+    RetentionDue(Due),
+}
+
+/// The life that this replica leads.
+struct Leading {
+    life: u64,
+    reports: UnboundedSender<Report>,
+    /// `None` until the node has started.
+    limits: Option<Limits>,
+    has_asked_for_checkpoint: bool,
+    /// The last request to release a segment.
+    due: Option<Due>,
+}
+
+pub(super) struct Worker {
+    store: StateFiles,
+    events: EventLog,
+    leading: Option<Leading>,
+    /// The number and the size of the commands since the last snapshot.
+    since_snapshot: (u64, usize),
+    is_snapshot_due: bool,
+    snapshot_due: Arc<Notify>,
+    closing: CancellationToken,
+}
+
+impl Worker {
+    pub(super) fn new(store: StateFiles, events: EventLog, due: Arc<Notify>, closing: CancellationToken) -> Worker {
+        Worker {
+            store,
+            events,
+            leading: None,
+            since_snapshot: (0, 0),
+            is_snapshot_due: false,
+            snapshot_due: due,
+            closing,
+        }
+    }
+
+    /// Runs until the machine is closed or dropped, or until the log fails. A failure is reported to the store.
+    pub(super) async fn run(self, mut jobs: UnboundedReceiver<Job>) {
+        let (store, closing) = (self.store.clone(), self.closing.clone());
+        match self.serve(&mut jobs).await {
+            Ok(()) => {}
+            // The Raft log has the entries that are not committed.
+            Err(error) if closing.is_cancelled() && is_full(&error) => {}
+            Err(error) => store.report(&error),
+        }
+    }
+
+    async fn serve(mut self, jobs: &mut UnboundedReceiver<Job>) -> Result<(), Error> {
+        let (closing, mut next_tick, mut next_commit) = (self.closing.clone(), Instant::now() + TICK_INTERVAL, None);
+        loop {
+            let wake_at = next_commit.unwrap_or(next_tick).min(next_tick);
+            while jobs.is_empty() && Instant::now() < wake_at && self.events.log.rebuild_summaries() {}
+            let job = tokio::select! {
+                biased;
+                job = jobs.recv() => match job {
+                    Some(job) => Some(job),
+                    None => break,
+                },
+                () = closing.cancelled() => break,
+                () = sleep_until(wake_at) => None, // sleep: until the next commit or tick
+            };
+            match job {
+                Some(Job::Install(snapshot, installed)) => {
+                    // The store replaces the files of the log, which must not be open meanwhile.
+                    drop(self.events);
+                    self.store.install(snapshot)?;
+                    let (events, sequencer) = EventLog::open(self.store.clone())?;
+                    self = Worker::new(self.store, events, self.snapshot_due, self.closing);
+                    let _ = installed.send(sequencer);
+                }
+                Some(job) => self.handle(job).await?,
+                None => {}
+            }
+            let now = Instant::now();
+            if next_commit.is_some_and(|at| at <= now) {
+                self.commit().await?;
+            }
+            let is_uncommitted = self.events.log.uncommitted_bytes() > 0;
+            next_commit = is_uncommitted.then(|| next_commit.filter(|at| *at > now).unwrap_or(now + COMMIT_DELAY));
+            if next_tick <= now {
+                next_tick = now + TICK_INTERVAL;
+                self.tick().await?;
+            }
+            self.report_limits();
+        }
+        Ok(self.events.close()?)
+    }
+
+    async fn handle(&mut self, job: Job) -> Result<(), Error> {
+        match job {
+            Job::Apply(command, _memory) => self.apply(&command).await?,
+            Job::Lead { life, reports, started } => {
+                self.commit().await?;
+                let EventLog { incarnation, times, files, .. } = &self.events;
+                let (recovered, files) = (self.events.recover()?, files.clone());
+                let _ = started.send(LifeStart { incarnation: *incarnation, clock: times.clock, recovered, files });
+                self.leading =
+                    Some(Leading { life, reports, limits: None, has_asked_for_checkpoint: false, due: None });
+            }
+            Job::Limits(limits) => {
+                self.events.set_segment_bytes(limits.log_settings().segment_bytes);
+                if let Some(leading) = &mut self.leading {
+                    leading.limits = Some(limits);
+                }
+            }
+            Job::Fetch { life, fetch } => {
+                self.commit().await?;
+                // An earlier life must not take its successor's positions for proof that its own are stored.
+                let Some(Leading { reports, .. }) = self.leading.as_ref().filter(|leading| leading.life == life) else {
+                    return Ok(());
+                };
+                let newest = from_log(self.events.log.newest());
+                let _ = reports.send(match fetch.read_from(&mut self.events.log) {
+                    Ok(fetched) => Report::Fetched { read: fetch.read, fetched, newest },
+                    Err(LogError::Io { source, .. }) if is_transient(&source) => Report::FetchDeferred(fetch),
+                    Err(LogError::Io { path, source, .. }) if source.kind() == ErrorKind::NotFound => {
+                        return Err(Error::damaged(&path, "the segment is missing"));
+                    }
+                    // The other replicas have these entries, so they are not a gap.
+                    Err(error) => return Err(error.into()),
+                });
+            }
+            Job::Snapshot(sequencer, saved) => {
+                self.commit().await?;
+                let snapshot = self.with_room(|events| events.save_snapshot(&sequencer)).await?;
+                (self.since_snapshot, self.is_snapshot_due) = ((0, 0), false);
+                let _ = saved.send(snapshot);
+                self.delete_released().await?;
+            }
+            #[cfg(test)]
+            Job::Reader(reader) => {
+                self.commit().await?;
+                let _ = reader.send(self.events.log.reader());
+            }
+            Job::Install(..) => unreachable!("the caller replaces the whole worker"),
+        }
+        Ok(())
+    }
+
+    async fn apply(&mut self, command: &Command) -> Result<(), Error> {
+        if matches!(command, Command::Begin { .. }) {
+            // Closing the reports ends the previous life.
+            self.leading = None;
+        }
+        let released = self.events.released;
+        let is_checkpoint = self.with_room(|events| Ok(events.apply(command)?)).await?;
+        if is_checkpoint && let Some(leading) = &mut self.leading {
+            leading.has_asked_for_checkpoint = false;
+        }
+        let (commands, bytes) = &mut self.since_snapshot;
+        (*commands, *bytes) = (*commands + 1, *bytes + command.size());
+        if is_checkpoint || *commands >= COMMANDS_PER_SNAPSHOT || *bytes >= BYTES_PER_SNAPSHOT {
+            if !self.is_snapshot_due {
+                self.snapshot_due.notify_one();
+            }
+            self.is_snapshot_due = true;
+        }
+        if self.events.released != released {
+            self.delete_released().await?;
+        }
+        Ok(())
+    }
+
+    async fn commit(&mut self) -> Result<(), Error> {
+        self.with_room(|events| Ok(events.commit()?)).await
+    }
+
+    async fn delete_released(&mut self) -> Result<bool, Error> {
+        self.with_room(EventLog::delete_released).await
+    }
+
+    /// Repeats a step until the disk has room for it. Committed entries must not be skipped, so all other jobs wait.
+    async fn with_room<T>(&mut self, mut step: impl FnMut(&mut EventLog) -> Result<T, Error>) -> Result<T, Error> {
+        let mut was_full = false;
+        loop {
+            match step(&mut self.events) {
+                Err(error) if is_full(&error) && !self.closing.is_cancelled() => {}
+                result => {
+                    if was_full {
+                        self.store.set_full(false);
+                    }
+                    return result;
+                }
+            }
+            was_full = true;
+            self.store.set_full(true);
+            // If this fails too, the attempt after the disk has room again reports why.
+            let _ = self.events.delete_released();
+            self.events.log.remove_spare();
+            self.closing.run_until_cancelled(sleep(TICK_INTERVAL)).await; // sleep: retry delay
+        }
+    }
+
+    async fn tick(&mut self) -> Result<(), Error> {
+        self.delete_released().await?;
+        // The spare file would keep expired events on the disk.
+        self.events.log.remove_spare();
+        if let Some(error) = self.events.log.take_summary_error() {
+            tracing::warn!(%error, "a segment has no summaries, so filtered replays of it are slower");
+        }
+        // Raft ignores a request for a snapshot while it builds an earlier one.
+        if self.is_snapshot_due {
+            self.snapshot_due.notify_one();
+        }
+        self.leading.take_if(|leading| leading.reports.is_closed());
+        if let Some(leading) = &mut self.leading {
+            leading.due = None;
+        }
+        Ok(())
+    }
+
+    /// Asks the leader's core for a checkpoint, and to release the oldest segment, if the log exceeds a limit.
+    fn report_limits(&mut self) {
+        let Some(leading) = &mut self.leading else { return };
+        let Some(limits) = leading.limits else { return };
+        let EventLog { log, times, released, .. } = &self.events;
+        if !leading.has_asked_for_checkpoint && limits.is_segment_due(log, times.running) {
+            leading.has_asked_for_checkpoint = true;
+            let _ = leading.reports.send(Report::SegmentDue);
+        }
+        // A released segment stays while a snapshot needs it.
+        let due = limits.due(log, times.running).filter(|due| due.upto > from_log(*released));
+        if std::mem::replace(&mut leading.due, due) != due
+            && let Some(due) = due
+        {
+            let _ = leading.reports.send(Report::RetentionDue(due));
+        }
+    }
+}
+
+fn is_full(error: &Error) -> bool {
+    matches!(error, Error::Io { source, .. } if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
+}
+
+fn is_transient(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::OutOfMemory
+        || error.raw_os_error().is_some_and(|code| OUT_OF_DESCRIPTORS.contains(&code))
+}
