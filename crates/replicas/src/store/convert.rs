@@ -7,6 +7,7 @@ use super::directory::{Identity, KEY, Phase, ROOT, read_key, write_key};
 use super::state::{MANIFEST, STATE, log_files};
 use super::{Contents, Directory, Disk, Manifest, RaftLog, StateFiles, Store, encoding, is_replica};
 use crate::{Error, machine};
+use enroute_log::Settings;
 use enroute_node::{Keypair, PeerId};
 use std::io::ErrorKind;
 use std::path::Path;
@@ -156,7 +157,11 @@ impl Directory {
             return Err(Error::refused(&self.path, "this replica has not received any data", "use another replica"));
         }
         Identity { phase: Phase::Detaching, ..*identity }.write(&self.disk, &self.root)?;
-        machine::replay(&store.files, store.raft.entries_from(applied.map_or(0, |id| id.index + 1)))
+        let before = store.files.open_log(Settings::default())?.1;
+        machine::replay(&store.files, store.raft.entries_from(applied.map_or(0, |id| id.index + 1)))?;
+        // The event log can be ahead of the Raft log, and its running time must not go back.
+        let (log, after, _) = store.files.open_log(Settings::default())?;
+        Ok(log.close(after.clock.max(before.clock), after.running.max(before.running))?)
     }
 
     fn write_contents(&self, contents: &Contents) -> Result<(), Error> {
