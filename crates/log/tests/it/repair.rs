@@ -179,3 +179,27 @@ fn time_and_downtime_survive_runs_without_commits() {
     let (_, recovered, opening) = example.files.open(SETTINGS).unwrap();
     assert_eq!((recovered.clock, recovered.running, opening.downtime), (9_000, 4 * second, Duration::ZERO));
 }
+
+#[test]
+fn batches_of_one_commit_keep_their_times_and_are_lost_one_by_one() {
+    let dir = Directory::new();
+    let files = LogFiles::new(dir.join("log"), dir.join("log.state"));
+    let (mut log, ..) = files.open(Settings { segment_bytes: 4_096 }).unwrap();
+    for number in 1..=3 {
+        log.append(at(1, number), b"entry").unwrap();
+        log.end_batch(100 + number, Duration::from_secs(number));
+    }
+    log.commit(0, Duration::ZERO).unwrap();
+    let found = log.read(enroute_log::After::Ran(Duration::from_secs(2)), usize::MAX).unwrap();
+    assert_eq!(found.entries.iter().map(|entry| entry.clock).collect::<Vec<_>>(), [102, 103]);
+
+    let (extent, path) = (log.last_extent(), files.segment_path(1));
+    log.reader().verify(&extent).unwrap();
+    let mut bytes = std::fs::read(&path).unwrap();
+    // The first byte of the first write, after the segment's header.
+    bytes[68] ^= 1;
+    std::fs::write(&path, bytes).unwrap();
+    assert!(log.reader().verify(&extent).is_err());
+    let losses = files.check().unwrap().losses;
+    assert_eq!(losses.iter().map(|loss| loss.until).collect::<Vec<_>>(), [Some(at(1, 1))]);
+}

@@ -181,6 +181,10 @@ impl StateFiles {
         encoding::write_file(self.disk(), &self.dir().join(MANIFEST), &*manifest)?;
         self.0.current.lock().manifest = manifest.clone();
         self.0.raft.begin_segment();
+        // This replica follows the log again, so the segments of a broken transfer are of no use.
+        if let Some(_idle) = Some(self.0.receiver.lock()).filter(|receiver| Arc::strong_count(receiver) == 1) {
+            self.disk().remove(&self.0.root.join(STAGING))?;
+        }
         Ok(SnapshotFiles::local(self, manifest))
     }
 

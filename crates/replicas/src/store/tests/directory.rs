@@ -57,7 +57,7 @@ fn life_with_event(index: u64, number: u64) -> [Entry; 2] {
 /// A founder with 25 events in its log, and one more in entries that it has not applied.
 async fn founder() -> (TestDisk, Store) {
     let disk = disk_with(&broker(25, true));
-    convert(&disk.path(), SET).unwrap();
+    lock(&disk).unwrap().convert(SET).unwrap();
     let store = open(&disk).unwrap();
     append(&store, life_with_event(0, 26)).await.unwrap();
     (disk, store)
@@ -207,6 +207,17 @@ async fn format_1_does_not_change() {
     let mut stored = ["identity", "state/manifest"].map(|name| std::fs::read(root.join(name)).unwrap()).to_vec();
     stored.extend(log.reader().entries(After::Position(Position::default())).map(|it| it.unwrap().bytes.to_vec()));
     stored.push(found.checkpoint);
-    let expected = ["GOLDEN"];
+    let expected = [
+        "454e52542d52455001000000bc0a0a6707fb2c0101e9c5b0e6",
+        "454e52542d52455001000000bc0a0a67010201010102010001010101010178000501076d\
+         656d62657273016d017301000000004401010127b8e1f7",
+        "01020101",
+        "000201000201010101010178",
+        "0002010100",
+        "00020102010009",
+        "0201020101",
+        "03020100",
+        "01020101010201000102010101010301",
+    ];
     assert_eq!(stored.iter().map(|bytes| HEXLOWER.encode(bytes)).collect::<Vec<_>>(), expected);
 }

@@ -197,8 +197,9 @@ async fn purging_keeps_entries_behind_the_snapshot_until_their_events_are_delete
 
 #[tokio::test]
 async fn the_real_disk_stores_on_its_own_thread() {
-    let place = TestDisk::new(0);
-    let directory = Directory::lock(Disk::real(), &place.path()).unwrap();
+    let path = std::env::temp_dir().join(format!("enroute-real-disk-{}", std::process::id()));
+    let _ = std::fs::remove_dir_all(&path);
+    let directory = Directory::lock(Disk::real(), &path).unwrap();
     let store = directory.open(SET, &key()).unwrap();
     store.raft.clone().save_vote(&vote(2)).await.unwrap();
     append(&store, (0..10).map(|index| entry(2, index, 300_000))).await.unwrap();
@@ -208,4 +209,5 @@ async fn the_real_disk_stores_on_its_own_thread() {
     let reopened = directory.open(SET, &key()).unwrap();
     assert_eq!((reopened.id, Model::of(&reopened).await), (store.id, stored));
     reopened.close().await;
+    std::fs::remove_dir_all(path).unwrap();
 }

@@ -77,6 +77,18 @@ async fn wrong_chunks_are_refused_and_do_not_count_as_damage() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn transfers_that_are_not_installed_leave_no_files() {
+    let (one, other) = (TestDisk::new(0), TestDisk::new(1));
+    let (outgoing, (follower, log)) = (send(&replica(&one, 25, 1).0), replica(&other, 5, 1));
+    let mut staging = follower.files.receive(outgoing.offer().clone()).unwrap();
+    copy(&outgoing, &mut staging, usize::MAX).unwrap();
+    drop(staging.finish().unwrap());
+    copy(&outgoing, &mut follower.files.receive(outgoing.offer().clone()).unwrap(), 1).unwrap();
+    snapshot(&follower, &log, 6).unwrap();
+    assert!(!other.path().join("replica/staged").exists() && !other.path().join("replica/staging").exists());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_sender_finds_its_own_damage() {
     let disk = TestDisk::new(0);
     let (leader, _log) = replica(&disk, 15, 1);
