@@ -18,6 +18,7 @@
 
 mod copies;
 pub(crate) mod durable;
+pub(crate) mod fencing;
 mod fresh;
 pub(crate) mod groups;
 pub mod history;
@@ -154,6 +155,7 @@ pub(crate) struct Oracle {
     indices: BTreeMap<BrokerId, usize>,
     /// The crashed brokers, with the time of the crash.
     pub(crate) down: BTreeMap<BrokerId, Time>,
+    pub(crate) failovers: BTreeMap<usize, fencing::CalmFailover>,
     /// The number of brokers that have stopped because their identity is in use.
     pub(crate) in_use: u64,
     /// Whether a message was forged, after which brokers may report impersonation.

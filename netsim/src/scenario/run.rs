@@ -2,7 +2,7 @@
 
 use crate::scenario::script::DEFAULT_SETTLE_TIMEOUT;
 use crate::scenario::setup::network;
-use crate::{Moment, Report, Scenario, ScenarioError, Script, World};
+use crate::{Moment, Report, Scenario, ScenarioError, Script, Step, StepExt, World};
 
 /// A scenario that is ready to run.
 pub struct Run {
@@ -21,6 +21,11 @@ impl Run {
         let settings = network(&scenario, seed)?;
         let script = Script::over(&scenario, &settings)?;
         let mut world = World::new(settings);
+        for step in scenario.steps.iter().filter_map(Step::extension) {
+            if let StepExt::FailOver { broker, .. } = step {
+                world.hosts[script.names.broker(&broker)?].is_replicated = true;
+            }
+        }
         if scenario.publish_on_answers {
             world.publish_on_answers();
         }

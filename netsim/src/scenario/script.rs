@@ -4,6 +4,7 @@ use super::error::ensure;
 use crate::scenario::playback::Playback;
 use crate::scenario::population::Zipf;
 use crate::scenario::setup::{ClientSpec, initial_clients, network};
+use crate::world::failover::Failover;
 use crate::world::storage::backup::MAX_CLOCK_OFFSET_S;
 use crate::world::storage::retention::Retention;
 use crate::{
@@ -21,6 +22,9 @@ pub(crate) const DEFAULT_SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longer than any simulation, and short enough to add to a virtual time.
 const MAX_REPLAY_AGE: Duration = Duration::from_secs(100 * 365 * 86_400);
 
+/// The longest phase of a failover.
+const MAX_FAILOVER_MS: u64 = 3_600_000;
+
 /// The names of the steps that `later` accepts.
 const DEFERRABLE_STEPS: &str = "cut, heal, heal-all, slow, stall, flap, partition, crash, restart, restart-all, fill-disk, fail-disk, \
                      dial-again, lie";
@@ -37,6 +41,7 @@ pub struct Script {
     initial_clients: Vec<ClientSpec>,
     pub(crate) clients: usize,
     links: usize,
+    is_signed: bool,
     /// The brokers that `restart-all` starts.
     starters: Vec<usize>,
     /// The populations, with their topics if they have any.
@@ -68,6 +73,7 @@ impl Script {
             clients: initial_clients.len(),
             initial_clients,
             links: settings.pairs().count(),
+            is_signed: settings.signed,
             starters: (0..settings.brokers.len()).filter(|broker| !settings.clones.contains_key(broker)).collect(),
             populations: populations.collect(),
             traffic: traffic(),
@@ -238,8 +244,16 @@ impl Script {
             StepExt::DamageLog { damage, .. } => simulator_only(move |world| world.damage_log(broker, damage)),
             StepExt::SetClock { offset_s, .. } => {
                 let limit = MAX_CLOCK_OFFSET_S;
-                ensure(offset_s.unsigned_abs() <= limit, format!("offset_s must be between -{limit} and {limit}"))?;
+                let message = format!("offset_s must be between -{limit} and {limit}, unless the scenario is signed");
+                ensure(self.is_signed || offset_s.unsigned_abs() <= limit, message)?;
                 simulator_only(move |world| world.set_clock(broker, offset_s))
+            }
+            StepExt::FailOver { election_ms, frozen_ms, runs_ms, .. } => {
+                let times = [election_ms, frozen_ms, runs_ms];
+                let message = format!("election_ms, frozen_ms and runs_ms must not exceed {MAX_FAILOVER_MS}");
+                ensure(times.iter().all(|ms| *ms <= MAX_FAILOVER_MS), message)?;
+                let [election, frozen, runs] = times.map(Duration::from_millis);
+                simulator_only(move |world| world.fail_over(broker, Failover { election, frozen, runs }))
             }
         })
     }

@@ -14,7 +14,7 @@ use std::num::NonZeroUsize;
 const CARRIER: &str = "\0extension";
 
 /// The names of the extension steps in a scenario file.
-pub(crate) const NAMES: [&str; 14] = [
+pub(crate) const NAMES: [&str; 15] = [
     "produce",
     "subscribe-since",
     "change-filter",
@@ -29,6 +29,7 @@ pub(crate) const NAMES: [&str; 14] = [
     "seek",
     "measure-links",
     "check-links",
+    "fail-over",
 ];
 
 /// The extension of [`Step`]. Convert it with [`Step::from`] and [`Step::extension`].
@@ -149,7 +150,8 @@ pub enum StepExt {
     SetClock {
         /// The broker.
         broker: String,
-        /// The difference from the true time in seconds, at most 12 hours. It is negative for a clock that is behind.
+        /// The difference from the true time in seconds, at most 12 hours unless the scenario is `signed`. It is
+        /// negative for a clock that is behind.
         offset_s: i32,
     },
     /// Moves a durable subscription, like `enroute durable seek --force`. Its consumers attach again afterwards.
@@ -171,6 +173,30 @@ pub enum StepExt {
     /// Stops measuring, and checks the bytes and the time that the deliveries took on links with a limited bandwidth.
     #[non_exhaustive]
     CheckLinks {},
+    /// Replaces the leader of a replicated broker. A successor recovers from the committed part of the log, while the
+    /// old leader runs on with its links and can commit nothing. The broker is replicated for the whole scenario.
+    #[non_exhaustive]
+    FailOver {
+        /// The broker.
+        broker: String,
+        /// The time until the successor starts, in milliseconds. Default: 500.
+        #[serde(default = "default_election_ms")]
+        election_ms: u64,
+        /// The time for which the old leader is frozen first, in milliseconds. Default: 0.
+        #[serde(default)]
+        frozen_ms: u64,
+        /// The time for which it then runs, in milliseconds. With 0 it is killed. Default: 2,000.
+        #[serde(default = "default_runs_ms")]
+        runs_ms: u64,
+    },
+}
+
+fn default_election_ms() -> u64 {
+    500
+}
+
+fn default_runs_ms() -> u64 {
+    2_000
 }
 
 /// The position that a seek moves a durable subscription to.
@@ -224,6 +250,7 @@ impl StepExt {
             | StepExt::Backup { broker, .. }
             | StepExt::Restore { broker, .. }
             | StepExt::DamageLog { broker, .. }
+            | StepExt::FailOver { broker, .. }
             | StepExt::SetClock { broker, .. } => Some(broker),
             _ => None,
         }

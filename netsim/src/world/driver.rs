@@ -9,7 +9,7 @@ use crate::world::network::link::{Channel, Connection, End, EndState, Transmissi
 use crate::world::storage::DiskRequest;
 use crate::{Random, World};
 use enroute_broker::{
-    ClientId, CloseReason, EventFrame, LeafMessage, LinkId, Message, Notice, Output, OutputExt, Time,
+    ClientId, CloseReason, EventFrame, Input, LeafMessage, LinkId, Message, Notice, Output, OutputExt, Time,
 };
 use rand::RngExt;
 
@@ -118,6 +118,11 @@ impl World {
             }
             Output::Reply { client, request, reply } => self.on_reply(client, request, reply),
             Output::CloseLink { link, reason } => self.close(host, link, reason),
+            Output::StoreIncarnation(incarnation)
+                if self.hosts[host].core.as_ref().is_some_and(|core| core.incarnation() < incarnation) =>
+            {
+                self.hosts[host].reserved_incarnation = incarnation;
+            }
             Output::StoreIncarnation(incarnation) => {
                 let left = self.hosts[host].incarnation;
                 self.hosts[host].superseded.insert(left);
@@ -187,6 +192,7 @@ impl World {
         }
         let bytes = enroute_wire::message_size(&message) as u64;
         self.metrics.count_control(self.now, self.net.connections[&number].edge, &message, bytes);
+        self.send_to_deposed(link, |link| Input::Message { link, message: message.clone() });
         let idle = is_lease(&message);
         let parcel = Outgoing { number, side, channel: Channel::Control, idle, bytes, leaves: self.now };
         self.pass(parcel, |end, transmission| end.control.send(message, transmission));
@@ -211,6 +217,7 @@ impl World {
             self.metrics.links[edge].dropped += 1;
             return self.lose_event(edge, side, &frame);
         }
+        self.send_to_deposed(link, |link| Input::Event { link, frame: frame.clone() });
         self.metrics.count_event(self.now, edge, side, bytes);
         let parcel = Outgoing { number, side, channel: Channel::Events, idle: false, bytes, leaves };
         self.pass(parcel, |end, transmission| end.events.send(frame, transmission));

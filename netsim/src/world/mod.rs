@@ -8,6 +8,7 @@ pub(crate) mod clients;
 pub(crate) mod convergence;
 pub(crate) mod cpu;
 pub(crate) mod driver;
+pub(crate) mod failover;
 pub(crate) mod network;
 pub(crate) mod restrictions;
 mod scheduler;
@@ -23,6 +24,7 @@ use clients::Clients;
 use clients::probes::Probes;
 use cpu::Cpu;
 use enroute_broker::{Broker, BrokerId, Config, EventId, Input, InputExt, Output, OutputExt, Status, Time};
+use failover::Deposed;
 use network::Network;
 use network::leaf::Uplinks;
 use network::link::{Channel, Connection, EndState, draw};
@@ -87,6 +89,9 @@ pub(crate) struct Host {
     /// Whether it has ever started below an earlier incarnation, so that it meets its own records.
     pub(crate) has_regressed: bool,
     pub(crate) start_nonce: u64,
+    pub(crate) is_replicated: bool,
+    /// The highest incarnation that it has stored before a jump, which may never have happened.
+    pub(crate) reserved_incarnation: u64,
     /// The number of dials since the start.
     pub(crate) dials: u64,
     /// The links whose initial dial has no outcome yet.
@@ -125,6 +130,8 @@ pub struct World {
     pub(crate) now: Time,
     scheduler: Scheduler,
     pub(crate) hosts: Vec<Host>,
+    /// The leaders of replicated brokers that still run beside their successors.
+    pub(crate) deposed: BTreeMap<u64, Deposed>,
     pub(crate) net: Network,
     pub(crate) clients: Clients,
     pub(crate) oracle: Oracle,
@@ -166,6 +173,8 @@ impl Host {
             used_incarnations: BTreeSet::new(),
             has_regressed: false,
             start_nonce: 0,
+            is_replicated: false,
+            reserved_incarnation: 0,
             dials: 0,
             untried: BTreeSet::new(),
             disk: Disk::new(settings.seed, place, settings.log_parts),
@@ -200,6 +209,7 @@ impl World {
             now: Time(0),
             scheduler: Scheduler::default(),
             hosts,
+            deposed: BTreeMap::new(),
             metrics: Metrics::new(net.edges.len()),
             net,
             clients: Clients::default(),

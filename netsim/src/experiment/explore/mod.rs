@@ -1,6 +1,7 @@
 //! Runs two random schedules per seed, one with faults and one on slow links, and shrinks those that fail.
 
 mod durable;
+mod failovers;
 mod groups;
 mod operations;
 mod races;

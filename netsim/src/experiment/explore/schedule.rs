@@ -3,6 +3,7 @@
 //! Everything is drawn from the seed in advance, so a schedule can be shrunk step by step. Steps need not apply:
 //! healing an intact link does nothing.
 
+use super::failovers::Failovers;
 use super::operations::Operations;
 use crate::{
     ClientPlan, Dial, LeafPlan, Leaves, LinkSettings, Random, Scenario, ScenarioError, Shape, Step, Times, Topology,
@@ -145,6 +146,7 @@ pub(super) struct ScheduleBuilder {
     has_liars: bool,
     lies: Random,
     pub(super) operations: Operations,
+    pub(super) failovers: Failovers,
     /// The filters of the durable subscriptions so far, by broker and name.
     pub(super) durable_filters: BTreeMap<(String, &'static str), String>,
 }
@@ -194,6 +196,7 @@ impl ScheduleBuilder {
             has_liars: lies.random_bool(0.3),
             lies,
             operations: Operations::new(seed),
+            failovers: Failovers::new(seed),
             durable_filters: BTreeMap::new(),
             reliable: [0, 20, 100][modes.random_range(0..3)],
             modes,
@@ -267,7 +270,7 @@ impl ScheduleBuilder {
 
     /// Lets the network converge as it is, even if partitioned. With leaves, it is repaired first, because the events
     /// that an offline leaf buffers would outlast the convergence.
-    fn settle_between(&mut self) {
+    pub(super) fn settle_between(&mut self) {
         if self.core < self.brokers.len() {
             self.steps.extend([Step::HealAll, Step::RestartAll]);
         }
@@ -317,6 +320,7 @@ impl ScheduleBuilder {
         self.ask();
         self.lie();
         self.operate();
+        self.fail_over();
         if self.random.random_ratio(1, RACE_RATIO) {
             return self.race();
         }

@@ -245,6 +245,16 @@ impl DurableOracle {
         self.subscriptions.get(place).filter(|it| it.answered.is_some()).map(|it| &it.filter)
     }
 
+    /// The moment at which a subscription was confirmed with its current filter.
+    pub(crate) fn confirmed_at(&self, place: &DurableId) -> Option<u64> {
+        self.subscriptions.get(place)?.answered
+    }
+
+    /// Whether a subscription has been asked for, and its deletion has not been confirmed.
+    pub(crate) fn may_exist(&self, place: &DurableId) -> bool {
+        self.subscriptions.contains_key(place) || self.ending.contains(place)
+    }
+
     /// A waiting event that a new filter would discard: it is in the broker's log, and no consumer has acknowledged it.
     pub(crate) fn discarded_by(
         &self,

@@ -142,7 +142,8 @@ impl World {
     /// Looks up the home of a durable subscription among the other brokers.
     pub fn find_durable(&mut self, client: usize, name: &str) -> Option<Ticket> {
         let name: Arc<str> = name.into();
-        let answer = PendingRequest::Home { client, name: name.clone(), calm_at: self.oracle.calm.then_some(self.now) };
+        let (calm_at, asked) = (self.oracle.calm.then_some(self.now), self.oracle.history.moment());
+        let answer = PendingRequest::Home { client, name: name.clone(), calm_at, asked };
         self.ask(client, answer, Command::FindDurable { name })
     }
 

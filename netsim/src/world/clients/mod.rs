@@ -103,6 +103,8 @@ pub(crate) enum PendingRequest {
         client: usize,
         name: Arc<str>,
         calm_at: Option<Time>,
+        /// The oracle's moment of the request.
+        asked: u64,
     },
     /// A client joins a group.
     Member(Member),
@@ -164,6 +166,12 @@ impl Clients {
     /// The client of an open connection.
     pub(crate) fn of(&self, session: ClientId) -> Option<usize> {
         self.sessions.get(&session).copied()
+    }
+
+    /// Allocates the id of a connection.
+    pub(crate) fn new_connection(&mut self) -> ClientId {
+        self.last_session += 1;
+        ClientId(self.last_session)
     }
 
     /// The broker of each client.
@@ -237,8 +245,7 @@ impl World {
         if self.clients[client].away {
             return;
         }
-        self.clients.last_session += 1;
-        let session = ClientId(self.clients.last_session);
+        let session = self.clients.new_connection();
         self.clients[client].publishes_anything = false;
         self.clients[client].session = Some(session);
         self.clients.sessions.insert(session, client);
@@ -460,7 +467,7 @@ impl World {
         let ticket = Ticket { client, request };
         let Some(answer) = self.clients.open.remove(&ticket) else {
             // A reply that waits for the disk is sent even if the client has disconnected meanwhile.
-            let may_be_late = matches!(reply, Reply::Publisher { .. } | Reply::Refused(_));
+            let may_be_late = matches!(reply, Reply::Publisher { .. } | Reply::Home(_) | Reply::Refused(_));
             if may_be_late && !self.clients.sessions.contains_key(&client) {
                 return;
             }
@@ -520,7 +527,12 @@ impl World {
             (PendingRequest::Member(_), Reply::Partial { .. }) => self.metrics.partial += 1,
             // A member that has left meanwhile has nothing to acknowledge, so a refusal is valid.
             (PendingRequest::Done, Reply::Withdrawn | Reply::Stored | Reply::Published(_) | Reply::Refused(_)) => {}
-            (PendingRequest::Home { client, name, calm_at }, reply) => self.on_home(*client, name, *calm_at, reply),
+            (PendingRequest::Home { client, name, calm_at, asked }, reply) => {
+                if *reply == Reply::Home(None) {
+                    self.check_no_home(self.clients[*client].host, name, *asked);
+                }
+                self.on_home(*client, name, *calm_at, reply);
+            }
             (PendingRequest::Durable(about), reply) => self.on_durable_reply(client, about, reply),
             _ => self.complain(format!("an unexpected reply: {answer:?}, {reply:?}")),
         }

@@ -48,7 +48,10 @@ impl World {
         self.trace(host, &"starts");
         let milliseconds = EPOCH_MS.saturating_add_signed(self.hosts[host].disk.wall_us(self.now) / 1_000);
         self.invalidate_links();
-        let start_nonce = enroute_broker::extended_start_nonce(self.random.next_u64() as u16);
+        let start_nonce = match self.hosts[host].is_replicated {
+            true => enroute_broker::replicated_start_nonce(self.random.next_u64() as u16),
+            false => enroute_broker::extended_start_nonce(self.random.next_u64() as u16),
+        };
         if let Some(&original) = self.settings.clones.get(&host) {
             self.hosts[host].incarnation = self.hosts[host].incarnation.max(self.hosts[original].incarnation);
             if self.hosts[host].generation == 0 {
@@ -61,7 +64,8 @@ impl World {
         broker.dials = 0;
         broker.dropped_copies = 0;
         self.oracle.down.remove(&broker.id);
-        broker.incarnation = milliseconds.max(broker.incarnation + 1);
+        broker.incarnation =
+            milliseconds.max(broker.incarnation.max(std::mem::take(&mut broker.reserved_incarnation)) + 1);
         while !broker.used_incarnations.insert(broker.incarnation) {
             broker.incarnation += 1;
         }
@@ -350,12 +354,16 @@ impl World {
 
     /// Crashes a broker, which loses its memory and its connections.
     pub fn crash(&mut self, host: usize) {
-        if self.hosts[host].core.take().is_none() {
-            return;
+        if self.hosts[host].core.take().is_some() {
+            self.trace(host, &"crashes");
+            self.lose_core(host, "crash");
         }
+    }
+
+    /// Applies the consequences of the end of a broker's core, whose cause is named in the report.
+    pub(crate) fn lose_core(&mut self, host: usize, cause: &str) {
         self.oracle.disturb();
-        self.trace(host, &"crashes");
-        self.metrics.incidents.add(self.now, || format!("crash {}", self.hosts[host].name));
+        self.metrics.incidents.add(self.now, || format!("{cause} {}", self.hosts[host].name));
         let waiting = std::mem::take(&mut self.hosts[host].waiting);
         self.hosts[host].disk.crash();
         self.hosts[host].untried.clear();

@@ -319,6 +319,10 @@ impl<T> Pipe<T> {
         self.in_flight.is_empty()
     }
 
+    pub(crate) fn in_flight(&self) -> impl Iterator<Item = &T> {
+        self.in_flight.iter().map(|(_, what)| what)
+    }
+
     /// Discards the messages in flight.
     pub(crate) fn clear(&mut self) {
         self.in_flight.clear();

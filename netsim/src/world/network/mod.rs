@@ -75,7 +75,7 @@ impl Network {
     }
 
     /// The connection numbers and sides at which a broker is an end.
-    fn ends_of(&self, host: usize) -> Vec<(u64, usize)> {
+    pub(crate) fn ends_of(&self, host: usize) -> Vec<(u64, usize)> {
         let ends = self.connections.iter().flat_map(|(&number, it)| [0, 1].map(|side| (number, side, it.edge)));
         ends.filter(|&(_, side, edge)| self.edges[edge].hosts[side] == host).map(|it| (it.0, it.1)).collect()
     }

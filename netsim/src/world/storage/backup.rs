@@ -91,6 +91,8 @@ impl World {
     }
 
     fn stop_for(&mut self, host: usize, fault: &str) {
+        // An operator stops all replicas first.
+        self.deposed.retain(|_, leader| leader.host != host);
         self.crash(host);
         self.oracle.disturb();
         self.trace(host, &fault);

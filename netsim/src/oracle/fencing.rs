@@ -1,0 +1,143 @@
+//! The oracle for failovers.
+//!
+//! - A deposed leader never moves to another incarnation.
+//! - It answers no request from its ledger, delivers nothing to a new consumer, and does not report a position of its
+//!   successor as lost. A client that connects only to ask such things is an **interview**.
+//! - During the failover of a converged network, no broker reports that a confirmed durable subscription of the
+//!   replicated broker has no home.
+
+use crate::World;
+use enroute_broker::{
+    Attachment, ClientId, Command, CommandExt, DurableCommand, EventId, Input, InputExt, Mode, Output, OutputExt,
+    Purpose, Refusal, Reply, RequestId, Time,
+};
+use enroute_filter::{Event, Filter};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time for which brokers wait for a successor.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// A name that no subscription and no producer has.
+const UNKNOWN: &str = "\0unknown";
+/// The name of an interview's replay. Its request has the number 0, and may be answered.
+const REPLAY: &str = "\0past";
+
+/// A client of a deposed leader.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Interview {
+    client: ClientId,
+    /// A position of the successor, after which the client has asked for a replay.
+    resumes_after: EventId,
+}
+
+/// The latest failover of a broker in a converged network.
+#[derive(Debug)]
+pub(crate) struct CalmFailover {
+    at: Time,
+    /// The brokers that could reach it then, each with its generation.
+    witnesses: BTreeMap<usize, u64>,
+}
+
+impl Interview {
+    /// Whether an output tells this client something that only the current leader knows.
+    fn is_misled_by(&self, output: &Output) -> bool {
+        match output {
+            Output::Reply { reply: Reply::Refused(Refusal::StorageFailed { .. }), .. } => false,
+            Output::Reply { client, request, .. } => *client == self.client && request.0 > 0,
+            Output::DeliverDurably { client, delivery, .. } => {
+                *client == self.client && delivery.subscriptions[..] != [REPLAY.into()]
+            }
+            Output::Gap { client, gap } => {
+                *client == self.client && gap.after == self.resumes_after && !gap.is_unreachable()
+            }
+            _ => false,
+        }
+    }
+}
+
+impl World {
+    /// Asks a deposed leader about each of its broker's producers and durable subscriptions, and about unknown ones.
+    pub(crate) fn interview(&mut self, number: u64) {
+        let client = self.clients.new_connection();
+        let Some(leader) = self.deposed.get_mut(&number) else { return };
+        let host = leader.host;
+        let resumes_after = EventId { origin: self.hosts[host].id, incarnation: leader.incarnation + 1, sequence: 2 };
+        leader.interviews.push(Interview { client, resumes_after });
+        let (request, event) = (RequestId(1), Event::builder().build().expect("an event may be empty"));
+        let ask = |command| Input::Command { client, request, command };
+        let publish = |purpose| Input::PublishAs { client, request, purpose, event: event.clone() };
+        let (filter, since, after) = (Filter::always(), Duration::ZERO, vec![resumes_after]);
+        let replay = Command::Replay { name: REPLAY.into(), filter, since, after };
+        let mut inputs = vec![
+            Input::ClientConnected { client },
+            Input::Command { client, request: RequestId(0), command: replay },
+            ask(Command::Forget { name: UNKNOWN.into() }),
+        ];
+        let producers = self.hosts[host].producers.iter().map(|&producer| self.clients[producer].name.clone());
+        for name in producers.chain([UNKNOWN.into()]) {
+            inputs.push(ask(Command::Publisher { name }));
+            inputs.extend([u64::MAX, 1].map(|sequence| publish(Purpose::Numbered(sequence))));
+        }
+        let mut commands = vec![CommandExt::ListDurable { after: None }];
+        let local = self.oracle.durable.subscriptions().filter(|((home, _), ..)| *home == host);
+        for name in local.map(|((_, name), ..)| name.clone()).chain([UNKNOWN.into()]) {
+            commands.push(CommandExt::LocateDurable { name: name.clone() });
+            let durable = [DurableCommand::Show, DurableCommand::Attach(Attachment::default())];
+            commands.extend(durable.map(|command| CommandExt::Durable { name: name.clone(), command }));
+        }
+        // The writes come last, because an unreplicated broker would hold back some replies behind them too.
+        for command in commands {
+            let input = InputExt::Command { client, request, command, readable: None };
+            self.drive_deposed(number, |core, now, outputs| core.handle_ext(input, now, outputs));
+        }
+        for input in inputs.into_iter().chain([publish(Purpose::Event(Mode::Durable))]) {
+            self.feed_deposed(number, input);
+        }
+    }
+
+    /// Checks the outputs of a deposed leader.
+    pub(crate) fn check_fencing(&mut self, number: u64, outputs: &[Output], outputs_ext: &[OutputExt]) {
+        let Some(leader) = self.deposed.get_mut(&number) else { return };
+        let mut offences = Vec::new();
+        if std::mem::replace(&mut leader.incarnation, leader.core.incarnation()) != leader.incarnation {
+            offences.push(format!("jumped to incarnation {}", leader.incarnation));
+        }
+        for interview in &leader.interviews {
+            let misleading = outputs.iter().filter(|output| interview.is_misled_by(output));
+            offences.extend(misleading.map(|output| format!("answered from memory: {output:?}")));
+            let is_reply =
+                |it: &&OutputExt| matches!(it, OutputExt::Reply { client, .. } if *client == interview.client);
+            offences.extend(outputs_ext.iter().filter(is_reply).map(|it| format!("answered from memory: {it:?}")));
+        }
+        let name = self.hosts[leader.host].name.clone();
+        for offence in offences {
+            self.complain(format!("a deposed leader has {offence} (broker {name})"));
+        }
+    }
+
+    /// Records the brokers that must wait for a failover which begins now.
+    pub(crate) fn note_failover(&mut self, host: usize) {
+        if self.oracle.calm {
+            let parts = self.net.graph().parts();
+            let reaching = (0..self.hosts.len()).filter(|&other| other != host && parts[other] == parts[host]);
+            let witnesses = reaching.map(|other| (other, self.hosts[other].generation)).collect();
+            self.oracle.failovers.insert(host, CalmFailover { at: self.now, witnesses });
+        }
+    }
+
+    /// Checks a lookup that has found no home. `asked` is the moment of its request.
+    pub(crate) fn check_no_home(&mut self, asker: usize, name: &Arc<str>, asked: u64) {
+        let (timeout, durable) = (FAILOVER_TIMEOUT.min(self.settings.config.grace), &self.oracle.durable);
+        let is_overlooked = |(home, failover): &(&usize, &CalmFailover)| {
+            self.now.since(failover.at) < timeout
+                && failover.witnesses.get(&asker) == Some(&self.hosts[asker].generation)
+                && durable.confirmed_at(&(**home, name.clone())).is_some_and(|moment| moment < asked)
+        };
+        let is_own = durable.may_exist(&(asker, name.clone()));
+        if let Some((&home, _)) = self.oracle.failovers.iter().find(is_overlooked).filter(|_| !is_own) {
+            let [asker, home] = [asker, home].map(|host| self.hosts[host].name.clone());
+            self.complain(format!("a lookup during a failover overlooked the home: {asker} missed {name} at {home}"));
+        }
+    }
+}
