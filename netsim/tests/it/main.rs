@@ -5,6 +5,7 @@ mod confirmations;
 mod crashes;
 mod durable;
 mod explore;
+mod failover;
 mod faults;
 mod groups;
 mod leaves;

@@ -1,5 +1,6 @@
 //! Tests of the protocol core through its public API, as a driver uses it.
 
+mod failover;
 mod groups;
 mod interest;
 mod invariants;

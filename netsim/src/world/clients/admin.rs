@@ -9,7 +9,7 @@ use crate::oracle::durable::DurableId;
 use crate::world::clients::PendingRequest;
 use crate::world::clients::consumer::DurableRequest;
 use crate::{Ticket, World};
-use enroute_broker::{CommandExt, DurableCommand, DurableOptions, FilterChange, Reply, StartPosition};
+use enroute_broker::{CommandExt, DurableCommand, DurableOptions, FilterChange, StartPosition};
 use enroute_covering::filter_covers;
 use enroute_filter::Filter;
 
@@ -37,12 +37,13 @@ impl World {
         let request = DurableRequest::Changed(place.clone(), filter.clone(), durable.filter_changes(&place) + 1);
         let (options, change) = (DurableOptions::default(), FilterChange::Safe);
         let command = DurableCommand::Update { filter: Some(filter.clone()), options, change };
-        let Some(ticket) = self.administer(client, request, command) else { return };
         let host = place.0;
-        // A broker refuses immediately, and accepts only after it has stored the change.
-        if let Some(Reply::Refused(refusal)) = self.clients.replies.get(&ticket) {
-            if is_wider && refusal.rejection().is_some() {
-                self.complain(format!("a wider filter was refused for {name} at broker {host}: {refusal}"));
+        // A broker decides immediately, but its reply may wait for the log.
+        let Some(core) = self.administer(client, request, command).and(self.hosts[host].core.as_mut()) else { return };
+        let subscriptions = core.brief_status().durable.subscriptions;
+        if !subscriptions.iter().any(|it| it.name == name && it.filter == filter.to_string()) {
+            if is_wider && !self.hosts[host].disk.has_failed() {
+                self.complain(format!("a wider filter was refused for {name} at broker {host}"));
             }
             return;
         }

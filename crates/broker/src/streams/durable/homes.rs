@@ -39,7 +39,7 @@ pub(super) struct Homes {
     progress: BTreeMap<BrokerId, Option<Arc<str>>>,
 }
 
-fn hash_of(name: &str) -> u64 {
+pub(super) fn hash_of(name: &str) -> u64 {
     xxh3_64(name.as_bytes()) & HASH_BITS
 }
 

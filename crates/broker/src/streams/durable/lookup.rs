@@ -7,9 +7,10 @@
 //!
 //! A replicated broker is silent or unreachable for a few seconds during a failover, and may have the subscription
 //! without having announced it. A lookup therefore waits up to [`FAILOVER_TIMEOUT`] for such a broker. Its successor
-//! starts without links, and waits as long for the homes that its log remembers.
+//! starts without links, and waits as long for the homes that its log remembers. The successor also does not know
+//! which names its clients were about to create, so the other brokers remember the old leader's queries for it.
 
-use super::homes::{SESSIONS_NAME, is_announcement, is_claim};
+use super::homes::{SESSIONS_NAME, hash_of, is_announcement, is_claim};
 use super::{OnCommit, Storage};
 use crate::context::{Context, Timer};
 use crate::envelope::{Location, LookupMessage};
@@ -17,12 +18,15 @@ use crate::interest::Network;
 use crate::routing::FAILOVER_TIMEOUT;
 use crate::{BrokerId, ClientId, Home, Refusal, RejectionKind, Reply, RequestId, Time};
 use smallvec::smallvec;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Brokers that have not answered after this long, or longer on slow links, are asked once more.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The most queries of replicated brokers that are remembered.
+const MAX_REMEMBERED_QUERIES: usize = 4_096;
 
 fn lookup_timeout(net: &Network) -> Duration {
     LOOKUP_TIMEOUT.max(3 * net.longest_round_trip())
@@ -35,6 +39,16 @@ pub(crate) struct Lookups {
     open: BTreeMap<u64, Lookup>,
     /// The names that local clients are about to create, each with the time when that assumption expires.
     expected: BTreeMap<Arc<str>, Time>,
+    /// The latest queries of replicated brokers, oldest first.
+    queries: VecDeque<RememberedQuery>,
+}
+
+#[derive(Debug)]
+struct RememberedQuery {
+    asker: BrokerId,
+    incarnation: Option<u64>,
+    name_hash: u64,
+    until: Time,
 }
 
 #[derive(Debug)]
@@ -57,6 +71,22 @@ struct Lookup {
 impl Lookups {
     fn expects(&self, name: &str, now: Time) -> bool {
         self.expected.get(name).is_some_and(|until| *until > now)
+    }
+
+    fn remember_query(&mut self, asker: BrokerId, name: &str, net: &Network) {
+        if self.queries.len() == MAX_REMEMBERED_QUERIES {
+            self.queries.pop_front();
+        }
+        // A failover may begin some time after the query, and a lookup may then wait for it.
+        let (incarnation, until) = (net.router.topology().incarnation(asker), net.cx.now + 2 * FAILOVER_TIMEOUT);
+        self.queries.push_back(RememberedQuery { asker, incarnation, name_hash: hash_of(name), until });
+    }
+
+    /// Whether an earlier leader of a replicated broker has just looked up a name.
+    fn has_predecessor_asked(&self, broker: BrokerId, name: &str, net: &Network) -> bool {
+        let (incarnation, name_hash) = (net.router.topology().incarnation(broker), hash_of(name));
+        let mut recent = self.queries.iter().rev().take_while(|query| net.cx.now < query.until);
+        recent.any(|it| (it.asker, it.name_hash) == (broker, name_hash) && it.incarnation < incarnation)
     }
 }
 
@@ -161,6 +191,9 @@ impl Storage {
                 if is_announcement(number) {
                     self.homes.on_announcement(number, from, None);
                 }
+                if !is_announcement(number) && net.router.is_replicated(from) {
+                    self.lookups.remember_query(from, &name, net);
+                }
                 if is_claim(number) {
                     self.note_remote_home(from, &mut net.cx);
                     self.note_home_in_contact(from, &mut net.cx);
@@ -184,6 +217,11 @@ impl Storage {
     }
 
     fn on_location(&mut self, from: BrokerId, number: u64, location: Location, net: &mut Network) {
+        let Some(Lookup { name, .. }) = self.lookups.open.get(&number) else { return };
+        let is_promised = location == Location::No
+            && net.router.is_replicated(from)
+            && self.lookups.has_predecessor_asked(from, name, net);
+        let location = if is_promised { Location::Soon } else { location };
         let Some(lookup) = self.lookups.open.get_mut(&number) else { return };
         let Some(pending) = &mut lookup.pending else { return };
         if !pending.remove(&from) {

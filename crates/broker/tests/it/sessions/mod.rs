@@ -1,5 +1,6 @@
 //! Stored sessions: their queues, their takeover across the network, and both under random faults.
 
+mod failover;
 mod faults;
 mod network;
 mod queues;

@@ -107,13 +107,19 @@ pub(crate) struct World {
     pub(crate) config_ext: ConfigExt,
     /// The logs of the brokers that have one; they outlive crashes.
     pub(crate) disks: BTreeMap<BrokerId, Disk>,
-}
-
-fn nonce(is_extended: bool, incarnation: u64) -> u64 {
-    if is_extended { extended_start_nonce(incarnation as u16) } else { start_nonce(incarnation as u32) }
+    replicated: BTreeSet<BrokerId>,
 }
 
 impl World {
+    fn nonce(&self, broker: BrokerId) -> u64 {
+        let incarnation = self.incarnations.get(&broker).copied().unwrap_or(0);
+        match (self.replicated.contains(&broker), self.is_extended) {
+            (true, _) => replicated_start_nonce(incarnation as u16),
+            (false, true) => extended_start_nonce(incarnation as u16),
+            (false, false) => start_nonce(incarnation as u32),
+        }
+    }
+
     pub(crate) fn new() -> World {
         World { delay: DELAY, ..World::default() }
     }
@@ -130,9 +136,8 @@ impl World {
 
     fn start_with(&mut self, name: &str, config: Config) -> BrokerId {
         let id = BrokerId::of_peer(name);
-        let incarnation = self.incarnations.entry(id).or_insert(0);
-        *incarnation += 1;
-        let identity = Identity { start_nonce: nonce(self.is_extended, *incarnation), ..identity(name, *incarnation) };
+        *self.incarnations.entry(id).or_insert(0) += 1;
+        let identity = Identity { start_nonce: self.nonce(id), ..identity(name, self.incarnations[&id]) };
         self.start_as(identity, config);
         if let Some(recovered) = self.disks.get_mut(&id).map(|disk| disk.recover(self.now)) {
             self.input(id, Input::Recovered(recovered));
@@ -145,6 +150,12 @@ impl World {
     pub(crate) fn start_with_log(&mut self, name: &str) -> BrokerId {
         self.disks.entry(BrokerId::of_peer(name)).or_default();
         self.start(name)
+    }
+
+    /// As [`World::start_with_log`], for a broker that is replicated from now on.
+    pub(crate) fn start_replicated(&mut self, name: &str) -> BrokerId {
+        self.replicated.insert(BrokerId::of_peer(name));
+        self.start_with_log(name)
     }
 
     /// As [`World::start_leaf`], with a log.
@@ -208,7 +219,7 @@ impl World {
                 incarnation: self.brokers[&other].incarnation(),
                 start_nonce: match self.old_releases.contains(&other) {
                     true => 7,
-                    false => nonce(self.is_extended, self.incarnations.get(&other).copied().unwrap_or(0)),
+                    false => self.nonce(other),
                 },
                 dialled_by: from,
                 dial: self.dials,
