@@ -142,7 +142,16 @@ impl World {
     }
 
     pub(crate) fn feed_deposed(&mut self, number: u64, input: Input) {
-        self.drive_deposed(number, |core, now, outputs| core.handle(input, now, outputs));
+        let Some(leader) = self.deposed.get(&number) else { return };
+        let input = match input {
+            Input::Message { link, message } => {
+                self.authenticate_at(&leader.core, message).map(|message| Input::Message { link, message })
+            }
+            input => Some(input),
+        };
+        if let Some(input) = input {
+            self.drive_deposed(number, |core, now, outputs| core.handle(input, now, outputs));
+        }
     }
 
     /// Gives a deposed leader an input, unless it has halted, and executes its outputs.

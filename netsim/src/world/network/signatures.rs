@@ -3,7 +3,7 @@
 
 use crate::World;
 use bytes::BytesMut;
-use enroute_broker::{BrokerId, ControlBatch, LinkState, Message, Routed};
+use enroute_broker::{Broker, BrokerId, ControlBatch, LinkState, Message, Routed};
 use enroute_wire::{
     Claim, ControlFrame, FrameReader, SIGNATURE, Traffic, check_record, encode_message, hash_of_part, mac_input,
     seal_link_state, seal_scope, verify_mac,
@@ -78,6 +78,11 @@ impl World {
 
     /// Removes the unauthenticated parts of an incoming message, if signatures are required.
     pub(crate) fn authenticate(&self, host: usize, message: Message) -> Option<Message> {
+        self.authenticate_at(self.hosts[host].core.as_ref()?, message)
+    }
+
+    /// As [`World::authenticate`], for any core.
+    pub(crate) fn authenticate_at(&self, core: &Broker, message: Message) -> Option<Message> {
         if !self.settings.signed {
             return Some(message);
         }
@@ -88,7 +93,7 @@ impl World {
         let is_signed = |claim: &Claim| claim.signature == sign(&claim.peer_id, &claim.signed)[..];
         check_record(&message, true, is_signed).ok()?;
         let Message::Routed(ControlBatch(mut batch)) = message else { return Some(message) };
-        let (me, core) = (self.hosts[host].id, self.hosts[host].core.as_ref()?);
+        let me = core.id();
         batch.retain(|routed| {
             let source = core.link_state(routed.source.broker).map(|record| &**record);
             let is_right = |_: &[u8; 32], mac: &[u8; 16]| *mac == compute_mac(routed, me, routed.source.broker);
