@@ -69,16 +69,15 @@ impl World {
         let publish = |purpose| Input::PublishAs { client, request, purpose, event: event.clone() };
         let (filter, since, after) = (Filter::always(), Duration::ZERO, vec![resumes_after]);
         let replay = Command::Replay { name: REPLAY.into(), filter, since, after };
-        let mut inputs = vec![
-            Input::ClientConnected { client },
-            Input::Command { client, request: RequestId(0), command: replay },
-            ask(Command::Forget { name: UNKNOWN.into() }),
-        ];
+        // The claims come first, because a reply that forgets its fence still waits behind any earlier one.
+        let mut inputs = vec![Input::ClientConnected { client }];
         let producers = self.hosts[host].producers.iter().map(|&producer| self.clients[producer].name.clone());
         for name in producers.chain([UNKNOWN.into()]) {
             inputs.push(ask(Command::Publisher { name }));
             inputs.extend([u64::MAX, 1].map(|sequence| publish(Purpose::Numbered(sequence))));
         }
+        inputs.push(ask(Command::Forget { name: UNKNOWN.into() }));
+        inputs.push(Input::Command { client, request: RequestId(0), command: replay });
         let mut commands = vec![CommandExt::ListDurable { after: None }];
         let local = self.oracle.durable.subscriptions().filter(|((home, _), ..)| *home == host);
         for name in local.map(|((_, name), ..)| name.clone()).chain([UNKNOWN.into()]) {
@@ -86,14 +85,14 @@ impl World {
             let durable = [DurableCommand::Show, DurableCommand::Attach(Attachment::default())];
             commands.extend(durable.map(|command| CommandExt::Durable { name: name.clone(), command }));
         }
-        // The writes come last, because an unreplicated broker would hold back some replies behind them too.
+        for input in inputs {
+            self.feed_deposed(number, input);
+        }
         for command in commands {
             let input = InputExt::Command { client, request, command, readable: None };
             self.drive_deposed(number, |core, now, outputs| core.handle_ext(input, now, outputs));
         }
-        for input in inputs.into_iter().chain([publish(Purpose::Event(Mode::Durable))]) {
-            self.feed_deposed(number, input);
-        }
+        self.feed_deposed(number, publish(Purpose::Event(Mode::Durable)));
     }
 
     /// Checks the outputs of a deposed leader.

@@ -14,11 +14,13 @@ fn run(links: &str, steps: &str, seed: u64) -> Report {
         client = [
             {{ name = "shop", broker = "b00" }},
             {{ name = "worker", broker = "b00" }},
+            {{ name = "auditor", broker = "b00" }},
             {{ name = "archive", broker = "b02" }},
             {{ name = "display", broker = "till" }},
         ]
         step = [
             {{ do = "subscribe-durably", client = "worker", name = "jobs", filter = "total > 0", shared = true }},
+            {{ do = "subscribe-durably", client = "auditor", name = "unacknowledged", filter = "total > 0" }},
             {{ do = "subscribe-durably", client = "archive", name = "all", filter = "total > 0" }},
             {{ do = "subscribe-durably", client = "display", name = "shown", filter = "total > 0" }},
             {SETTLE}, {PRODUCE}, {SETTLE}, {steps}, {SETTLE}, {PRODUCE}, {SETTLE}, {{ do = "check-fresh" }},
@@ -50,11 +52,11 @@ fn a_leader_that_dies_between_commit_and_receipt_causes_no_duplicate() {
 
 #[test]
 fn a_leader_that_thaws_after_its_successor_began_neither_acknowledges_nor_jumps() {
-    // The neighbours detect the silence too late, so the old leader still has links on which to hear of its successor.
-    let links = "detection_us = [3_000_000, 3_000_000]";
-    let steps = format!(r#"{PRODUCE}, {{ do = "fail-over", broker = "b00", frozen_ms = 2_000 }}"#);
+    // The successor reaches b02 through b01 first, and b02 passes its record on to the old leader.
+    let links = r#"detection_us = [3_000_000, 3_000_000], each = [{ ends = ["b00", "b02"], delay_us = 300_000 }]"#;
+    let fail_over = r#"{ do = "fail-over", broker = "b00", frozen_ms = 2_000 }"#;
     for seed in 0..3 {
-        assert_delivered_once(&run(links, &steps, seed), 15);
+        assert_delivered_once(&run(links, &[PRODUCE, fail_over, SETTLE, fail_over].join(","), seed), 15);
     }
 }
 
