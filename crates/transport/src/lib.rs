@@ -36,7 +36,7 @@ pub use coalescing::CoalescingStream as Gathering;
 /// A failure to set up encryption.
 #[cfg(not(feature = "tls"))]
 pub use libp2p::noise::Error as SecurityError;
-pub use listen::{check_port_is_free, lacks_interface};
+pub use listen::{bind_tcp, check_port_is_free, lacks_interface};
 pub use meter::ConnectionMeter;
 pub use multiplexer::{Multiplexer, Stream, Streams};
 pub use noise::Noise;
@@ -46,5 +46,5 @@ pub use noise::Noise as Security;
 #[cfg(feature = "tls")]
 pub use security::{Security, SecurityError};
 #[cfg(feature = "tls")]
-pub use tls::{BadCertificate, NoCertificate, TlsError};
+pub use tls::{BadCertificate, NoCertificate, SameKeyTls, TlsError};
 pub use transport::{TransportOptions, dialling_transport, transport};

@@ -10,6 +10,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+/// Connections that may wait to be accepted. Clients reconnect all at once after a restart.
+const LISTEN_BACKLOG: i32 = 4_096;
+
 /// Checks that a TCP port is free by binding it exclusively. libp2p binds with `SO_REUSEPORT`, so two brokers at one
 /// address would otherwise take each other's connections.
 ///
@@ -17,16 +20,30 @@ use std::task::{Context, Poll, ready};
 /// If the address is in use or does not belong to this machine.
 pub fn check_port_is_free(address: &Multiaddr) -> io::Result<()> {
     let (Some(ip), Some(Protocol::Tcp(port @ 1..))) = (ip_of(address), address.iter().nth(1)) else { return Ok(()) };
-    let address = SocketAddr::new(ip, port);
+    // The listener will be limited to one family too. Otherwise `[::]` would include `0.0.0.0`.
+    bind_exclusively(SocketAddr::new(ip, port), true)?.listen(1)
+}
+
+/// Binds a TCP port exclusively. With `only_v6`, an IPv6 address leaves IPv4 to another listener.
+///
+/// # Errors
+/// If the address is in use or does not belong to this machine.
+pub fn bind_tcp(address: SocketAddr, only_v6: bool) -> io::Result<tokio::net::TcpListener> {
+    let socket = bind_exclusively(address, only_v6)?;
+    socket.listen(LISTEN_BACKLOG)?;
+    socket.set_nonblocking(true)?;
+    tokio::net::TcpListener::from_std(socket.into())
+}
+
+fn bind_exclusively(address: SocketAddr, only_v6: bool) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
-    // The listener will have the same option. Without it, `[::]` would include `0.0.0.0`.
     if address.is_ipv6() {
-        socket.set_only_v6(true)?;
+        socket.set_only_v6(only_v6)?;
     }
     // Connections of an earlier run may linger. On Windows they do not block the port, and the option would share it.
     socket.set_reuse_address(cfg!(unix))?;
     socket.bind(&address.into())?;
-    socket.listen(1)
+    Ok(socket)
 }
 
 /// Whether this is a wildcard address such as `[::]` and no interface has an address of its family. Such a listener

@@ -6,6 +6,7 @@
 mod certificate;
 #[cfg(test)]
 mod fault_tests;
+mod same_key;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -32,6 +33,7 @@ use rustls::{
     CertificateError, ClientConfig, CommonState, DigitallySignedStruct, DistinguishedName, OtherError, ServerConfig,
     SignatureScheme, SupportedCipherSuite,
 };
+pub use same_key::SameKeyTls;
 use std::io;
 use std::iter::{Once, once};
 use std::net::Ipv4Addr;

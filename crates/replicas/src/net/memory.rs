@@ -1,0 +1,131 @@
+//! A network in memory, with partitions, delays and resets, for tests with paused time.
+
+use super::{Dialer, Endpoint, Stream};
+use futures::channel::mpsc;
+use futures::{FutureExt, StreamExt};
+use parking_lot::Mutex;
+use rand::prelude::*;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
+use tokio::sync::watch;
+
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// Like TCP, a link that is cut holds its bytes and tells nobody.
+#[derive(Clone)]
+pub(crate) struct MemoryNetwork {
+    state: Arc<Mutex<State>>,
+    cuts: watch::Sender<Cuts>,
+}
+
+struct State {
+    listeners: BTreeMap<String, mpsc::UnboundedSender<Stream>>,
+    random: StdRng,
+    max_delay: Duration,
+    loss: f64,
+}
+
+#[derive(Default)]
+struct Cuts {
+    links: BTreeSet<(String, String)>,
+    isolated: BTreeSet<String>,
+}
+
+impl MemoryNetwork {
+    pub(crate) fn new(seed: u64) -> MemoryNetwork {
+        let random = StdRng::seed_from_u64(seed);
+        let state = State { listeners: BTreeMap::new(), random, max_delay: Duration::ZERO, loss: 0.0 };
+        MemoryNetwork { state: Arc::new(Mutex::new(state)), cuts: watch::Sender::default() }
+    }
+
+    /// Listens at an address, in place of any earlier endpoint there.
+    pub(crate) fn endpoint(&self, address: &str) -> Endpoint {
+        let (listener, incoming) = mpsc::unbounded();
+        self.state.lock().listeners.insert(address.to_owned(), listener);
+        Endpoint { dialer: self.dialer(address), incoming: incoming.boxed() }
+    }
+
+    pub(crate) fn dialer(&self, from: &str) -> Dialer {
+        let (network, from) = (self.clone(), from.to_owned());
+        Dialer::new(move |to| network.clone().connect(from.clone(), to).boxed())
+    }
+
+    /// Cuts one direction of a link.
+    pub(crate) fn cut(&self, from: &str, to: &str) {
+        self.cuts.send_modify(|cuts| _ = cuts.links.insert((from.to_owned(), to.to_owned())));
+    }
+
+    /// Cuts all links of an address.
+    pub(crate) fn isolate(&self, address: &str) {
+        self.cuts.send_modify(|cuts| _ = cuts.isolated.insert(address.to_owned()));
+    }
+
+    pub(crate) fn heal(&self) {
+        self.cuts.send_replace(Cuts::default());
+    }
+
+    /// Delays each write by a random time up to this.
+    pub(crate) fn set_max_delay(&self, delay: Duration) {
+        self.state.lock().max_delay = delay;
+    }
+
+    /// Sets the probability that a write resets its connection.
+    pub(crate) fn set_loss(&self, probability: f64) {
+        self.state.lock().loss = probability;
+    }
+
+    async fn connect(self, from: String, to: String) -> io::Result<Stream> {
+        self.wait_for_link(&from, &to).await;
+        self.wait_for_link(&to, &from).await;
+        let ((dialled, near), (far, accepted)) = (tokio::io::duplex(BUFFER_BYTES), tokio::io::duplex(BUFFER_BYTES));
+        let listener = self.state.lock().listeners.get(&to).cloned();
+        listener.and_then(|it| it.unbounded_send(Box::new(accepted)).ok()).ok_or(io::ErrorKind::ConnectionRefused)?;
+        let ((near_reader, near_writer), (far_reader, far_writer)) = (tokio::io::split(near), tokio::io::split(far));
+        tokio::spawn(async move {
+            tokio::try_join!(
+                self.carry(near_reader, far_writer, &from, &to),
+                self.carry(far_reader, near_writer, &to, &from)
+            )
+        });
+        Ok(Box::new(dialled))
+    }
+
+    /// Carries one direction of a connection. An error resets both.
+    async fn carry(
+        &self,
+        mut reader: ReadHalf<DuplexStream>,
+        mut writer: WriteHalf<DuplexStream>,
+        from: &str,
+        to: &str,
+    ) -> io::Result<()> {
+        let mut bytes = Vec::with_capacity(BUFFER_BYTES);
+        loop {
+            bytes.clear();
+            reader.read_buf(&mut bytes).await?;
+            let (delay, is_lost) = {
+                let State { random, max_delay, loss, .. } = &mut *self.state.lock();
+                (max_delay.mul_f64(random.random()), random.random_bool(*loss))
+            };
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await; // sleep: the link's latency
+            }
+            self.wait_for_link(from, to).await;
+            if is_lost {
+                return Err(io::ErrorKind::ConnectionReset.into());
+            } else if bytes.is_empty() {
+                return writer.shutdown().await;
+            }
+            writer.write_all(&bytes).await?;
+        }
+    }
+
+    async fn wait_for_link(&self, from: &str, to: &str) {
+        let link = (from.to_owned(), to.to_owned());
+        let is_up =
+            |cuts: &Cuts| !(cuts.links.contains(&link) || cuts.isolated.contains(from) || cuts.isolated.contains(to));
+        let _ = self.cuts.subscribe().wait_for(is_up).await;
+    }
+}

@@ -1,0 +1,55 @@
+//! The connections between replicas.
+//!
+//! Both ends of a connection prove the broker's key in a TLS handshake ([`tcp`]). Everything above that works on any
+//! byte stream, so tests use a network in memory. The dialler then sends a hello with its versions and the connection's
+//! [`Purpose`], which decides what follows ([`protocol`]):
+//!
+//! 1. Raft requests are pipelined and answered in order ([`pipeline`]). Appends have one connection, and heartbeats and
+//!    votes another, so that a backlog of entries cannot cause an election.
+//! 2. A snapshot has a connection of its own ([`snapshot`]).
+//! 3. A call is one opaque request and its response. Calls also reach a replica that has no Raft state.
+//! 4. The relay's connections are handed to the relay.
+//!
+//! The hello of a Raft or snapshot connection names its target's id. A replica with another id refuses it, and a
+//! replica closes these connections when its id ends. A machine that has lost its data therefore never answers for its
+//! predecessor.
+
+mod dialer;
+#[cfg(test)]
+mod memory;
+mod network;
+mod pipeline;
+pub(crate) mod protocol;
+mod server;
+mod snapshot;
+mod tcp;
+
+pub(crate) use dialer::Dialer;
+#[cfg(test)]
+pub(crate) use memory::MemoryNetwork;
+pub(crate) use network::Network;
+pub(crate) use protocol::Purpose;
+pub(crate) use server::{RelaySlot, Server};
+pub(crate) use tcp::accept;
+
+use futures::stream::BoxStream;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// A connection over any transport.
+pub trait Bytestream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Bytestream for S {}
+
+/// An authenticated connection to another replica.
+pub(crate) type Stream = Box<dyn Bytestream>;
+
+/// A replica's place in a network.
+pub(crate) struct Endpoint {
+    dialer: Dialer,
+    incoming: BoxStream<'static, Stream>,
+}
+
+impl Endpoint {
+    pub(crate) fn dialer(&self) -> Dialer {
+        self.dialer.clone()
+    }
+}

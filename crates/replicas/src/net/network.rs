@@ -1,0 +1,188 @@
+//! openraft's network traits.
+
+use super::pipeline::Pipeline;
+use super::protocol::{Request, Response};
+use super::{Dialer, Purpose, snapshot};
+use crate::types::{Member, ReplicaId, Snapshot, SnapshotData, Types, Vote};
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, Stream, StreamExt};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The most appends that await their responses. Each has about 1 MiB at most.
+pub(super) const APPEND_WINDOW: usize = 16;
+/// Delay between attempts to replicate to a replica that cannot be reached.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Creates the clients of one Raft instance.
+pub(crate) struct Network {
+    dialer: Dialer,
+    /// The connection for heartbeats and votes to the latest replica at each address. It outlives the clients, because
+    /// openraft creates one for each vote.
+    control: BTreeMap<String, (ReplicaId, Arc<Pipeline>)>,
+}
+
+impl Network {
+    pub(super) fn new(dialer: Dialer) -> Network {
+        Network { dialer, control: BTreeMap::new() }
+    }
+}
+
+impl RaftNetworkFactory<Types> for Network {
+    type Network = Client;
+
+    async fn new_client(&mut self, target: ReplicaId, Member { address }: &Member) -> Client {
+        let pipeline = || Arc::new(Pipeline::new(self.dialer.clone(), target, address.clone()));
+        let control = match self.control.get(address) {
+            Some((id, control)) if *id == target => Arc::clone(control),
+            _ => pipeline(),
+        };
+        let appends = pipeline();
+        self.control.insert(address.clone(), (target, Arc::clone(&control)));
+        Client { dialer: self.dialer.clone(), target, address: address.clone(), control, appends }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: ReplicaId, member: &Member) -> Client {
+        let client = self.new_client(target, member).await;
+        Client { appends: Arc::clone(&client.control), ..client }
+    }
+}
+
+/// Sends Raft's messages to one replica.
+pub(crate) struct Client {
+    dialer: Dialer,
+    target: ReplicaId,
+    address: String,
+    control: Arc<Pipeline>,
+    appends: Arc<Pipeline>,
+}
+
+impl Client {
+    async fn ask(&self, request: Request, option: &RPCOption) -> Result<Response, RPCError<Types>> {
+        let response = timeout(option.soft_ttl(), self.control.send(request)).await;
+        response.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(unreachable)
+    }
+
+    async fn ask_for_vote(&self, request: Request, option: &RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        match self.ask(request, option).await? {
+            Response::Vote(response) => Ok(response),
+            _ => Err(wrong_response()),
+        }
+    }
+
+    fn append(
+        &self,
+        request: AppendEntriesRequest<Types>,
+    ) -> impl Future<Output = Result<AppendEntriesResponse<Types>, RPCError<Types>>> + use<> {
+        self.appends.send(Request::Append(request)).map(|response| match response.map_err(unreachable)? {
+            Response::Append(response) => Ok(response),
+            _ => Err(wrong_response()),
+        })
+    }
+}
+
+impl openraft::network::v2::RaftNetworkV2<Types> for Client {
+    type SnapshotData = SnapshotData;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        _: RPCOption,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        self.append(request).await
+    }
+
+    /// The pipeline enforces the deadlines.
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
+        _: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+    {
+        let client = &*self;
+        let responses = requests.map(move |request| {
+            let previous = request.prev_log_id;
+            let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+            client.append(request).map(move |response| Ok(response?.into_stream_result(previous, last)))
+        });
+        // The stream ends with its first error, without waiting for another request.
+        let results = futures::stream::unfold(Some(responses.buffered(APPEND_WINDOW).boxed()), |responses| async {
+            let mut responses = responses?;
+            let result: Result<StreamAppendResult<Types>, RPCError<Types>> = responses.next().await?;
+            let rest = matches!(result, Ok(Ok(_))).then_some(responses);
+            Some((result, rest))
+        });
+        std::future::ready(Ok(results.boxed())).boxed()
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.ask_for_vote(Request::Vote(request), &option).await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.ask_for_vote(Request::PreVote(request), &option).await
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        match self.ask(Request::TransferLeader(request), &option).await? {
+            Response::TransferLeader(response) => Ok(response),
+            _ => Err(wrong_response()),
+        }
+    }
+
+    /// Each step has a deadline, but the whole has none, because a log can have any size.
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let transfer = async {
+            let stream = self.dialer.open(&self.address, Purpose::Snapshot { target: self.target }).await?;
+            snapshot::send(stream, vote, snapshot.snapshot).await.inspect_err(|error| {
+                tracing::warn!(%error, address = self.address, "cannot send a snapshot; trying again");
+            })
+        };
+        tokio::select! {
+            closed = cancel => Err(closed.into()),
+            result = transfer => result.map_err(|error| Unreachable::new(&error).into()),
+        }
+    }
+
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(RETRY_DELAY)))
+    }
+}
+
+fn unreachable(error: io::Error) -> RPCError<Types> {
+    RPCError::Unreachable(Unreachable::new(&error))
+}
+
+fn wrong_response() -> RPCError<Types> {
+    unreachable(io::Error::other("the response is of another kind than the request"))
+}

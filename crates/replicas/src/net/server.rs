@@ -1,0 +1,155 @@
+//! Serves the connections that other replicas open.
+
+use super::network::APPEND_WINDOW;
+use super::protocol::{IDLE_TIMEOUT, Request, Response, answer_hello, decode, encode, read_frame, write_frame};
+use super::{Dialer, Endpoint, Purpose, Stream, snapshot};
+use crate::machine::Machine;
+use crate::store::StateFiles;
+use crate::types::{ReplicaId, Types};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{StreamExt, TryStreamExt};
+use openraft::Raft;
+use parking_lot::Mutex;
+use std::io;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+/// Where the relay's connections go, once a relay runs.
+pub(crate) type RelaySlot = Arc<Mutex<Option<mpsc::Sender<Stream>>>>;
+
+/// The replication port. Dropping it closes the port and its connections.
+pub(crate) struct Server {
+    shared: Arc<Shared>,
+    dialer: Dialer,
+    _task: AbortOnDropHandle<()>,
+}
+
+struct Shared {
+    handler: Box<dyn Fn(Bytes) -> BoxFuture<'static, Bytes> + Send + Sync>,
+    attached: Mutex<Option<Attached>>,
+    relay: RelaySlot,
+}
+
+/// The Raft instance behind the port.
+#[derive(Clone)]
+struct Attached {
+    id: ReplicaId,
+    raft: Raft<Types, Machine>,
+    files: StateFiles,
+    detached: CancellationToken,
+}
+
+/// What an admitted connection is served by.
+enum Service {
+    Raft(Attached),
+    Snapshot(Attached),
+    Calls,
+    Relay(mpsc::Sender<Stream>),
+}
+
+impl Server {
+    /// Starts to serve. `handler` answers each [`Dialer::call`].
+    pub(crate) fn start(
+        Endpoint { dialer, mut incoming }: Endpoint,
+        handler: impl Fn(Bytes) -> BoxFuture<'static, Bytes> + Send + Sync + 'static,
+    ) -> Server {
+        let shared = Arc::new(Shared { handler: Box::new(handler), attached: Mutex::default(), relay: Arc::default() });
+        let served = Arc::clone(&shared);
+        let task = tokio::spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Some(stream) = incoming.next().await {
+                while connections.try_join_next().is_some() {}
+                let shared = Arc::clone(&served);
+                connections.spawn(async move {
+                    if let Err(error) = shared.serve(stream).await {
+                        tracing::debug!(%error, "a connection from a replica ended");
+                    }
+                });
+            }
+        });
+        Server { shared, dialer, _task: AbortOnDropHandle::new(task) }
+    }
+
+    /// Passes the messages for `id` to `raft` from now on.
+    pub(crate) fn attach(&self, id: ReplicaId, raft: Raft<Types, Machine>, files: StateFiles) {
+        self.detach();
+        *self.shared.attached.lock() = Some(Attached { id, raft, files, detached: CancellationToken::new() });
+    }
+
+    /// Closes the connections to the attached Raft instance, and refuses new ones.
+    pub(crate) fn detach(&self) {
+        if let Some(attached) = self.shared.attached.lock().take() {
+            attached.detached.cancel();
+        }
+    }
+
+    pub(crate) fn dialer(&self) -> Dialer {
+        self.dialer.clone()
+    }
+
+    pub(crate) fn relay_slot(&self) -> RelaySlot {
+        Arc::clone(&self.shared.relay)
+    }
+}
+
+impl Shared {
+    async fn serve(&self, mut stream: Stream) -> io::Result<()> {
+        match answer_hello(&mut stream, |purpose| self.admit(purpose)).await? {
+            Service::Raft(Attached { raft, detached, .. }) => {
+                detached.run_until_cancelled(serve_raft(stream, &raft)).await.unwrap_or(Ok(()))
+            }
+            Service::Snapshot(Attached { raft, files, detached, .. }) => {
+                detached.run_until_cancelled(snapshot::receive(stream, raft, files)).await.unwrap_or(Ok(()))
+            }
+            Service::Calls => loop {
+                let request = read_frame(&mut stream, IDLE_TIMEOUT).await?;
+                write_frame(&mut stream, &(self.handler)(request.into()).await).await?;
+            },
+            Service::Relay(relay) => relay.send(stream).await.map_err(|_| io::Error::other("the relay has stopped")),
+        }
+    }
+
+    fn admit(&self, purpose: Purpose) -> Result<Service, String> {
+        let attached = |target: ReplicaId| {
+            let attached = self.attached.lock().clone().filter(|attached| attached.id == target);
+            attached.ok_or_else(|| format!("replica {target} does not run at this address"))
+        };
+        match purpose {
+            Purpose::Raft { target } => attached(target).map(Service::Raft),
+            Purpose::Snapshot { target } => attached(target).map(Service::Snapshot),
+            Purpose::Calls => Ok(Service::Calls),
+            Purpose::Relay => self.relay.lock().clone().map(Service::Relay).ok_or_else(|| "no relay runs".to_owned()),
+        }
+    }
+}
+
+/// Passes requests on without waiting for earlier responses, so that several appends can share one sync.
+async fn serve_raft(stream: Stream, raft: &Raft<Types, Machine>) -> io::Result<()> {
+    let (reader, mut writer) = tokio::io::split(stream);
+    let requests = futures::stream::try_unfold(reader, |mut reader| async {
+        let request: Request = decode(&read_frame(&mut reader, IDLE_TIMEOUT).await?)?;
+        Ok::<_, io::Error>(Some((request, reader)))
+    });
+    // A forced yield could let an append overtake its predecessor, which Raft would answer with a needless conflict.
+    let responses = requests.map_ok(|request| tokio::task::unconstrained(respond(raft, request)));
+    let mut responses = responses.try_buffered(APPEND_WINDOW).boxed();
+    while let Some(response) = responses.try_next().await? {
+        write_frame(&mut writer, &encode(&response)?).await?;
+    }
+    Ok(())
+}
+
+async fn respond(raft: &Raft<Types, Machine>, request: Request) -> io::Result<Response> {
+    match request {
+        Request::Append(request) => raft.append_entries(request).await.map(Response::Append).map_err(io::Error::other),
+        Request::Vote(request) => raft.vote(request).await.map(Response::Vote).map_err(io::Error::other),
+        Request::PreVote(request) => raft.pre_vote(request).await.map(Response::Vote).map_err(io::Error::other),
+        Request::TransferLeader(request) => {
+            raft.handle_transfer_leader(request).await.map(Response::TransferLeader).map_err(io::Error::other)
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Transfers a snapshot: the leader offers it, the receiver names the segments that it lacks, the leader sends these in
+//! chunks, and the receiver installs the whole.
+
+use super::Stream;
+use super::protocol::{decode, encode, read_frame, write_frame};
+use crate::machine::Machine;
+use crate::store::{Offer, SnapshotFiles, StateFiles};
+use crate::types::{Types, Vote};
+use openraft::Raft;
+use openraft::raft::SnapshotResponse;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const CHUNK_BYTES: usize = 256 << 10;
+/// The time limit for one frame.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time limit for sending the offer, which contains the replicated files and can be large.
+const OFFER_TIMEOUT: Duration = Duration::from_secs(60);
+/// The interval at which a receiver that verifies or installs files shows that it is alive.
+const BUSY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A message of the receiver.
+#[derive(Serialize, Deserialize)]
+enum Progress {
+    Busy,
+    /// The number and length of each segment to send.
+    Missing(Vec<(u64, u64)>),
+    Installed(SnapshotResponse<Types>),
+    Failed(String),
+}
+
+pub(super) async fn send(mut stream: Stream, vote: Vote, files: SnapshotFiles) -> io::Result<SnapshotResponse<Types>> {
+    let disk = files.disk().clone();
+    let outgoing = Arc::new(disk.run(move || files.send()).await?);
+    timeout(OFFER_TIMEOUT, write_frame(&mut stream, &encode(&(vote, outgoing.offer()))?)).await??;
+    loop {
+        let missing = match decode(&read_frame(&mut stream, STEP_TIMEOUT).await?)? {
+            Progress::Busy => continue,
+            Progress::Missing(missing) => missing,
+            Progress::Installed(response) => return Ok(response),
+            Progress::Failed(reason) => return Err(io::Error::other(reason)),
+        };
+        for (segment, length) in missing {
+            for offset in (0..length).step_by(CHUNK_BYTES) {
+                let (outgoing, count) = (Arc::clone(&outgoing), (length - offset).min(CHUNK_BYTES as u64) as usize);
+                let chunk = disk.run(move || outgoing.read(segment, offset, count)).await?;
+                timeout(STEP_TIMEOUT, write_frame(&mut stream, &chunk)).await??;
+            }
+        }
+    }
+}
+
+pub(super) async fn receive(mut stream: Stream, raft: Raft<Types, Machine>, files: StateFiles) -> io::Result<()> {
+    let last = install(&mut stream, raft, files).await.unwrap_or_else(|error| Progress::Failed(error.to_string()));
+    report(&mut stream, &last).await
+}
+
+async fn install(stream: &mut Stream, raft: Raft<Types, Machine>, files: StateFiles) -> io::Result<Progress> {
+    let (vote, offer): (Vote, Offer) = decode(&read_frame(stream, STEP_TIMEOUT).await?)?;
+    let disk = files.disk().clone();
+    let mut staging = while_busy(stream, disk.run(move || files.receive(offer))).await??;
+    let missing = staging.missing();
+    report(stream, &Progress::Missing(missing.clone())).await?;
+    for (segment, length) in missing {
+        for offset in (0..length).step_by(CHUNK_BYTES) {
+            let chunk = read_frame(stream, STEP_TIMEOUT).await?;
+            staging = disk.run(move || staging.write(segment, offset, &chunk).map(|()| staging)).await?;
+        }
+    }
+    let snapshot = while_busy(stream, disk.run(move || staging.finish())).await??;
+    let response = while_busy(stream, raft.install_full_snapshot(vote, snapshot)).await?;
+    Ok(Progress::Installed(response.map_err(io::Error::other)?))
+}
+
+/// Waits for `work`, and keeps the sender from timing out meanwhile.
+async fn while_busy<T>(stream: &mut Stream, work: impl Future<Output = T>) -> io::Result<T> {
+    let mut work = std::pin::pin!(work);
+    loop {
+        match timeout(BUSY_INTERVAL, &mut work).await {
+            Ok(result) => return Ok(result),
+            Err(_) => report(stream, &Progress::Busy).await?,
+        }
+    }
+}
+
+async fn report(stream: &mut Stream, progress: &Progress) -> io::Result<()> {
+    timeout(STEP_TIMEOUT, write_frame(stream, &encode(progress)?)).await?
+}

@@ -1,0 +1,126 @@
+//! TLS over TCP, in which both ends prove the broker's key.
+
+use super::dialer::CONNECT_TIMEOUT;
+use super::{Dialer, Endpoint, Stream};
+use enroute_transport::{SameKeyTls, bind_tcp};
+use futures::future::select_ok;
+use futures::{FutureExt, StreamExt};
+use libp2p::identity::Keypair;
+use std::collections::VecDeque;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::timeout;
+use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
+
+/// The most connections that have not yet proved the key. Another one replaces the oldest, so idle connections cannot
+/// lock the replicas out.
+const MAX_UNAUTHENTICATED: usize = 256;
+/// Delay before the next address of a name is tried in parallel.
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(100);
+/// Delay after a failed accept.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+impl Dialer {
+    /// Creates a dialler that accepts only peers with this key.
+    pub(crate) fn tls(keypair: &Keypair) -> io::Result<Dialer> {
+        let tls = SameKeyTls::new(keypair).map_err(io::Error::other)?;
+        Ok(Dialer::new(move |address| {
+            let tls = tls.clone();
+            async move { Ok(Box::new(tls.connect(connect(&address).await?.compat()).await?.compat()) as Stream) }
+                .boxed()
+        }))
+    }
+}
+
+impl Endpoint {
+    /// Listens at `address`, and also returns the bound address. `[::]` includes IPv4, also on a machine without IPv6.
+    pub(crate) fn bind(address: SocketAddr, keypair: &Keypair) -> io::Result<(Endpoint, SocketAddr)> {
+        let listener = match bind_tcp(address, false) {
+            Err(error) if address.ip() == Ipv6Addr::UNSPECIFIED && error.kind() != io::ErrorKind::AddrInUse => {
+                bind_tcp((Ipv4Addr::UNSPECIFIED, address.port()).into(), false)
+            }
+            bound => bound,
+        }?;
+        let bound = listener.local_addr()?;
+        let tls = SameKeyTls::new(keypair).map_err(io::Error::other)?;
+        let acceptor = Acceptor { listener, tls, handshakes: JoinSet::new(), unauthenticated: VecDeque::new() };
+        let incoming = futures::stream::unfold(acceptor, |mut it| async move { Some((it.next().await, it)) });
+        Ok((Endpoint { dialer: Dialer::tls(keypair)?, incoming: incoming.boxed() }, bound))
+    }
+}
+
+/// Resolves the name each time, because a replaced machine or a restarted pod has a new IP address.
+async fn connect(address: &str) -> io::Result<TcpStream> {
+    let attempt = |(index, address): (u32, SocketAddr)| {
+        async move {
+            if index > 0 {
+                tokio::time::sleep(NEXT_ADDRESS_DELAY * index).await; // sleep: the earlier addresses get a head start
+            }
+            TcpStream::connect(address).await
+        }
+        .boxed()
+    };
+    let attempts: Vec<_> = (0..).zip(lookup_host(address).await?).map(attempt).collect();
+    if attempts.is_empty() {
+        return Err(io::Error::new(io::ErrorKind::NotFound, "the host name has no address"));
+    }
+    let (socket, _) = select_ok(attempts).await?;
+    socket.set_nodelay(true)?;
+    Ok(socket)
+}
+
+/// Waits for the next connection of a listener, despite errors.
+pub(crate) async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+    loop {
+        match listener.accept().await {
+            Ok((socket, peer)) => {
+                // An error recurs at the socket's first use.
+                let _ = socket.set_nodelay(true);
+                return (socket, SocketAddr::new(peer.ip().to_canonical(), peer.port()));
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection");
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await; // sleep: an immediate retry would fail again
+            }
+        }
+    }
+}
+
+struct Acceptor {
+    listener: TcpListener,
+    tls: SameKeyTls,
+    handshakes: JoinSet<io::Result<Stream>>,
+    /// The running handshakes, oldest first.
+    unauthenticated: VecDeque<AbortHandle>,
+}
+
+impl Acceptor {
+    /// Returns the next connection whose peer has proved the key.
+    async fn next(&mut self) -> Stream {
+        loop {
+            tokio::select! {
+                (socket, _) = accept(&self.listener) => self.start_handshake(socket),
+                Some(handshake) = self.handshakes.join_next() => match handshake.unwrap_or_else(|it| Err(it.into())) {
+                    Ok(stream) => return stream,
+                    Err(error) => tracing::debug!(%error, "refused a connection to the replication port"),
+                },
+            }
+        }
+    }
+
+    fn start_handshake(&mut self, socket: TcpStream) {
+        self.unauthenticated.retain(|handshake| !handshake.is_finished());
+        if self.unauthenticated.len() >= MAX_UNAUTHENTICATED
+            && let Some(oldest) = self.unauthenticated.pop_front()
+        {
+            oldest.abort();
+        }
+        let tls = self.tls.clone();
+        self.unauthenticated.push_back(self.handshakes.spawn(async move {
+            Ok(Box::new(timeout(CONNECT_TIMEOUT, tls.accept(socket.compat())).await??.compat()) as Stream)
+        }));
+    }
+}
