@@ -49,7 +49,9 @@ impl Interview {
                 *client == self.client && delivery.subscriptions[..] != [REPLAY.into()]
             }
             Output::Gap { client, gap } => {
-                *client == self.client && gap.after == self.resumes_after && !gap.is_unreachable()
+                let EventId { origin, incarnation, .. } = self.resumes_after;
+                let covers_successor = gap.until.origin == origin && gap.until.incarnation >= incarnation;
+                *client == self.client && covers_successor && !gap.is_unreachable()
             }
             _ => false,
         }
