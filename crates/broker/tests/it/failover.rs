@@ -38,36 +38,43 @@ fn successor(incarnation: u64, is_signed: bool) -> Message {
     Message::LinkState(Arc::new(LinkState { start_nonce, version, seal, ..link_state("set") }))
 }
 
+#[derive(Clone, Debug)]
+enum Request {
+    Plain(Command),
+    Ext(Box<CommandExt>),
+}
+
 /// Builds the requests that a broker can answer from its ledger, none of which writes anything.
-fn reads() -> Vec<Result<Command, CommandExt>> {
-    let durable = |name: &str, command| Err(CommandExt::Durable { name: name.into(), command });
+fn reads() -> Vec<Request> {
+    let ext = |command| Request::Ext(Box::new(command));
+    let durable = |name: &str, command| ext(CommandExt::Durable { name: name.into(), command });
     let create = |filter| DurableCommand::Create {
         filter: parse(filter),
         start: StartPosition::End,
         options: DurableOptions::default(),
     };
     vec![
-        Ok(Command::Publisher { name: "meter".into() }),
-        Ok(Command::Publisher { name: "unknown".into() }),
-        Ok(durable_subscription("all", "x > 0")),
-        Ok(durable_subscription("all", "x > 100")),
-        Ok(Command::Forget { name: "unknown".into() }),
-        Ok(Command::Acknowledge { name: "unknown".into(), upto: Position::default() }),
-        Ok(Command::FindDurable { name: "all".into() }),
-        Ok(Command::FindDurable { name: "unknown".into() }),
+        Request::Plain(Command::Publisher { name: "meter".into() }),
+        Request::Plain(Command::Publisher { name: "unknown".into() }),
+        Request::Plain(durable_subscription("all", "x > 0")),
+        Request::Plain(durable_subscription("all", "x > 100")),
+        Request::Plain(Command::Forget { name: "unknown".into() }),
+        Request::Plain(Command::Acknowledge { name: "unknown".into(), upto: Position::default() }),
+        Request::Plain(Command::FindDurable { name: "all".into() }),
+        Request::Plain(Command::FindDurable { name: "unknown".into() }),
         durable("all", DurableCommand::Show),
         durable("all", DurableCommand::Peek { limit: 1 }),
         durable("all", create("x > 0")),
         durable("all", create("x > 1")),
         durable("unknown", DurableCommand::Show),
         durable("unknown", DurableCommand::Attach(Attachment::default())),
-        Err(CommandExt::ListDurable { after: None }),
-        Err(CommandExt::ListSessions { after: None }),
-        Err(CommandExt::DescribeProducer { name: "meter".into() }),
-        Err(CommandExt::DeleteProducer { name: "unknown".into() }),
-        Err(CommandExt::PublishOnce(KeyedEvent::new("key", 1, event("x", 2)))),
-        Err(CommandExt::PublishOnce(KeyedEvent::new("key", 2, event("x", 3)))),
-        Err(CommandExt::FindRetained(RetainedQuery::new(parse("x > 0"), None))),
+        ext(CommandExt::ListDurable { after: None }),
+        ext(CommandExt::ListSessions { after: None }),
+        ext(CommandExt::DescribeProducer { name: "meter".into() }),
+        ext(CommandExt::DeleteProducer { name: "unknown".into() }),
+        ext(CommandExt::PublishOnce(KeyedEvent::new("key", 1, event("x", 2)))),
+        ext(CommandExt::PublishOnce(KeyedEvent::new("key", 2, event("x", 3)))),
+        ext(CommandExt::FindRetained(RetainedQuery::new(parse("x > 0"), None))),
     ]
 }
 
@@ -91,8 +98,10 @@ fn only_a_leader_that_can_commit_answers_from_its_ledger() {
             world.disks.get_mut(&broker).unwrap().is_full = !can_commit;
             let (client, request) = (ClientId(ASKER), RequestId(1));
             match read.clone() {
-                Ok(command) => world.input(broker, Input::Command { client, request, command }),
-                Err(command) => world.input_ext(broker, InputExt::Command { client, request, command, readable: None }),
+                Request::Plain(command) => world.input(broker, Input::Command { client, request, command }),
+                Request::Ext(command) => {
+                    world.input_ext(broker, InputExt::Command { client, request, command: *command, readable: None })
+                }
             }
             world.advance(15 * SECOND);
             let inbox = world.inboxes.entry((broker, client)).or_default();
