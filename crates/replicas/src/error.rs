@@ -36,6 +36,9 @@ pub enum Error {
         /// What the operator can do.
         hint: String,
     },
+    /// The set file is invalid, or the set cannot do what was asked.
+    #[error("{0}")]
+    Set(String),
     /// The broker, or its data directory, reported an error.
     #[error(transparent)]
     Node(#[from] NodeError),

@@ -1,13 +1,67 @@
 //! Replicated brokers: three processes that act as one broker.
+//!
+//! Raft replicates the broker's log, and only the leader runs the broker's node. A *life* is one such run, and a failover
+//! is a restart on another machine. An acknowledgement means that the event is synced on two of the three machines.
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), enroute_replicas::Error> {
+//! use enroute_node::Node;
+//! use enroute_replicas::{Replica, ReplicaConfig, SetFile};
+//!
+//! let set = SetFile::read("/etc/enroute/orders.set".as_ref())?;
+//! let replica = Replica::start(ReplicaConfig::new(set, "/var/lib/enroute")).await?;
+//! loop {
+//!     let mut life = replica.next_life().await?;
+//!     if let Some(node) = life.start(Node::builder()).await? {
+//!         node.stopped().await;
+//!     }
+//! }
+//! # }
+//! ```
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `store` | the data directory: the Raft log, snapshots, detection of damage, conversion |
+//! | `machine` | the state machine, which is the broker's ordinary log, and the leader's proposals |
+//! | `net` | the connections between replicas |
+//! | `relay` | passes the connections of clients and brokers to the leader |
+//! | `set` | formation, membership, lives and status |
+//!
+//! # Rules
+//!
+//! `mutations/run` breaks each rule in turn, and shows that a test fails.
+//!
+//! 1. `sync`: A replica syncs votes and entries before it confirms them.
+//! 2. `sequence`: A batch takes effect only if it has the current life and the next number. Raft refuses proposals while
+//!    the leader's lease has lapsed and accepts later ones, which would otherwise leave a hole.
+//! 3. `clock`: A life's incarnation is the median of three clocks or the earlier of two, unless the last one is later.
+//! 4. `later-term`: A leader halts its node when it sees a later term.
+//! 5. `majority`: A leader halts its node when no majority has confirmed it for 2 s. Safety does not depend on this rule
+//!    or the last: they send the clients elsewhere.
+//! 6. `hand-over`: A leader that shuts down transfers its leadership to a replica that has caught up.
+//! 7. `full-disk`: So does a leader whose disk is full, if another replica has room.
+//! 8. `all-answer`: A set forms only when all its addresses answer.
+//! 9. `no-state`: A set forms only when no replica has Raft state. A damaged replica counts as having some.
+//! 10. `converted`: If the set continues a broker, its founder is the replica that holds that broker's log.
+//! 11. `founder-snapshot`: The founder takes a snapshot and purges its Raft log before it adds learners, because a
+//!     converted log reaches them only in a snapshot.
+//! 12. `three-voters`: The first life begins when the set has three voters.
+//! 13. `abandoned`: If the founder loses its data before that, the others discard theirs, and formation starts again.
+//! 14. `learner`: A replica with a new id joins as a learner. It replaces the voter at its address when it has caught up.
+//! 15. `scrub`: A replica verifies all its files at each start and then daily, and is not ready before the first pass.
+//!     If it finds damage, it stops voting and leading, sets its directory aside, and rejoins under a new id.
+//! 16. `last-copy`: A damaged replica keeps its directory in place until two other replicas are ready.
 
 mod error;
 mod machine;
 mod net;
 mod relay;
+mod set;
 mod store;
 mod types;
 
 pub use error::Error;
 pub use relay::RelayLink;
+pub use set::{DEFAULT_PORT, Life, Replica, ReplicaConfig, SetFile, move_replica, query_status};
 pub use store::{Detached, backup, detach, is_replica};
 pub use types::ReplicaId;

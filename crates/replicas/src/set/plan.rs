@@ -1,0 +1,160 @@
+//! The decisions about membership, as functions of the replicas' reports. The crate's page states their rules.
+
+use super::file::REPLICAS;
+use super::report::{Move, Report, Reports, Stage};
+use crate::ReplicaId;
+use crate::types::{Member, StoredMembership};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Returns the stage of a replica that has Raft state.
+pub(super) fn stage_of(membership: &StoredMembership) -> Stage {
+    match membership.get_joint_config().first() {
+        Some(voters) if voters.len() > 1 => Stage::Formed,
+        voters => Stage::Forming { founder: voters.and_then(|voters| voters.first().copied()) },
+    }
+}
+
+/// Returns the replica that must found the set, or the reason why none may.
+///
+/// The choice depends on addresses and not on ids, so that a replica that restarts empty does not change it.
+pub(super) fn founder(addresses: &[String], converted: bool, reports: &Reports) -> Result<ReplicaId, String> {
+    if let Some((address, _)) = reports.iter().find(|(_, report)| has_state(report)) {
+        return Err(format!("the replica at {address} already belongs to the set"));
+    }
+    let ids = distinct_ids(addresses, reports)?;
+    let holds_log = |address: &&String| reports[*address].stage == Stage::Converted;
+    let founder = match addresses.iter().filter(holds_log).collect::<Vec<_>>()[..] {
+        [] if converted => return Err("no replica runs on the data directory that was converted".to_owned()),
+        [] => addresses.iter().min(),
+        [holder] => Some(holder),
+        [first, second, ..] => return Err(format!("both {first} and {second} hold a converted log; only one may")),
+    };
+    founder.map(|address| ids[address]).ok_or_else(|| "the set has no addresses".to_owned())
+}
+
+fn has_state(report: &Report) -> bool {
+    !matches!(report.stage, Stage::Empty | Stage::Converted)
+}
+
+/// Returns the id at each address, if all have answered and are different replicas.
+fn distinct_ids(addresses: &[String], reports: &Reports) -> Result<BTreeMap<String, ReplicaId>, String> {
+    let mut ids: BTreeMap<String, ReplicaId> = BTreeMap::new();
+    for address in addresses {
+        let id = reports.get(address).and_then(|report| report.id);
+        let id = id.ok_or_else(|| format!("the replica at {address} has not answered"))?;
+        if let Some((other, _)) = ids.iter().find(|(_, other)| **other == id) {
+            return Err(format!("{other} and {address} lead to the same replica, or to copies of one directory"));
+        }
+        ids.insert(address.clone(), id);
+    }
+    Ok(ids)
+}
+
+/// Whether the founder lost its data before the set had formed. Nothing was acknowledged yet, and the others cannot
+/// elect a leader without the founder, so they must start again.
+pub(super) fn is_abandoned(addresses: &[String], reports: &Reports) -> bool {
+    let Ok(ids) = distinct_ids(addresses, reports) else { return false };
+    reports.values().all(|report| match report.stage {
+        Stage::Empty | Stage::Converted => true,
+        Stage::Forming { founder } => !ids.values().any(|id| Some(*id) == founder),
+        Stage::Formed => false,
+    })
+}
+
+/// Whether the set works without a damaged replica, so that its files are not needed for a recovery by hand.
+pub(super) fn can_spare_a_replica(reports: &Reports) -> bool {
+    let is_founding = |report: &Report| report.leadership.is_some() && report.stage != Stage::Formed;
+    let ready: BTreeSet<_> = reports.values().filter(|report| report.ready).map(|report| report.id).collect();
+    ready.len() > REPLICAS / 2 || reports.values().any(is_founding)
+}
+
+/// One change of the membership.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    AddLearner(ReplicaId, Member),
+    RemoveLearner(ReplicaId),
+    /// Records that a voter has taken its data to another address.
+    Readdress(ReplicaId, Member),
+    SetVoters(BTreeSet<ReplicaId>),
+    /// The leader itself is to be moved, which its successor will do.
+    HandOver,
+}
+
+/// What a leader knows when it chooses a [`Step`].
+pub(super) struct Situation<'a> {
+    pub(super) own: ReplicaId,
+    /// The committed membership. No other is pending.
+    pub(super) membership: &'a StoredMembership,
+    /// The addresses of the set file.
+    pub(super) file: &'a [String],
+    pub(super) reports: &'a Reports,
+    pub(super) in_sync: &'a BTreeSet<ReplicaId>,
+    pub(super) relocate: Option<Move>,
+}
+
+impl Situation<'_> {
+    /// Returns the next step towards a membership in which the replica at each address is a voter.
+    pub(super) fn next_step(&self) -> Option<Step> {
+        let voters = match &self.membership.get_joint_config()[..] {
+            [voters] => voters,
+            // An earlier leader was interrupted between the two steps of a change.
+            configs => return configs.last().cloned().map(Step::SetVoters),
+        };
+        let address_of = |id: &ReplicaId| self.membership.get_node(id).map(|member| member.address.clone());
+        // Each place is an address that should have a voter, with the voter that fills it so far.
+        let mut places: BTreeMap<String, Option<ReplicaId>> =
+            voters.iter().filter_map(|id| Some((address_of(id)?, Some(*id)))).collect();
+        if voters.len() < REPLICAS {
+            for address in self.file {
+                places.entry(address.clone()).or_default();
+            }
+        } else if let Some(Move { old, new }) = &self.relocate
+            && !places.contains_key(new)
+            && let Some(arrived) = self.reports.get(new).and_then(|report| report.id)
+            && let Some(voter) = places.remove(old)
+        {
+            if voter == Some(self.own) {
+                return Some(Step::HandOver);
+            } else if voter == Some(arrived) {
+                return Some(Step::Readdress(arrived, Member { address: new.clone() }));
+            }
+            places.insert(new.clone(), voter);
+        }
+
+        let answering = |address: &String| self.reports.get(address).and_then(|report| report.id);
+        for learner in self.membership.membership().learner_ids() {
+            let is_wanted = address_of(&learner).is_some_and(|address| {
+                places.contains_key(&address) && answering(&address).is_none_or(|id| id == learner)
+            });
+            if !is_wanted {
+                return Some(Step::RemoveLearner(learner));
+            }
+        }
+        let mut promoted = BTreeSet::new();
+        for (address, voter) in &places {
+            // A voter that answers at another's address, as stale DNS can cause, replaces nobody.
+            let newcomer = answering(address).filter(|id| !voters.contains(id) && *voter != Some(self.own));
+            match newcomer {
+                Some(id) if self.membership.get_node(&id).is_none() => {
+                    return Some(Step::AddLearner(id, Member { address: address.clone() }));
+                }
+                Some(id) if self.in_sync.contains(&id) && address_of(&id).as_ref() == Some(address) => {
+                    promoted.insert(id);
+                }
+                _ => promoted.extend(*voter),
+            }
+        }
+        (promoted.len() == REPLICAS && promoted != *voters).then_some(Step::SetVoters(promoted))
+    }
+}
+
+/// Returns the time at which a life begins: the median of three clocks, or the earlier of two. One clock alone is not
+/// trusted, because incarnations never go back, and other brokers refuse one from the future.
+pub(super) fn agreed_clock(own: ReplicaId, own_clock: u64, reports: &Reports) -> Option<u64> {
+    let age = |report: &Report| report.received.map_or(0, |received| received.elapsed().as_millis() as u64);
+    let others = reports.values().filter(|report| report.id.is_some_and(|id| id != own));
+    let mut clocks: Vec<u64> = others.map(|report| report.clock.saturating_add(age(report))).collect();
+    clocks.push(own_clock);
+    clocks.sort_unstable();
+    (clocks.len() > 1).then(|| clocks[(clocks.len() - 1) / 2])
+}

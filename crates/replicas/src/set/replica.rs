@@ -1,0 +1,212 @@
+//! The handle of a running replica.
+
+use super::file::{SetFile, split_address};
+use super::life::Life;
+use super::supervisor::Supervisor;
+use super::view::View;
+use crate::net::Endpoint;
+use crate::store::Disk;
+use crate::{Error, RelayLink};
+use enroute_session::{ReplicaSetStatus, ReplicaStatus};
+use futures::future::BoxFuture;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+use std::{fmt, thread};
+use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+
+/// The configuration of one replica.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ReplicaConfig {
+    /// The set to which it belongs.
+    pub set: SetFile,
+    /// The directory for its data. It is created if it does not exist.
+    pub data_dir: PathBuf,
+    /// Where it accepts the other replicas. The default is all interfaces, at the port that the set file gives this
+    /// machine. Several replicas on one machine need it.
+    pub bind: Option<SocketAddr>,
+    /// The settings that should be equal on all replicas, by name. The status names those that differ.
+    pub settings: BTreeMap<String, String>,
+}
+
+impl ReplicaConfig {
+    /// Returns the default configuration.
+    pub fn new(set: SetFile, data_dir: impl Into<PathBuf>) -> ReplicaConfig {
+        ReplicaConfig { set, data_dir: data_dir.into(), bind: None, settings: BTreeMap::new() }
+    }
+}
+
+/// A running replica. Dropping it starts a shutdown; [`Replica::shutdown`] also waits for that to finish.
+///
+/// Raft runs on a thread of its own, so that a broker that keeps its runtime busy does not lose its leadership.
+pub struct Replica {
+    view: Arc<View>,
+    started: Started,
+    /// The lives, and finally the error that has ended the replica.
+    lives: Mutex<mpsc::UnboundedReceiver<Result<Life, Error>>>,
+    stop: CancellationToken,
+    finished: CancellationToken,
+}
+
+struct Started {
+    local_addr: SocketAddr,
+    relay_link: RelayLink,
+}
+
+impl Replica {
+    /// Opens the data directory and listens for the other replicas. It does not wait for them.
+    ///
+    /// # Errors
+    /// If the port or the directory cannot be used. Damage is not an error: the replica then rejoins its set.
+    pub async fn start(config: ReplicaConfig) -> Result<Replica, Error> {
+        // Boxed, so that the code is compiled with this crate and not with each program.
+        let starting: BoxFuture<'static, _> = Box::pin(Replica::spawn(config));
+        starting.await
+    }
+
+    async fn spawn(config: ReplicaConfig) -> Result<Replica, Error> {
+        let view = Arc::new(View::new(config.set.clone(), Box::new(unix_milliseconds)));
+        view.set_settings(&config.settings);
+        let (stop, finished) = (CancellationToken::new(), CancellationToken::new());
+        let ((lives, received), (report_start, started)) = (mpsc::unbounded_channel(), oneshot::channel());
+        let run = run(config, view.clone(), lives.clone(), stop.clone(), report_start);
+        let finish_on_drop = finished.clone().drop_guard();
+        let span = tracing::Span::current();
+        let thread = move || {
+            let (_finish_on_drop, _span) = (finish_on_drop, span.entered());
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            let result = runtime.map_err(cannot_start).and_then(|runtime| {
+                let result = runtime.block_on(run);
+                // A name lookup may still be blocked.
+                runtime.shutdown_background();
+                result
+            });
+            if let Err(error) = result {
+                let _ = lives.send(Err(error));
+            }
+        };
+        thread::Builder::new().name("raft".to_owned()).spawn(thread).map_err(cannot_start)?;
+        let (stop_if_cancelled, mut received) = (stop.clone().drop_guard(), received);
+        let Ok(started) = started.await else {
+            return Err(received.recv().await.and_then(Result::err).unwrap_or_else(has_stopped));
+        };
+        stop_if_cancelled.disarm();
+        Ok(Replica { view, started, lives: Mutex::new(received), stop, finished })
+    }
+
+    /// Waits until this replica leads and may start the broker. Cancel safe.
+    ///
+    /// # Errors
+    /// If the replica has failed or was shut down.
+    pub async fn next_life(&self) -> Result<Life, Error> {
+        let mut lives = self.lives.lock().await;
+        loop {
+            let life = lives.recv().await.ok_or_else(has_stopped)??;
+            if !life.halt.is_cancelled() {
+                return Ok(life);
+            }
+        }
+    }
+
+    /// The address on which it accepts the other replicas.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.started.local_addr
+    }
+
+    /// Returns what a relay needs to reach the other replicas.
+    pub fn relay_link(&self) -> RelayLink {
+        self.started.relay_link.clone()
+    }
+
+    /// The state of this replica.
+    pub fn status(&self) -> ReplicaStatus {
+        self.view.own_status()
+    }
+
+    /// The state of the set, as this replica has last heard it.
+    pub fn set_status(&self) -> ReplicaSetStatus {
+        self.view.set_status()
+    }
+
+    /// Replaces [`ReplicaConfig::settings`], after a reload.
+    pub fn set_settings(&self, settings: BTreeMap<String, String>) {
+        self.view.set_settings(&settings);
+    }
+
+    /// Transfers the leadership if this replica has it, and closes the directory and the port. Shut the node down
+    /// first, or it is halted.
+    pub async fn shutdown(&self) {
+        self.stop.cancel();
+        self.finished.cancelled().await;
+    }
+}
+
+impl Drop for Replica {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
+
+impl fmt::Debug for Replica {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Replica").field("status", &self.status()).finish_non_exhaustive()
+    }
+}
+
+/// The work of Raft's thread.
+async fn run(
+    config: ReplicaConfig,
+    view: Arc<View>,
+    lives: mpsc::UnboundedSender<Result<Life, Error>>,
+    stop: CancellationToken,
+    started: oneshot::Sender<Started>,
+) -> Result<(), Error> {
+    let key = config.set.keypair();
+    let bind = config.bind.map_or_else(|| default_bind(&config.set), Ok)?;
+    let (endpoint, local_addr) = Endpoint::bind(bind, key).map_err(|error| {
+        Error::Set(format!("cannot listen for replicas on {bind}: {error}; `--replica-listen` chooses the address"))
+    })?;
+    let supervisor = Supervisor::new(view.clone(), endpoint, Disk::real(), config.data_dir, lives, stop).await?;
+    let opened = match supervisor.open().await {
+        Err(error) if !matches!(error, Error::Damaged { .. }) => return Err(error),
+        opened => opened,
+    };
+    let relay_link = RelayLink::new(&supervisor.server, key.clone(), view.watch_addresses());
+    let _ = started.send(Started { local_addr, relay_link });
+    supervisor.run(opened).await
+}
+
+/// Returns all interfaces, at the port of the set. If its ports differ, the hosts decide which one is this machine's.
+fn default_bind(set: &SetFile) -> Result<SocketAddr, Error> {
+    let is_local = |host: &str| {
+        (host, 0).to_socket_addrs().is_ok_and(|mut resolved| resolved.any(|ip| TcpListener::bind(ip).is_ok()))
+    };
+    let addresses = || set.addresses.iter().map(|address| split_address(address));
+    let mut ports: BTreeSet<u16> = addresses().map(|(_, port)| port).collect();
+    if ports.len() > 1 {
+        ports = addresses().filter(|(host, _)| is_local(host)).map(|(_, port)| port).collect();
+    }
+    match ports.pop_first() {
+        Some(port) if ports.is_empty() => Ok((Ipv6Addr::UNSPECIFIED, port).into()),
+        _ => Err(Error::Set(format!(
+            "cannot tell which of {} is this replica; choose its port with `--replica-listen IP:PORT`",
+            set.addresses.join(", ")
+        ))),
+    }
+}
+
+fn unix_milliseconds() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_millis() as u64)
+}
+
+fn cannot_start(error: std::io::Error) -> Error {
+    Error::Set(format!("cannot start the replica's thread: {error}"))
+}
+
+fn has_stopped() -> Error {
+    Error::Set("the replica has stopped".to_owned())
+}

@@ -1,0 +1,115 @@
+//! The messages that replicas, and the operator's commands, exchange outside Raft.
+//!
+//! They are JSON, and unknown fields are ignored, so that replicas of different releases understand each other.
+
+use crate::ReplicaId;
+use enroute_session::ReplicaRole;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::time::Instant;
+
+/// A request to a replica. The answer is always its [`Report`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Request {
+    /// The id of the sender's set. A replica of another set only answers.
+    pub(super) set: u64,
+    /// The address that a replica has dialled. From it, a replica that cannot reach itself learns its own address.
+    pub(super) dialled: Option<String>,
+    /// Asks a leader to move a replica. The request lapses unless it is repeated.
+    pub(super) relocate: Option<Move>,
+}
+
+/// The replacement of the voter at one address by the replica at another.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Move {
+    pub(super) old: String,
+    pub(super) new: String,
+}
+
+/// How far a replica has seen its set form.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Stage {
+    /// It has no Raft state and no log.
+    Empty,
+    /// It has no Raft state, and holds the log of a converted broker.
+    Converted,
+    /// It has Raft state, but knows no membership in which the founder can be outvoted. The founder is unknown if it
+    /// knows no membership at all.
+    Forming { founder: Option<ReplicaId> },
+    /// It may hold acknowledged data. This is also assumed of a replica that cannot read its state.
+    #[default]
+    Formed,
+}
+
+/// What a replica says about itself.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Report {
+    pub(super) set: u64,
+    /// `None` while its directory is closed.
+    pub(super) id: Option<ReplicaId>,
+    pub(super) version: String,
+    /// Its wall clock, in Unix milliseconds.
+    pub(super) clock: u64,
+    /// When the report arrived here.
+    #[serde(skip)]
+    pub(super) received: Option<Instant>,
+    pub(super) stage: Stage,
+    pub(super) role: ReplicaRole,
+    pub(super) ready: bool,
+    pub(super) term: u64,
+    pub(super) applied: u64,
+    /// The voters of its latest membership, by address. During a change, these are the voters that will remain.
+    pub(super) voters: BTreeMap<String, ReplicaId>,
+    /// The index of the entry that holds that membership.
+    pub(super) membership_index: u64,
+    /// Present if it leads, and a majority has recently confirmed that.
+    pub(super) leadership: Option<Leadership>,
+    pub(super) damage: Option<String>,
+    pub(super) disk_full: bool,
+    /// Whether it is shutting down, and so should not be made the leader.
+    pub(super) stopping: bool,
+    /// A checksum of each setting that must be equal on all replicas.
+    pub(super) settings: BTreeMap<String, u32>,
+}
+
+/// What only a leader knows.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Leadership {
+    /// The voters and learners that respond and have caught up, including the leader.
+    pub(super) in_sync: BTreeSet<ReplicaId>,
+    /// The number of entries that each member lacks.
+    pub(super) lag: Vec<(ReplicaId, u64)>,
+    /// Whether the membership is committed, and no change of voters is in progress.
+    pub(super) settled: bool,
+}
+
+/// The reports of the replicas that have answered, by the address that was dialled.
+pub(super) type Reports = BTreeMap<String, Report>;
+
+impl Report {
+    /// The address under which this replica votes.
+    pub(super) fn voter_address(&self) -> Option<&String> {
+        self.voters.iter().find(|(_, id)| Some(**id) == self.id).map(|(address, _)| address)
+    }
+}
+
+/// Returns the leader with the latest term, because a deposed one may not have noticed yet.
+pub(super) fn leader(reports: &Reports) -> Option<(&String, &Report)> {
+    reports.iter().filter(|(_, report)| report.leadership.is_some()).max_by_key(|(_, report)| report.term)
+}
+
+/// Returns the current addresses of a set: those of the latest membership that any of the replicas knows, or those of
+/// the set file until the set has formed.
+pub(super) fn current_addresses<'a>(file: &[String], reports: impl IntoIterator<Item = &'a Report>) -> Vec<String> {
+    let formed = reports.into_iter().filter(|report| report.stage == Stage::Formed && !report.voters.is_empty());
+    let Some(latest) = formed.max_by_key(|report| (report.leadership.is_some(), report.membership_index)) else {
+        return file.to_vec();
+    };
+    let mut addresses: Vec<String> = latest.voters.keys().cloned().collect();
+    addresses.sort_by_key(|address| file.iter().position(|listed| listed == address).unwrap_or(file.len()));
+    addresses
+}

@@ -1,0 +1,120 @@
+//! Turns the replicas' reports into the status that operators see.
+
+use super::file::SetFile;
+use super::plan;
+use super::report::{self, Report, Reports, Stage};
+use enroute_node::Problem;
+use enroute_session::{ReplicaRole, ReplicaSetStatus, ReplicaStatus};
+use std::collections::BTreeSet;
+
+/// Every kind of problem that [`of_set`] reports.
+pub(super) const PROBLEM_KINDS: [&str; 7] = [
+    "replica_not_formed",
+    "replica_no_leader",
+    "replica_unreachable",
+    "replica_damaged",
+    "replica_disk_full",
+    "replica_catching_up",
+    "replica_settings_differ",
+];
+
+/// Describes a set, given the replicas that have answered.
+pub(super) fn of_set(set: &SetFile, reports: &Reports) -> ReplicaSetStatus {
+    let addresses = report::current_addresses(&set.addresses, reports.values());
+    let mut status = ReplicaSetStatus::default();
+    let leader = report::leader(reports).filter(|(_, leader)| leader.stage == Stage::Formed);
+    status.leader = leader.map(|(address, leader)| leader.voter_address().unwrap_or(address).clone());
+    if leader.is_none() {
+        status.problems.push(without_leader(set, &addresses, reports));
+    }
+    let leader = leader.map(|(_, leader)| leader);
+    for address in &addresses {
+        let report = reports.get(address);
+        status.replicas.push(of_replica(address, report, leader));
+        let Some(problem) = problem_of(address, report, leader) else { continue };
+        // A broker keeps one problem of each kind.
+        match status.problems.iter_mut().find(|earlier| earlier.kind == problem.kind) {
+            Some(earlier) => earlier.cause = format!("{}; {}", earlier.cause, problem.cause),
+            None => status.problems.push(problem),
+        }
+    }
+    status.problems.extend(differing_settings(addresses.iter().filter_map(|address| reports.get(address))));
+    status
+}
+
+/// Describes one replica. `report` is `None` if it has not answered.
+pub(super) fn of_replica(address: &str, report: Option<&Report>, leader: Option<&Report>) -> ReplicaStatus {
+    let mut status = ReplicaStatus::new(address, ReplicaRole::Unreachable);
+    let id = report.map_or_else(|| leader?.voters.get(address).copied(), |report| report.id);
+    let lags = leader.and_then(|leader| leader.leadership.as_ref()).map_or(&[][..], |leadership| &leadership.lag);
+    status.id = id.map(|id| id.to_string());
+    status.lag = lags.iter().find(|(member, _)| Some(*member) == id).map(|(_, lag)| *lag);
+    status.problem = problem_of(address, report, leader).map(|problem| problem.cause);
+    if let Some(report) = report {
+        let is_deposed = report.role == ReplicaRole::Leader && leader.is_some_and(|leader| leader.id != report.id);
+        status.role = if is_deposed { ReplicaRole::Candidate } else { report.role };
+        status.ready = report.ready && !is_deposed;
+        status.term = report.term;
+        status.applied = report.applied;
+        status.version = Some(report.version.clone());
+    }
+    status
+}
+
+fn problem_of(address: &str, report: Option<&Report>, leader: Option<&Report>) -> Option<Problem> {
+    let Some(report) = report else {
+        let remedy = "Start it with this set's file, or start an empty replica at its address to replace it";
+        return Some(Problem::new("replica_unreachable", format!("the replica at {address} does not answer"), remedy));
+    };
+    if let Some(damage) = &report.damage {
+        let remedy = "It is replaced automatically while the other two replicas are ready. Check its disk";
+        return Some(Problem::new(
+            "replica_damaged",
+            format!("the replica at {address} has stopped: {damage}"),
+            remedy,
+        ));
+    }
+    if report.disk_full {
+        let cause = format!("the disk of the replica at {address} is full");
+        return Some(Problem::new("replica_disk_full", cause, "Free space on it, or lower the retention limits"));
+    }
+    let leader = leader.filter(|_| !report.ready)?;
+    let (cause, remedy) = match leader.voters.contains_key(address) {
+        true => ("is catching up or verifying its data", "Wait until it is ready before you stop another replica"),
+        false => ("is not a member of the set", "Stop it, or add it with `enroute replicas move`"),
+    };
+    Some(Problem::new("replica_catching_up", format!("the replica at {address} {cause}"), remedy))
+}
+
+fn without_leader(set: &SetFile, addresses: &[String], reports: &Reports) -> Problem {
+    let has_formed = reports.values().any(|report| report.stage == Stage::Formed);
+    if has_formed || reports.is_empty() {
+        let remedy =
+            "Start the other replicas. If two have lost their data, run `enroute replicas detach` on the third";
+        return Problem::new("replica_no_leader", "the set has no leader, so the broker is unavailable", remedy);
+    }
+    let cause = match plan::founder(addresses, set.converted, reports) {
+        Err(reason) if !reports.values().any(|report| matches!(report.stage, Stage::Forming { .. })) => {
+            format!("the set has not formed: {reason}")
+        }
+        _ => "the set is forming".to_owned(),
+    };
+    Problem::new("replica_not_formed", cause, "Start all three replicas with the same set file")
+}
+
+fn differing_settings<'a>(reports: impl Iterator<Item = &'a Report>) -> Option<Problem> {
+    let reports: Vec<&Report> = reports.collect();
+    let mut names = BTreeSet::new();
+    for (one, other) in reports.iter().flat_map(|one| reports.iter().map(move |other| (one, other))) {
+        // During an upgrade, one release may have settings that the other lacks.
+        let differs = |name: &&String| match other.settings.get(*name) {
+            Some(value) => one.settings[*name] != *value,
+            None => one.version == other.version,
+        };
+        names.extend(one.settings.keys().filter(differs).map(String::as_str));
+    }
+    let names = names.into_iter().collect::<Vec<_>>().join(", ");
+    let remedy = "Give all replicas the same configuration; otherwise the broker's behaviour changes at a failover";
+    let cause = format!("these settings differ between the replicas: {names}");
+    (!names.is_empty()).then(|| Problem::new("replica_settings_differ", cause, remedy))
+}

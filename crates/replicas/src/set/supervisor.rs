@@ -1,0 +1,106 @@
+//! Runs a replica under one id after another, until it is shut down or fails.
+
+use super::life::Life;
+use super::participant::{End, Participant};
+use super::plan;
+use super::view::View;
+use crate::Error;
+use crate::machine::Machine;
+use crate::net::{Endpoint, Server};
+use crate::store::{Directory, Disk, Store};
+use futures::FutureExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+/// The interval at which a replica compares its state with its duties.
+pub(super) const TICK: Duration = Duration::from_millis(50);
+
+/// Everything that outlives a replica's id.
+pub(super) struct Supervisor {
+    pub(super) view: Arc<View>,
+    pub(super) server: Server,
+    pub(super) disk: Disk,
+    directory: Arc<Directory>,
+    pub(super) lives: mpsc::UnboundedSender<Result<Life, Error>>,
+    pub(super) stop: CancellationToken,
+}
+
+/// An open data directory.
+pub(super) type Opened = (Store, Machine);
+
+impl Supervisor {
+    /// Locks the data directory, and starts to answer the other replicas.
+    pub(super) async fn new(
+        view: Arc<View>,
+        endpoint: Endpoint,
+        disk: Disk,
+        data_dir: PathBuf,
+        lives: mpsc::UnboundedSender<Result<Life, Error>>,
+        stop: CancellationToken,
+    ) -> Result<Supervisor, Error> {
+        let directory = Arc::new(Directory::lock(disk.clone(), &data_dir)?);
+        let answering = view.clone();
+        let server = Server::start(endpoint, move |request| std::future::ready(answering.answer(&request)).boxed());
+        Ok(Supervisor { view, server, disk, directory, lives, stop })
+    }
+
+    pub(super) async fn open(&self) -> Result<Opened, Error> {
+        let (directory, set) = (self.directory.clone(), self.view.set.clone());
+        let store = self.disk.run(move || directory.open(set.id, set.keypair())).await?;
+        let files = store.files.clone();
+        match self.disk.run(move || Machine::open(files)).await {
+            Ok(machine) => Ok((store, machine)),
+            Err(error) => {
+                store.close().await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Runs the replica. `opened` is the first result of [`Supervisor::open`].
+    pub(super) async fn run(&self, opened: Result<Opened, Error>) -> Result<(), Error> {
+        let dialer = self.server.dialer();
+        tokio::select! {
+            biased;
+            result = self.participate(opened) => result,
+            never = self.view.probe(&dialer) => match never {},
+        }
+    }
+
+    async fn participate(&self, mut opened: Result<Opened, Error>) -> Result<(), Error> {
+        loop {
+            let end = match opened {
+                Ok(opened) => Participant::run(self, opened).await,
+                Err(error @ Error::Damaged { .. }) => End::Damaged(error.to_string()),
+                Err(error) => End::Failed(error),
+            };
+            match end {
+                End::Stopped => return Ok(()),
+                End::Failed(error) => return Err(error),
+                End::Abandoned => tracing::warn!("the founder lost its data before the set had formed; starting again"),
+                End::Damaged(damage) => {
+                    self.view.close(Some(damage));
+                    tracing::warn!("this replica does not vote; it rejoins as soon as the other two are ready");
+                    if self.stop.run_until_cancelled(self.wait_until_spare()).await.is_none() {
+                        return Ok(());
+                    }
+                }
+            }
+            let directory = self.directory.clone();
+            let path = self.disk.run(move || directory.set_aside()).await?;
+            tracing::warn!(path = %path.display(), "moved the replica's data aside; delete it when the set is healthy");
+            self.view.close(None);
+            opened = self.open().await;
+        }
+    }
+
+    /// Waits until the set does not need this replica's files.
+    async fn wait_until_spare(&self) {
+        while !plan::can_spare_a_replica(&self.view.reports()) {
+            tokio::time::sleep(TICK).await; // sleep: polls the answers to the probes
+        }
+    }
+}

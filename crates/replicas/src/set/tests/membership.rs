@@ -1,0 +1,183 @@
+//! Formation, moves, and the care of damaged replicas.
+
+use super::cluster::{ADDRESSES, Cluster, pass, seeds};
+use crate::set::SetFile;
+use crate::set::report::Stage;
+use enroute_session::ReplicaRole;
+use std::collections::BTreeMap;
+
+#[tokio::test(start_paused = true)]
+async fn a_set_forms_only_when_all_three_answer() {
+    let mut cluster = Cluster::new(1);
+    cluster.start(0);
+    cluster.start(1);
+    // A replica of another set does not count.
+    let own = std::mem::replace(&mut cluster.set, SetFile::new(&ADDRESSES.map(String::from)[..3]).unwrap());
+    cluster.start(2);
+    cluster.set = own;
+    pass(5000).await;
+    assert_eq!(cluster.report(0).stage, Stage::Empty);
+    let problems = cluster.status().await.problems;
+    assert_eq!(problems[0].cause, "the set has not formed: the replica at c:7441 has not answered");
+    cluster.wipe(2);
+    cluster.start(2);
+    cluster.healthy().await;
+    let status = cluster.status().await;
+    assert_eq!((status.ready(), status.leader.as_deref(), status.problems), (3, Some("a:7441"), vec![]));
+    cluster.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn replicas_that_cannot_reach_their_own_addresses_form_a_set() {
+    let mut cluster = Cluster::new(1);
+    for machine in 0..3 {
+        cluster.cut(machine, machine);
+    }
+    cluster.start_all();
+    cluster.healthy().await;
+    assert_eq!(cluster.view(1).own_status().address, "b:7441");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_founder_alone_acknowledges_nothing() {
+    let mut cluster = Cluster::new(1);
+    cluster.start_all();
+    cluster.until("a founder", |cluster| cluster.report(0).stage != Stage::Empty).await;
+    cluster.isolate(0);
+    pass(5000).await;
+    assert!(cluster.lives().is_empty());
+    cluster.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_set_forms_although_a_machine_loses_its_disk_during_formation() {
+    for seed in seeds(9) {
+        let mut cluster = Cluster::new(seed);
+        cluster.start_all();
+        cluster.until("a learner", |cluster| cluster.report(1).role == ReplicaRole::Learner).await;
+        pass(seed % 3 * 40).await;
+        let machine = (seed / 3 % 3) as usize;
+        cluster.wipe(machine);
+        cluster.start(machine);
+        cluster.check().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_converted_set_does_not_form_without_the_converted_log() {
+    let mut cluster = Cluster::new(1);
+    cluster.set.converted = true;
+    cluster.start_all();
+    pass(5000).await;
+    assert!(cluster.status().await.problems[0].cause.ends_with("the data directory that was converted"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_newcomer_votes_only_when_it_has_caught_up() {
+    let mut cluster = Cluster::formed(1).await;
+    cluster.publish(50).await;
+    let (leader, [victim, _]) = (cluster.leader(), cluster.followers());
+    let voters = cluster.report(leader).voters;
+    cluster.wipe(victim);
+    cluster.start(victim);
+    cluster.until("the start", |cluster| cluster.report(victim).id.is_some()).await;
+    cluster.disks[victim].set_full(true);
+    pass(5000).await;
+    assert_eq!(cluster.report(leader).voters, voters);
+    cluster.disks[victim].set_full(false);
+    cluster.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_replica_keeps_its_files_while_another_is_missing() {
+    let mut cluster = Cluster::formed(1).await;
+    cluster.publish(50).await;
+    cluster.stop(1).await;
+    cluster.stop(2).await;
+    cluster.disks[2].corrupt(1);
+    cluster.start(2);
+    pass(10_000).await;
+    assert_eq!(cluster.report(2).role, ReplicaRole::Damaged);
+    assert_eq!(cluster.problems().await, ["replica_no_leader", "replica_unreachable", "replica_damaged"]);
+    cluster.start(1);
+    cluster.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_replica_does_not_count_as_empty() {
+    let mut cluster = Cluster::formed(1).await;
+    cluster.stop(2).await;
+    cluster.disks[2].corrupt(1);
+    cluster.wipe(0);
+    cluster.wipe(1);
+    let lives = cluster.lives().len();
+    cluster.start_all();
+    pass(10_000).await;
+    assert_eq!((cluster.lives().len(), cluster.report(0).stage), (lives, Stage::Empty));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_the_leader_or_a_dead_replica_is_moved() {
+    for case in 0..3 {
+        let mut cluster = Cluster::formed(case).await;
+        cluster.publish(50).await;
+        let old = if case == 1 { cluster.leader() } else { cluster.followers()[0] };
+        if case == 2 {
+            cluster.kill(old);
+        }
+        cluster.start(3);
+        let moved = cluster.relocate(old, 3).await.unwrap();
+        assert!(
+            moved.addresses().contains(&ADDRESSES[3].into()) && !moved.addresses().contains(&ADDRESSES[old].into())
+        );
+        // The replicas and the commands still have the old file.
+        assert_eq!(cluster.relocate(old, 3).await.unwrap().addresses(), moved.addresses());
+        if case == 2 {
+            cluster.start(old);
+        }
+        pass(3000).await;
+        assert_eq!((cluster.report(old).ready, cluster.status().await.ready()), (false, 3));
+        assert!(cluster.view(old).own_status().problem.unwrap().ends_with("is not a member of the set"));
+        cluster.wipe(3);
+        cluster.start(3);
+        cluster.check().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_takes_its_data_to_another_address() {
+    let mut cluster = Cluster::formed(1).await;
+    let id = cluster.id(2);
+    cluster.stop(2).await;
+    cluster.disks.swap(2, 3);
+    cluster.start(3);
+    cluster.relocate(2, 3).await.unwrap();
+    assert_eq!(cluster.id(3), id);
+    cluster.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_that_cannot_succeed_is_refused() {
+    let cluster = Cluster::formed(1).await;
+    for (old, new, expected) in
+        [(1, 1, "are equal"), (1, 2, "c:7441 is a member"), (3, 1, "d:7441 is not a member"), (1, 3, "no replica")]
+    {
+        let error = cluster.relocate(old, new).await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    cluster.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn settings_that_differ_are_reported_by_name() {
+    let cluster = Cluster::formed(1).await;
+    let settings = |age: &str| BTreeMap::from([("retention_age".into(), age.into()), ("mesh".into(), "true".into())]);
+    for (machine, age) in ["1h", "1h", "2h"].into_iter().enumerate() {
+        cluster.view(machine).set_settings(&settings(age));
+    }
+    let status = cluster.status().await;
+    assert_eq!(status.problems[0].cause, "these settings differ between the replicas: retention_age");
+    assert_eq!(status.ready(), 3);
+    cluster.view(2).set_settings(&settings("1h"));
+    assert_eq!(cluster.problems().await, [""; 0]);
+}

@@ -1,0 +1,164 @@
+//! What a replica knows about itself and the others, and the probes that keep that knowledge fresh.
+
+use super::file::SetFile;
+use super::report::{self, Move, Report, Reports, Request};
+use super::status;
+use crate::net::Dialer;
+use bytes::Bytes;
+use enroute_session::{ReplicaRole, ReplicaSetStatus, ReplicaStatus};
+use futures::future::join_all;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// A move is abandoned if the operator's command has not repeated its request for this long.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A wall clock, in Unix milliseconds.
+pub(super) type Clock = Box<dyn Fn() -> u64 + Send + Sync>;
+
+/// The knowledge of one process. It outlives the replica's id.
+pub(super) struct View {
+    pub(super) set: SetFile,
+    pub(super) clock: Clock,
+    state: Mutex<State>,
+    addresses: watch::Sender<Vec<String>>,
+}
+
+#[derive(Default)]
+struct State {
+    own: Report,
+    /// The answers of the latest round of probes.
+    answers: Reports,
+    /// Counts the calls of [`View::close`], so that a round which began before one is discarded.
+    generation: u64,
+    /// The address by which a replica has last reached this one.
+    dialled: Option<String>,
+    relocate: Option<(Move, Instant)>,
+}
+
+impl View {
+    pub(super) fn new(set: SetFile, clock: Clock) -> View {
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        let own = Report { set: set.id, version, role: ReplicaRole::Joining, ..Report::default() };
+        let addresses = watch::Sender::new(set.addresses.clone());
+        View { set, clock, addresses, state: Mutex::new(State { own, ..State::default() }) }
+    }
+
+    pub(super) fn own(&self) -> Report {
+        Report { clock: (self.clock)(), ..self.state.lock().own.clone() }
+    }
+
+    pub(super) fn update(&self, change: impl FnOnce(&mut Report)) {
+        change(&mut self.state.lock().own);
+    }
+
+    pub(super) fn set_settings(&self, settings: &BTreeMap<String, String>) {
+        let checksums = settings.iter().map(|(name, value)| (name.clone(), crc32c::crc32c(value.as_bytes())));
+        self.update(|own| own.settings = checksums.collect());
+    }
+
+    /// Notes that the replica has left Raft, and forgets the answers, which may count on it.
+    pub(super) fn close(&self, damage: Option<String>) {
+        let mut state = self.state.lock();
+        let Report { set, version, settings, voters, .. } = std::mem::take(&mut state.own);
+        let role = if damage.is_some() { ReplicaRole::Damaged } else { ReplicaRole::Joining };
+        state.own = Report { set, version, settings, voters, role, damage, ..Report::default() };
+        state.answers.clear();
+        state.generation += 1;
+    }
+
+    /// The latest reports, including this replica's own if its address is known.
+    pub(super) fn reports(&self) -> Reports {
+        let own = self.own();
+        let state = self.state.lock();
+        let mut reports = state.answers.clone();
+        for report in reports.values_mut().filter(|report| report.id.is_some() && report.id == own.id) {
+            *report = own.clone();
+        }
+        // Behind NAT, a replica may be unable to reach its own address.
+        if let Some(address) = own.voter_address().or(state.dialled.as_ref()) {
+            reports.entry(address.clone()).or_insert(own);
+        }
+        reports
+    }
+
+    /// The current addresses of the set's replicas.
+    pub(super) fn watch_addresses(&self) -> watch::Receiver<Vec<String>> {
+        self.addresses.subscribe()
+    }
+
+    pub(super) fn requested_move(&self) -> Option<Move> {
+        let state = self.state.lock();
+        state.relocate.as_ref().filter(|(_, asked)| asked.elapsed() < MOVE_TIMEOUT).map(|(wanted, _)| wanted.clone())
+    }
+
+    pub(super) fn set_status(&self) -> ReplicaSetStatus {
+        status::of_set(&self.set, &self.reports())
+    }
+
+    pub(super) fn own_status(&self) -> ReplicaStatus {
+        let (own, reports) = (self.own(), self.reports());
+        let address = own.voter_address().cloned().or_else(|| self.state.lock().dialled.clone()).unwrap_or_default();
+        status::of_replica(&address, Some(&own), report::leader(&reports).map(|(_, leader)| leader))
+    }
+
+    /// Answers a [`Request`].
+    pub(super) fn answer(&self, request: &[u8]) -> Bytes {
+        let request: Request = serde_json::from_slice(request).unwrap_or_default();
+        if request.set == self.set.id {
+            let mut state = self.state.lock();
+            state.dialled = request.dialled.or(state.dialled.take());
+            state.relocate = request.relocate.map(|wanted| (wanted, Instant::now())).or(state.relocate.take());
+        }
+        serde_json::to_vec(&self.own()).unwrap_or_default().into()
+    }
+
+    /// Asks all replicas for their reports, for ever.
+    pub(super) async fn probe(&self, dialer: &Dialer) -> Infallible {
+        loop {
+            let (own, generation) = (self.own(), self.state.lock().generation);
+            let current = report::current_addresses(&self.set.addresses, self.reports().values().chain([&own]));
+            let mut addresses = BTreeSet::from_iter(current.clone());
+            self.addresses.send_if_modified(|known| std::mem::replace(known, current) != *known);
+            addresses.extend(self.requested_move().map(|wanted| wanted.new));
+            addresses.retain(|address| Some(address) != own.voter_address());
+            let request = |address: &str| Request { set: self.set.id, dialled: Some(address.into()), relocate: None };
+            let answers = ask_all(dialer, &addresses, request).await;
+            {
+                let mut state = self.state.lock();
+                if state.generation == generation {
+                    state.answers = answers;
+                }
+            }
+            tokio::time::sleep(PROBE_INTERVAL).await; // sleep: the others do not announce changes
+        }
+    }
+}
+
+/// Sends a request to each address, and returns the answers that come from replicas of the same set.
+pub(super) async fn ask_all(
+    dialer: &Dialer,
+    addresses: &BTreeSet<String>,
+    request: impl Fn(&str) -> Request,
+) -> Reports {
+    let requests: Vec<(&String, Request)> = addresses.iter().map(|address| (address, request(address))).collect();
+    let mut asking = Vec::new();
+    for (address, request) in &requests {
+        asking.push(ask(dialer, address, request));
+    }
+    let answers = addresses.iter().zip(join_all(asking).await);
+    answers.filter_map(|(address, report)| Some((address.clone(), report?))).collect()
+}
+
+async fn ask(dialer: &Dialer, address: &str, request: &Request) -> Option<Report> {
+    let answer = dialer.call(address, serde_json::to_vec(request).ok()?.into(), PROBE_TIMEOUT).await;
+    let answer = answer.inspect_err(|error| tracing::trace!(address, %error, "a replica does not answer")).ok()?;
+    let report: Report = serde_json::from_slice(&answer).ok()?;
+    (report.set == request.set).then(|| Report { received: Some(Instant::now()), ..report })
+}
