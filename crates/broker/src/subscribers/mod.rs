@@ -334,10 +334,16 @@ impl Clients {
     }
 
     /// Checks that a client may publish an event, and widens the scope if it has no advertisement.
+    #[inline]
     pub(crate) fn admit_event(&mut self, id: ClientId, event: &Event, net: &mut Network) -> Result<(), Refusal> {
         if self.clients.get(&id).is_some_and(|client| client.publishes_anything) {
             return Ok(());
         }
+        self.admit_first_or_advertised(id, event, net)
+    }
+
+    #[inline(never)]
+    fn admit_first_or_advertised(&mut self, id: ClientId, event: &Event, net: &mut Network) -> Result<(), Refusal> {
         self.admit_client(id, &net.cx)?;
         let client = self.clients.entry(id).or_default();
         if !client.may_publish(event) {

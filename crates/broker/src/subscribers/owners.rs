@@ -210,7 +210,7 @@ impl Owners {
     }
 
     /// The recipient of an event that matches only one subscription, which is the usual case.
-    #[inline]
+    #[inline(always)]
     pub(super) fn only_receiver(&self, matching: &[SubscriptionId], latest: Time) -> Option<Receiver> {
         let [only] = matching else { return None };
         let slot = Slot::of(*only)?;
