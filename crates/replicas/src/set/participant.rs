@@ -168,12 +168,7 @@ impl Participant<'_> {
     /// Updates this replica's report, and returns the leader.
     fn publish(&self, metrics: &RaftMetrics<Types>, leading: &Leading<'_>, hears_leader: bool) -> Leader {
         let (view, id, membership) = (&self.supervisor.view, self.id(), &metrics.membership_config);
-        let stage = match (self.store.raft.has_state() || membership.log_id().is_some(), self.store.holds_converted_log)
-        {
-            (true, _) => plan::stage_of(membership),
-            (false, true) => Stage::Converted,
-            (false, false) => Stage::Empty,
-        };
+        let stage = plan::stage_of(metrics, self.store.holds_converted_log);
         let address_of = |id: &ReplicaId| membership.get_node(id).map(|member| member.address.clone());
         let voters = membership.get_joint_config().last().into_iter().flatten();
         let voters: BTreeMap<String, ReplicaId> = voters.filter_map(|id| Some((address_of(id)?, *id))).collect();
@@ -237,8 +232,9 @@ impl Participant<'_> {
                         && plan::founder(addresses, view.set.converted, &reports) == Ok(self.id())
                     {
                         let founder = BTreeMap::from([(self.id(), Member { address: address.clone() })]);
-                        if self.raft.initialize(founder).await.is_ok() {
-                            tracing::info!("all replicas have answered; forming the set");
+                        match self.raft.initialize(founder).await {
+                            Ok(()) => tracing::info!("all replicas have answered; forming the set"),
+                            Err(error) => tracing::debug!(%error, "cannot found the set"),
                         }
                     }
                 }

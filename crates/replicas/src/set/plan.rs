@@ -3,14 +3,19 @@
 use super::file::REPLICAS;
 use super::report::{Move, Report, Reports, Stage};
 use crate::ReplicaId;
-use crate::types::{Member, StoredMembership};
+use crate::types::{Member, StoredMembership, Types};
+use openraft::RaftMetrics;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns the stage of a replica that has Raft state.
-pub(super) fn stage_of(membership: &StoredMembership) -> Stage {
-    match membership.get_joint_config().first() {
+/// Returns the stage of a replica.
+pub(super) fn stage_of(metrics: &RaftMetrics<Types>, holds_converted_log: bool) -> Stage {
+    match metrics.membership_config.get_joint_config().first() {
         Some(voters) if voters.len() > 1 => Stage::Formed,
-        voters => Stage::Forming { founder: voters.and_then(|voters| voters.first().copied()) },
+        Some(voters) => Stage::Forming { founder: voters.first().copied().unwrap_or_default() },
+        // A new learner hears from its leader before it receives a membership.
+        None if metrics.current_term > 0 => Stage::Forming { founder: metrics.vote.leader_id.node_id },
+        None if holds_converted_log => Stage::Converted,
+        None => Stage::Empty,
     }
 }
 
@@ -56,7 +61,7 @@ pub(super) fn is_abandoned(addresses: &[String], reports: &Reports) -> bool {
     let Ok(ids) = distinct_ids(addresses, reports) else { return false };
     reports.values().all(|report| match report.stage {
         Stage::Empty | Stage::Converted => true,
-        Stage::Forming { founder } => !ids.values().any(|id| Some(*id) == founder),
+        Stage::Forming { founder } => !ids.values().any(|id| *id == founder),
         Stage::Formed => false,
     })
 }

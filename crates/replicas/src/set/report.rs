@@ -35,9 +35,8 @@ pub(super) enum Stage {
     Empty,
     /// It has no Raft state, and holds the log of a converted broker.
     Converted,
-    /// It has Raft state, but knows no membership in which the founder can be outvoted. The founder is unknown if it
-    /// knows no membership at all.
-    Forming { founder: Option<ReplicaId> },
+    /// It has Raft state, but knows no membership in which the founder can be outvoted.
+    Forming { founder: ReplicaId },
     /// It may hold acknowledged data. This is also assumed of a replica that cannot read its state.
     #[default]
     Formed,

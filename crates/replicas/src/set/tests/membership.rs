@@ -42,7 +42,7 @@ async fn replicas_that_cannot_reach_their_own_addresses_form_a_set() {
 async fn the_founder_alone_acknowledges_nothing() {
     let mut cluster = Cluster::new(1);
     cluster.start_all();
-    cluster.until("a founder", |cluster| cluster.report(0).stage != Stage::Empty).await;
+    cluster.until("a founder", |cluster| matches!(cluster.report(0).stage, Stage::Forming { .. })).await;
     cluster.isolate(0);
     pass(5000).await;
     assert!(cluster.lives().is_empty());
