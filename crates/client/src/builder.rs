@@ -4,7 +4,8 @@ use crate::connector::{Connector, CurrentAddress};
 use crate::home::{HomeDialer, addresses_of, no_address};
 use enroute_protocol::Home;
 use enroute_session::{
-    Client, ClientError, ConnectFuture, HomeTarget, Options, ProgressCounter, Settings, SlowSubscriber,
+    Client, ClientError, ConnectFuture, HomeTarget, Options, ProgressCounter, ReplicaAddresses, Settings,
+    SlowSubscriber,
 };
 use enroute_transport::{ConnectionMeter, TransportOptions, check_address, is_websocket};
 use libp2p::Multiaddr;
@@ -123,7 +124,7 @@ impl Builder {
     }
 
     /// Reconnects after a lost connection, and restores subscriptions and advertisements. [`Client::next_notice`]
-    /// reports each step.
+    /// reports each step. If the broker is replicated, the client also dials the addresses of its other replicas.
     #[must_use]
     pub fn reconnect(mut self, reconnect: bool) -> Builder {
         self.options.reconnect = reconnect;
@@ -185,7 +186,8 @@ impl Builder {
 
     /// Sets the heartbeat interval of both directions, from 1 s to 60 s; other values are replaced by the nearest
     /// limit. A long interval suits a metered connection. Either side closes a connection that has carried nothing for
-    /// almost three intervals. Brokers older than 0.1.2 keep the default. Default: 5 s.
+    /// almost three intervals. Brokers older than 0.1.2 keep the default. Default: 5 s, or 1 s with a replicated
+    /// broker.
     #[must_use]
     pub fn keep_alive(mut self, interval: Duration) -> Builder {
         self.settings.keep_alive = Some(interval);
@@ -220,7 +222,8 @@ impl Builder {
     }
 
     /// Boxed, so that sessions and libp2p are compiled with this crate instead of with each program that connects.
-    fn connect_boxed(self) -> ConnectFuture {
+    fn connect_boxed(mut self) -> ConnectFuture {
+        self.settings.replicas = Some(ReplicaAddresses::default());
         Box::pin(async move {
             let invalid = |address: &Multiaddr, reason| ClientError::Address { address: address.to_string(), reason };
             self.transport.check().map_err(|error| invalid(&self.addresses[0], error.to_string()))?;
@@ -283,7 +286,7 @@ impl Builder {
 
     pub(crate) fn connector(&self, addresses: Vec<Multiaddr>) -> Connector {
         let keypair = self.keypair.clone().unwrap_or_else(Keypair::generate_ed25519);
-        Connector::new(keypair, self.transport.clone(), addresses)
+        Connector::new(keypair, self.transport.clone(), addresses, self.settings.replicas.clone().unwrap_or_default())
     }
 
     pub(crate) fn addresses(&self) -> &[Multiaddr] {
@@ -296,7 +299,8 @@ impl Builder {
     }
 
     /// A session that stays with the home of a durable subscription. `current` is the address of the calling session.
-    fn connect_home(self, mut target: HomeTarget, current: Option<Multiaddr>) -> ConnectFuture {
+    fn connect_home(mut self, mut target: HomeTarget, current: Option<Multiaddr>) -> ConnectFuture {
+        self.settings.replicas = Some(ReplicaAddresses::default());
         target.home = target.home.map(|home| self.prefer_own_transport(home));
         Box::pin(async move {
             let dialer = HomeDialer::new(self.clone(), target, current);

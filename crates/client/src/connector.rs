@@ -1,9 +1,10 @@
 //! A libp2p stream to the broker.
 
-use enroute_session::{ClientError, DialTarget};
-use enroute_transport::TransportOptions;
+use enroute_session::{ClientError, DialTarget, ReplicaAddresses};
+use enroute_transport::{TransportOptions, check_address};
 use enroute_wire::CLIENT_PROTOCOL;
 use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use libp2p::identity::Keypair;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::dial_opts::DialOpts;
@@ -24,6 +25,11 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval of libp2p's periodic exchanges. The session has its own heartbeats, and is otherwise silent.
 const NEVER: Duration = Duration::from_secs(10 * 365 * 86_400);
 
+/// The head start of a configured address over those that a replicated broker has announced.
+const REPLICA_DELAY: Duration = Duration::from_millis(50);
+/// Delay before an address is dialled again while another replica's address has not answered.
+const REDIAL_DELAY: Duration = Duration::from_millis(500);
+
 #[derive(NetworkBehaviour)]
 struct Behaviour {
     streams: libp2p_stream::Behaviour,
@@ -37,6 +43,7 @@ pub(crate) struct Connector {
     keypair: Keypair,
     options: TransportOptions,
     addresses: Vec<Multiaddr>,
+    replicas: ReplicaAddresses,
     connection: Option<Connection>,
     current: CurrentAddress,
 }
@@ -63,8 +70,13 @@ struct Connection {
 }
 
 impl Connector {
-    pub(crate) fn new(keypair: Keypair, options: TransportOptions, addresses: Vec<Multiaddr>) -> Connector {
-        Connector { keypair, options, addresses, connection: None, current: CurrentAddress::default() }
+    pub(crate) fn new(
+        keypair: Keypair,
+        options: TransportOptions,
+        addresses: Vec<Multiaddr>,
+        replicas: ReplicaAddresses,
+    ) -> Connector {
+        Connector { keypair, options, addresses, replicas, connection: None, current: CurrentAddress::default() }
     }
 
     pub(crate) fn addresses(&self) -> &[Multiaddr] {
@@ -91,11 +103,53 @@ impl Connector {
             return Ok(stream);
         }
         self.connection = None;
-        let mut connection = Connection::to(address, &self.keypair, &self.options).await?;
-        let stream = connection.open(address).await?;
-        self.current.set(address.clone().with_p2p(connection.peer).ok());
+        let (address, connection, stream) = self.dial_with_replicas(address).await?;
+        self.current.set(address.with_p2p(connection.peer).ok());
         self.connection = Some(connection);
         Ok(stream)
+    }
+
+    /// Dials an address together with those of the latest broker's replicas, because any of them may be silent. Returns
+    /// the first that answers, or the error of `configured` once all have failed.
+    async fn dial_with_replicas(
+        &self,
+        configured: &Multiaddr,
+    ) -> Result<(Multiaddr, Connection, Compat<Stream>), ClientError> {
+        let (keypair, options) = (&self.keypair, &self.options);
+        let attempt = |address: Multiaddr, delay: Duration| async move {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await; // sleep: a head start for another address, or a pause before a retry
+            }
+            let opened = async {
+                let mut connection = Connection::to(&address, keypair, options).await?;
+                let stream = connection.open(&address).await?;
+                Ok((connection, stream))
+            };
+            (opened.await, address)
+        };
+        let mut unanswered = vec![configured.clone()];
+        for address in self.replicas.get().iter().filter_map(|text| text.parse::<Multiaddr>().ok()) {
+            let Some(Protocol::P2p(peer)) = address.iter().last() else { continue };
+            if configured.clone().with_p2p(peer).as_ref() != Ok(&address) && check_address(&address).is_ok() {
+                unanswered.push(address);
+            }
+        }
+        let delay = |address: &Multiaddr| if address == configured { Duration::ZERO } else { REPLICA_DELAY };
+        let mut attempts: FuturesUnordered<_> = unanswered.iter().map(|it| attempt(it.clone(), delay(it))).collect();
+        let mut error = None;
+        while let Some((result, address)) = attempts.next().await {
+            match result {
+                Ok((connection, stream)) => return Ok((address, connection, stream)),
+                Err(failure) if address == *configured => error = Some(failure),
+                Err(_) => {}
+            }
+            unanswered.retain(|other| *other != address);
+            if unanswered.is_empty() {
+                break;
+            }
+            attempts.push(attempt(address, REDIAL_DELAY));
+        }
+        Err(error.unwrap_or_else(|| unreachable(configured, "no replica answers")))
     }
 }
 

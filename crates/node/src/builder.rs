@@ -20,7 +20,7 @@ use crate::storage::replication::{ReplicatedFiles, ReplicatedStorage};
 use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, neighbours, storage};
 use bytes::Bytes;
 use enroute_broker::{Broker, Config, Identity, Time};
-use enroute_transport::{check_port_is_free, lacks_interface};
+use enroute_transport::{Handover, check_port_is_free, lacks_interface};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use libp2p::core::transport::ListenerId;
@@ -49,6 +49,8 @@ pub struct NodeBuilder {
     core: Config,
     keypair: Option<Keypair>,
     access: RuleSource,
+    /// The source of a replica's connections, and the addresses of all replicas.
+    relayed: Option<(Handover, Vec<Multiaddr>)>,
 }
 
 impl NodeBuilder {
@@ -157,6 +159,15 @@ impl NodeBuilder {
         self
     }
 
+    /// Takes inbound TCP and WebSocket connections from a replica's relay instead of binding their ports, and announces
+    /// the addresses of all `replicas`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn relayed(mut self, handover: Handover, replicas: Vec<Multiaddr>) -> NodeBuilder {
+        self.relayed = Some((handover, replicas));
+        self
+    }
+
     /// Starts the node on the current tokio runtime, which may be single-threaded. When this returns, the node is
     /// listening and begins to dial its peers.
     ///
@@ -209,9 +220,14 @@ impl NodeBuilder {
     ) -> Result<Node, NodeError> {
         let mut replicated = replicated.filter(|_| FULL_FEATURED);
         let replicated_files = replicated.as_ref().map(|storage| storage.files());
-        let NodeBuilder { mut config, mut settings, mut core, keypair, access } = self;
+        let NodeBuilder { mut config, mut settings, mut core, keypair, access, relayed } = self;
         config.check()?;
-        let transport_options = settings.transport_options()?;
+        let mut transport_options = settings.transport_options()?;
+        if FULL_FEATURED && let Some((handover, mut replicas)) = relayed {
+            transport_options.handover = Some(handover);
+            replicas.retain(|address| !config.announce.contains(address));
+            config.announce.append(&mut replicas);
+        }
         core.leaf = !config.leaf.is_empty();
         if settings.keep_unwanted_local && !(core.leaf && config.data_dir.is_some()) {
             let reason =
@@ -240,6 +256,10 @@ impl NodeBuilder {
         let membership = Membership::of(&config, &settings)?;
         let connection_limit = ConnectionLimit::from_system();
         let mut swarm = transport::build::<FULL_FEATURED>(&keypair, connection_limit, &transport_options)?;
+        let is_relayed = transport_options.handover.is_some();
+        for address in config.announce.iter().filter(|_| FULL_FEATURED && is_relayed) {
+            swarm.add_external_address(address.clone());
+        }
         let mut streams = swarm.behaviour().streams.new_control();
         let acceptors = Acceptors::register(&mut streams).map_err(|error| NodeError::Transport(error.to_string()))?;
 
@@ -271,7 +291,7 @@ impl NodeBuilder {
             if let Some(dir) = context.config.data_dir.as_ref().filter(|_| context.admission.network().is_some()) {
                 revocations::load(dir, &context)?;
             }
-            listen(&mut swarm, &context).await?;
+            listen(&mut swarm, &context, is_relayed).await?;
         }
 
         let started = replicated.as_ref().map_or_else(Instant::now, |storage| storage.started);
@@ -395,11 +415,13 @@ fn identity_of(context: &Context, incarnation: u64) -> Identity {
 }
 
 /// Listens on every configured address, and returns when all are bound.
-async fn listen(swarm: &mut Swarm<Behaviour>, context: &Shared) -> Result<(), NodeError> {
+async fn listen(swarm: &mut Swarm<Behaviour>, context: &Shared, is_relayed: bool) -> Result<(), NodeError> {
     let failed = |address: &Multiaddr, reason: String| NodeError::Listen { address: address.clone(), reason };
     let mut pending: Vec<(ListenerId, Multiaddr)> = Vec::new();
     for address in &context.config.listen {
-        check_port_is_free(address).map_err(|error| failed(address, error.to_string()))?;
+        if !is_relayed {
+            check_port_is_free(address).map_err(|error| failed(address, error.to_string()))?;
+        }
         let listener = swarm.listen_on(address.clone()).map_err(|error| failed(address, error.to_string()))?;
         if lacks_interface(address) {
             tracing::warn!(%address, "no network interface has an address of this family yet");

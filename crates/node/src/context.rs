@@ -478,10 +478,14 @@ pub(crate) fn broker_label(broker: BrokerId, software: &str) -> String {
 
 /// The configured addresses, followed by the listen addresses that other machines can use. Loopback addresses are
 /// announced only if there are no others, for brokers on one machine.
-fn announceable(announced: Vec<Multiaddr>, listening: Vec<Multiaddr>) -> Vec<Multiaddr> {
+fn announceable(mut announced: Vec<Multiaddr>, listening: Vec<Multiaddr>) -> Vec<Multiaddr> {
     let (on_this_machine, elsewhere): (Vec<_>, Vec<_>) = listening.into_iter().partition(is_loopback);
     let usable = elsewhere.into_iter().filter(|address| !is_link_local(address));
-    let announced: Vec<Multiaddr> = announced.into_iter().chain(usable).collect();
+    for address in usable {
+        if !announced.contains(&address) {
+            announced.push(address);
+        }
+    }
     if announced.is_empty() { on_this_machine } else { announced }
 }
 

@@ -56,6 +56,12 @@ impl Node {
         self.context.peer
     }
 
+    /// The number of this start of the broker. A later start has a higher one.
+    #[doc(hidden)]
+    pub fn incarnation(&self) -> u64 {
+        self.context.incarnation.load(std::sync::atomic::Ordering::Acquire)
+    }
+
     /// The addresses on which the node listens, each ending in `/p2p/PEER_ID`.
     pub fn addresses(&self) -> Vec<Multiaddr> {
         self.context.addresses()

@@ -61,7 +61,7 @@ mod store;
 mod types;
 
 pub use error::Error;
-pub use relay::RelayLink;
+pub use relay::{Bytestream, GatewayPort, Incoming, Relay, RelayLink, Serving};
 pub use set::{DEFAULT_PORT, Life, Replica, ReplicaConfig, SetFile, move_replica, query_status};
 pub use store::{Detached, backup, detach, is_replica};
 pub use types::ReplicaId;

@@ -143,7 +143,7 @@ impl Client {
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         options.reconnect |= settings.offline;
-        brokers.invitation = settings.invitation;
+        (brokers.invitation, brokers.replicas) = (settings.invitation, settings.replicas);
         (brokers.liveness.interval, brokers.liveness.progress) = (settings.keep_alive, settings.progress);
         let (requests, notices) = (Arc::<RequestQueue>::default(), Arc::<Notices>::default());
         let inbox = Arc::new(Inbox::new(options.delivery_window));

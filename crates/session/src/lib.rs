@@ -37,7 +37,7 @@ pub use client::Redirector as Elsewhere;
 pub use client::{Client, ConnectFuture, Delivery, Redirector, Subscribed};
 /// Old name of [`DialTarget`].
 pub use connection::failover::DialTarget as Place;
-pub use connection::failover::DialTarget;
+pub use connection::failover::{DialTarget, ReplicaAddresses};
 /// Old name of [`IdleTimeout`].
 pub use connection::keepalive::IdleTimeout as Silence;
 /// Old name of [`Keepalive`].

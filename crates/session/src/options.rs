@@ -1,6 +1,6 @@
 //! The options of a session.
 
-use crate::ProgressCounter;
+use crate::{ProgressCounter, ReplicaAddresses};
 use enroute_wire::SlowSubscriber;
 use std::time::Duration;
 
@@ -35,8 +35,10 @@ pub struct Settings {
     /// The invitation that identifies this client's team to the broker. Default: none.
     pub invitation: Option<String>,
     /// The heartbeat interval of both directions, which is limited to [`KEEP_ALIVE_RANGE`](crate::KEEP_ALIVE_RANGE).
-    /// Brokers older than 0.1.2 keep the default. Default: 5 s.
+    /// Brokers older than 0.1.2 keep the default. Default: 5 s, or 1 s with a replicated broker.
     pub keep_alive: Option<Duration>,
     /// The progress of the current connection, which counts like a heartbeat. Default: none.
     pub progress: Option<ProgressCounter>,
+    /// Where the session stores the addresses of its broker's replicas, for whoever dials. Default: nowhere.
+    pub replicas: Option<ReplicaAddresses>,
 }

@@ -13,6 +13,7 @@ mod bundle;
 mod clock;
 mod coalescing;
 mod dns;
+mod handover;
 mod listen;
 mod meter;
 mod multiplexer;
@@ -33,6 +34,7 @@ pub use clock::is_clock_set;
 pub use coalescing::CoalescingStream;
 /// Old name of [`CoalescingStream`].
 pub use coalescing::CoalescingStream as Gathering;
+pub use handover::Handover;
 /// A failure to set up encryption.
 #[cfg(not(feature = "tls"))]
 pub use libp2p::noise::Error as SecurityError;

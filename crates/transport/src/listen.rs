@@ -52,7 +52,7 @@ pub fn lacks_interface(address: &Multiaddr) -> bool {
     ip_of(address).is_some_and(|ip| ip.is_unspecified() && local_ips(ip).is_ok_and(|ips| ips.is_empty()))
 }
 
-fn ip_of(address: &Multiaddr) -> Option<IpAddr> {
+pub(crate) fn ip_of(address: &Multiaddr) -> Option<IpAddr> {
     match address.iter().next()? {
         Protocol::Ip4(ip) => Some(ip.into()),
         Protocol::Ip6(ip) => Some(ip.into()),

@@ -7,6 +7,7 @@
 //! crosses the layers in a thread-local variable, during one call that passes through all of them. The multiplexer
 //! offers it to the socket during a read, and a stream reveals it during a flush.
 
+use crate::handover::Socket;
 use futures::io::{AsyncRead, AsyncWrite};
 use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
@@ -163,12 +164,9 @@ impl<S> MeteredSocket<S> {
     }
 }
 
-impl MeteredSocket<libp2p::tcp::tokio::TcpStream> {
-    pub(crate) fn tcp(socket: libp2p::tcp::tokio::TcpStream, step_timeout: Duration) -> Self {
-        #[cfg(unix)]
-        let descriptor = Some(std::os::fd::AsRawFd::as_raw_fd(&socket.0));
-        #[cfg(not(unix))]
-        let descriptor = None;
+impl MeteredSocket<Socket> {
+    pub(crate) fn tcp(socket: Socket, step_timeout: Duration) -> Self {
+        let descriptor = socket.descriptor();
         let mut metered = MeteredSocket::new(socket, step_timeout);
         metered.descriptor = descriptor;
         metered

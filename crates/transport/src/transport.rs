@@ -1,6 +1,7 @@
 //! Assembles the libp2p transport that brokers and clients use.
 
 use crate::dns::{Connection, DnsTransport};
+use crate::handover::{Handover, Socket, Tcp};
 use crate::listen::LocalAddresses;
 use crate::meter::MeteredSocket;
 #[cfg(feature = "websocket")]
@@ -11,7 +12,7 @@ use libp2p::core::transport::timeout::{TransportTimeout, TransportTimeoutError};
 use libp2p::core::transport::{Boxed, DialOpts, ListenerId, MemoryTransport, TransportError, TransportEvent};
 use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
-use libp2p::{Multiaddr, Transport, tcp};
+use libp2p::{Multiaddr, Transport};
 use std::io;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -46,6 +47,8 @@ pub fn dialling_transport(keypair: &Keypair, limit: Duration) -> Result<Boxed<Co
 pub struct TransportOptions {
     /// A PEM file with the certificates to trust for `wss://` addresses, instead of the system's.
     pub ca_file: Option<PathBuf>,
+    /// The source of inbound TCP and WebSocket connections, if the transport is not to bind their ports itself.
+    pub handover: Option<Handover>,
 }
 
 impl TransportOptions {
@@ -89,16 +92,17 @@ fn with_dns(inner: Boxed<Connection>, keypair: &Keypair, limit: Duration) -> Box
 
 /// Plain TCP, whose sockets count their bytes and limit each step of the handshake.
 fn metered_tcp(
+    handover: Option<Handover>,
     limit: Duration,
 ) -> impl Transport<
-    Output = MeteredSocket<tcp::tokio::TcpStream>,
+    Output = MeteredSocket<Socket>,
     Error: Send + Sync + 'static,
     Dial: Send + 'static,
     ListenerUpgrade: Send + 'static,
 > + Send
 + Unpin
 + 'static {
-    let tcp = TransportTimeout::new(tcp::tokio::Transport::new(tcp::Config::new().nodelay(true)), limit);
+    let tcp = TransportTimeout::new(Tcp::new(handover), limit);
     tcp.map(move |socket, _| MeteredSocket::tcp(socket, limit)).map_err(|error| match error {
         TransportTimeoutError::Timeout => io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out"),
         TransportTimeoutError::TimerError(error) | TransportTimeoutError::Other(error) => error,
@@ -108,15 +112,15 @@ fn metered_tcp(
 fn ip_transport(
     keypair: &Keypair,
     limit: Duration,
-    #[cfg_attr(not(feature = "websocket"), expect(unused_variables))] options: &TransportOptions,
+    options: &TransportOptions,
 ) -> Result<
     impl Transport<Output = Connection, Error: Send + Sync, Dial: Send, ListenerUpgrade: Send> + use<>,
     SecurityError,
 > {
     let others = MemoryTransport::new().map(move |socket, _| MeteredSocket::new(socket, limit));
     #[cfg(feature = "websocket")]
-    let others = others.or_transport(WebSocket::new(options.ca_file.clone(), limit));
-    let tcp = metered_tcp(limit)
+    let others = others.or_transport(WebSocket::new(options, limit));
+    let tcp = metered_tcp(options.handover.clone(), limit)
         .or_transport(others)
         .upgrade(Version::V1Lazy)
         .authenticate(Security::new(keypair)?)

@@ -135,7 +135,7 @@ pub struct ServerHello {
 }
 
 impl ServerHello {
-    fn put(&self, out: &mut BytesMut) {
+    pub(crate) fn put(&self, out: &mut BytesMut) {
         out.put_u16_le(self.version);
         out.put_u64_le(self.broker.0);
         out.put_u32_le(self.max_requests);
@@ -146,7 +146,7 @@ impl ServerHello {
         put_text(out, &self.software);
     }
 
-    fn read(reader: &mut Reader) -> Result<ServerHello, WireError> {
+    pub(crate) fn read(reader: &mut Reader) -> Result<ServerHello, WireError> {
         let version = reader.u16("version")?;
         let chosen = VersionRange { min: version, max: version };
         CLIENT_VERSIONS.highest_common(chosen)?;

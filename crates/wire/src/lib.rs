@@ -50,6 +50,7 @@ mod layout;
 mod link;
 mod mac;
 mod names;
+mod replicas;
 mod signed;
 mod text;
 mod versions;
@@ -72,6 +73,7 @@ pub use hello::{DataHello, Hello, HelloAck, HelloRefused, MAX_HELLO, RefusalCode
 pub use link::{LinkFeatures, LinkFrame, MAX_BLOCK_BYTES};
 pub use mac::{hash_of_part, mac_input, verify_mac};
 pub use names::Names;
+pub use replicas::ReplicaHello;
 pub use signed::{Claim, SIGNATURE, VerifyError, check_record, seal_link_state, seal_scope};
 pub use text::{MAX_TEXT, ShortText};
 pub use versions::{

@@ -24,8 +24,8 @@ use enroute_broker::ClientId;
 use enroute_session::{ClientStatus, IdleTimeout, Keepalive, SlowSubscriber};
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{
-    CLIENT_VERSIONS, ClientFrame, ClientHello, Goodbye, HelloRefused, RefusalCode, ServerFrame, ServerHello, ShortText,
-    supports_keepalive,
+    CLIENT_VERSIONS, ClientFrame, ClientHello, Goodbye, HelloRefused, RefusalCode, ReplicaHello, ServerFrame,
+    ServerHello, ShortText, supports_keepalive,
 };
 use futures::future::OptionFuture;
 use requests::{RequestReader, SessionEnd};
@@ -40,6 +40,8 @@ use tracing::Instrument;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for each step of closing a client's connection.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The heartbeat interval that a replicated broker suggests, so that its clients notice a silent leader within 3 s.
+const FAILOVER_KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// The most unanswered requests of one client.
 const MAX_REQUESTS: usize = 8_192;
 
@@ -199,15 +201,20 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
 ) {
     let version = authorizer.version;
     let (frames, mut writer) = frames.split();
-    let hello = ServerFrame::Hello(ServerHello {
+    let hello = ServerHello {
         version,
         broker: context.broker,
         max_requests: MAX_REQUESTS as u32,
         limits: context.limits.clone(),
         software: context.software.clone(),
-    });
+    };
     let mut bytes = BytesMut::new();
-    if hello.encode(&mut bytes).is_err() || write(&mut writer, &bytes).await.is_err() {
+    let encoded = if connection.is_some() && enroute_broker::is_replicated(context.start_nonce) {
+        ReplicaHello::new(FAILOVER_KEEP_ALIVE, context.announced_addresses()).encode(&hello, &mut bytes)
+    } else {
+        ServerFrame::Hello(hello).encode(&mut bytes)
+    };
+    if encoded.is_err() || write(&mut writer, &bytes).await.is_err() {
         return;
     }
     if context.control.send(ControlInput::ClientConnected(Arc::clone(entry))).await.is_err() {

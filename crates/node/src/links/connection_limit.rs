@@ -20,7 +20,7 @@ pub(crate) struct ConnectionLimit {
 impl ConnectionLimit {
     /// Raises the limit on open files as far as an unprivileged process may, and divides it up.
     pub(crate) fn from_system() -> ConnectionLimit {
-        let files = raise_limit();
+        let files = raise_open_file_limit();
         let limit = ConnectionLimit::of(files);
         tracing::info!(files, clients = limit.max_for_clients, "client limit derived from the open-file limit");
         limit
@@ -34,8 +34,9 @@ impl ConnectionLimit {
     }
 }
 
+/// Raises the limit on open files as far as an unprivileged process may, and returns it.
 #[cfg(unix)]
-fn raise_limit() -> u32 {
+pub fn raise_open_file_limit() -> u32 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     /// The most that macOS grants, whatever hard limit it reports.
     const MACOS_MAX_FILES: u64 = 10_240;
@@ -51,7 +52,7 @@ fn raise_limit() -> u32 {
 
 /// Windows has no such limit.
 #[cfg(not(unix))]
-fn raise_limit() -> u32 {
+pub fn raise_open_file_limit() -> u32 {
     u32::MAX
 }
 

@@ -3,7 +3,7 @@
 use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use crate::links::handshake::{self, HandshakeError};
-use crate::links::transport::{Behaviour, BehaviourEvent};
+use crate::links::transport::{Behaviour, BehaviourEvent, REPLICATED};
 use crate::neighbours::peers::{LinkLoss, Peers, peer_id_in};
 use crate::neighbours::{Action, KnownBroker, NeighbourSelector, Purpose};
 use crate::{health, links};
@@ -13,7 +13,7 @@ use futures::StreamExt;
 use libp2p::core::ConnectedPoint;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError, ListenError, SwarmEvent};
-use libp2p::{Multiaddr, PeerId, Swarm, ping};
+use libp2p::{Multiaddr, PeerId, Swarm, identify, ping};
 use libp2p_stream::Control;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -135,9 +135,10 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                 self.on_self_dial(entry);
                 continue;
             }
-            let options = match peer {
-                Some(peer) => dial_options(peer, vec![address]),
-                None => DialOpts::unknown_peer_id().address(address).allocate_new_port().build(),
+            let options = match (self.peers.replicas_of(entry), peer) {
+                (Some((peer, addresses)), _) => dial_options(peer, addresses),
+                (None, Some(peer)) => dial_options(peer, vec![address]),
+                (None, None) => DialOpts::unknown_peer_id().address(address).allocate_new_port().build(),
             };
             let connection = options.connection_id();
             self.peers.dialling(entry, connection);
@@ -173,7 +174,11 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                 self.context.remote_addresses.remove(peer_id, connection_id);
                 self.count_connections();
             }
-            SwarmEvent::OutgoingConnectionError { connection_id, error, .. } => {
+            SwarmEvent::OutgoingConnectionError { connection_id, error, peer_id } => {
+                if let (DialError::WrongPeerId { .. }, Some(peer)) = (&error, peer_id) {
+                    // Another broker has taken one of the addresses, perhaps the configured one.
+                    self.peers.set_replicas(peer, Vec::new());
+                }
                 self.on_dial_error(connection_id, &error)
             }
             SwarmEvent::NewListenAddr { address, .. } => {
@@ -195,6 +200,11 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
             SwarmEvent::IncomingConnectionError { error, .. } => tracing::debug!(%error, "incoming connection"),
             SwarmEvent::Behaviour(BehaviourEvent::Ping(ping::Event { connection, result: Ok(took), peer })) => {
                 self.on_round_trip(connection, peer, took);
+            }
+            SwarmEvent::Behaviour(BehaviourEvent::Identify(identify::Event::Received { peer_id, info, .. })) => {
+                let is_replicated = info.agent_version.ends_with(REPLICATED);
+                let replicas = if is_replicated { info.listen_addrs } else { Vec::new() };
+                self.peers.set_replicas(peer_id, replicas);
             }
             #[cfg(feature = "mdns")]
             SwarmEvent::Behaviour(BehaviourEvent::Mdns(libp2p::mdns::Event::Discovered(found)))
@@ -226,6 +236,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
     /// Handles a newly established outbound connection.
     fn on_dialled(&mut self, connection: ConnectionId, peer: PeerId) {
         if let Some(entry) = self.peers.dialled(connection) {
+            self.peers.connected(entry, peer);
             return self.start_handshake(DialTarget::Peer(entry), peer);
         }
         // A measurement waits for the ping that every new connection starts with.

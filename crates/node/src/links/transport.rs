@@ -22,6 +22,10 @@ const NEVER: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// Limits the resources that one untrusted peer can hold.
 const MAX_CONNECTIONS_PER_PEER: u32 = 64;
 
+/// Ends the agent version of a replicated broker in libp2p's identify protocol, which then lists the addresses of all its
+/// replicas.
+pub(crate) const REPLICATED: &str = " (replicated)";
+
 #[derive(NetworkBehaviour)]
 pub(crate) struct Behaviour {
     pub(crate) streams: libp2p_stream::Behaviour,
@@ -47,7 +51,8 @@ pub(crate) fn build<const MAY_LISTEN: bool>(
         .with_max_established_incoming(Some(connection_limit.max_established))
         .with_max_established_per_peer(Some(MAX_CONNECTIONS_PER_PEER));
     let (key, peer) = (keypair.public(), keypair.public().to_peer_id());
-    let software = format!("enroute/{}", env!("CARGO_PKG_VERSION"));
+    let is_replicated = options.handover.is_some();
+    let software = format!("enroute/{}{}", env!("CARGO_PKG_VERSION"), if is_replicated { REPLICATED } else { "" });
     let behaviour = Behaviour {
         streams: libp2p_stream::Behaviour::new(),
         identify: identify::Behaviour::new(
@@ -55,6 +60,7 @@ pub(crate) fn build<const MAY_LISTEN: bool>(
             // the peer reported, bypassing the configured address and any proxy there.
             identify::Config::new("/enroute/1".into(), key)
                 .with_agent_version(software)
+                .with_hide_listen_addrs(is_replicated)
                 .with_cache_size(0)
                 .with_interval(NEVER),
         ),

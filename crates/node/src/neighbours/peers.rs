@@ -19,6 +19,9 @@ const IDENTITY_CONFLICT_RETRY_DELAY: Duration = Duration::from_secs(60);
 const INITIAL_SELF_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_SELF_RETRY_DELAY: Duration = Duration::from_secs(30);
 
+/// The most addresses of a replicated peer that are remembered.
+const MAX_REPLICA_ADDRESSES: usize = 12;
+
 /// The way in which a link ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LinkLoss {
@@ -59,6 +62,10 @@ struct Entry {
     is_full: bool,
     /// The number of dials in a row that have led to this broker itself.
     self_dials: u32,
+    /// The broker that the address has led to, even if it refused the link.
+    answered: Option<PeerId>,
+    /// That broker and the addresses of its replicas, if it is replicated.
+    replicas: Option<(PeerId, Vec<Multiaddr>)>,
     last_error: Option<String>,
 }
 
@@ -97,6 +104,8 @@ impl Peers {
             failures: 0,
             is_full: false,
             self_dials: 0,
+            answered: None,
+            replicas: None,
             last_error: None,
         });
     }
@@ -138,6 +147,34 @@ impl Peers {
     /// Records the connection of a dial.
     pub(crate) fn dialling(&mut self, entry: usize, connection: ConnectionId) {
         self.dials.insert(connection, entry);
+    }
+
+    /// Records the broker that a dial has led to.
+    pub(crate) fn connected(&mut self, entry: usize, peer: PeerId) {
+        if let Some(entry) = self.entries.get_mut(entry) {
+            entry.answered = Some(peer);
+        }
+    }
+
+    /// Records the addresses of a broker's replicas, or none, in each entry that leads to that broker.
+    pub(crate) fn set_replicas(&mut self, peer: PeerId, mut addresses: Vec<Multiaddr>) {
+        addresses.truncate(MAX_REPLICA_ADDRESSES);
+        for entry in self.entries.iter_mut().filter(|entry| entry.answered.or(entry.peer) == Some(peer)) {
+            entry.replicas = (!addresses.is_empty()).then(|| (peer, addresses.clone()));
+        }
+    }
+
+    /// The replicated broker behind an entry, and the addresses to dial together, because any one may be silent. An
+    /// entry that has never answered belongs to the broker that lists its address.
+    pub(crate) fn replicas_of(&self, entry: usize) -> Option<(PeerId, Vec<Multiaddr>)> {
+        let entry = self.entries.get(entry)?;
+        let is_listed = |(peer, addresses): &&(PeerId, Vec<Multiaddr>)| {
+            let own = entry.address.clone().with_p2p(*peer);
+            addresses.iter().any(|address| address.clone().with_p2p(*peer) == own)
+        };
+        let mut others = self.entries.iter().filter_map(|other| other.replicas.as_ref());
+        let (peer, addresses) = entry.replicas.as_ref().or_else(|| others.find(is_listed))?;
+        Some((*peer, [entry.address.clone()].into_iter().chain(addresses.iter().cloned()).collect()))
     }
 
     /// Ends a dial, and returns its entry.

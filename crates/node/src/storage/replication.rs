@@ -16,6 +16,7 @@ pub use crate::clock::downtime_between;
 use super::file_writer::FileWriter;
 use crate::context::Shared;
 use crate::event_loop::{CONTROL_CAPACITY, ControlInput};
+pub use crate::links::connection_limit::raise_open_file_limit;
 use bytes::Bytes;
 use enroute_broker::{Input, InputExt, Recovered};
 use std::collections::BTreeMap;

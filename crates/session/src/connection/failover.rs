@@ -2,6 +2,7 @@
 
 use super::{Connection, Liveness};
 use crate::{ClientError, Options};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -19,6 +20,29 @@ pub struct DialTarget {
     pub again: bool,
 }
 
+/// The addresses that a session's latest broker has given for its replicas. Clones share the list.
+#[derive(Clone, Debug, Default)]
+pub struct ReplicaAddresses(Arc<Mutex<Vec<String>>>);
+
+impl ReplicaAddresses {
+    /// The addresses, each with the broker's peer id. There are none unless the broker is replicated.
+    pub fn get(&self) -> Vec<String> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn set(&self, addresses: Vec<String>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = addresses;
+    }
+}
+
+impl PartialEq for ReplicaAddresses {
+    fn eq(&self, other: &ReplicaAddresses) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for ReplicaAddresses {}
+
 /// The brokers that a session can connect to.
 pub(crate) struct Failover<C> {
     count: usize,
@@ -27,6 +51,7 @@ pub(crate) struct Failover<C> {
     pub(crate) liveness: Liveness,
     /// The invitation that the session presents.
     pub(crate) invitation: Option<String>,
+    pub(crate) replicas: Option<ReplicaAddresses>,
     connect: C,
 }
 
@@ -39,7 +64,7 @@ where
     pub(crate) fn new(count: usize, needs_heartbeats: bool, connect: C) -> Failover<C> {
         let count = count.max(1);
         let liveness = Liveness { needs_heartbeats, interval: None, progress: None };
-        Failover { count, current: count - 1, liveness, invitation: None, connect }
+        Failover { count, current: count - 1, liveness, invitation: None, replicas: None, connect }
     }
 
     /// Tries each broker once, starting after the one that was tried last. The first connection therefore follows the
@@ -49,7 +74,12 @@ where
         for _ in 0..self.count {
             self.current = (self.current + 1) % self.count;
             match self.connect_current(options).await {
-                Ok(connection) => return Ok(connection),
+                Ok(connection) => {
+                    if let Some(replicas) = &self.replicas {
+                        replicas.set(connection.replicas.as_ref().map(|it| it.addresses.clone()).unwrap_or_default());
+                    }
+                    return Ok(connection);
+                }
                 Err(error) => {
                     tracing::debug!(%error, "cannot connect to this broker");
                     errors.push(error);

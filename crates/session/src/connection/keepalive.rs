@@ -108,6 +108,14 @@ impl IdleTimeout {
         }
     }
 
+    /// Allows the peer's first heartbeat only one check interval of extra time, because a failover must be noticed
+    /// quickly on a new connection too.
+    pub(crate) fn shorten_first_check(&mut self) {
+        if let Some(checks) = &mut self.checks {
+            checks.reset_after(checks.period() * 2);
+        }
+    }
+
     /// Counts the connection's progress like a successful read.
     pub fn count_progress(&mut self, progress: ProgressCounter) {
         self.progress = Some(progress);

@@ -21,7 +21,9 @@ use crate::{ClientError, IdleTimeout, KEEP_ALIVE_RANGE, Options, ProgressCounter
 use bytes::{Bytes, BytesMut};
 use enroute_filter::Limits;
 use enroute_protocol::BrokerId;
-use enroute_wire::{self as wire, ClientFrame, ClientHello, FrameReader, Names, ServerFrame, ServerHello, ShortText};
+use enroute_wire::{
+    self as wire, ClientFrame, ClientHello, FrameReader, Names, ReplicaHello, ServerFrame, ServerHello, ShortText,
+};
 use handles::HandleTable;
 use in_flight::InFlight;
 use reader::{MIN_READ_BYTES, Reader};
@@ -50,9 +52,12 @@ pub(crate) struct Liveness {
 }
 
 impl Liveness {
-    /// The interval to request from a broker of this protocol version.
-    fn interval_for(&self, version: u16) -> Option<Duration> {
-        let interval = self.interval?.clamp(*KEEP_ALIVE_RANGE.start(), *KEEP_ALIVE_RANGE.end());
+    /// The interval to request from a broker of this protocol version, which may have suggested one.
+    fn interval_for(&self, version: u16, suggested: Option<Duration>) -> Option<Duration> {
+        let interval = self
+            .interval
+            .or(suggested.filter(|_| self.needs_heartbeats))?
+            .clamp(*KEEP_ALIVE_RANGE.start(), *KEEP_ALIVE_RANGE.end());
         if !wire::supports_extensions(version) {
             tracing::warn!("the broker is too old to change its heartbeat interval, so the default applies");
             return None;
@@ -79,6 +84,8 @@ pub(crate) struct Connection<S> {
     stream: S,
     frames: FrameReader,
     hello: ServerHello,
+    /// `None` unless the broker is replicated.
+    replicas: Option<ReplicaHello>,
     liveness: Liveness,
 }
 
@@ -93,14 +100,16 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let mut frames = FrameReader::new(wire::Traffic::ToClient);
         let hello =
             tokio::time::timeout(HANDSHAKE_TIMEOUT, exchange_hellos(&mut stream, &mut frames, options, invitation));
-        match hello.await {
-            Ok(hello) => Ok(Connection { hello: hello?, stream, frames, liveness }),
-            Err(_) => Err(ClientError::protocol("the handshake timed out")),
-        }
+        let (hello, replicas) = hello.await.map_err(|_| ClientError::protocol("the handshake timed out"))??;
+        Ok(Connection { stream, frames, hello, replicas, liveness })
     }
 
     pub(crate) fn broker(&self) -> BrokerId {
         self.hello.broker
+    }
+
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.replicas.is_some()
     }
 
     pub(crate) fn has_extensions(&self) -> bool {
@@ -129,11 +138,15 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let ServerHello { version, broker, limits, .. } = self.hello;
         let (read_half, write_half) = tokio::io::split(self.stream);
         let mut writer = Writer::new(write_half, version);
-        let interval = self.liveness.interval_for(version);
+        let interval = self.liveness.interval_for(version, self.replicas.as_ref().map(|it| it.keep_alive));
         if let Some(interval) = interval {
             writer.set_keep_alive(interval)?;
         }
-        let idle = self.liveness.idle_timeout(version, interval);
+        let is_suggested = self.liveness.interval.is_none();
+        let mut idle = self.liveness.idle_timeout(version, interval);
+        if is_suggested && interval.is_some() {
+            idle.shorten_first_check();
+        }
         let (names, handles) = (Names::default(), HandleTable::default());
         let reader = Reader { broker, frames: self.frames, names, handles, limits: &limits, session, pending };
         let mut reading = std::pin::pin!(reader.read(read_half, idle, &mut on_reply));
@@ -168,7 +181,7 @@ async fn exchange_hellos<S: AsyncRead + AsyncWrite + Unpin>(
     frames: &mut FrameReader,
     options: &Options,
     invitation: Option<&str>,
-) -> Result<ServerHello, ClientError> {
+) -> Result<(ServerHello, Option<ReplicaHello>), ClientError> {
     let mut out = BytesMut::new();
     let hello = ClientHello {
         versions: wire::CLIENT_VERSIONS,
@@ -182,8 +195,8 @@ async fn exchange_hellos<S: AsyncRead + AsyncWrite + Unpin>(
     loop {
         if let Some(frame) = frames.next_frame().map_err(ClientError::protocol)? {
             let kind = frame.kind;
-            return match ServerFrame::decode(frame).map_err(ClientError::protocol)? {
-                ServerFrame::Hello(hello) => Ok(hello),
+            return match ServerFrame::decode(frame.clone()).map_err(ClientError::protocol)? {
+                ServerFrame::Hello(hello) => Ok((hello, ReplicaHello::decode(&frame).map_err(ClientError::protocol)?)),
                 ServerFrame::HelloRefused(refused) => Err(ClientError::HelloRefused(refused)),
                 ServerFrame::Goodbye(goodbye) => {
                     Err(ClientError::disconnected(format!("the broker closed the connection: {goodbye}")))

@@ -24,6 +24,8 @@ use tokio::time::Instant;
 /// The bounds of the exponential backoff between connection attempts. It is reset after a connection that was stable.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// The upper bound after losing a replicated broker, whose successor is expected within seconds.
+const MAX_FAILOVER_DELAY: Duration = Duration::from_millis(500);
 const STABLE_CONNECTION_THRESHOLD: Duration = Duration::from_secs(10);
 /// The time for which a closing session tries to reach a broker to send its buffered publications.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(12);
@@ -186,12 +188,13 @@ where
     pub(crate) async fn run(mut self, mut connection: Option<Connection<S>>) {
         // Delay even the first reconnect, so that the clients of a failed broker do not all return together.
         let mut wait = if connection.is_some() { INITIAL_RETRY_DELAY } else { Duration::ZERO };
+        let mut max_wait = MAX_RETRY_DELAY;
         let mut lost = ClientError::disconnected("no broker has been reached yet");
         loop {
             let (current, first) = match connection.take() {
                 Some(connection) => (connection, VecDeque::new()),
                 None => {
-                    let Some(connection) = self.reconnect(&lost, &mut wait).await else { break };
+                    let Some(connection) = self.reconnect(&lost, &mut wait, max_wait).await else { break };
                     self.session.notices.push(Notice::Reconnected { broker: connection.broker() });
                     let mut first = self.session.requests.active.restore_requests(connection.has_extensions());
                     let replays = self.session.inbox.durable.restore_commands();
@@ -201,12 +204,12 @@ where
                     (connection, first)
                 }
             };
-            let began = Instant::now();
+            let (began, is_replicated) = (Instant::now(), current.is_replicated());
             let Err(error) = self.run_connection(current, first).await else { break };
             lost = error;
-            if began.elapsed() >= STABLE_CONNECTION_THRESHOLD {
-                wait = INITIAL_RETRY_DELAY;
-            }
+            max_wait = if is_replicated { MAX_FAILOVER_DELAY } else { MAX_RETRY_DELAY };
+            wait =
+                if began.elapsed() >= STABLE_CONNECTION_THRESHOLD { INITIAL_RETRY_DELAY } else { wait.min(max_wait) };
         }
     }
 
@@ -250,13 +253,18 @@ where
     }
 
     /// Retries until there is a connection, or returns `None` when the session is closed.
-    async fn reconnect(&mut self, lost: &ClientError, wait: &mut Duration) -> Option<Connection<S>> {
+    async fn reconnect(
+        &mut self,
+        lost: &ClientError,
+        wait: &mut Duration,
+        max_wait: Duration,
+    ) -> Option<Connection<S>> {
         let SessionTask { brokers, options, session } = self;
         let mut serving = std::pin::pin!(session.serve_offline(lost));
         let mut reported = None;
         loop {
             let pause = jittered(*wait);
-            *wait = (*wait * 2).clamp(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
+            *wait = (*wait * 2).clamp(INITIAL_RETRY_DELAY, max_wait);
             let attempt = async {
                 tokio::time::sleep(pause).await; // sleep: before trying again
                 let connection = brokers.connect(options).await?;

@@ -8,16 +8,16 @@ pub(crate) mod trust;
 
 use crate::address::WebSocketPart;
 use crate::dns::{NEXT_ADDRESS_DELAY, resolve};
+use crate::handover::{self, Duplex, Tcp};
 use crate::meter::MeteredSocket;
-use crate::{CoalescingStream, check_address};
+use crate::{CoalescingStream, TransportOptions, check_address};
 use futures::future::{BoxFuture, FutureExt, Ready, ready, select_ok};
 use futures::io::{AsyncRead, AsyncWrite};
 use libp2p::core::transport::{DialOpts, ListenerId, TransportError, TransportEvent};
 use libp2p::multiaddr::Protocol;
-use libp2p::{Multiaddr, Transport, tcp};
+use libp2p::{Multiaddr, Transport};
 use libp2p_websocket::error::Error;
 use std::io;
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -29,9 +29,6 @@ use trust::Trust;
 const MAX_SENT_BYTES: usize = 4 << 10;
 /// The largest message that a listener buffers. Other libp2p implementations send up to 64 KiB.
 const MAX_RECEIVED_BYTES: usize = 128 << 10;
-
-trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
 
 /// The stream below WebSocket. The buffer joins a frame's header with its payload.
 type Socket = CoalescingStream<Box<dyn Duplex>>;
@@ -46,13 +43,14 @@ pub(crate) struct WebSocket {
 
 impl WebSocket {
     /// `step_timeout` limits each step of establishing a connection.
-    pub(crate) fn new(ca_file: Option<PathBuf>, step_timeout: Duration) -> WebSocket {
+    pub(crate) fn new(options: &TransportOptions, step_timeout: Duration) -> WebSocket {
         let framed = |trust| {
-            let mut framed = Framed::new(Sockets { listeners: tcp_transport(), trust, step_timeout });
+            let mut framed =
+                Framed::new(Sockets { listeners: Tcp::new(options.handover.clone()), trust, step_timeout });
             framed.set_max_data_size(MAX_RECEIVED_BYTES);
             framed
         };
-        WebSocket { plain: framed(None), secure: framed(Some(Trust { ca_file })) }
+        WebSocket { plain: framed(None), secure: framed(Some(Trust { ca_file: options.ca_file.clone() })) }
     }
 }
 
@@ -108,7 +106,7 @@ fn describe(error: Error<io::Error>) -> io::Error {
 
 /// TCP connections to a host name or an IP address, with TLS if there is a `trust`.
 struct Sockets {
-    listeners: tcp::tokio::Transport,
+    listeners: Tcp,
     trust: Option<Trust>,
     step_timeout: Duration,
 }
@@ -147,20 +145,16 @@ impl Transport for Sockets {
     }
 }
 
-fn tcp_transport() -> tcp::tokio::Transport {
-    tcp::tokio::Transport::new(tcp::Config::new().nodelay(true))
-}
-
 fn socket(stream: impl Duplex + 'static) -> Socket {
     CoalescingStream::new(Box::new(stream))
 }
 
 /// Returns the first connection to any of a host's addresses.
-async fn connect(address: &Multiaddr, options: DialOpts, limit: Duration) -> io::Result<tcp::tokio::TcpStream> {
+async fn connect(address: &Multiaddr, options: DialOpts, limit: Duration) -> io::Result<handover::Socket> {
     let attempts = (0..).zip(resolve(address).await?).map(|(index, address)| {
         let attempt = async move {
             tokio::time::sleep(NEXT_ADDRESS_DELAY * index).await; // sleep: the earlier addresses get a head start
-            let dial = tcp_transport().dial(address, options).map_err(io::Error::other)?;
+            let dial = Tcp::new(None).dial(address, options).map_err(io::Error::other)?;
             timeout(limit, dial).await.map_err(|_| io::Error::other("the connection attempt timed out"))?
         };
         attempt.boxed()

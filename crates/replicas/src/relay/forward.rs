@@ -1,0 +1,220 @@
+//! Leads each accepted connection to the leader.
+
+use super::view::{Leader, send_beacons};
+use super::{Incoming, Shared};
+use crate::net::protocol::{HELLO_TIMEOUT, read_json, write_json};
+use crate::net::{Purpose, Stream, accept};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::compat::TokioAsyncReadCompatExt;
+
+/// How long a connection waits for a leader. That covers an election, and is less than the 7 s after which a broker
+/// that dials gives up.
+pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(4);
+/// Delay before a leader that has not taken a connection is tried again.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The time limit for telling a client why it is refused.
+pub(super) const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for which the last bytes of a former leader still pass.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
+/// A buffer for copying grows between these sizes while reads fill it, so that an idle client costs little.
+const MIN_BUFFER_BYTES: usize = 1 << 10;
+const MAX_BUFFER_BYTES: usize = 64 << 10;
+
+pub(super) const NO_MAJORITY: &str =
+    "the broker has no leader, because a majority of its replicas is down, unreachable or still starting; try again";
+pub(super) const NO_SUCH_PORT: &str =
+    "the leading replica has no such port for this client; give all replicas the same listeners";
+
+/// The first message on a connection between relays, in JSON.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Request {
+    /// Asks for beacons.
+    Watch,
+    /// Asks to take a client. The response is a [`Verdict`].
+    Connect { port: String, client: SocketAddr },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Verdict {
+    /// The client's bytes follow, in both directions.
+    Accepted,
+    NotServing,
+    NoSuchPort,
+}
+
+/// A place at the local broker for one connection.
+enum Entrance {
+    Node,
+    Gateway(usize, mpsc::OwnedPermit<Incoming>),
+}
+
+enum Route {
+    Local(Entrance),
+    Remote { stream: Stream, address: String, incarnation: u64 },
+    Refused(&'static str),
+}
+
+/// Accepts the clients of one port. Those beyond the permits wait in the listen backlog.
+pub(super) async fn accept_clients(shared: Arc<Shared>, port: usize, listener: TcpListener, permits: Arc<Semaphore>) {
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
+        let ((socket, client), relay) = (accept(&listener).await, Arc::clone(&shared));
+        shared.spawn(async move {
+            relay.lead(port, socket, client).await;
+            drop(permit);
+        });
+    }
+}
+
+/// Serves the connections of the other relays.
+pub(super) async fn accept_replicas(shared: Arc<Shared>, mut streams: mpsc::Receiver<Stream>) {
+    while let Some(stream) = streams.recv().await {
+        let relay = Arc::clone(&shared);
+        shared.spawn(async move {
+            if let Err(error) = relay.serve_replica(stream).await {
+                tracing::debug!(%error, "a connection from a relay ended");
+            }
+        });
+    }
+}
+
+impl Shared {
+    async fn lead(&self, port: usize, mut socket: TcpStream, client: SocketAddr) {
+        let (address, gateway) = (self.ports[port].address, self.ports[port].gateway);
+        match (self.route(port, client).await, gateway) {
+            (Route::Local(Entrance::Node), _) => self.node.pass_socket(address, socket, client),
+            (Route::Local(Entrance::Gateway(port, place)), _) => {
+                place.send(Incoming { port, stream: Box::new(socket), client });
+            }
+            (Route::Remote { stream, address, incarnation }, _) => {
+                let mut view = self.view.subscribe();
+                let replaced = async {
+                    let _ = view.wait_for(|view| view.has_replaced(&address, incarnation)).await;
+                    tokio::time::sleep(DRAIN_TIMEOUT).await; // sleep: the copying goes on meanwhile
+                };
+                tokio::select! {
+                    () = copy_both_ways(&mut socket, stream) => {}
+                    () = replaced => {}
+                }
+            }
+            (Route::Refused(reason), None) => self.stand_in.refuse(address, socket, client, reason),
+            (Route::Refused(reason), Some(port)) => {
+                let refusal = (self.refuse)(Incoming { port, stream: Box::new(socket), client }, reason);
+                let _ = timeout(REFUSAL_TIMEOUT, refusal).await;
+            }
+        }
+    }
+
+    /// Finds a leader that takes the client. Nothing is read from the client before, so any leader can be tried.
+    async fn route(&self, port: usize, client: SocketAddr) -> Route {
+        let (mut view, deadline) = (self.view.subscribe(), Instant::now() + LEADER_TIMEOUT);
+        loop {
+            let leader = view.borrow().leader();
+            let attempt = async {
+                match self.try_leader(leader.clone(), port, client, deadline).await {
+                    Some(route) => return Some(route),
+                    None => tokio::time::sleep(RETRY_DELAY).await, // sleep: before trying again
+                }
+                None
+            };
+            let changed = async { _ = view.wait_for(|view| view.leader() != leader).await };
+            tokio::select! {
+                route = attempt => if let Some(route) = route { return route },
+                () = changed => {}
+            }
+            if Instant::now() >= deadline {
+                return Route::Refused(NO_MAJORITY);
+            }
+        }
+    }
+
+    async fn try_leader(
+        &self,
+        leader: Option<Leader>,
+        port: usize,
+        client: SocketAddr,
+        deadline: Instant,
+    ) -> Option<Route> {
+        let Leader::Remote { address, incarnation } = leader? else { return self.enter(port).await.map(Route::Local) };
+        let name = &self.ports[port].name;
+        let ask = async {
+            let mut stream = self.link.dialer.open(&address, Purpose::Relay).await?;
+            write_json(&mut stream, &Request::Connect { port: name.clone(), client }).await?;
+            Ok::<_, io::Error>((read_json(&mut stream, LEADER_TIMEOUT).await?, stream))
+        };
+        match timeout_at(deadline, ask).await.ok()? {
+            Ok((Verdict::Accepted, stream)) => Some(Route::Remote { stream, address, incarnation }),
+            Ok((Verdict::NoSuchPort, _)) => Some(Route::Refused(NO_SUCH_PORT)),
+            Ok((Verdict::NotServing, _)) => None,
+            Err(error) => {
+                tracing::debug!(%error, address, "cannot relay a client to the leader");
+                None
+            }
+        }
+    }
+
+    /// Waits until the local broker has room for a connection. Returns `None` if there is no such broker.
+    async fn enter(&self, port: usize) -> Option<Entrance> {
+        let local = self.view.borrow().local.clone()?;
+        match self.ports[port].gateway {
+            Some(index) => Some(Entrance::Gateway(index, local.gateway.reserve_owned().await.ok()?)),
+            None => Some(Entrance::Node),
+        }
+    }
+
+    async fn serve_replica(&self, mut stream: Stream) -> io::Result<()> {
+        let (name, client) = match read_json(&mut stream, HELLO_TIMEOUT).await? {
+            Request::Watch => return send_beacons(self, stream).await,
+            Request::Connect { port, client } => (port, client),
+        };
+        let Some(port) = self.ports.iter().position(|port| port.name == name && port.admits(client)) else {
+            return write_json(&mut stream, &Verdict::NoSuchPort).await;
+        };
+        let Some(entrance) = timeout(LEADER_TIMEOUT, self.enter(port)).await? else {
+            return write_json(&mut stream, &Verdict::NotServing).await;
+        };
+        write_json(&mut stream, &Verdict::Accepted).await?;
+        match entrance {
+            Entrance::Node => self.node.pass_stream(self.ports[port].address, stream.compat(), client),
+            Entrance::Gateway(port, place) => _ = place.send(Incoming { port, stream, client }),
+        }
+        Ok(())
+    }
+}
+
+/// Copies until the leader has closed its side. A client that closes first still gets its answers.
+async fn copy_both_ways(client: &mut TcpStream, leader: Stream) {
+    let ((from_client, to_client), (from_leader, to_leader)) = (client.split(), tokio::io::split(leader));
+    let upstream = async {
+        copy(from_client, to_leader).await;
+        std::future::pending().await
+    };
+    tokio::select! {
+        () = upstream => {}
+        () = copy(from_leader, to_client) => {}
+    }
+}
+
+/// Copies until either side ends or fails, and then closes the writer. Unlike `tokio::io::copy`, it has written all
+/// that it has read when a read fails, as it does when the leader drops a connection after its last response.
+async fn copy(mut reader: impl AsyncRead + Unpin, mut writer: impl AsyncWrite + Unpin) {
+    let mut buffer = vec![0; MIN_BUFFER_BYTES];
+    while let Ok(count @ 1..) = reader.read(&mut buffer).await {
+        if writer.write_all(&buffer[..count]).await.is_err() || writer.flush().await.is_err() {
+            break;
+        }
+        if count == buffer.len() {
+            buffer.resize((count * 2).min(MAX_BUFFER_BYTES), 0);
+        }
+    }
+    let _ = writer.shutdown().await;
+}
