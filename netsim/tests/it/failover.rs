@@ -1,7 +1,7 @@
 //! Scripted failovers of a replicated broker. The oracle checks each run, including the outputs of the old leader.
 
 use crate::run_clean;
-use enroute_netsim::Report;
+use enroute_netsim::{Report, Run, Scenario, schedule};
 
 /// Runs steps in a triangle with a leaf, after `shop` has produced 5 events. It produces 5 more at the end.
 fn run(links: &str, steps: &str, seed: u64) -> Report {
@@ -83,4 +83,17 @@ fn the_network_accepts_the_successor_of_a_leader_whose_clock_was_a_year_ahead() 
         )
     };
     assert_delivered_once(&run("", &[lead_with(365 * 86_400), lead_with(0)].join(","), 1), 20);
+}
+
+#[test]
+fn random_schedules_with_failovers_break_nothing() {
+    let has_failover = |scenario: &Scenario| scenario.steps.iter().any(|step| step.name() == "fail-over");
+    let scenarios = (0..100).map(|seed| schedule(seed, 4).expect("a good size"));
+    let scenarios: Vec<Scenario> = scenarios.filter(has_failover).take(4).collect();
+    assert_eq!(scenarios.len(), 4);
+    for scenario in scenarios {
+        let seed = scenario.seed;
+        let report = Run::new(scenario, seed).and_then(Run::run).expect("a good scenario");
+        assert!(report.is_good(), "seed {seed}: {report}");
+    }
 }
