@@ -37,7 +37,7 @@
 //! | `app.rs` | the sessions with the broker |
 //! | `topics.rs`, `payload.rs` | topics and payloads as attributes, and topic filters as filters |
 //! | `problem.rs` | the error type of all requests |
-//! | `probes.rs` | the probes and metrics of one replica of a replicated broker |
+//! | `standby.rs`, `probes.rs` | the gateway of a replica between its periods as leader, and the replica's own probes |
 //! | `http/` | the HTTP API and the dashboard, described by `openapi.json` |
 //! | `mqtt/` | the MQTT server |
 
@@ -56,6 +56,7 @@ mod probes;
 mod problem;
 mod rights;
 mod server;
+mod standby;
 mod status;
 mod tls;
 mod token;
@@ -66,5 +67,7 @@ pub use auth::passwords::hash_password;
 pub use config::{CertificateName, Listener, MqttLimits};
 pub use config::{DEFAULT_ADDRESS, DEFAULT_MQTT_ADDRESS, GatewayConfig, User, View, parse_address, parse_mqtt_address};
 pub use probes::ReplicaProbes;
-pub use server::{Gateway, GatewayError};
+pub use server::{Endpoint, Gateway, GatewayError};
+pub use standby::{Accepted, StandbyGateway};
+pub use tls::Bytestream;
 pub use token::{TokenHash, new_token};

@@ -6,7 +6,7 @@
 use crate::GatewayError;
 use crate::http::{json, replica_metrics};
 use crate::problem::Problem;
-use crate::server::{accept, listen, serve_http};
+use crate::server::{accept, connections, listen, serve_http};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
@@ -36,8 +36,7 @@ impl ReplicaProbes {
     /// # Errors
     /// [`GatewayError::Listen`].
     pub fn start(address: SocketAddr, status: StatusSource) -> Result<ReplicaProbes, GatewayError> {
-        let bound = listen(address, false).and_then(|listener| Ok((listener.local_addr()?, listener)));
-        let (address, listener) = bound.map_err(|reason| GatewayError::Listen { address, reason })?;
+        let (address, listener) = listen(address, false)?;
         let router = Router::new()
             .route("/healthz", get(is_alive))
             .route("/readyz", get(is_ready))
@@ -46,9 +45,10 @@ impl ReplicaProbes {
             .with_state(status);
         let stop = CancellationToken::new();
         let stopping = stop.clone();
-        let accept = accept(listener, Arc::new(Semaphore::new(MAX_CONNECTIONS)), move |stream, _, permit| {
-            tokio::spawn(serve_http(Box::new(stream), router.clone(), stopping.clone(), permit));
-        });
+        let accept =
+            accept(connections(listener), Arc::new(Semaphore::new(MAX_CONNECTIONS)), move |stream, _, permit| {
+                tokio::spawn(serve_http(stream, router.clone(), stopping.clone(), Some(permit)));
+            });
         tokio::spawn(stop.clone().run_until_cancelled_owned(accept));
         Ok(ReplicaProbes { address, _stop: stop.drop_guard() })
     }

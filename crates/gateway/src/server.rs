@@ -11,7 +11,9 @@ use crate::policy::{MAIN_LISTENER, Policy, SharedPolicy};
 use crate::tls::Bytestream;
 use axum::{Extension, Router};
 use enroute_session::{Client, ClientError, DeviceDirectory, Options};
+use futures::StreamExt;
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -22,7 +24,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -36,9 +38,12 @@ pub(crate) const MAX_BUFFER_BYTES: usize = 64 << 10;
 /// Time that shutdown waits for requests in progress.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections that may wait to be accepted. Devices reconnect all at once after a restart.
-const LISTEN_BACKLOG: u32 = 4_096;
+pub(crate) const LISTEN_BACKLOG: u32 = 4_096;
 /// Delay after a failed accept.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// A source of connections, each with the address of its client.
+type Incoming = BoxStream<'static, (Box<dyn Bytestream>, SocketAddr)>;
 
 /// A running gateway. Dropping it begins to shut it down; [`Gateway::shutdown`] also waits for that.
 pub struct Gateway {
@@ -130,27 +135,29 @@ impl Gateway {
         C: Fn(Behalf, Options) -> F + Send + Sync + 'static,
         F: Future<Output = Result<Client, ClientError>> + Send + 'static,
     {
-        Gateway::start_boxed(config, Box::new(move |behalf, options| Box::pin(connect(behalf, options)))).await
+        let policy = SharedPolicy::new(Policy::load(&config, None)?);
+        let sockets = Socket::bind_all(&config)?;
+        let connect: Box<Connect> = Box::new(move |behalf, options| Box::pin(connect(behalf, options)));
+        Gateway::start_boxed(policy, sockets, connect).await
     }
 
     /// Not generic, so that the request handlers are compiled once with this crate instead of in every program that
     /// uses it.
-    fn start_boxed(config: GatewayConfig, connect: Box<Connect>) -> BoxFuture<'static, Result<Gateway, GatewayError>> {
-        Box::pin(Gateway::start_here(config, connect))
+    pub(crate) fn start_boxed(
+        policy: SharedPolicy,
+        sockets: Vec<Socket>,
+        connect: Box<Connect>,
+    ) -> BoxFuture<'static, Result<Gateway, GatewayError>> {
+        Box::pin(Gateway::start_here(policy, sockets, connect))
     }
 
-    async fn start_here(config: GatewayConfig, connect: Box<Connect>) -> Result<Gateway, GatewayError> {
-        let policy = SharedPolicy::new(Policy::load(&config, None)?);
-        let main = |address| Listener { certificate: config.certificate.clone(), ..Listener::new(address) };
-        let mut http = None;
-        if let Some(address) = config.http.or((!config.serves_mqtt()).then_some(DEFAULT_ADDRESS)) {
-            http = Some(Socket::bind(&main(address), MAIN_LISTENER, &config)?);
-        }
-        let (main_mqtt, mut mqtt) = (config.mqtt.map(main), Vec::new());
-        let further = (MAIN_LISTENER + 1..).zip(&config.listeners);
-        for (index, listener) in main_mqtt.iter().map(|listener| (MAIN_LISTENER, listener)).chain(further) {
-            mqtt.push(Socket::bind(listener, index, &config)?);
-        }
+    async fn start_here(
+        policy: SharedPolicy,
+        sockets: Vec<Socket>,
+        connect: Box<Connect>,
+    ) -> Result<Gateway, GatewayError> {
+        let (mut http, mqtt): (Vec<Socket>, Vec<Socket>) = sockets.into_iter().partition(|socket| socket.is_http);
+        let http = http.pop();
         let stopping = CancellationToken::new();
         let app = App::start(connect, stopping.clone()).await?;
         let further = mqtt.iter().filter(|socket| socket.index != MAIN_LISTENER);
@@ -166,7 +173,7 @@ impl Gateway {
         };
         gateway.apply_policy();
         let mut service = None;
-        if config.serves_mqtt() {
+        if !mqtt.is_empty() {
             let started = Mqtt::start(app.clone(), policy.clone()).await?;
             for socket in mqtt {
                 gateway.accept_mqtt(socket, &started, &app);
@@ -195,7 +202,7 @@ impl Gateway {
         let router = router.layer(Extension(mqtt)).layer(Extension(app)).layer(Extension(self.connections.clone()));
         let stopping = self.stopping.clone();
         self.accept(socket, Arc::new(Semaphore::new(MAX_HTTP_CONNECTIONS)), move |stream, peer, permit| {
-            serve_http(stream, router.clone().layer(Extension(peer)), stopping.clone(), permit)
+            serve_http(stream, router.clone().layer(Extension(peer)), stopping.clone(), Some(permit))
         });
     }
 
@@ -207,11 +214,11 @@ impl Gateway {
         serve: impl Fn(Box<dyn Bytestream>, Peer, OwnedSemaphorePermit) -> F + Send + Sync + 'static,
     ) {
         let (connections, policy, serve) = (self.connections.clone(), self.policy.clone(), Arc::new(serve));
-        let Socket { listener, index, scheme, .. } = socket;
-        let accept = accept(listener, permits, move |stream, address, permit| {
+        let Socket { incoming, index, scheme, .. } = socket;
+        let accept = accept(incoming, permits, move |stream, address, permit| {
             let (tls, serve) = (policy.get().listeners[index].tls.clone(), Arc::clone(&serve));
             connections.spawn(async move {
-                if let Some((stream, certificate)) = tls.accept(stream).await {
+                if let Some((stream, certificate)) = tls.accept(stream, address).await {
                     let peer = Peer { address, listener: index, scheme, certificate: certificate.map(Arc::new) };
                     serve(stream, peer, permit).await;
                 }
@@ -231,12 +238,8 @@ impl Gateway {
     /// If a file or a setting is invalid. The gateway then keeps all its previous settings.
     pub fn reload(&self, config: &GatewayConfig) -> Result<(), GatewayError> {
         let _turn = self.reloading.lock();
-        self.policy.replace(Policy::load(config, Some(&self.policy.get()))?);
+        reload_policy(&self.policy, config)?;
         self.apply_policy();
-        let has_others = config.password_file.is_some() || !config.listeners.is_empty();
-        if config.users.is_empty() && !has_others && !self.policy.get().access.is_open() {
-            tracing::warn!("no gateway users are left, so all clients are refused; add a user or set anonymous = true");
-        }
         Ok(())
     }
 
@@ -302,18 +305,44 @@ impl fmt::Debug for Gateway {
     }
 }
 
-/// A bound address.
-struct Socket {
-    listener: TcpListener,
-    address: SocketAddr,
-    /// The index of its listener in the policy.
-    index: usize,
-    scheme: &'static str,
+pub(crate) fn reload_policy(policy: &SharedPolicy, config: &GatewayConfig) -> Result<(), GatewayError> {
+    policy.replace(Policy::load(config, Some(&policy.get()))?);
+    let has_others = config.password_file.is_some() || !config.listeners.is_empty();
+    if config.users.is_empty() && !has_others && !policy.get().access.is_open() {
+        tracing::warn!("no gateway users are left, so all clients are refused; add a user or set anonymous = true");
+    }
+    Ok(())
 }
 
-impl Socket {
+/// An address at which a gateway serves clients.
+#[derive(Clone, Copy, Debug)]
+pub struct Endpoint {
+    /// The address to listen on.
+    pub address: SocketAddr,
+    /// The index of its listener in the policy.
+    pub(crate) index: usize,
+    /// The URL scheme: `http` or `https` for the HTTP API, and any other for MQTT.
+    pub scheme: &'static str,
+}
+
+impl Endpoint {
+    /// Returns the addresses of a configuration, after checking that none is open to remote clients by accident.
+    pub(crate) fn all(config: &GatewayConfig) -> Result<Vec<Endpoint>, GatewayError> {
+        let main = |address| Listener { certificate: config.certificate.clone(), ..Listener::new(address) };
+        let mut endpoints = Vec::new();
+        if let Some(address) = config.http.or((!config.serves_mqtt()).then_some(DEFAULT_ADDRESS)) {
+            let scheme = if config.certificate.is_some() { "https" } else { "http" };
+            endpoints.push(Endpoint { scheme, ..Endpoint::new(&main(address), MAIN_LISTENER, config)? });
+        }
+        let (main_mqtt, further) = (config.mqtt.map(main), (MAIN_LISTENER + 1..).zip(&config.listeners));
+        for (index, listener) in main_mqtt.iter().map(|listener| (MAIN_LISTENER, listener)).chain(further) {
+            endpoints.push(Endpoint::new(listener, index, config)?);
+        }
+        Ok(endpoints)
+    }
+
     /// Refuses to expose the gateway to remote clients without authentication.
-    fn bind(settings: &Listener, index: usize, config: &GatewayConfig) -> Result<Socket, GatewayError> {
+    fn new(settings: &Listener, index: usize, config: &GatewayConfig) -> Result<Endpoint, GatewayError> {
         let address = settings.address;
         if config.is_listener_open(settings) {
             return Err(GatewayError::Open { address });
@@ -323,41 +352,88 @@ impl Socket {
             let secrets = if config.users.is_empty() { "passwords" } else { "tokens" };
             tracing::warn!(%address, "{secrets} are sent in plaintext: configure a certificate or a TLS proxy");
         }
-        let bound = listen(address, index != MAIN_LISTENER).and_then(|listener| Ok((listener.local_addr()?, listener)));
-        let (address, listener) = bound.map_err(|reason| GatewayError::Listen { address, reason })?;
-        Ok(Socket { listener, address, index, scheme: settings.scheme() })
+        Ok(Endpoint { address, index, scheme: settings.scheme() })
+    }
+
+    /// Whether an IPv6 address leaves IPv4 to another listener.
+    pub fn is_one_family(&self) -> bool {
+        self.index != MAIN_LISTENER
+    }
+
+    pub(crate) fn is_http(&self) -> bool {
+        self.scheme.starts_with("http")
     }
 }
 
-/// Binds an address. With `is_one_family`, an IPv6 address leaves IPv4 to another listener.
-pub(crate) fn listen(address: SocketAddr, is_one_family: bool) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv6() { TcpSocket::new_v6()? } else { TcpSocket::new_v4()? };
-    if address.is_ipv6() && is_one_family {
-        socket2::SockRef::from(&socket).set_only_v6(true)?;
-    }
-    socket.set_reuseaddr(cfg!(unix))?;
-    socket.bind(address)?;
-    socket.listen(LISTEN_BACKLOG)
+/// An endpoint with the source of its connections.
+pub(crate) struct Socket {
+    incoming: Incoming,
+    address: SocketAddr,
+    index: usize,
+    scheme: &'static str,
+    is_http: bool,
 }
 
-/// Passes each accepted connection to `serve`, with its permit.
-pub(crate) async fn accept(
-    listener: TcpListener,
-    permits: Arc<Semaphore>,
-    serve: impl Fn(TcpStream, SocketAddr, OwnedSemaphorePermit),
-) {
-    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
-        match listener.accept().await {
-            Ok((stream, peer)) => {
-                // Events are small and should not wait for Nagle's algorithm.
-                let _ = stream.set_nodelay(true);
-                serve(stream, SocketAddr::new(peer.ip().to_canonical(), peer.port()), permit);
-            }
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_RETRY_DELAY).await; // sleep: an immediate retry would fail again
+impl Socket {
+    pub(crate) fn new(endpoint: Endpoint, incoming: Incoming) -> Socket {
+        let (Endpoint { address, index, scheme }, is_http) = (endpoint, endpoint.is_http());
+        Socket { incoming, address, index, scheme, is_http }
+    }
+
+    fn bind_all(config: &GatewayConfig) -> Result<Vec<Socket>, GatewayError> {
+        let bind = |endpoint: Endpoint| {
+            let (address, listener) = listen(endpoint.address, endpoint.is_one_family())?;
+            Ok(Socket::new(Endpoint { address, ..endpoint }, connections(listener)))
+        };
+        Endpoint::all(config)?.into_iter().map(bind).collect()
+    }
+}
+
+/// Binds an address, and returns it with its port. With `is_one_family`, an IPv6 address leaves IPv4 to another
+/// listener.
+pub(crate) fn listen(address: SocketAddr, is_one_family: bool) -> Result<(SocketAddr, TcpListener), GatewayError> {
+    let bind = || {
+        let socket = if address.is_ipv6() { TcpSocket::new_v6()? } else { TcpSocket::new_v4()? };
+        if address.is_ipv6() && is_one_family {
+            socket2::SockRef::from(&socket).set_only_v6(true)?;
+        }
+        socket.set_reuseaddr(cfg!(unix))?;
+        socket.bind(address)?;
+        let listener = socket.listen(LISTEN_BACKLOG)?;
+        Ok((listener.local_addr()?, listener))
+    };
+    bind().map_err(|reason| GatewayError::Listen { address, reason })
+}
+
+/// Returns the connections that a listener accepts.
+pub(crate) fn connections(listener: TcpListener) -> Incoming {
+    Box::pin(futures::stream::unfold(listener, |listener| async {
+        loop {
+            match listener.accept().await {
+                Ok((stream, peer)) => {
+                    // Events are small and should not wait for Nagle's algorithm.
+                    let _ = stream.set_nodelay(true);
+                    return Some(((Box::new(stream) as Box<dyn Bytestream>, peer), listener));
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a connection");
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await; // sleep: an immediate retry would fail again
+                }
             }
         }
+    }))
+}
+
+/// Passes each connection to `serve`, with its permit.
+pub(crate) async fn accept(
+    mut incoming: Incoming,
+    permits: Arc<Semaphore>,
+    serve: impl Fn(Box<dyn Bytestream>, SocketAddr, OwnedSemaphorePermit),
+) {
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await
+        && let Some((stream, peer)) = incoming.next().await
+    {
+        serve(stream, SocketAddr::new(peer.ip().to_canonical(), peer.port()), permit);
     }
 }
 
@@ -366,7 +442,7 @@ pub(crate) async fn serve_http(
     stream: Box<dyn Bytestream>,
     router: Router,
     stopping: CancellationToken,
-    _permit: OwnedSemaphorePermit,
+    _permit: Option<OwnedSemaphorePermit>,
 ) {
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(MAX_BUFFER_BYTES);

@@ -43,7 +43,7 @@ pub(crate) async fn upgrade(
         .protocols(["mqtt", "mqttv3.1"])
         .max_message_size(2 * MAX_PACKET_BYTES)
         .max_frame_size(2 * MAX_PACKET_BYTES);
-    peer.scheme = if matches!(peer.scheme, "mqtts" | "wss") { "wss" } else { "ws" };
+    peer.scheme = if matches!(peer.scheme, "https" | "mqtts" | "wss") { "wss" } else { "ws" };
     // Shutdown waits for the tracked connections, so that their wills are published.
     let tracked = connections.token();
     Ok(upgrade.read_buffer_size(READ_BUFFER_BYTES).write_buffer_size(0).on_upgrade(async move |socket| {

@@ -15,11 +15,11 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ServerConfig, crypto::CryptoProvider};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
@@ -30,7 +30,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 
 /// A connection over any transport.
-pub(crate) trait Bytestream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait Bytestream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Bytestream for S {}
 
 /// Encrypts connections if there is a certificate.
@@ -83,9 +83,12 @@ impl Tls {
     }
 
     /// Performs the handshake if TLS is enabled, and also returns the client's certificate. Returns `None` if it fails.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> Option<(Box<dyn Bytestream>, Option<ClientCertificate>)> {
-        let Some(Identity { acceptor, clients, .. }) = self.0.as_deref() else { return Some((Box::new(stream), None)) };
-        let address = stream.peer_addr().ok()?;
+    pub(crate) async fn accept(
+        &self,
+        stream: Box<dyn Bytestream>,
+        address: SocketAddr,
+    ) -> Option<(Box<dyn Bytestream>, Option<ClientCertificate>)> {
+        let Some(Identity { acceptor, clients, .. }) = self.0.as_deref() else { return Some((stream, None)) };
         match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await.ok()? {
             Ok(stream) => {
                 let chain = stream.get_ref().1.peer_certificates();
