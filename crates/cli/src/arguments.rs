@@ -77,6 +77,9 @@ pub(crate) enum Command {
     Log(crate::commands::log::LogCommand),
     /// Back up the data directory of a running or stopped broker
     Backup(crate::commands::backup::Options),
+    /// Create and manage a replica set: three processes that act as one highly available broker
+    #[command(subcommand)]
+    Replicas(crate::commands::replicas::ReplicasCommand),
     /// Explain, evaluate and compare filters without a broker
     #[command(subcommand)]
     Filter(filter::FilterCommand),

@@ -94,6 +94,12 @@ impl BrokerOption {
         &self.broker
     }
 
+    /// Whether the command line names a broker other than the default.
+    #[cfg(feature = "replicas")]
+    pub(crate) fn is_given(&self) -> bool {
+        std::env::var_os("ENROUTE_BROKER").is_none() && self.broker.iter().any(|it| it.to_string() != DEFAULT_LISTEN)
+    }
+
     /// The same credentials for other addresses.
     pub(crate) fn with_addresses(&self, broker: Vec<Multiaddr>) -> BrokerOption {
         BrokerOption { broker, ..self.clone() }

@@ -62,6 +62,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Producer(command) => commands::producer::run(&command),
         Command::Log(command) => commands::log::run(&command),
         Command::Backup(options) => commands::backup::run(&options),
+        Command::Replicas(command) => commands::replicas::run(command),
         Command::Filter(command) => commands::filter::run(command),
         Command::Access(command) => commands::access::run(command),
         Command::Config(command) => commands::config::run(command),

@@ -4,7 +4,8 @@ use crate::failure::{Context, Failure};
 use crate::output::tell;
 use crate::table::counted;
 use clap::Args;
-use std::path::PathBuf;
+use enroute_node::BackupReport;
+use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -17,8 +18,17 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
-    let report = enroute_node::backup(&options.data_dir, &options.target).context("no backup was made")?;
+    let report = back_up(&options.data_dir, &options.target)?;
     let (source, target) = (options.data_dir.display(), options.target.display());
     tell(format_args!("backed up {source} to {target}: {}", counted(report.entries, "log entry", "log entries")));
     Ok(())
+}
+
+fn back_up(data_dir: &Path, target: &Path) -> Result<BackupReport, Failure> {
+    const FAILED: &str = "no backup was made";
+    #[cfg(feature = "replicas")]
+    if enroute_replicas::is_replica(data_dir) {
+        return enroute_replicas::backup(data_dir, target).context(FAILED);
+    }
+    enroute_node::backup(data_dir, target).context(FAILED)
 }

@@ -16,6 +16,7 @@ pub(crate) mod network;
 pub(crate) mod pages;
 pub(crate) mod producer;
 pub(crate) mod publish;
+pub(crate) mod replicas;
 pub(crate) mod request;
 pub(crate) mod run;
 pub(crate) mod status;

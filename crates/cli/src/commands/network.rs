@@ -72,11 +72,14 @@ impl MembershipOptions {
 #[derive(Args)]
 pub(crate) struct InviteOptions {
     /// The peer id to invite, as `enroute key` prints it
-    #[arg(long, value_name = "PEER_ID", value_parser = arguments::peer_id, required_unless_present = "data_dir")]
+    #[arg(long, value_name = "PEER_ID", value_parser = arguments::peer_id, required_unless_present_any = ["data_dir", "replicas"])]
     peer: Option<PeerId>,
     /// Invite the key in this data directory, creating the directory and the key if needed
     #[arg(long, value_name = "DIR", conflicts_with = "peer")]
     data_dir: Option<PathBuf>,
+    /// Invite the replicated broker that this file from `enroute replicas new` describes
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["peer", "data_dir"])]
+    replicas: Option<PathBuf>,
     /// The role to grant
     #[arg(long, value_name = "ROLE", default_value = "core")]
     role: Role,
@@ -165,10 +168,11 @@ fn list_revocations(broker: &BrokerOption, as_json: bool, output: &mut Output) -
 
 pub(crate) fn invite(options: &InviteOptions) -> Result<(), Failure> {
     let key = options.key.read()?;
-    let peer = match (&options.peer, &options.data_dir) {
-        (Some(peer), _) => *peer,
-        (None, Some(dir)) => load_or_create_key(dir)?.public().to_peer_id(),
-        (None, None) => return Err(Failure::usage("--peer or --data-dir is required")),
+    let peer = match (&options.peer, &options.data_dir, &options.replicas) {
+        (Some(peer), ..) => *peer,
+        (_, Some(dir), _) => load_or_create_key(dir)?.public().to_peer_id(),
+        (.., Some(file)) => super::replicas::peer_id(file)?,
+        (None, None, None) => return Err(Failure::usage("--peer, --data-dir or --replicas is required")),
     };
     let role = match options.role {
         Role::Core => Invited::Core,

@@ -107,3 +107,11 @@ fn a_damaged_key_is_reported() {
     assert_eq!((ended.code, ended.stdout.as_str()), (Some(1), ""));
     assert!(ended.stderr.contains("identity.key is damaged"), "{}", ended.stderr);
 }
+
+#[cfg(not(feature = "replicas"))]
+#[test]
+fn a_build_without_replicas_says_how_to_get_them() {
+    for command in [&["replicas", "new", "a", "b", "c"][..], &["run", "--replicas", "orders.set"]] {
+        run(command, "").fails("--features replicas");
+    }
+}

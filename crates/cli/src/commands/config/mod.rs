@@ -11,7 +11,7 @@ mod table;
 pub(crate) use environment::{CONFIG_VARIABLE, Environment, path_parser};
 
 use super::run::DEFAULT_LISTEN;
-use super::{gateway, network, tables};
+use super::{gateway, network, replicas, tables};
 use crate::failure::{Context, Failure};
 use crate::filter_text;
 use crate::input::Source;
@@ -68,7 +68,10 @@ pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
             configuration.gateway.check()?;
             configuration.settings.check_ca_file().context("the broker would not start")?;
             configuration.warn_of_relative_data_dir();
-            configuration.check_membership()?;
+            match configuration.replicas.is_replicated()? {
+                true => replicas::check(&configuration)?,
+                false => configuration.check_membership()?,
+            }
             print(format_args!("{sources}: ok"))
         }
         ConfigCommand::Example => print(EXAMPLE.trim_end()),
@@ -87,6 +90,7 @@ pub(crate) struct Configuration {
     pub(crate) gateway: gateway::Config,
     pub(crate) access: AccessRules,
     pub(crate) tables: tables::Config,
+    pub(crate) replicas: replicas::Config,
     /// Warnings about access rules whose filters are unlikely to match.
     pub(crate) warnings: Vec<String>,
 }
@@ -147,7 +151,7 @@ impl Configuration {
     }
 
     /// Checks that the invitation is for the key in the data directory.
-    fn check_invited(&self, own: Option<PeerId>) -> Result<(), Failure> {
+    pub(crate) fn check_invited(&self, own: Option<PeerId>) -> Result<(), Failure> {
         let Some(line) = &self.settings.invitation else { return Ok(()) };
         let invited = read_invitation(line).map_err(Failure::new)?.0.peer;
         match own {
@@ -162,13 +166,13 @@ impl Configuration {
     }
 
     /// Fails if two listeners would use the same port.
-    fn check_ports(&self) -> Result<(), String> {
+    pub(crate) fn check_ports(&self) -> Result<(), String> {
         let of_node =
             self.node.listen.iter().filter_map(|address| Some(("listen", socket_address(&address.to_string())?)));
         let default = socket_address(DEFAULT_LISTEN).filter(|_| self.node.listen.is_empty());
         let of_node = of_node.chain(default.map(|address| ("listen", address)));
         let mut taken: Vec<(&str, SocketAddr)> = Vec::new();
-        for (name, address) in of_node.chain(self.gateway.listen_addresses()) {
+        for (name, address) in of_node.chain(self.gateway.listen_addresses()).chain(self.replicas.listen_addresses()) {
             let clashes = |(_, other): &&(&str, SocketAddr)| {
                 other.port() == address.port()
                     && other.is_ipv4() == address.is_ipv4()
@@ -189,7 +193,8 @@ fn is_forbidden(file: &Path) -> bool {
     std::fs::File::open(file).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
 }
 
-fn socket_address(address: &str) -> Option<SocketAddr> {
+/// The address of a TCP listener.
+pub(crate) fn socket_address(address: &str) -> Option<SocketAddr> {
     let mut parts = address.split('/').skip(1);
     let (_, ip, protocol, port) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
     if protocol == "tcp" { Some(SocketAddr::new(ip.parse().ok()?, port.parse().ok()?)) } else { None }
@@ -210,6 +215,7 @@ pub(crate) fn load(file: Option<&Path>, environment: &Environment) -> Result<Con
     let directory = file.and_then(Path::parent).unwrap_or(Path::new(""));
     configuration.gateway.resolve_paths(directory);
     configuration.settings.ca_file = configuration.settings.ca_file.map(|file| directory.join(file));
+    configuration.replicas.file = configuration.replicas.file.map(|file| directory.join(file));
     if let Some(other) = rules_file.access_file {
         let other = directory.join(other);
         let text = read(&other)?;
@@ -267,6 +273,7 @@ fn parse(text: &str) -> Result<(Configuration, AccessFileSetting), String> {
     let (text, access) = table::split_off(&text, "access");
     let (text, rules_file) = table::split_off(&text, "access_file");
     let (text, tables) = table::split_off(&text, "table");
+    let (text, replicas) = table::split_off_all(&text, replicas::SETTINGS);
     let (node, settings) = Settings::from_toml(&text).map_err(|error| error.to_string())?;
     let warnings = filter_warnings(&access);
     let access = AccessRules::from_toml(&access).map_err(|error| error.to_string())?;
@@ -275,7 +282,8 @@ fn parse(text: &str) -> Result<(Configuration, AccessFileSetting), String> {
         return Err("the file has both access rules and an access_file: put all rules in one place".into());
     }
     let (gateway, tables) = (gateway::Config::read(&gateway)?, tables::Config::read(&tables)?);
-    Ok((Configuration { node, settings, gateway, access, tables, warnings }, rules_file))
+    let replicas = toml::from_str(&replicas).map_err(|error| error.to_string())?;
+    Ok((Configuration { node, settings, gateway, access, tables, replicas, warnings }, rules_file))
 }
 
 /// Returns a warning for each filter in the access rules that is unlikely to match.

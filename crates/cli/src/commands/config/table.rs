@@ -7,12 +7,17 @@ use toml::de::{DeTable, DeValue};
 /// Returns the text without the named table, and the table. Removed lines are left blank in both, so that errors keep
 /// their line numbers. Invalid TOML is returned whole in the first string.
 pub(super) fn split_off(text: &str, name: &str) -> (String, String) {
+    split_off_all(text, &[name])
+}
+
+/// As [`split_off`], for several tables or settings.
+pub(super) fn split_off_all(text: &str, names: &[&str]) -> (String, String) {
     let mut spans = Vec::new();
-    if let Ok(document) = DeTable::parse(text)
-        && let Some((key, value)) = document.get_ref().get_key_value(name)
-    {
-        spans.push(key.span());
-        collect_spans(value, &mut spans);
+    if let Ok(document) = DeTable::parse(text) {
+        for (key, value) in names.iter().filter_map(|name| document.get_ref().get_key_value(*name)) {
+            spans.push(key.span());
+            collect_spans(value, &mut spans);
+        }
     }
     let (mut others, mut own, mut at) = (String::new(), String::new(), 0);
     for line in text.split_inclusive('\n') {

@@ -1,22 +1,27 @@
 //! `enroute run`: runs a broker until it is interrupted.
 
 mod reload;
+#[cfg(feature = "replicas")]
+mod replica;
 
 use super::config::{self, Configuration, Environment};
-use super::gateway;
+use super::{gateway, replicas, tables};
 use crate::arguments;
 use crate::failure::{Context, Failure};
 use crate::output::{Output, tell};
 use crate::runtime::{Hangups, Interrupts, multi_thread};
 use crate::table::counted;
 use clap::Args;
-use enroute_node::{Multiaddr, Node, NodeConfig, PeerId};
+use enroute_broker::BrokerId;
+use enroute_node::{Multiaddr, Node, NodeConfig, PeerId, StopReason};
 use reload::Reloader;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use tokio::task::JoinSet;
 
 /// The default listen address, which is also the default `--broker` of the other commands.
 pub(crate) const DEFAULT_LISTEN: &str = "/ip4/127.0.0.1/tcp/7440";
+const SHUTTING_DOWN: &str = "shutting down; interrupt again to stop immediately";
 
 /// Options override environment variables, which override the configuration file.
 #[derive(Args)]
@@ -67,6 +72,8 @@ pub(crate) struct Options {
     membership: super::network::MembershipOptions,
     #[command(flatten)]
     gateway: gateway::GatewayOptions,
+    #[command(flatten)]
+    replicas: replicas::Config,
 }
 
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
@@ -74,55 +81,95 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let ignores_loss = options.ignore_lost_backlog;
     multi_thread(async {
         // First of all, because SIGHUP would otherwise end the process. A reload requested now happens after the start.
-        let hangups = Hangups::new();
+        let mut hangups = Hangups::new();
         let environment = Environment::of_process();
         let loaded = config::load(options.config.as_deref(), &environment)?;
         if !environment.is_empty() {
             tracing::info!("settings from the environment: {}", environment.names().join(", "));
         }
         let (file, result_file) = (options.config.clone(), options.reload_result.clone());
-        let reloader = Arc::new(Reloader::new(file, environment, &loaded, result_file));
-        let Configuration { node: config, settings, gateway, access, tables, .. } = configuration(options, loaded)?;
-        let mut interrupts = Interrupts::new()?;
-        let node = reloader.install(Node::builder().config(config).settings(settings), access).start().await;
+        let reloader = Reloader::new(file, environment, &loaded, result_file);
+        let configuration = configuration(options, loaded)?;
+        if configuration.replicas.is_replicated()? {
+            #[cfg(feature = "replicas")]
+            return replica::run(configuration, reloader, hangups, ignores_loss).await;
+            #[cfg(not(feature = "replicas"))]
+            return Err(replicas::unavailable());
+        }
+        let Configuration { node: config, settings, gateway, tables, .. } = configuration;
+        let (reloader, mut interrupts) = (Arc::new(reloader), Interrupts::new()?);
+        let node = reloader.install(Node::builder().config(config).settings(settings)).start().await;
         let node = Arc::new(node.context("cannot start the broker")?);
+        let mut broker = Broker::start(&node, &tables, gateway.start(&node), &reloader).await?;
+        let mut lines = identity_lines(node.peer_id(), &node.addresses());
+        lines.extend(broker.gateway.announcements());
+        Announcer::new().print(lines);
+        let stop = broker.serve(&reloader, &mut hangups, &mut interrupts).await;
+        broker.finish(stop, &mut interrupts, ignores_loss).await
+    })
+}
+
+/// A node with its tables and its gateway.
+struct Broker {
+    node: Arc<Node>,
+    tables: JoinSet<Failure>,
+    gateway: Arc<gateway::Running>,
+}
+
+/// The reason why a broker stops serving.
+enum Stop {
+    Requested,
+    TableFailed(Failure),
+    NodeStopped(StopReason),
+}
+
+impl Broker {
+    async fn start(
+        node: &Arc<Node>,
+        tables: &tables::Config,
+        start_gateway: impl Future<Output = Result<gateway::Running, Failure>>,
+        reloader: &Reloader,
+    ) -> Result<Broker, Failure> {
         #[cfg(target_os = "linux")]
-        tokio::spawn(crate::memory::defer_huge_pages(Arc::clone(&node)));
-        let mut tables = tables.start(&node).await?;
-        let gateway = Arc::new(gateway.start(&node).await?);
-        reloader.attach(&node, &gateway);
-        announce(&node, gateway.announcements());
-        let mut failed_table = None;
-        let stopped = tokio::select! {
+        tokio::spawn(crate::memory::defer_huge_pages(Arc::clone(node)));
+        let tables = tables.start(node).await?;
+        let gateway = Arc::new(start_gateway.await?);
+        reloader.attach(node, &gateway);
+        Ok(Broker { node: Arc::clone(node), tables, gateway })
+    }
+
+    /// Handles reloads until the broker has to stop. Cancel safe.
+    async fn serve(&mut self, reloader: &Reloader, hangups: &mut Hangups, interrupts: &mut Interrupts) -> Stop {
+        tokio::select! {
             biased;
-            () = interrupts.next() => None,
-            () = reloader.serve(&node, &gateway, hangups) => None,
-            reason = node.stopped() => Some(reason),
-            Some(ended) = tables.join_next() => {
-                failed_table = Some(ended.unwrap_or_else(|error| Failure::new("a table has stopped").because(&error)));
-                None
+            () = interrupts.next() => Stop::Requested,
+            () = reloader.serve(&self.node, &self.gateway, hangups) => Stop::Requested,
+            reason = self.node.stopped() => Stop::NodeStopped(reason),
+            Some(ended) = self.tables.join_next() => {
+                Stop::TableFailed(ended.unwrap_or_else(|error| Failure::new("a table has stopped").because(&error)))
+            }
+        }
+    }
+
+    /// Shuts down gracefully, and returns the result of the command.
+    async fn finish(self, stop: Stop, interrupts: &mut Interrupts, ignores_loss: bool) -> Result<(), Failure> {
+        let Broker { node, tables, gateway } = self;
+        drop(tables);
+        if let Stop::NodeStopped(reason) = stop {
+            return Err(Failure::new(format!("the broker stopped: {reason}")));
+        }
+        tell(SHUTTING_DOWN);
+        let shutdown = async {
+            gateway.shutdown().await;
+            node.shutdown().await;
+            match stop {
+                Stop::TableFailed(failure) => Err(failure),
+                _ if ignores_loss => Ok(()),
+                _ => check_nothing_lost(&node),
             }
         };
-        drop(tables);
-        match stopped {
-            None => {
-                tell("shutting down; interrupt again to stop immediately");
-                let shutdown = async {
-                    gateway.shutdown().await;
-                    node.shutdown().await;
-                };
-                tokio::select! {
-                    () = shutdown => match failed_table {
-                        Some(failure) => Err(failure),
-                        None if ignores_loss => Ok(()),
-                        None => check_nothing_lost(&node),
-                    },
-                    () = interrupts.next() => Err(Failure::Interrupted),
-                }
-            }
-            Some(reason) => Err(Failure::new(format!("the broker stopped: {reason}"))),
-        }
-    })
+        interrupts.interruptible(shutdown).await
+    }
 }
 
 fn check_nothing_lost(node: &Node) -> Result<(), Failure> {
@@ -167,21 +214,35 @@ fn configuration(options: Options, mut loaded: Configuration) -> Result<Configur
     options.membership.apply(settings);
     let gateway = loaded.gateway.with(&options.gateway);
     loaded.settings.expects_mqtt = gateway.serves_mqtt();
-    Ok(Configuration { gateway, ..loaded })
+    Ok(Configuration { gateway, replicas: options.replicas.or(loaded.replicas), ..loaded })
+}
+
+fn identity_lines(peer: PeerId, addresses: &[Multiaddr]) -> Vec<String> {
+    let mut lines = vec![format!("id {}", BrokerId::of_peer(&peer.to_string())), format!("peer {peer}")];
+    lines.extend(addresses.iter().map(|address| format!("listening {address}")));
+    lines
 }
 
 /// Prints the broker's identity and addresses for users and scripts. A blocked or closed standard output must not stop
 /// the broker, so this writes from another thread.
-fn announce(node: &Node, gateway: Vec<String>) {
-    let mut lines = vec![format!("id {}", node.id()), format!("peer {}", node.peer_id())];
-    lines.extend(node.addresses().iter().map(|address| format!("listening {address}")));
-    lines.extend(gateway);
-    let print = move || {
-        let mut output = Output::new();
-        let printed = lines.iter().try_for_each(|line| output.line(line)).and_then(|()| output.flush());
-        if let Err(failure @ Failure::Problem(_)) = printed {
-            failure.report();
-        }
-    };
-    tokio::task::spawn_blocking(print);
+struct Announcer(mpsc::Sender<Vec<String>>);
+
+impl Announcer {
+    fn new() -> Announcer {
+        let (sender, receiver) = mpsc::channel::<Vec<String>>();
+        tokio::task::spawn_blocking(move || {
+            let mut output = Output::new();
+            let print =
+                |lines: Vec<String>| lines.iter().try_for_each(|line| output.line(line)).and_then(|()| output.flush());
+            if let Err(failure @ Failure::Problem(_)) = receiver.into_iter().try_for_each(print) {
+                failure.report();
+            }
+        });
+        Announcer(sender)
+    }
+
+    fn print(&self, lines: Vec<String>) {
+        // The thread has ended if the output is closed.
+        let _ = self.0.send(lines);
+    }
 }

@@ -1,10 +1,11 @@
 //! Reloading the configuration of a running broker, on SIGHUP or `enroute access reload`.
 //!
 //! Both ask the node to read its access rules again, and the node calls [`Reloader::read`] for them. That function
-//! applies the gateway's settings from the same reading of the file.
+//! applies the gateway's settings from the same reading of the file. A replica has a node only while it leads, so one
+//! reloader outlives many nodes.
 
 use crate::commands::config::{self, Configuration, Environment};
-use crate::commands::{gateway, tables};
+use crate::commands::{gateway, replicas, tables};
 use crate::runtime::Hangups;
 use enroute_node::{AccessRules, Node, NodeBuilder, NodeConfig, Settings};
 use parking_lot::Mutex;
@@ -12,12 +13,13 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 
 const RELOAD_FAILED: &str = "reload_failed";
 const CERTIFICATE_EXPIRING: &str = "certificate_expiring";
+const NO_RULES_LEFT: &str = "the file no longer has any access rules";
 /// How often the certificate's expiry is compared with the clock.
 const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -28,10 +30,13 @@ pub(super) struct Reloader {
     /// The file that receives the result of each SIGHUP.
     result_file: Option<PathBuf>,
     /// The file's settings at the start, to detect changes that need a restart.
-    initial: (NodeConfig, Settings, gateway::Config, tables::Config),
-    has_rules: AtomicBool,
+    initial: (NodeConfig, Settings, gateway::Config, tables::Config, replicas::Config),
+    /// The access rules of the last successful reading.
+    rules: Mutex<AccessRules>,
+    /// Called with the configuration of each successful reading.
+    observer: Box<dyn Fn(&Configuration) + Send + Sync>,
     /// Set once both have started. The references are weak because the node owns this reloader.
-    running: OnceLock<(Weak<Node>, Weak<gateway::Running>)>,
+    running: Mutex<(Weak<Node>, Weak<gateway::Running>)>,
     /// A client has requested a reload while the gateway was starting.
     is_gateway_stale: AtomicBool,
 }
@@ -47,19 +52,26 @@ impl Reloader {
             file,
             environment,
             result_file,
-            initial: (initial.node.clone(), initial.settings.clone(), initial.gateway.clone(), initial.tables.clone()),
-            has_rules: AtomicBool::new(initial.access.count() > 0),
-            running: OnceLock::new(),
+            initial: (
+                initial.node.clone(),
+                initial.settings.clone(),
+                initial.gateway.clone(),
+                initial.tables.clone(),
+                initial.replicas.clone(),
+            ),
+            rules: Mutex::new(initial.access.clone()),
+            observer: Box::new(|_| {}),
+            running: Mutex::default(),
             is_gateway_stale: AtomicBool::new(false),
         }
     }
 
     /// Makes a node start with the rules that are already loaded, and read the file on each reload.
-    pub(super) fn install(self: &Arc<Reloader>, builder: NodeBuilder, rules: AccessRules) -> NodeBuilder {
+    pub(super) fn install(self: &Arc<Reloader>, builder: NodeBuilder) -> NodeBuilder {
         if !self.has_sources() {
             return builder;
         }
-        let (reloader, first) = (Arc::clone(self), Mutex::new(Some(rules)));
+        let (reloader, first) = (Arc::clone(self), Mutex::new(Some(self.rules.lock().clone())));
         builder.access(move || {
             let first = first.lock().take();
             first.map_or_else(|| reloader.read().inspect_err(|error| reloader.report_failure(error)), Ok)
@@ -67,13 +79,13 @@ impl Reloader {
     }
 
     pub(super) fn attach(&self, node: &Arc<Node>, gateway: &Arc<gateway::Running>) {
-        self.running.get_or_init(|| (Arc::downgrade(node), Arc::downgrade(gateway)));
+        *self.running.lock() = (Arc::downgrade(node), Arc::downgrade(gateway));
         check_certificate(node, gateway);
     }
 
     /// Handles SIGHUP and watches the certificate. Returns when the terminal has closed.
-    pub(super) async fn serve(&self, node: &Node, gateway: &gateway::Running, mut hangups: Hangups) {
-        if self.is_gateway_stale.load(Ordering::SeqCst) {
+    pub(super) async fn serve(&self, node: &Node, gateway: &gateway::Running, hangups: &mut Hangups) {
+        if self.is_gateway_stale.swap(false, Ordering::SeqCst) {
             self.reload(node);
         }
         let mut checks = interval(CERTIFICATE_CHECK_INTERVAL);
@@ -94,16 +106,21 @@ impl Reloader {
     }
 
     fn reload(&self, node: &Node) {
+        self.handle_hangup(|| node.reload_access().map(drop).map_err(|error| error.to_string()));
+    }
+
+    /// Runs a reload that SIGHUP has requested, and reports its result.
+    pub(super) fn handle_hangup(&self, reload: impl FnOnce() -> Result<(), String>) {
         if !self.has_sources() {
             return tracing::warn!("ignoring SIGHUP: the broker was started without --config");
         }
-        let result = node.reload_access().map_err(|error| error.to_string());
+        let result = reload();
         if let Err(error) = &result {
             self.report_failure(error);
             tracing::error!("reload failed, keeping the previous configuration: {error}");
         }
         if let Some(file) = &self.result_file
-            && let Err(error) = write_whole(file, result.as_ref().map_or_else(String::as_str, |_| "ok"))
+            && let Err(error) = write_whole(file, result.as_ref().map_or_else(String::as_str, |()| "ok"))
         {
             tracing::error!("cannot write the result of the reload to {}: {error}", file.display());
         }
@@ -111,11 +128,10 @@ impl Reloader {
 
     /// Reads the file, applies the gateway's settings, and returns the access rules for the node to apply.
     fn read(&self) -> Result<AccessRules, String> {
-        let new = config::load(self.file.as_deref(), &self.environment).map_err(|failure| failure.text())?;
-        let has_rules = new.access.count() > 0;
-        if !has_rules && self.has_rules.load(Ordering::SeqCst) {
+        let new = self.load()?;
+        if self.drops_all_rules(&new) {
             // The node refuses to drop all its rules, so the gateway must not change either.
-            self.report_failure("the file no longer has any access rules");
+            self.report_failure(NO_RULES_LEFT);
             return Ok(new.access);
         }
         match self.running() {
@@ -126,22 +142,36 @@ impl Reloader {
             }
             None => self.is_gateway_stale.store(true, Ordering::SeqCst),
         }
-        self.has_rules.store(has_rules, Ordering::SeqCst);
-        let changed = self.changes_needing_restart(&new);
-        if !changed.is_empty() {
-            tracing::warn!("these changed settings take effect only after a restart: {}", changed.join(", "));
-        }
+        self.accept(&new);
         Ok(new.access)
     }
 
+    fn load(&self) -> Result<Configuration, String> {
+        config::load(self.file.as_deref(), &self.environment).map_err(|failure| failure.text())
+    }
+
+    fn drops_all_rules(&self, new: &Configuration) -> bool {
+        new.access.count() == 0 && self.rules.lock().count() > 0
+    }
+
+    fn accept(&self, new: &Configuration) {
+        self.rules.lock().clone_from(&new.access);
+        (self.observer)(new);
+        let changed = self.changes_needing_restart(new);
+        if !changed.is_empty() {
+            tracing::warn!("these changed settings take effect only after a restart: {}", changed.join(", "));
+        }
+    }
+
     fn changes_needing_restart(&self, new: &Configuration) -> Vec<String> {
-        let (node, settings, gateway, tables) = &self.initial;
+        let (node, settings, gateway, tables, replicas) = &self.initial;
         let of_gateway = gateway.changes_needing_restart(&new.gateway).into_iter().map(str::to_owned);
         let of_node = changed_fields(node, &new.node).chain(changed_fields(settings, &new.settings));
+        let of_node = of_node.chain(changed_fields(replicas, &new.replicas));
         of_node.chain(of_gateway).chain((*tables != new.tables).then(|| "table".to_owned())).collect()
     }
 
-    fn report_failure(&self, error: &str) {
+    pub(super) fn report_failure(&self, error: &str) {
         if let Some((node, _)) = self.running() {
             let cause = format!("The last reload failed, so the previous configuration is still in use: {error}");
             node.report_problem(RELOAD_FAILED, cause, "Correct the file and reload again.");
@@ -149,8 +179,29 @@ impl Reloader {
     }
 
     fn running(&self) -> Option<(Arc<Node>, Arc<gateway::Running>)> {
-        let (node, gateway) = self.running.get()?;
+        let (node, gateway) = &*self.running.lock();
         node.upgrade().zip(gateway.upgrade())
+    }
+}
+
+#[cfg(feature = "replicas")]
+impl Reloader {
+    pub(super) fn with_observer(self, observer: impl Fn(&Configuration) + Send + Sync + 'static) -> Reloader {
+        Reloader { observer: Box::new(observer), ..self }
+    }
+
+    /// Reloads while this replica runs no node. The next node starts with the result.
+    pub(super) fn reload_standby(&self, gateway: &gateway::standby::Standby) -> Result<(), String> {
+        if !self.has_sources() {
+            return Ok(());
+        }
+        let new = self.load()?;
+        if self.drops_all_rules(&new) {
+            return Err(format!("{NO_RULES_LEFT}, which would allow all clients everything: restart to confirm"));
+        }
+        gateway.reload(&new.gateway)?;
+        self.accept(&new);
+        Ok(())
     }
 }
 

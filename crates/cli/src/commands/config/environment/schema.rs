@@ -36,6 +36,7 @@ pub(super) fn settings() -> Vec<Setting> {
     collect::<Settings>(Vec::new(), &mut settings);
     collect::<AccessFileSetting>(Vec::new(), &mut settings);
     collect::<crate::commands::tables::Config>(Vec::new(), &mut settings);
+    collect::<crate::commands::replicas::Config>(Vec::new(), &mut settings);
     #[cfg(feature = "gateway")]
     collect::<crate::commands::gateway::Config>(Vec::new(), &mut settings);
     settings

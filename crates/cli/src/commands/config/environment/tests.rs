@@ -42,7 +42,10 @@ fn as_variable(value: &Value) -> String {
 #[test]
 fn every_setting_has_a_variable() {
     let paths: BTreeSet<String> =
-        ["", "gateway.", "access.", "access_file."].into_iter().flat_map(settings_of_parser).collect();
+        ["", "gateway.", "access.", "access_file.", "replicas.", "replica_listen.", "replica_http."]
+            .into_iter()
+            .flat_map(settings_of_parser)
+            .collect();
     assert!(paths.contains("gateway.limits.sys_interval") && paths.contains("retention_size"), "{paths:?}");
     for path in &paths {
         let Some(value) = example_value(path) else {

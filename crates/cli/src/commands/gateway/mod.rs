@@ -1,10 +1,15 @@
 //! The gateway's options, configuration and lifecycle in `enroute run`.
 
+#[cfg(feature = "replicas")]
+pub(crate) mod standby;
+
 use crate::failure::{Context, Failure};
 use crate::output::tell;
 use clap::Args;
-use enroute_gateway::{Behalf, Gateway, GatewayConfig, parse_address, parse_mqtt_address};
+use enroute_gateway::{Behalf, Gateway, GatewayConfig, GatewayError, parse_address, parse_mqtt_address};
 use enroute_node::Node;
+use enroute_session::{Client, ClientError, Options};
+use futures::future::BoxFuture;
 use serde::Deserialize;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -111,23 +116,27 @@ impl Config {
         if self.gateway.http.is_none() && !self.gateway.serves_mqtt() {
             return Ok(Running(None));
         }
-        let secure = if self.gateway.certificate.is_some() { "s" } else { "" };
-        let broker = Arc::clone(node);
-        let connect = move |behalf, options| {
-            let node = Arc::clone(&broker);
-            async move {
-                match behalf {
-                    Behalf::User(name) => node.client_for(Some(&name), options).await,
-                    Behalf::Anybody => node.client_for(None, options).await,
-                    _ => node.client_with(options).await,
-                }
+        let secure = self.scheme_suffix();
+        Running::new(Gateway::start(self.gateway, connector(node)).await, node, secure)
+    }
+
+    fn scheme_suffix(&self) -> &'static str {
+        if self.gateway.certificate.is_some() { "s" } else { "" }
+    }
+}
+
+/// Returns the function with which the gateway connects to the broker.
+fn connector(node: &Arc<Node>) -> impl Fn(Behalf, Options) -> BoxFuture<'static, Result<Client, ClientError>> + use<> {
+    let broker = Arc::clone(node);
+    move |behalf, options| {
+        let node = Arc::clone(&broker);
+        Box::pin(async move {
+            match behalf {
+                Behalf::User(name) => node.client_for(Some(&name), options).await,
+                Behalf::Anybody => node.client_for(None, options).await,
+                _ => node.client_with(options).await,
             }
-        };
-        let gateway = Gateway::start(self.gateway, connect).await.context("cannot start the gateway")?;
-        if let Some(devices) = gateway.devices() {
-            node.report_devices(devices);
-        }
-        Ok(Running(Some((gateway, secure))))
+        })
     }
 }
 
@@ -147,6 +156,14 @@ fn describe_without_values(error: &toml::de::Error, text: &str) -> String {
 pub(crate) struct Running(Option<(Gateway, &'static str)>);
 
 impl Running {
+    fn new(started: Result<Gateway, GatewayError>, node: &Node, secure: &'static str) -> Result<Running, Failure> {
+        let gateway = started.context("cannot start the gateway")?;
+        if let Some(devices) = gateway.devices() {
+            node.report_devices(devices);
+        }
+        Ok(Running(Some((gateway, secure))))
+    }
+
     /// Returns the lines that announce the gateway's addresses on standard output.
     pub(crate) fn announcements(&self) -> Vec<String> {
         let Some((gateway, secure)) = &self.0 else { return Vec::new() };

@@ -1,0 +1,81 @@
+//! The gateway of a replica. The relay owns its ports for the whole process, and they lead to the leader's gateway.
+
+use super::{Config, Running, connector};
+use crate::failure::{Context, Failure};
+use enroute_gateway::{Accepted, Endpoint, GatewayConfig, StandbyGateway};
+use enroute_node::{Multiaddr, Node};
+use enroute_replicas::{GatewayPort, Incoming, Relay, Replica};
+use futures::{FutureExt, StreamExt, future, stream};
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+pub(crate) struct Standby {
+    /// `None` if neither HTTP nor MQTT is served.
+    gateway: Option<StandbyGateway>,
+    secure: &'static str,
+}
+
+impl Standby {
+    /// Checks the configuration and reads its files.
+    pub(crate) fn new(config: &Config) -> Result<Standby, Failure> {
+        let gateway = config.listen_addresses().next().map(|_| StandbyGateway::new(&config.gateway));
+        Ok(Standby {
+            gateway: gateway.transpose().context("cannot start the gateway")?,
+            secure: config.scheme_suffix(),
+        })
+    }
+
+    fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
+        self.gateway.iter().flat_map(StandbyGateway::endpoints)
+    }
+
+    /// Opens the gateway's ports, and the broker's ports in `listen`.
+    pub(crate) fn start_relay(&self, replica: &Replica, listen: &[Multiaddr]) -> Result<Relay, Failure> {
+        let port = |it: &Endpoint| GatewayPort { address: it.address, scheme: it.scheme, only_v6: it.is_one_family() };
+        let gateway = self.gateway.clone();
+        let refuse = move |incoming, reason| match &gateway {
+            Some(gateway) => gateway.refuse(accepted(incoming), reason),
+            None => future::ready(()).boxed(),
+        };
+        let ports = self.endpoints().map(port).collect();
+        Relay::start(replica.relay_link(), listen, ports, refuse).context("cannot start the replica")
+    }
+
+    pub(crate) fn announcements(&self) -> Vec<String> {
+        self.endpoints().map(|endpoint| format!("gateway {}://{}", endpoint.scheme, endpoint.address)).collect()
+    }
+
+    pub(crate) fn reload(&self, config: &Config) -> Result<(), String> {
+        let Some(gateway) = &self.gateway else { return Ok(()) };
+        gateway.reload(&config.gateway).map_err(|error| error.to_string())
+    }
+
+    /// Starts the gateway for one life as the leader.
+    pub(crate) async fn start(
+        &self,
+        node: &Arc<Node>,
+        mut incoming: mpsc::Receiver<Incoming>,
+    ) -> Result<Running, Failure> {
+        let Some(gateway) = &self.gateway else { return Ok(Running(None)) };
+        let connections = stream::poll_fn(move |cx| incoming.poll_recv(cx)).map(accepted).boxed();
+        Running::new(gateway.start(connections, connector(node)).await, node, self.secure)
+    }
+}
+
+fn accepted(incoming: Incoming) -> Accepted {
+    Accepted { endpoint: incoming.port, stream: Box::new(incoming.stream), client: incoming.client }
+}
+
+impl Config {
+    /// The reloadable settings that must be equal on all replicas, by name. Addresses and paths may differ.
+    pub(crate) fn shared_settings(&self) -> [(String, String); 4] {
+        let GatewayConfig { anonymous, users, views, limits, .. } = &self.gateway;
+        [
+            ("gateway.anonymous", anonymous.to_string()),
+            ("gateway.users", format!("{users:?}")),
+            ("gateway.views", format!("{views:?}")),
+            ("gateway.limits", format!("{limits:?}")),
+        ]
+        .map(|(name, value)| (name.to_owned(), value))
+    }
+}

@@ -1,0 +1,110 @@
+//! The commands that need the replicas' crate.
+
+use crate::commands::config::{Configuration, socket_address};
+use crate::failure::{Context, Failure};
+use crate::output::{print, tell};
+use crate::runtime::{Interrupts, current_thread};
+use enroute_client::ReplicaSetStatus;
+use enroute_node::NodeConfig;
+use enroute_replicas::SetFile;
+use std::path::Path;
+
+const WOULD_NOT_START: &str = "cannot start the replica";
+
+pub(super) fn read(file: &Path) -> Result<SetFile, Failure> {
+    SetFile::read(file).map_err(|error| Failure::new(error.to_string()))
+}
+
+pub(super) fn create(addresses: &[String], from: Option<&Path>) -> Result<(), Failure> {
+    let set = match from {
+        Some(data_dir) => SetFile::convert(addresses, data_dir).context("cannot convert the broker")?,
+        None => SetFile::new(addresses).map_err(|error| Failure::usage(error.to_string()))?,
+    };
+    print(set.to_toml().trim_end())?;
+    tell(format_args!(
+        "created a replica set with the peer id {}. The file holds its private key: copy it to each replica, and run \
+         `enroute run --data-dir DIR --replicas FILE` there",
+        set.peer_id()
+    ));
+    if let Some(data_dir) = from {
+        tell(format_args!("start one replica in {}, and the other two in empty directories", data_dir.display()));
+    }
+    Ok(())
+}
+
+pub(super) fn query(file: &Path) -> Result<ReplicaSetStatus, Failure> {
+    let (set, mut status) = (read(file)?, ReplicaSetStatus::default());
+    current_thread(async {
+        status = enroute_replicas::query_status(&set).await.context("cannot ask the replicas")?;
+        Ok(())
+    })?;
+    Ok(status)
+}
+
+pub(super) fn move_replica(file: &Path, old: &str, new: &str) -> Result<(), Failure> {
+    let set = read(file)?;
+    current_thread(async {
+        let moving = async {
+            enroute_replicas::move_replica(&set, old, new).await.map_err(|error| Failure::new(error.to_string()))
+        };
+        let moved = Interrupts::new()?.interruptible(moving).await?;
+        // Writing in place keeps the file's owner and permissions, which protect the key.
+        std::fs::write(file, moved.to_toml()).map_err(|error| {
+            Failure::new(format!("the replica has moved, but {} cannot be updated", file.display()))
+                .because(&error)
+                .hint(format!("replace {old} by {new} in every copy of the file"))
+        })?;
+        tell(format_args!("{new} has replaced {old}. Stop the old replica, and copy {} to the others", file.display()));
+        Ok(())
+    })
+}
+
+pub(super) fn detach(data_dir: &Path) -> Result<(), Failure> {
+    let detached = enroute_replicas::detach(data_dir).context("cannot detach the replica")?;
+    let (dir, peer) = (data_dir.display(), detached.peer);
+    if !detached.was_replica {
+        tell(format_args!("{dir} is already the data directory of the ordinary broker {peer}"));
+        return Ok(());
+    }
+    tell(format_args!(
+        "{dir} is now the data directory of the ordinary broker {peer}. Start it without --replicas, and never start \
+         the other replicas again. If this replica was a follower, it may lack the last acknowledged events"
+    ));
+    Ok(())
+}
+
+/// Reads the set's file, and checks all that a broker would check when it starts. Otherwise a follower would run with
+/// a bad configuration, and fail when it is needed.
+pub(crate) fn read_and_check(configuration: &Configuration) -> Result<SetFile, Failure> {
+    let Configuration { node, settings, gateway, replicas, .. } = configuration;
+    let refuse = |what: String, hint: &str| Err(Failure::new(what).hint(hint));
+    let set = read(replicas.file.as_deref().unwrap_or(Path::new("")))?;
+    if node.data_dir.is_none() {
+        return refuse("a replica needs a data directory".into(), "pass --data-dir DIR or set `data_dir`");
+    }
+    if !node.leaf.is_empty() || settings.keep_unwanted_local {
+        let hint = "remove `leaf` and `keep_unwanted_local`, and join the network with `peers`";
+        return refuse("a replicated broker cannot be a leaf".into(), hint);
+    }
+    let mut addresses: Vec<_> = gateway.listen_addresses().collect();
+    addresses.extend(replicas.replica_listen.map(|address| ("replica_listen", address)));
+    for address in &node.listen {
+        let Some(socket) = socket_address(&address.to_string()) else {
+            let hint = "followers relay only TCP and WebSocket connections: listen on IP:PORT or ws://IP:PORT";
+            return refuse(format!("a replica cannot listen on {address}"), hint);
+        };
+        addresses.push(("listen", socket));
+    }
+    if let Some((name, _)) = addresses.iter().find(|(_, address)| address.port() == 0) {
+        let hint = "clients and other replicas must find it after a restart: choose a port";
+        return refuse(format!("`{name}` has port 0, but a replica needs fixed ports"), hint);
+    }
+    configuration.check_ports().map_err(Failure::new)?;
+    node.check().context(WOULD_NOT_START)?;
+    settings.check_ca_file().context(WOULD_NOT_START)?;
+    // The stored membership is part of the replicated state, which a follower cannot read yet.
+    let mut stateless = NodeConfig { data_dir: None, ..node.clone() };
+    settings.clone().restore_membership(&mut stateless, Some(set.peer_id())).context(WOULD_NOT_START)?;
+    configuration.check_invited(Some(set.peer_id()))?;
+    Ok(set)
+}

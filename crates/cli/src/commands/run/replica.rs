@@ -1,0 +1,179 @@
+//! `enroute run --replicas`: follows the leader, and runs the broker during each life as the leader.
+
+use super::reload::Reloader;
+use super::{Announcer, Broker, SHUTTING_DOWN, Stop, identity_lines};
+use crate::commands::config::Configuration;
+use crate::commands::gateway::standby::Standby;
+use crate::commands::replicas;
+use crate::failure::{Context, Failure};
+use crate::output::tell;
+use crate::runtime::{Hangups, Interrupts};
+use enroute_gateway::ReplicaProbes;
+use enroute_node::{Invitation, Multiaddr, Node, read_invitation};
+use enroute_replicas::{Life, Relay, Replica, ReplicaConfig};
+use futures::FutureExt;
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+/// The settings that may differ between replicas. Each can have an invitation with its own expiry date.
+const LOCAL_SETTINGS: [&str; 6] = ["announce", "ca_file", "data_dir", "invitation", "listen", "name"];
+
+pub(super) async fn run(
+    configuration: Configuration,
+    reloader: Reloader,
+    hangups: Hangups,
+    ignores_loss: bool,
+) -> Result<(), Failure> {
+    let set = replicas::read_and_check(&configuration)?;
+    let gateway = Standby::new(&configuration.gateway)?;
+    let (peer, node) = (set.peer_id(), &configuration.node);
+    let fixed = fixed_settings(&configuration);
+    let mut config = ReplicaConfig::new(set, node.data_dir.clone().unwrap_or_default());
+    config.bind = configuration.replicas.replica_listen;
+    config.settings = with_reloadable_settings(&fixed, &configuration);
+
+    let mut interrupts = Interrupts::new()?;
+    let start = async { Replica::start(config).await.context("cannot start the replica") };
+    let replica = Arc::new(interrupts.interruptible(start).await?);
+    let with_peer = |address: &Multiaddr| address.clone().with_p2p(peer).unwrap_or_else(|address| address);
+    let mut lines = identity_lines(peer, &node.listen.iter().map(with_peer).collect::<Vec<_>>());
+    let result = async {
+        let relay = gateway.start_relay(&replica, &node.listen)?;
+        lines.extend(gateway.announcements());
+        let source = Arc::clone(&replica);
+        let probes = configuration.replicas.replica_http;
+        let probes = probes.map(|address| ReplicaProbes::start(address, Arc::new(move || source.status())));
+        let probes = probes.transpose().context("cannot serve `replica_http`")?;
+        lines.extend(probes.iter().map(|probes| format!("probes http://{}", probes.address())));
+        lines.push(format!("replica {}", replica.local_addr()));
+        let announcer = Announcer::new();
+        announcer.print(lines);
+        let observer = Arc::clone(&replica);
+        let reloader = reloader.with_observer(move |new| observer.set_settings(with_reloadable_settings(&fixed, new)));
+        let mut process = Process {
+            replica: &replica,
+            configuration: &configuration,
+            relay,
+            gateway,
+            reloader: Arc::new(reloader),
+            announcer,
+            hangups,
+            interrupts: &mut interrupts,
+            ignores_loss,
+        };
+        process.serve().await
+    };
+    let result = result.await;
+    if !matches!(result, Err(Failure::Interrupted)) {
+        // This hands the leadership over, also after a failure.
+        interrupts.interruptible(replica.shutdown().map(Ok)).await?;
+    }
+    result
+}
+
+/// The state that outlives a change of leader.
+struct Process<'a> {
+    replica: &'a Arc<Replica>,
+    configuration: &'a Configuration,
+    relay: Relay,
+    gateway: Standby,
+    reloader: Arc<Reloader>,
+    announcer: Announcer,
+    hangups: Hangups,
+    interrupts: &'a mut Interrupts,
+    ignores_loss: bool,
+}
+
+impl Process<'_> {
+    async fn serve(&mut self) -> Result<(), Failure> {
+        while let Some(life) = self.follow().await? {
+            if self.lead(life).await?.is_break() {
+                return Ok(());
+            }
+        }
+        tell(SHUTTING_DOWN);
+        Ok(())
+    }
+
+    /// Waits until this replica is the leader. Returns `None` if the process is asked to stop.
+    async fn follow(&mut self) -> Result<Option<Life>, Failure> {
+        loop {
+            tokio::select! {
+                biased;
+                () = self.interrupts.next() => return Ok(None),
+                has_terminal = self.hangups.next() => match has_terminal {
+                    true => self.reloader.handle_hangup(|| self.reloader.reload_standby(&self.gateway)),
+                    false => return Ok(None),
+                },
+                life = self.replica.next_life() => return life.map(Some).context("the replica has failed"),
+            }
+        }
+    }
+
+    /// Runs the broker until the life ends, or until the process has to stop.
+    async fn lead(&mut self, mut life: Life) -> Result<ControlFlow<()>, Failure> {
+        // `enroute access reload` reaches only the leader. Without this, a failover would bring back revoked rights.
+        let reloaded = self.reloader.reload_standby(&self.gateway);
+        let Configuration { node, settings, tables, .. } = self.configuration;
+        let builder = self.reloader.install(Node::builder().config(node.clone()).settings(settings.clone()));
+        let builder = self.relay.prepare(builder).await;
+        let Some(node) = life.start(builder).await.context("cannot start the broker")? else {
+            return Ok(ControlFlow::Continue(()));
+        };
+        let replica = Arc::clone(self.replica);
+        node.report_replicas(move || replica.set_status());
+        let (serving, incoming) = self.relay.serve(&node);
+        // The end of a life stops the node, and with it the tables and the gateway. That is not a failure.
+        let has_ended = || life.ended().now_or_never().is_some();
+        let started = tokio::select! {
+            () = life.ended() => None,
+            started = Broker::start(&node, tables, self.gateway.start(&node, incoming), &self.reloader) => Some(started),
+        };
+        if let Some(started) = started.filter(|_| !has_ended()) {
+            let mut broker = started?;
+            if let Err(error) = reloaded {
+                tracing::error!("reload failed, keeping the previous configuration: {error}");
+                self.reloader.report_failure(&error);
+            }
+            self.announcer.print(vec!["leading".to_owned()]);
+            let stop = tokio::select! {
+                () = life.ended() => None,
+                stop = broker.serve(&self.reloader, &mut self.hangups, self.interrupts) => Some(stop),
+            };
+            if let Some(stop) = stop.filter(|stop| matches!(stop, Stop::Requested) || !has_ended()) {
+                // New connections wait for the successor while this broker drains the old ones.
+                drop(serving);
+                return broker.finish(stop, self.interrupts, self.ignores_loss).await.map(ControlFlow::Break);
+            }
+            self.announcer.print(vec!["following".to_owned()]);
+        }
+        drop(serving);
+        node.stopped().await;
+        match node.failure() {
+            Some(failure) => Err(Failure::new(format!("the broker stopped: {failure}"))),
+            None => Ok(ControlFlow::Continue(())),
+        }
+    }
+}
+
+/// The settings that must be equal on all replicas, and that only a restart changes.
+fn fixed_settings(Configuration { node, settings, gateway, tables, .. }: &Configuration) -> BTreeMap<String, String> {
+    let fields = [toml::Table::try_from(node), toml::Table::try_from(settings)].into_iter().flatten().flatten();
+    let fields = fields.filter(|(name, _)| !LOCAL_SETTINGS.contains(&name.as_str()));
+    let mut fixed: BTreeMap<String, String> = fields.map(|(name, value)| (name, value.to_string())).collect();
+    // A failover must not open a closed broker.
+    let invited = settings.invitation.as_deref().and_then(|line| read_invitation(line).ok());
+    if let Some((Invitation { network, role, publish, subscribe, .. }, _)) = invited {
+        fixed.insert("invitation".to_owned(), format!("{network} {role:?} {publish:?} {subscribe:?}"));
+    }
+    fixed.insert("table".to_owned(), format!("{tables:?}"));
+    let listeners: Vec<&str> = gateway.listen_addresses().map(|(name, _)| name).collect();
+    fixed.insert("gateway.listeners".to_owned(), listeners.join(" "));
+    fixed
+}
+
+fn with_reloadable_settings(fixed: &BTreeMap<String, String>, new: &Configuration) -> BTreeMap<String, String> {
+    let access = ("access".to_owned(), format!("{:?}", new.access));
+    fixed.clone().into_iter().chain(new.gateway.shared_settings()).chain([access]).collect()
+}
