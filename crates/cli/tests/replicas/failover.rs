@@ -65,15 +65,7 @@ fn a_revoked_client_is_still_refused_after_a_failover() {
     let publish_as_client = ["pub", "--identity", &client];
     set.run_until_success(&publish_as_client, &lines([1]));
     let revocation = run(&["network", "revoke", "--network-key", &key, "--peer", &peer], "").succeeds().stdout;
-    // The revocation is stored once it is in force and a later write has been acknowledged by the same leader.
-    eventually("a stored revocation", || {
-        let term = || set.status(set.wait_until_healthy()).map(|status| status["term"].clone());
-        let before = term();
-        set.run_until_success(&["pub"], &revocation);
-        let listed = set.run_until_success(&["network", "revocations", "--json"], "").stdout;
-        set.run_until_success(&["pub", "--durable"], &lines([2]));
-        if listed.contains(&peer) && before == term() { Ok(()) } else { Err(listed) }
-    });
+    set.run_until_success(&["pub"], &revocation);
 
     set.kill_leader();
     assert!(set.run_until_success(&["network", "revocations", "--json"], "").stdout.contains(&peer));
