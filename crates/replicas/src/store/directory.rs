@@ -13,8 +13,6 @@ pub(super) const ROOT: &str = "replica";
 pub(super) const KEY: &str = "identity.key";
 pub(super) const IDENTITY: &str = "identity";
 const DAMAGED_PREFIX: &str = "replica.damaged-";
-/// The number of damaged directories that are kept for inspection.
-const MAX_DAMAGED: usize = 2;
 /// Stands in for the key of a single broker. Releases without replicas refuse to start with it.
 const PLACEHOLDER: &str = "This directory belongs to a replica. Start it with `enroute run --replicas FILE`.\n\
                            Do not delete this file: it keeps older releases from starting an empty broker here.\n";
@@ -175,7 +173,8 @@ impl Directory {
         let mut numbers: Vec<u32> = files.flatten().filter_map(number).collect();
         numbers.sort_unstable();
         let path = |number: u32| self.path.join(format!("{DAMAGED_PREFIX}{number}"));
-        for &old in numbers.iter().rev().skip(MAX_DAMAGED - 1) {
+        // Only one copy is kept for inspection, so that twice the size of the log is always enough.
+        for &old in &numbers {
             self.disk.remove(&path(old))?;
         }
         let target = path(numbers.last().map_or(1, |last| last.saturating_add(1)));

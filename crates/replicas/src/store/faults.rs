@@ -16,18 +16,19 @@ pub(crate) enum Fault {
     Failed(String),
 }
 
-/// The two writers, each of which finds out by itself when the disk has space again.
+/// The writers, each of which finds out by itself when the disk has space again.
 #[derive(Clone, Copy)]
 pub(super) enum Source {
     RaftLog,
     EventLog,
+    Transfer,
 }
 
 /// Publishes the most serious fault.
 #[derive(Clone, Default)]
 pub(super) struct Faults {
     current: watch::Sender<Option<Fault>>,
-    is_full: Arc<Mutex<[bool; 2]>>,
+    is_full: Arc<Mutex<[bool; 3]>>,
 }
 
 impl Faults {

@@ -32,7 +32,7 @@ pub(crate) use raft_log::RaftLog;
 pub(crate) use state::{Contents, Manifest, StateFiles};
 #[cfg(test)]
 pub(crate) use test_disk::TestDisk;
-pub(crate) use transfer::{Offer, Outgoing, SnapshotFiles, Staging};
+pub(crate) use transfer::{Offer, SnapshotFiles};
 
 use crate::Error;
 use crate::types::ReplicaId;

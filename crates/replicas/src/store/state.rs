@@ -12,6 +12,7 @@ use enroute_log::{Extent, Log, LogFiles, Opening, Position, Reader, Recovered, S
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -184,6 +185,7 @@ impl StateFiles {
         // This replica follows the log again, so the segments of a broken transfer are of no use.
         if let Some(_idle) = Some(self.0.receiver.lock()).filter(|receiver| Arc::strong_count(receiver) == 1) {
             self.disk().remove(&self.0.root.join(STAGING))?;
+            self.0.faults.set_full(Source::Transfer, false);
         }
         Ok(SnapshotFiles::local(self, manifest))
     }
@@ -223,6 +225,7 @@ impl StateFiles {
         current.manifest = snapshot.manifest.clone();
         drop(current);
         raft.begin_segment();
+        self.0.faults.set_full(Source::Transfer, false);
         tracing::info!(index = snapshot.manifest.meta.last_log_id.map(|id| id.index), "installed a snapshot");
         disk.remove(&root.join(REPLACED))
     }
@@ -235,6 +238,15 @@ impl StateFiles {
     /// Reports whether the state machine is waiting for free space.
     pub(crate) fn set_full(&self, is_full: bool) {
         self.0.faults.set_full(Source::EventLog, is_full);
+    }
+
+    /// Reports a received snapshot that does not fit. The fault lasts until a snapshot is installed or taken.
+    pub(super) fn note_transfer_error(&self, error: &Error) {
+        if let Error::Io { source, .. } = error
+            && matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+        {
+            self.0.faults.set_full(Source::Transfer, true);
+        }
     }
 
     /// Keeps all segments until the returned value is dropped.

@@ -144,6 +144,10 @@ pub(crate) struct Staging {
 impl StateFiles {
     /// Begins to receive a snapshot. It verifies the segments that are here already, which may take long.
     pub(crate) fn receive(&self, offer: Offer) -> Result<Staging, Error> {
+        self.begin_staging(offer).inspect_err(|error| self.note_transfer_error(error))
+    }
+
+    fn begin_staging(&self, offer: Offer) -> Result<Staging, Error> {
         let (disk, dir) = (self.disk(), self.0.root.join(STAGING));
         let receiver = Some(self.0.receiver.lock()).filter(|it| Arc::strong_count(it) == 1).map(|it| it.clone());
         let receiver = receiver.ok_or_else(|| failed(&dir, "another one is being received"))?;
@@ -191,6 +195,11 @@ impl Staging {
 
     /// Stores the next chunk of a segment, and verifies the segment after its last one.
     pub(crate) fn write(&mut self, number: u64, offset: u64, bytes: &[u8]) -> Result<(), Error> {
+        let written = self.write_chunk(number, offset, bytes);
+        written.inspect_err(|error| self.claim.files.note_transfer_error(error))
+    }
+
+    fn write_chunk(&mut self, number: u64, offset: u64, bytes: &[u8]) -> Result<(), Error> {
         let (mut disk, log) = (self.claim.files.disk().clone(), log_files(&self.dir));
         let path = log.segment_path(number);
         let expected = self.missing.get_mut(&number);
@@ -208,6 +217,11 @@ impl Staging {
 
     /// Completes the directory that [`StateFiles::install`] puts in place.
     pub(crate) fn finish(self) -> Result<Snapshot, Error> {
+        let files = self.claim.files.clone();
+        self.complete().inspect_err(|error| files.note_transfer_error(error))
+    }
+
+    fn complete(self) -> Result<Snapshot, Error> {
         let Staging { offer, dir, reused, missing, claim } = self;
         if !missing.is_empty() {
             return Err(failed(&dir, "segments are missing"));
@@ -222,7 +236,10 @@ impl Staging {
         }
         let end = offer.manifest.end.extent();
         let first = offer.sealed.first().map_or(end, Segment::extent);
-        log.adopt(&first, &end, &mut disk).map_err(|error| failed(&staged, error))?;
+        log.adopt(&first, &end, &mut disk).map_err(|error| match Error::from(error) {
+            error @ Error::Damaged { .. } => failed(&staged, error),
+            error => error,
+        })?;
         encoding::write_file(&disk, &staged.join(MANIFEST), &offer.manifest)?;
         let meta = offer.manifest.meta.clone();
         let snapshot = SnapshotFiles { files, manifest: Arc::new(offer.manifest), staged: Some(Arc::new(claim)) };

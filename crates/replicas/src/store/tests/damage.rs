@@ -86,7 +86,7 @@ async fn a_read_of_damaged_entries_fails_and_raises_the_fault() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_replica_returns_empty_under_a_new_id_and_keeps_two_old_directories() {
+async fn a_damaged_replica_returns_empty_under_a_new_id_and_keeps_one_old_directory() {
     let (disk, mut ids) = (TestDisk::new(0), BTreeSet::new());
     for round in 1..=12 {
         assert!(ids.insert(filled(&disk).await.id));
@@ -95,7 +95,7 @@ async fn a_damaged_replica_returns_empty_under_a_new_id_and_keeps_two_old_direct
         assert!(lock(&disk).unwrap().set_aside().unwrap().ends_with(format!("replica.damaged-{round}")));
     }
     let kept = (1..=12).filter(|round| disk.path().join(format!("replica.damaged-{round}")).exists());
-    assert_eq!(kept.collect::<Vec<_>>(), [11, 12]);
+    assert_eq!(kept.collect::<Vec<_>>(), [12]);
     assert!(!open(&disk).unwrap().raft.has_state());
 }
 

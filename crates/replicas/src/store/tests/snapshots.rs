@@ -1,5 +1,6 @@
 use super::*;
-use crate::store::{Fault, Outgoing, Staging};
+use crate::store::Fault;
+use crate::store::transfer::{Outgoing, Staging};
 
 /// A store with these events and a snapshot at the same index.
 fn replica(disk: &TestDisk, upto: u64, group: u64) -> (Store, Log) {
@@ -86,6 +87,18 @@ async fn transfers_that_are_not_installed_leave_no_files() {
     copy(&outgoing, &mut follower.files.receive(outgoing.offer().clone()).unwrap(), 1).unwrap();
     snapshot(&follower, &log, 6).unwrap();
     assert!(!other.path().join("replica/staged").exists() && !other.path().join("replica/staging").exists());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_that_does_not_fit_raises_the_fault_until_one_does() {
+    let (one, other) = (TestDisk::new(0), TestDisk::new(1));
+    let (outgoing, follower) = (send(&replica(&one, 25, 1).0), open(&other).unwrap());
+    other.set_full(true);
+    assert!(transfer(&outgoing, &follower).is_err());
+    assert_eq!(*follower.faults().borrow(), Some(Fault::DiskFull));
+    other.set_full(false);
+    transfer(&outgoing, &follower).unwrap();
+    assert_eq!(*follower.faults().borrow(), None);
 }
 
 #[tokio::test(start_paused = true)]
