@@ -76,7 +76,9 @@ fn problem_of(address: &str, report: Option<&Report>, leader: Option<&Report>) -
     }
     if report.disk_full {
         let cause = format!("the disk of the replica at {address} is full");
-        return Some(Problem::new("replica_disk_full", cause, "Free space on it, or lower the retention limits"));
+        let remedy = "Free space on it, or lower the retention limits. If the other two are ready, you can also stop it \
+                      and start it with an empty directory";
+        return Some(Problem::new("replica_disk_full", cause, remedy));
     }
     let leader = leader.filter(|_| !report.ready)?;
     let (cause, remedy) = match leader.voters.contains_key(address) {
