@@ -8,6 +8,7 @@ mod conversion;
 mod failover;
 mod gateway;
 mod set;
+mod successor;
 #[path = "../it/support/mod.rs"]
 #[allow(dead_code, unused_imports)]
 mod support;

@@ -23,6 +23,8 @@ pub(crate) mod protocol;
 mod server;
 mod snapshot;
 mod tcp;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use dialer::Dialer;
 #[cfg(test)]

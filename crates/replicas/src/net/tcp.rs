@@ -17,7 +17,7 @@ use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 
 /// The most connections that have not yet proved the key. Another one replaces the oldest, so idle connections cannot
 /// lock the replicas out.
-const MAX_UNAUTHENTICATED: usize = 256;
+pub(super) const MAX_UNAUTHENTICATED: usize = 256;
 /// Delay before the next address of a name is tried in parallel.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(100);
 /// Delay after a failed accept.
