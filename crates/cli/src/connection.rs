@@ -10,6 +10,7 @@ use enroute_broker::BrokerId;
 use enroute_client::{Builder, Client, ClientError, KEEP_ALIVE_RANGE, Keypair, Multiaddr, Notice, Subscribed};
 use enroute_filter::Filter;
 use enroute_node::read_keypair;
+use enroute_wire::RefusalCode;
 use futures::{StreamExt, stream};
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -161,10 +162,12 @@ fn read_identity(dir: &Path) -> Result<Keypair, Failure> {
 }
 
 fn no_broker(error: &ClientError) -> Failure {
-    if matches!(error, ClientError::HelloRefused(_)) {
-        return Failure::new("the broker refused the connection")
-            .because(error)
-            .hint("check --identity and --invitation, or choose another broker with --broker or ENROUTE_BROKER");
+    if let ClientError::HelloRefused(refused) = error {
+        let hint = match refused.code {
+            RefusalCode::Busy => "try again later, or choose another broker with --broker or ENROUTE_BROKER",
+            _ => "check --identity and --invitation, or choose another broker with --broker or ENROUTE_BROKER",
+        };
+        return Failure::new("the broker refused the connection").because(error).hint(hint);
     }
     Failure::new("cannot connect to a broker")
         .because(error)

@@ -88,7 +88,8 @@ impl Builder {
     }
 
     /// Adds a broker for failover. The client tries the brokers in order, and after a lost connection it starts with
-    /// the next one. [`Client::broker`] returns the current one.
+    /// the next one. If a broker has not answered after 2 s, it also dials the others. [`Client::broker`] returns the
+    /// current one.
     #[must_use]
     pub fn add_broker(mut self, address: Multiaddr) -> Builder {
         self.addresses.push(address);
@@ -186,8 +187,8 @@ impl Builder {
 
     /// Sets the heartbeat interval of both directions, from 1 s to 60 s; other values are replaced by the nearest
     /// limit. A long interval suits a metered connection. Either side closes a connection that has carried nothing for
-    /// almost three intervals. Brokers older than 0.1.2 keep the default. Default: 5 s, or 1 s with a replicated
-    /// broker.
+    /// almost three intervals. Brokers older than 0.1.2 keep the default. Default: 5 s, or 1 s if the client
+    /// reconnects to a replicated broker, which itself waits at least as long as by default.
     #[must_use]
     pub fn keep_alive(mut self, interval: Duration) -> Builder {
         self.settings.keep_alive = Some(interval);

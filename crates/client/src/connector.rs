@@ -27,6 +27,8 @@ const NEVER: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 /// The head start of a configured address over those that a replicated broker has announced.
 const REPLICA_DELAY: Duration = Duration::from_millis(50);
+/// The head start of a configured address over the other configured ones.
+const SILENT_BROKER_DELAY: Duration = Duration::from_secs(2);
 /// Delay before an address is dialled again while another replica's address has not answered.
 const REDIAL_DELAY: Duration = Duration::from_millis(500);
 
@@ -109,8 +111,9 @@ impl Connector {
         Ok(stream)
     }
 
-    /// Dials an address together with those of the latest broker's replicas, because any of them may be silent. Returns
-    /// the first that answers, or the error of `configured` once all have failed.
+    /// Dials an address together with those of the latest broker's replicas, because any of them may be silent. If it
+    /// stays silent, the other configured addresses join in. Returns the first that answers, or the error of `configured`
+    /// once it and all replicas have failed.
     async fn dial_with_replicas(
         &self,
         configured: &Multiaddr,
@@ -127,15 +130,20 @@ impl Connector {
             };
             (opened.await, address)
         };
+        let replicas = self.replicas.get().into_iter().filter_map(|text| text.parse::<Multiaddr>().ok());
+        let replicas: Vec<_> = replicas.filter(|address| check_address(address).is_ok()).collect();
+        let mut attempts = FuturesUnordered::from_iter([attempt(configured.clone(), Duration::ZERO)]);
         let mut unanswered = vec![configured.clone()];
-        for address in self.replicas.get().iter().filter_map(|text| text.parse::<Multiaddr>().ok()) {
+        for address in &replicas {
             let Some(Protocol::P2p(peer)) = address.iter().last() else { continue };
-            if configured.clone().with_p2p(peer).as_ref() != Ok(&address) && check_address(&address).is_ok() {
-                unanswered.push(address);
+            if configured.clone().with_p2p(peer).as_ref() != Ok(address) {
+                attempts.push(attempt(address.clone(), REPLICA_DELAY));
+                unanswered.push(address.clone());
             }
         }
-        let delay = |address: &Multiaddr| if address == configured { Duration::ZERO } else { REPLICA_DELAY };
-        let mut attempts: FuturesUnordered<_> = unanswered.iter().map(|it| attempt(it.clone(), delay(it))).collect();
+        // Before the first hello, these may be the only way to learn that a silent address is one of several replicas.
+        let others = self.addresses.iter().filter(|address| *address != configured);
+        attempts.extend(others.map(|address| attempt(address.clone(), SILENT_BROKER_DELAY)));
         let mut error = None;
         while let Some((result, address)) = attempts.next().await {
             match result {
@@ -146,8 +154,9 @@ impl Connector {
             unanswered.retain(|other| *other != address);
             if unanswered.is_empty() {
                 break;
+            } else if !replicas.is_empty() {
+                attempts.push(attempt(address, REDIAL_DELAY));
             }
-            attempts.push(attempt(address, REDIAL_DELAY));
         }
         Err(error.unwrap_or_else(|| unreachable(configured, "no replica answers")))
     }

@@ -35,10 +35,11 @@ pub struct Settings {
     /// The invitation that identifies this client's team to the broker. Default: none.
     pub invitation: Option<String>,
     /// The heartbeat interval of both directions, which is limited to [`KEEP_ALIVE_RANGE`](crate::KEEP_ALIVE_RANGE).
-    /// Brokers older than 0.1.2 keep the default. Default: 5 s, or 1 s with a replicated broker.
+    /// Brokers older than 0.1.2 keep the default. Default: 5 s, or 1 s if the session reconnects to a
+    /// replicated broker.
     pub keep_alive: Option<Duration>,
     /// The progress of the current connection, which counts like a heartbeat. Default: none.
     pub progress: Option<ProgressCounter>,
-    /// Where the session stores the addresses of its broker's replicas, for whoever dials. Default: nowhere.
+    /// Where the session stores the addresses of its broker's replicas, for its connector. Default: nowhere.
     pub replicas: Option<ReplicaAddresses>,
 }

@@ -1,4 +1,4 @@
-//! TCP listeners whose ports belong to somebody else, who hands the accepted connections over.
+//! TCP listeners that bind no port, and receive the connections that a relay has accepted.
 
 use crate::listen::ip_of;
 use futures::channel::mpsc;
@@ -30,7 +30,7 @@ struct Listener {
 }
 
 impl Handover {
-    /// Hands over a connection that was accepted at the address `listener`. It is closed if nobody listens there.
+    /// Hands over a connection that was accepted at the address `listener`. It is closed if no transport listens there.
     pub fn pass_socket(&self, listener: SocketAddr, socket: tokio::net::TcpStream, client: SocketAddr) {
         self.pass(listener, Socket::Tcp(tcp::tokio::TcpStream(socket)), client);
     }

@@ -19,6 +19,10 @@ use std::time::Duration;
 use tokio::io::AsyncRead;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
+/// A replicated broker expects heartbeats no more often than this. Its clients ask for a shorter interval to notice its
+/// silence, which must not make a short stall of their own fatal.
+const MIN_REPLICATED_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The most window slots that the reader reserves at a time.
 const WINDOW_RESERVATION: usize = 128;
 /// The cost of a command for the core, relative to an event of the same size.
@@ -121,7 +125,9 @@ impl<'a> RequestReader<'a> {
         let (reads, mut intervals) = (frames.reads(), self.interval.subscribe());
         loop {
             if intervals.has_changed().unwrap_or(false) {
-                idle_timeout.set_interval(*intervals.borrow_and_update());
+                let is_replicated = enroute_broker::is_replicated(self.context.start_nonce);
+                let least = if is_replicated { MIN_REPLICATED_INTERVAL } else { Duration::ZERO };
+                idle_timeout.set_interval(least.max(*intervals.borrow_and_update()));
             }
             self.apply_new_rules().await?;
             let first = tokio::select! {

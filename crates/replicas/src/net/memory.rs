@@ -1,4 +1,4 @@
-//! A network in memory, with partitions, delays and resets, for tests with paused time.
+//! A network in memory, with partitions and delays, for tests with paused time.
 
 use super::{Dialer, Endpoint, Stream};
 use futures::channel::mpsc;
@@ -25,19 +25,15 @@ struct State {
     listeners: BTreeMap<String, mpsc::UnboundedSender<Stream>>,
     random: StdRng,
     max_delay: Duration,
-    loss: f64,
 }
 
-#[derive(Default)]
-struct Cuts {
-    links: BTreeSet<(String, String)>,
-    isolated: BTreeSet<String>,
-}
+/// The directed links that are cut.
+type Cuts = BTreeSet<(String, String)>;
 
 impl MemoryNetwork {
     pub(crate) fn new(seed: u64) -> MemoryNetwork {
         let random = StdRng::seed_from_u64(seed);
-        let state = State { listeners: BTreeMap::new(), random, max_delay: Duration::ZERO, loss: 0.0 };
+        let state = State { listeners: BTreeMap::new(), random, max_delay: Duration::ZERO };
         MemoryNetwork { state: Arc::new(Mutex::new(state)), cuts: watch::Sender::default() }
     }
 
@@ -55,12 +51,7 @@ impl MemoryNetwork {
 
     /// Cuts one direction of a link.
     pub(crate) fn cut(&self, from: &str, to: &str) {
-        self.cuts.send_modify(|cuts| _ = cuts.links.insert((from.to_owned(), to.to_owned())));
-    }
-
-    /// Cuts all links of an address.
-    pub(crate) fn isolate(&self, address: &str) {
-        self.cuts.send_modify(|cuts| _ = cuts.isolated.insert(address.to_owned()));
+        self.cuts.send_modify(|cuts| _ = cuts.insert((from.to_owned(), to.to_owned())));
     }
 
     pub(crate) fn heal(&self) {
@@ -70,11 +61,6 @@ impl MemoryNetwork {
     /// Delays each write by a random time up to this.
     pub(crate) fn set_max_delay(&self, delay: Duration) {
         self.state.lock().max_delay = delay;
-    }
-
-    /// Sets the probability that a write resets its connection.
-    pub(crate) fn set_loss(&self, probability: f64) {
-        self.state.lock().loss = probability;
     }
 
     async fn connect(self, from: String, to: String) -> io::Result<Stream> {
@@ -105,17 +91,15 @@ impl MemoryNetwork {
         loop {
             bytes.clear();
             reader.read_buf(&mut bytes).await?;
-            let (delay, is_lost) = {
-                let State { random, max_delay, loss, .. } = &mut *self.state.lock();
-                (max_delay.mul_f64(random.random()), random.random_bool(*loss))
+            let delay = {
+                let State { random, max_delay, .. } = &mut *self.state.lock();
+                max_delay.mul_f64(random.random())
             };
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await; // sleep: the link's latency
             }
             self.wait_for_link(from, to).await;
-            if is_lost {
-                return Err(io::ErrorKind::ConnectionReset.into());
-            } else if bytes.is_empty() {
+            if bytes.is_empty() {
                 return writer.shutdown().await;
             }
             writer.write_all(&bytes).await?;
@@ -124,8 +108,6 @@ impl MemoryNetwork {
 
     async fn wait_for_link(&self, from: &str, to: &str) {
         let link = (from.to_owned(), to.to_owned());
-        let is_up =
-            |cuts: &Cuts| !(cuts.links.contains(&link) || cuts.isolated.contains(from) || cuts.isolated.contains(to));
-        let _ = self.cuts.subscribe().wait_for(is_up).await;
+        let _ = self.cuts.subscribe().wait_for(|cuts| !cuts.contains(&link)).await;
     }
 }

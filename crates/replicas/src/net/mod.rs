@@ -49,9 +49,3 @@ pub(crate) struct Endpoint {
     dialer: Dialer,
     incoming: BoxStream<'static, Stream>,
 }
-
-impl Endpoint {
-    pub(crate) fn dialer(&self) -> Dialer {
-        self.dialer.clone()
-    }
-}

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 const CHUNK_BYTES: usize = 256 << 10;
 /// The time limit for one frame.
@@ -21,6 +21,10 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 const OFFER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval at which a receiver that verifies or installs files shows that it is alive.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
+/// A receiver may be busy for this long, plus the time to read the log at this rate. A transfer suspends the sender's
+/// retention, so one stuck disk must not fill another.
+const MIN_BUSY_TIMEOUT: Duration = Duration::from_secs(60);
+const MIN_VERIFIED_BYTES_PER_SECOND: u64 = 10 << 20;
 
 /// A message of the receiver.
 #[derive(Serialize, Deserialize)]
@@ -36,9 +40,12 @@ pub(super) async fn send(mut stream: Stream, vote: Vote, files: SnapshotFiles) -
     let disk = files.disk().clone();
     let outgoing = Arc::new(disk.run(move || files.send()).await?);
     timeout(OFFER_TIMEOUT, write_frame(&mut stream, &encode(&(vote, outgoing.offer()))?)).await??;
+    let busy_limit = MIN_BUSY_TIMEOUT + Duration::from_secs(outgoing.offer().bytes() / MIN_VERIFIED_BYTES_PER_SECOND);
+    let mut waiting_since = Instant::now();
     loop {
         let missing = match decode(&read_frame(&mut stream, STEP_TIMEOUT).await?)? {
-            Progress::Busy => continue,
+            Progress::Busy if waiting_since.elapsed() < busy_limit => continue,
+            Progress::Busy => return Err(io::Error::other("the receiver's disk is full or does not respond")),
             Progress::Missing(missing) => missing,
             Progress::Installed(response) => return Ok(response),
             Progress::Failed(reason) => return Err(io::Error::other(reason)),
@@ -50,6 +57,7 @@ pub(super) async fn send(mut stream: Stream, vote: Vote, files: SnapshotFiles) -
                 timeout(STEP_TIMEOUT, write_frame(&mut stream, &chunk)).await??;
             }
         }
+        waiting_since = Instant::now();
     }
 }
 

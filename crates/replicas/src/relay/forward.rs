@@ -1,4 +1,4 @@
-//! Leads each accepted connection to the leader.
+//! Routes each accepted connection to the leader.
 
 use super::view::{Leader, send_beacons};
 use super::{Incoming, Shared};
@@ -24,6 +24,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 pub(super) const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time for which the last bytes of a former leader still pass.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
+/// A client that takes no bytes for this long is disconnected. The leader's own limits cannot do that, because its close
+/// waits behind the unread bytes.
+const CLIENT_STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// A buffer for copying grows between these sizes while reads fill it, so that an idle client costs little.
 const MIN_BUFFER_BYTES: usize = 1 << 10;
 const MAX_BUFFER_BYTES: usize = 64 << 10;
@@ -69,7 +72,7 @@ pub(super) async fn accept_clients(shared: Arc<Shared>, port: usize, listener: T
     while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
         let ((socket, client), relay) = (accept(&listener).await, Arc::clone(&shared));
         shared.spawn(async move {
-            relay.lead(port, socket, client).await;
+            relay.serve_client(port, socket, client).await;
             drop(permit);
         });
     }
@@ -88,7 +91,7 @@ pub(super) async fn accept_replicas(shared: Arc<Shared>, mut streams: mpsc::Rece
 }
 
 impl Shared {
-    async fn lead(&self, port: usize, mut socket: TcpStream, client: SocketAddr) {
+    async fn serve_client(&self, port: usize, mut socket: TcpStream, client: SocketAddr) {
         let (address, gateway) = (self.ports[port].address, self.ports[port].gateway);
         match (self.route(port, client).await, gateway) {
             (Route::Local(Entrance::Node), _) => self.node.pass_socket(address, socket, client),
@@ -195,21 +198,26 @@ impl Shared {
 async fn copy_both_ways(client: &mut TcpStream, leader: Stream) {
     let ((from_client, to_client), (from_leader, to_leader)) = (client.split(), tokio::io::split(leader));
     let upstream = async {
-        copy(from_client, to_leader).await;
+        // The leader may apply backpressure for any time.
+        copy(from_client, to_leader, Duration::MAX).await;
         std::future::pending().await
     };
     tokio::select! {
         () = upstream => {}
-        () = copy(from_leader, to_client) => {}
+        () = copy(from_leader, to_client, CLIENT_STALL_TIMEOUT) => {}
     }
 }
 
 /// Copies until either side ends or fails, and then closes the writer. Unlike `tokio::io::copy`, it has written all
 /// that it has read when a read fails, as it does when the leader drops a connection after its last response.
-async fn copy(mut reader: impl AsyncRead + Unpin, mut writer: impl AsyncWrite + Unpin) {
+async fn copy(mut reader: impl AsyncRead + Unpin, mut writer: impl AsyncWrite + Unpin, stall_timeout: Duration) {
     let mut buffer = vec![0; MIN_BUFFER_BYTES];
     while let Ok(count @ 1..) = reader.read(&mut buffer).await {
-        if writer.write_all(&buffer[..count]).await.is_err() || writer.flush().await.is_err() {
+        let write = async {
+            writer.write_all(&buffer[..count]).await?;
+            writer.flush().await
+        };
+        if !matches!(timeout(stall_timeout, write).await, Ok(Ok(()))) {
             break;
         }
         if count == buffer.len() {

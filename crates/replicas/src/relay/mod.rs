@@ -1,4 +1,4 @@
-//! Holds a replica's public ports, and leads each connection to the broker, wherever that runs.
+//! Holds a replica's public ports, and routes each connection to the broker, wherever that runs.
 //!
 //! 1. Each relay watches all relays of the set, which tell it whether they serve ([`view`]). The one that serves the
 //!    latest incarnation is the leader. Relaying does not depend on Raft, so a replica that is still joining relays too.
@@ -80,9 +80,9 @@ struct Shared {
     /// The broker's listen addresses.
     listen: Vec<Multiaddr>,
     view: watch::Sender<View>,
-    /// Leads to the node.
+    /// Passes connections to the node.
     node: Handover,
-    /// Leads to the stand-in that refuses the node's clients.
+    /// Refuses the node's clients.
     stand_in: refusal::StandIn,
     refuse: Box<Refuse>,
     stopped: CancellationToken,
@@ -140,7 +140,7 @@ impl Relay {
         builder.relayed(self.shared.node.clone(), addresses)
     }
 
-    /// Leads the connections of all replicas to a [prepared](Relay::prepare) node and to the returned receiver, until
+    /// Routes the connections of all replicas to a [prepared](Relay::prepare) node and to the returned receiver, until
     /// the [`Serving`] is dropped.
     pub fn serve(&self, node: &Node) -> (Serving, mpsc::Receiver<Incoming>) {
         self.serve_incarnation(node.incarnation())

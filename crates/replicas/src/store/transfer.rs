@@ -36,6 +36,11 @@ pub(crate) struct Offer {
 }
 
 impl Offer {
+    /// The size of all segments.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.segments().map(|segment| segment.bytes).sum()
+    }
+
     fn segments(&self) -> impl Iterator<Item = &Segment> {
         self.sealed.iter().chain([&self.manifest.end])
     }

@@ -86,6 +86,8 @@ pub(crate) struct Connection<S> {
     hello: ServerHello,
     /// `None` unless the broker is replicated.
     replicas: Option<ReplicaHello>,
+    /// The heartbeat interval that a replicated broker suggests. Only a session that reconnects gains by it.
+    suggested_interval: Option<Duration>,
     liveness: Liveness,
 }
 
@@ -101,7 +103,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let hello =
             tokio::time::timeout(HANDSHAKE_TIMEOUT, exchange_hellos(&mut stream, &mut frames, options, invitation));
         let (hello, replicas) = hello.await.map_err(|_| ClientError::protocol("the handshake timed out"))??;
-        Ok(Connection { stream, frames, hello, replicas, liveness })
+        let suggested_interval = replicas.as_ref().filter(|_| options.reconnect).map(|replicas| replicas.keep_alive);
+        Ok(Connection { stream, frames, hello, replicas, suggested_interval, liveness })
     }
 
     pub(crate) fn broker(&self) -> BrokerId {
@@ -138,7 +141,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let ServerHello { version, broker, limits, .. } = self.hello;
         let (read_half, write_half) = tokio::io::split(self.stream);
         let mut writer = Writer::new(write_half, version);
-        let interval = self.liveness.interval_for(version, self.replicas.as_ref().map(|it| it.keep_alive));
+        let interval = self.liveness.interval_for(version, self.suggested_interval);
         if let Some(interval) = interval {
             writer.set_keep_alive(interval)?;
         }
