@@ -32,15 +32,15 @@
 //! `mutations/run` breaks each rule in turn, and shows that a test fails.
 //!
 //! 1. `sync`: A replica syncs votes and entries before it confirms them.
-//! 2. `sequence`: A batch takes effect only if it has the current life and the next number. Raft refuses proposals while
-//!    the leader's lease has lapsed and accepts later ones, which would otherwise leave a hole.
+//! 2. `sequence`: A batch takes effect only if it has the next number. Raft refuses proposals while the leader's lease
+//!    has lapsed and accepts later ones, which would otherwise leave a hole.
 //! 3. `clock`: A life's incarnation is the median of three clocks or the earlier of two, unless the last one is later.
-//! 4. `later-term`: A leader halts its node when it sees a later term.
-//! 5. `majority`: A leader halts its node when no majority has confirmed it for 2 s. Safety does not depend on this rule
-//!    or the last: they send the clients elsewhere.
+//! 4. `life`: A batch takes effect only if it belongs to the current life, so a deposed leader gets no receipt.
+//! 5. `halt`: A leader halts its node when it sees a later term, or when no majority has confirmed it for 2 s. Safety
+//!    does not depend on this rule, which only sends the clients elsewhere.
 //! 6. `hand-over`: A leader that shuts down transfers its leadership to a replica that has caught up.
 //! 7. `full-disk`: So does a leader whose disk is full, if another replica has room.
-//! 8. `all-answer`: A set forms only when all its addresses answer.
+//! 8. `all-answer`: A set forms only when all its addresses answer, and all set files list the same ones.
 //! 9. `no-state`: A set forms only when no replica has Raft state. A damaged replica counts as having some.
 //! 10. `converted`: If the set continues a broker, its founder is the replica that holds that broker's log.
 //! 11. `founder-snapshot`: The founder takes a snapshot and purges its Raft log before it adds learners, because a
@@ -51,6 +51,9 @@
 //! 15. `scrub`: A replica verifies all its files at each start and then daily, and is not ready before the first pass.
 //!     If it finds damage, it stops voting and leading, sets its directory aside, and rejoins under a new id.
 //! 16. `last-copy`: A damaged replica keeps its directory in place until two other replicas are ready.
+//! 17. `copy`: A replica counts as damaged if another process answers with its id at the address of that id.
+//!
+//! The core has rules of its own for a deposed leader and for failovers, which `netsim/mutations` breaks.
 
 mod error;
 mod machine;

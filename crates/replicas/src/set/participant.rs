@@ -65,6 +65,9 @@ fn raft_config() -> Config {
         quorum_loss_probe_interval: Some(1200),
         // A restarted leader must win an election, because it may have lost entries that it had sent but not synced.
         enable_leader_restore: Some(false),
+        // A follower that was restored from a backup, against advice, is sent what it lacks. Otherwise it would stall or
+        // crash the leader's replication. Damage never comes this far: a damaged replica changes its id.
+        allow_log_reversion: Some(true),
         // The state machine decides when to take snapshots, and the store how much to purge.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
@@ -144,6 +147,11 @@ impl Participant<'_> {
             }
             if let Err(fatal) = &metrics.running_state {
                 return end_of(self.store, fatal);
+            }
+            if let Some(original) = self.supervisor.view.original() {
+                let damage = format!("its data is a copy of the replica at {original}");
+                tracing::error!("this replica is damaged: {damage}");
+                return End::Damaged(damage);
             }
             let heard = timeout(TICK, self.raft.with_raft_state(|state| state.vote_last_modified())).await;
             // Raft does not answer while it waits for the disk. The leader's report still counts then.

@@ -27,6 +27,11 @@ pub(super) fn founder(addresses: &[String], converted: bool, reports: &Reports) 
         return Err(format!("the replica at {address} already belongs to the set"));
     }
     let ids = distinct_ids(addresses, reports)?;
+    // Replicas with different lists could each choose a different founder.
+    let listed = BTreeSet::from_iter(addresses.iter().cloned());
+    if let Some((address, _)) = reports.iter().find(|(_, report)| report.listed != listed) {
+        return Err(format!("the set file at {address} lists other addresses"));
+    }
     let holds_log = |address: &&String| reports[*address].stage == Stage::Converted;
     let founder = match addresses.iter().filter(holds_log).collect::<Vec<_>>()[..] {
         [] if converted => return Err("no replica runs on the data directory that was converted".to_owned()),

@@ -210,3 +210,37 @@ fn cannot_start(error: std::io::Error) -> Error {
 fn has_stopped() -> Error {
     Error::Set("the replica has stopped".to_owned())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::TestDisk;
+
+    fn set(addresses: [&str; 3]) -> SetFile {
+        SetFile::new(&addresses.map(String::from)).unwrap()
+    }
+
+    #[test]
+    fn the_port_is_that_of_the_set_or_of_the_local_host() {
+        assert_eq!(default_bind(&set(["a:1", "b:1", "c:1"])).unwrap().port(), 1);
+        assert_eq!(default_bind(&set(["192.0.2.1:1", "127.0.0.1:2", "192.0.2.2:3"])).unwrap().port(), 2);
+        let error = default_bind(&set(["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"])).unwrap_err();
+        assert!(error.to_string().contains("--replica-listen"));
+    }
+
+    #[tokio::test]
+    async fn a_port_or_a_directory_that_is_taken_is_an_error_at_the_start() {
+        let ports = [(); 3].map(|()| format!("127.0.0.1:{}", enroute_testkit::reserve_port().unwrap()));
+        let (disk, addresses) = (TestDisk::new(0), ports.each_ref().map(String::as_str));
+        let start = |bind: SocketAddr| {
+            Replica::start(ReplicaConfig { bind: Some(bind), ..ReplicaConfig::new(set(addresses), disk.path()) })
+        };
+        let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
+        let first = start(any_port).await.unwrap();
+        assert!(start(first.local_addr()).await.unwrap_err().to_string().contains("cannot listen"));
+        assert!(matches!(start(any_port).await, Err(Error::Node(_))));
+        first.shutdown().await;
+        assert!(first.next_life().await.is_err());
+        assert!(matches!(start(any_port).await, Err(Error::Directory { .. })), "it belongs to another set");
+    }
+}

@@ -47,6 +47,10 @@ pub(super) enum Stage {
 #[serde(default)]
 pub(super) struct Report {
     pub(super) set: u64,
+    /// The addresses in its set file.
+    pub(super) listed: BTreeSet<String>,
+    /// Random for each process, to tell apart two that run on copies of one directory.
+    pub(super) process: u64,
     /// `None` while its directory is closed.
     pub(super) id: Option<ReplicaId>,
     pub(super) version: String,

@@ -45,7 +45,8 @@ struct State {
 impl View {
     pub(super) fn new(set: SetFile, clock: Clock) -> View {
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        let own = Report { set: set.id, version, role: ReplicaRole::Joining, ..Report::default() };
+        let (listed, process) = (set.addresses.iter().cloned().collect(), rand::random());
+        let own = Report { set: set.id, listed, process, version, role: ReplicaRole::Joining, ..Report::default() };
         let addresses = watch::Sender::new(set.addresses.clone());
         View { set, clock, addresses, state: Mutex::new(State { own, ..State::default() }) }
     }
@@ -66,9 +67,9 @@ impl View {
     /// Notes that the replica has left Raft, and forgets the answers, which may count on it.
     pub(super) fn close(&self, damage: Option<String>) {
         let mut state = self.state.lock();
-        let Report { set, version, settings, voters, .. } = std::mem::take(&mut state.own);
+        let Report { set, listed, process, version, settings, voters, .. } = std::mem::take(&mut state.own);
         let role = if damage.is_some() { ReplicaRole::Damaged } else { ReplicaRole::Joining };
-        state.own = Report { set, version, settings, voters, role, damage, ..Report::default() };
+        state.own = Report { set, listed, process, version, settings, voters, role, damage, ..Report::default() };
         state.answers.clear();
         state.generation += 1;
     }
@@ -91,6 +92,16 @@ impl View {
     /// The current addresses of the set's replicas.
     pub(super) fn watch_addresses(&self) -> watch::Receiver<Vec<String>> {
         self.addresses.subscribe()
+    }
+
+    /// If this replica runs on a copy of another's directory, returns the address of the original.
+    pub(super) fn original(&self) -> Option<String> {
+        let State { own, answers, .. } = &*self.state.lock();
+        let address = own.voter_address()?;
+        answers
+            .get(address)
+            .is_some_and(|other| other.id == own.id && other.process != own.process)
+            .then(|| address.clone())
     }
 
     pub(super) fn requested_move(&self) -> Option<Move> {
@@ -127,7 +138,9 @@ impl View {
             let mut addresses = BTreeSet::from_iter(current.clone());
             self.addresses.send_if_modified(|known| std::mem::replace(known, current) != *known);
             addresses.extend(self.requested_move().map(|wanted| wanted.new));
-            addresses.retain(|address| Some(address) != own.voter_address());
+            // Its own address may be out of reach. It is worth asking only if this replica is reached by another.
+            let dialled = self.state.lock().dialled.clone();
+            addresses.retain(|address| Some(address) != own.voter_address() || Some(address) != dialled.as_ref());
             let request = |address: &str| Request { set: self.set.id, dialled: Some(address.into()), relocate: None };
             let answers = ask_all(dialer, &addresses, request).await;
             {

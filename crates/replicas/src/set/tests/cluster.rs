@@ -133,6 +133,14 @@ impl Cluster {
         tokio::time::timeout(Duration::from_secs(10), process.supervisor).await.unwrap().unwrap().unwrap();
     }
 
+    /// Replaces the data of a stopped machine with a copy of another stopped machine's.
+    pub(super) fn copy_data(&self, from: usize, to: usize) {
+        self.disks[to].wipe();
+        let mut copy = std::process::Command::new("cp");
+        copy.arg("-R").arg(self.disks[from].path().join(".")).arg(self.disks[to].path());
+        assert!(copy.status().unwrap().success());
+    }
+
     pub(super) fn cut(&self, one: usize, other: usize) {
         self.network.cut(ADDRESSES[one], ADDRESSES[other]);
         self.network.cut(ADDRESSES[other], ADDRESSES[one]);

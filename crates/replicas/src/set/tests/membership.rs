@@ -3,8 +3,11 @@
 use super::cluster::{ADDRESSES, Cluster, pass, seeds};
 use crate::set::SetFile;
 use crate::set::report::Stage;
+use enroute_broker::Position;
+use enroute_log::LogFiles;
 use enroute_session::ReplicaRole;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 #[tokio::test(start_paused = true)]
 async fn a_set_forms_only_when_all_three_answer() {
@@ -70,6 +73,89 @@ async fn a_converted_set_does_not_form_without_the_converted_log() {
     cluster.start_all();
     pass(5000).await;
     assert!(cluster.status().await.problems[0].cause.ends_with("the data directory that was converted"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_converted_log_reaches_all_replicas_although_formation_is_interrupted() {
+    for seed in seeds(3) {
+        let mut cluster = Cluster::new(seed);
+        let dir = cluster.disks[1].path();
+        std::fs::write(dir.join("identity.key"), cluster.set.keypair().to_protobuf_encoding().unwrap()).unwrap();
+        let files = LogFiles::new(dir.join("log"), dir.join("log.state"));
+        let (mut log, ..) = files.open(enroute_log::Settings { segment_bytes: 4096 }).unwrap();
+        for number in 1..=20 {
+            log.append(enroute_log::Position { life: 1, number }, &number.to_le_bytes()).unwrap();
+            cluster.history.lock().receipts.insert(number, Position { incarnation: 1, number });
+        }
+        log.close(0, Duration::ZERO).unwrap();
+        cluster.set = SetFile::convert(cluster.set.addresses(), &dir).unwrap();
+        for _ in 0..seed % 3 * 4 {
+            cluster.start_all();
+            cluster.pass_up_to(500).await;
+            let machine = cluster.any_machine();
+            cluster.kill(machine);
+        }
+        cluster.start_all();
+        cluster.check().await;
+    }
+}
+
+/// Each file calls its own machine by a name that sorts first, so each machine would found a set.
+#[tokio::test(start_paused = true)]
+async fn a_set_does_not_form_from_files_with_different_addresses() {
+    let mut cluster = Cluster::new(1);
+    for machine in 0..3 {
+        cluster.set.addresses = ADDRESSES.map(String::from)[..3].to_vec();
+        cluster.set.addresses[machine] = "127.0.0.1:7441".into();
+        cluster.start(machine);
+    }
+    pass(1000).await;
+    for machine in 0..3 {
+        let mut reports = cluster.view(machine).reports();
+        reports.insert("127.0.0.1:7441".into(), cluster.report(machine));
+        let refusal = crate::set::plan::founder(&cluster.view(machine).set.addresses, false, &reports).unwrap_err();
+        assert!(refusal.ends_with("lists other addresses"), "{refusal}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_on_a_copy_of_another_s_directory_takes_a_new_id() {
+    let mut cluster = Cluster::formed(1).await;
+    let id = cluster.id(1);
+    cluster.stop(1).await;
+    cluster.stop(2).await;
+    cluster.copy_data(1, 2);
+    cluster.start_all();
+    cluster.healthy().await;
+    pass(3000).await;
+    cluster.healthy().await;
+    assert!(cluster.id(1) == id && cluster.id(2) != id);
+    cluster.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_was_restored_from_a_backup_does_not_stop_the_leader() {
+    let mut cluster = Cluster::formed(1).await;
+    let [follower, _] = cluster.followers();
+    cluster.stop(follower).await;
+    cluster.copy_data(follower, 3);
+    cluster.start(follower);
+    cluster.publish(50).await;
+    cluster.stop(follower).await;
+    cluster.copy_data(3, follower);
+    cluster.start(follower);
+    cluster.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_daily_scrub_finds_damage_is_replaced() {
+    let mut cluster = Cluster::formed(1).await;
+    let (leader, id) = (cluster.leader(), cluster.id(cluster.leader()));
+    std::fs::write(cluster.disks[leader].path().join("replica/identity"), "rot").unwrap();
+    tokio::time::advance(Duration::from_secs(24 * 60 * 60)).await;
+    cluster.until("a new id", |cluster| cluster.report(leader).id.is_some_and(|new| new != id)).await;
+    assert!(cluster.disks[leader].path().join("replica.damaged-1/raft").exists());
+    cluster.check().await;
 }
 
 #[tokio::test(start_paused = true)]
