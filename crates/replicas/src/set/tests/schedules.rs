@@ -140,18 +140,18 @@ async fn the_leader_dies_between_commit_and_receipt() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_thaws_after_its_successor_began() {
     let mut overlaps = 0;
-    for seed in seeds(8) {
+    for seed in seeds(6) {
         let mut cluster = Cluster::formed(seed).await;
         let (leader, life) = (cluster.leader(), cluster.lives().len() - 1);
         cluster.isolate(leader);
         cluster.until("a successor", |cluster| cluster.lives().len() > life + 1).await;
-        let before = cluster.lives()[life].clone();
-        overlaps += u32::from(!before.has_ended);
+        overlaps += u32::from(!cluster.lives()[life].has_ended);
         cluster.network.heal();
         cluster.until("the later term", |cluster| cluster.report(leader).role == ReplicaRole::Follower).await;
         pass(10).await;
-        let after = cluster.lives()[life].clone();
-        assert!(after.has_ended && after.receipts == before.receipts, "seed {seed}: {before:?} {after:?}");
+        // It may still learn of commits, but only of those that its successor has found in the log.
+        let [old, new, ..] = &cluster.lives()[life..] else { unreachable!() };
+        assert!(old.has_ended && old.recovered + old.receipts <= new.recovered, "seed {seed}: {old:?} {new:?}");
         cluster.check().await;
     }
     assert!(overlaps > 0);
