@@ -50,7 +50,8 @@
 //! 14. `learner`: A replica with a new id joins as a learner. It replaces the voter at its address when it has caught up.
 //! 15. `scrub`: A replica verifies all its files at each start and then daily, and is not ready before the first pass.
 //!     If it finds damage, it stops voting and leading, sets its directory aside, and rejoins under a new id.
-//! 16. `last-copy`: A damaged replica keeps its directory in place until two other replicas are ready.
+//! 16. `last-copy`: A damaged replica keeps its directory in place until two other replicas are ready, or show that the
+//!     set has not formed yet.
 //! 17. `copy`: A replica counts as damaged if another process answers with its id at the address of that id.
 //!
 //! The core has rules of its own for a deposed leader and for failovers, which `netsim/mutations` breaks.

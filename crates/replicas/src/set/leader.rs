@@ -30,13 +30,21 @@ pub(super) struct Leading<'a> {
     commits: Mutex<VecDeque<(Instant, u64)>>,
     /// Halts the node of the latest life.
     halt: Mutex<CancellationToken>,
+    /// The term in which this leader has changed a member's address. openraft keeps dialling the old one in that term.
+    readdressed_in: Mutex<Option<u64>>,
     /// Held during a transfer of leadership, in which no life begins.
     handover: tokio::sync::Mutex<()>,
 }
 
 impl<'a> Leading<'a> {
     pub(super) fn new(replica: &'a Participant<'a>) -> Leading<'a> {
-        Leading { replica, commits: Mutex::default(), halt: Mutex::default(), handover: Default::default() }
+        Leading {
+            replica,
+            commits: Mutex::default(),
+            halt: Mutex::default(),
+            readdressed_in: Mutex::default(),
+            handover: Default::default(),
+        }
     }
 
     /// Does a leader's work whenever this replica leads. Dropping the future halts the node.
@@ -61,7 +69,8 @@ impl<'a> Leading<'a> {
         }
         let required = commits.front().map_or(0, |(_, committed)| *committed).max(1);
         let length = metrics.last_log_index.map_or(0, |index| index + 1);
-        let mut state = Leadership { settled: is_settled(metrics), ..Leadership::default() };
+        let settled = is_settled(metrics) && !self.dials_old_address(metrics);
+        let mut state = Leadership { settled, ..Leadership::default() };
         for (id, matched) in metrics.replication.iter().flatten() {
             let answered = metrics.heartbeat.as_ref().and_then(|answers| *answers.get(id)?);
             let responds = answered.is_some_and(|answered| answered.elapsed() < MAJORITY_TIMEOUT);
@@ -71,6 +80,10 @@ impl<'a> Leading<'a> {
             state.lag.push((*id, if *id == metrics.id { 0 } else { length.saturating_sub(matched.next_index()) }));
         }
         Some(state)
+    }
+
+    fn dials_old_address(&self, metrics: &RaftMetrics<Types>) -> bool {
+        *self.readdressed_in.lock() == Some(metrics.current_term)
     }
 
     async fn run_lives(&self) -> Infallible {
@@ -134,6 +147,10 @@ impl<'a> Leading<'a> {
             if membership.log_id() != metrics.committed_membership_config.log_id() {
                 continue;
             }
+            if self.dials_old_address(&metrics) {
+                self.hand_over().await;
+                continue;
+            }
             if membership.voter_ids().count() == 1 && metrics.purged.is_none() {
                 // A converted log is not in the Raft log. Purging makes the learners fetch it as a snapshot.
                 let _ = match metrics.snapshot {
@@ -171,6 +188,7 @@ impl<'a> Leading<'a> {
                 format!("replica {id} has left before it could vote"),
             ),
             Step::Readdress(id, member) => {
+                *self.readdressed_in.lock() = Some(metrics.current_term);
                 let outcome = format!("replica {id} has moved to {}", member.address);
                 (ChangeMembers::SetNodes(BTreeMap::from([(id, member)])), outcome)
             }

@@ -72,8 +72,17 @@ pub(super) fn is_abandoned(addresses: &[String], reports: &Reports) -> bool {
 }
 
 /// Whether the set works without a damaged replica, so that its files are not needed for a recovery by hand.
-pub(super) fn can_spare_a_replica(reports: &Reports) -> bool {
+pub(super) fn can_spare_a_replica(converted: bool, reports: &Reports) -> bool {
     let is_founding = |report: &Report| report.leadership.is_some() && report.stage != Stage::Formed;
+    // Two empty replicas prove nothing, because they may have lost their data. Two that are forming do.
+    let others: BTreeMap<_, _> = reports.values().filter_map(|report| Some((report.id?, report.stage))).collect();
+    let is_start = |stage: &Stage| if converted { *stage == Stage::Converted } else { *stage != Stage::Empty };
+    if others.len() == REPLICAS - 1
+        && others.values().all(|stage| *stage != Stage::Formed)
+        && others.values().any(is_start)
+    {
+        return true;
+    }
     let ready: BTreeSet<_> = reports.values().filter(|report| report.ready).map(|report| report.id).collect();
     ready.len() > REPLICAS / 2 || reports.values().any(is_founding)
 }

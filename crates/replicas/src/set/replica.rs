@@ -166,7 +166,7 @@ async fn run(
     started: oneshot::Sender<Started>,
 ) -> Result<(), Error> {
     let key = config.set.keypair();
-    let bind = config.bind.map_or_else(|| default_bind(&config.set), Ok)?;
+    let bind = config.bind.map_or_else(|| default_bind(&config.set, is_local), Ok)?;
     let (endpoint, local_addr) = Endpoint::bind(bind, key).map_err(|error| {
         Error::Set(format!("cannot listen for replicas on {bind}: {error}; `--replica-listen` chooses the address"))
     })?;
@@ -181,10 +181,7 @@ async fn run(
 }
 
 /// Returns all interfaces, at the port of the set. If its ports differ, the hosts decide which one is this machine's.
-fn default_bind(set: &SetFile) -> Result<SocketAddr, Error> {
-    let is_local = |host: &str| {
-        (host, 0).to_socket_addrs().is_ok_and(|mut resolved| resolved.any(|ip| TcpListener::bind(ip).is_ok()))
-    };
+fn default_bind(set: &SetFile, is_local: impl Fn(&str) -> bool) -> Result<SocketAddr, Error> {
     let addresses = || set.addresses.iter().map(|address| split_address(address));
     let mut ports: BTreeSet<u16> = addresses().map(|(_, port)| port).collect();
     if ports.len() > 1 {
@@ -197,6 +194,10 @@ fn default_bind(set: &SetFile) -> Result<SocketAddr, Error> {
             set.addresses.join(", ")
         ))),
     }
+}
+
+fn is_local(host: &str) -> bool {
+    (host, 0).to_socket_addrs().is_ok_and(|mut resolved| resolved.any(|address| TcpListener::bind(address).is_ok()))
 }
 
 fn unix_milliseconds() -> u64 {
@@ -222,9 +223,9 @@ mod tests {
 
     #[test]
     fn the_port_is_that_of_the_set_or_of_the_local_host() {
-        assert_eq!(default_bind(&set(["a:1", "b:1", "c:1"])).unwrap().port(), 1);
-        assert_eq!(default_bind(&set(["192.0.2.1:1", "127.0.0.1:2", "192.0.2.2:3"])).unwrap().port(), 2);
-        let error = default_bind(&set(["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"])).unwrap_err();
+        assert_eq!(default_bind(&set(["a:1", "b:1", "c:1"]), |_| false).unwrap().port(), 1);
+        assert_eq!(default_bind(&set(["a:1", "b:2", "c:3"]), |host| host == "b").unwrap().port(), 2);
+        let error = default_bind(&set(["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"]), is_local).unwrap_err();
         assert!(error.to_string().contains("--replica-listen"));
     }
 

@@ -67,7 +67,8 @@ fn problem_of(address: &str, report: Option<&Report>, leader: Option<&Report>) -
         return Some(Problem::new("replica_unreachable", format!("the replica at {address} does not answer"), remedy));
     };
     if let Some(damage) = &report.damage {
-        let remedy = "It is replaced automatically while the other two replicas are ready. Check its disk";
+        let remedy = "Check its disk. It is replaced automatically once the other two replicas are ready. If the set has \
+                      never stored anything, empty its data directory";
         return Some(Problem::new(
             "replica_damaged",
             format!("the replica at {address} has stopped: {damage}"),

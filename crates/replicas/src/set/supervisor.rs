@@ -99,7 +99,7 @@ impl Supervisor {
 
     /// Waits until the set does not need this replica's files.
     async fn wait_until_spare(&self) {
-        while !plan::can_spare_a_replica(&self.view.reports()) {
+        while !plan::can_spare_a_replica(self.view.set.converted, &self.view.reports()) {
             tokio::time::sleep(TICK).await; // sleep: polls the answers to the probes
         }
     }

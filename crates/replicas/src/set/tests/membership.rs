@@ -87,6 +87,7 @@ async fn a_converted_log_reaches_all_replicas_although_formation_is_interrupted(
             log.append(enroute_log::Position { life: 1, number }, &number.to_le_bytes()).unwrap();
             cluster.history.lock().receipts.insert(number, Position { incarnation: 1, number });
         }
+        log.commit(0, Duration::ZERO).unwrap();
         log.close(0, Duration::ZERO).unwrap();
         cluster.set = SetFile::convert(cluster.set.addresses(), &dir).unwrap();
         for _ in 0..seed % 3 * 4 {
@@ -190,6 +191,17 @@ async fn a_damaged_replica_keeps_its_files_while_another_is_missing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_founder_that_is_damaged_during_formation_starts_again() {
+    let mut cluster = Cluster::new(1);
+    cluster.start_all();
+    cluster.until("a learner", |cluster| cluster.report(1).role == ReplicaRole::Learner).await;
+    cluster.kill(0);
+    std::fs::write(cluster.disks[0].path().join("replica/identity"), "rot").unwrap();
+    cluster.start(0);
+    cluster.check().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_damaged_replica_does_not_count_as_empty() {
     let mut cluster = Cluster::formed(1).await;
     cluster.stop(2).await;
@@ -239,6 +251,11 @@ async fn a_replica_takes_its_data_to_another_address() {
     cluster.start(3);
     cluster.relocate(2, 3).await.unwrap();
     assert_eq!(cluster.id(3), id);
+    cluster.healthy().await;
+    for _ in 0..50 {
+        pass(100).await;
+        assert!(cluster.report(3).ready, "the leader reaches it at the new address");
+    }
     cluster.check().await;
 }
 
