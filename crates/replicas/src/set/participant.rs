@@ -329,6 +329,9 @@ impl Waiting {
             self.since = Instant::now();
             let problems = supervisor.view.set_status().problems;
             let causes = problems.iter().map(|problem| problem.cause.as_str()).collect::<Vec<_>>().join("; ");
+            // A replica that was moved away is no longer a problem of the set.
+            let causes =
+                if causes.is_empty() { supervisor.view.own_status().problem.unwrap_or_default() } else { causes };
             if !causes.is_empty() && self.logged.as_ref() != Some(&causes) {
                 tracing::warn!("{causes}");
                 self.logged = Some(causes);

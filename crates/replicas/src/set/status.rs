@@ -91,7 +91,11 @@ fn problem_of(address: &str, report: Option<&Report>, leader: Option<&Report>) -
 
 fn without_leader(set: &SetFile, addresses: &[String], reports: &Reports) -> Problem {
     let has_formed = reports.values().any(|report| report.stage == Stage::Formed);
-    if has_formed || reports.is_empty() {
+    if reports.is_empty() {
+        let remedy = "Check that the replicas run, and that this is their set file: they do not answer to another";
+        return Problem::new("replica_no_leader", "no replica of this set answers", remedy);
+    }
+    if has_formed {
         let remedy =
             "Start the other replicas. If two have lost their data, run `enroute replicas detach` on the third";
         return Problem::new("replica_no_leader", "the set has no leader, so the broker is unavailable", remedy);
@@ -102,7 +106,11 @@ fn without_leader(set: &SetFile, addresses: &[String], reports: &Reports) -> Pro
         }
         _ => "the set is forming".to_owned(),
     };
-    Problem::new("replica_not_formed", cause, "Start all three replicas with the same set file")
+    let remedy = match set.converted {
+        true => "Start all three replicas with the same set file, one of them on the converted data directory",
+        false => "Start all three replicas with the same set file",
+    };
+    Problem::new("replica_not_formed", cause, remedy)
 }
 
 fn differing_settings<'a>(reports: impl Iterator<Item = &'a Report>) -> Option<Problem> {

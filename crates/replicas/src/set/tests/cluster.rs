@@ -18,7 +18,6 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::Instrument;
 
 /// The fourth machine is the target of moves.
 pub(super) const ADDRESSES: [&str; 4] = ["a:7441", "b:7441", "c:7441", "d:7441"];
@@ -57,9 +56,6 @@ pub(super) async fn pass(milliseconds: u64) {
 
 impl Cluster {
     pub(super) fn new(seed: u64) -> Cluster {
-        // For example, `RUST_LOG=enroute=info` shows what the replicas do.
-        let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_default();
-        let _ = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().with_ansi(false).try_init();
         let network = MemoryNetwork::new(seed);
         network.set_max_delay(Duration::from_millis(4));
         Cluster {
@@ -97,7 +93,6 @@ impl Cluster {
                 let supervisor = Supervisor::new(view, endpoint, disk, path, lives, stop).await?;
                 supervisor.run(supervisor.open().await).await
             }
-            .instrument(tracing::info_span!("replica", machine))
         });
         let publisher = tokio::spawn(publisher::run(machine, received, self.history.clone()));
         self.processes[machine] = Some(Process { view, stop, supervisor, publisher });
