@@ -9,6 +9,6 @@ ENV PATH=/usr/bin ENROUTE_RUN_CONFIG=/etc/enroute/broker.toml
 LABEL org.opencontainers.image.title=Enroute org.opencontainers.image.licenses="Apache-2.0 OR MIT"
 WORKDIR /data
 VOLUME /data
-EXPOSE 7440 7480 1883
+EXPOSE 7440 7441 7442 7480 1883
 ENTRYPOINT ["/usr/bin/enroute"]
 CMD ["run"]

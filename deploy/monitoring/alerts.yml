@@ -86,3 +86,35 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is degraded: {{ $labels.kind }}."
+
+  # For replicated brokers. Scrape the `replica_http` port of each replica, in one job for each set whose name begins
+  # with "enroute-replicas". Unlike the broker's metrics, these also exist while the set has no leader.
+  - name: enroute-replicas
+    rules:
+      - alert: EnrouteReplicaDown
+        expr: up{job=~"enroute-replicas.*"} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The replica {{ $labels.instance }} does not respond. The broker stops if another one fails."
+
+      - alert: EnrouteReplicaNotReady
+        expr: enroute_replica_ready == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The replica {{ $labels.instance }} is not a voter that has caught up."
+
+      - alert: EnrouteReplicaSetHasNoLeader
+        expr: sum by (job) (enroute_replica_leader) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The replicas of {{ $labels.job }} have no leader, so their broker is down."
+
+      # A rolling upgrade causes at most three elections.
+      - alert: EnrouteReplicaElections
+        expr: max by (job) (changes(enroute_replica_term[30m])) >= 5
+        labels: {severity: warning}
+        annotations:
+          summary: "The replicas of {{ $labels.job }} have had {{ $value }} elections in 30 minutes."

@@ -152,3 +152,56 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, kind: certificate_expiring}
             exp_annotations: {summary: "a is degraded: certificate_expiring."}
+
+  - name: EnrouteReplicaDown
+    interval: 1m
+    input_series:
+      - {series: 'up{job="enroute-replicas-orders", instance="a"}', values: 1 0 1 0 0}
+      - {series: 'up{job="enroute", instance="b"}', values: 0x4}
+    alert_rule_test:
+      - {alertname: EnrouteReplicaDown, eval_time: 3m}
+      - alertname: EnrouteReplicaDown
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: enroute-replicas-orders, instance: a}
+            exp_annotations: {summary: "The replica a does not respond. The broker stops if another one fails."}
+
+  - name: EnrouteReplicaNotReady
+    interval: 1m
+    input_series:
+      - {series: 'enroute_replica_ready{instance="a"}', values: 0x5}
+      - {series: 'enroute_replica_ready{instance="b"}', values: 0 0 1x3}
+    alert_rule_test:
+      - {alertname: EnrouteReplicaNotReady, eval_time: 4m}
+      - alertname: EnrouteReplicaNotReady
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations: {summary: "The replica a is not a voter that has caught up."}
+
+  - name: EnrouteReplicaSetHasNoLeader
+    interval: 1m
+    input_series:
+      - {series: 'enroute_replica_leader{job="orders", instance="a"}', values: 1 0 0 0 0}
+      - {series: 'enroute_replica_leader{job="orders", instance="b"}', values: 0 0 1 0 0}
+      - {series: 'enroute_replica_leader{job="payments", instance="c"}', values: 1x4}
+    alert_rule_test:
+      - {alertname: EnrouteReplicaSetHasNoLeader, eval_time: 3m}
+      - alertname: EnrouteReplicaSetHasNoLeader
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: orders}
+            exp_annotations: {summary: "The replicas of orders have no leader, so their broker is down."}
+
+  - name: EnrouteReplicaElections
+    interval: 1m
+    input_series:
+      - {series: 'enroute_replica_term{job="orders", instance="a"}', values: 1+1x5}
+      - {series: 'enroute_replica_term{job="orders", instance="b"}', values: 1+1x5}
+    alert_rule_test:
+      - {alertname: EnrouteReplicaElections, eval_time: 4m}
+      - alertname: EnrouteReplicaElections
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: orders}
+            exp_annotations: {summary: "The replicas of orders have had 5 elections in 30 minutes."}

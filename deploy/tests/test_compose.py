@@ -83,9 +83,9 @@ def test_three_brokers_join_and_are_scraped(services):
 
 def test_the_alerts_use_metrics_and_problems_that_exist(services):
     services["broker1"].execute("enroute", "durable", "create", "alerts", "TRUE")
-    [group] = yaml.safe_load(Path("deploy/monitoring/alerts.yml").read_text())["groups"]
+    group, of_replicas = yaml.safe_load(Path("deploy/monitoring/alerts.yml").read_text())["groups"]
     tests = yaml.safe_load(Path("deploy/tests/alerts.yml").read_text())["tests"]
-    assert [rule["alert"] for rule in group["rules"]] == [test["name"] for test in tests]
+    assert [rule["alert"] for rule in group["rules"] + of_replicas["rules"]] == [test["name"] for test in tests]
     expressions = " ".join(rule["expr"] for rule in group["rules"])
     kinds = "|".join(re.findall(r'kind[=!]~"(.*?)"', expressions)).split("|")
     for series in {*re.findall(r"enroute_\w+", expressions), *(f'enroute_problem{{kind="{kind}"}}' for kind in kinds)}:
@@ -106,6 +106,8 @@ def test_a_killed_broker_is_noticed_and_every_panel_has_data(services):
     instances = [series["metric"][label] for series in query(services, selector)]
     assert len(instances) == 3
     targets = [target for panel in dashboard["panels"] for target in panel.get("targets", [])]
+    # test_replicas.py checks the others.
+    targets = [target for target in targets if "enroute_replica_" not in target["expr"]]
     assert targets
     for target in targets:
         expression = target["expr"].replace("$instance", "|".join(instances)).replace("$__rate_interval", "5m")

@@ -56,6 +56,11 @@ def test_the_manifests_pass_a_dry_run(control_plane):
     assert "statefulset.apps/enroute created" in run(*DRY_RUN, "-k", "deploy/kubernetes")
 
 
+def test_the_replicas_pass_a_dry_run(control_plane):
+    run("kubectl", "apply", "-f", "deploy/kubernetes-replicas/namespace.yaml")
+    assert "statefulset.apps/enroute created" in run(*DRY_RUN, "-k", "deploy/kubernetes-replicas")
+
+
 def test_the_dry_run_refuses_a_pod_that_is_not_restricted(control_plane):
     statefulset = yaml.safe_load(Path("deploy/kubernetes/statefulset.yaml").read_text())
     del statefulset["spec"]["template"]["spec"]["securityContext"]["runAsNonRoot"]
