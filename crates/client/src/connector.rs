@@ -112,8 +112,8 @@ impl Connector {
     }
 
     /// Dials an address together with those of the latest broker's replicas, because any of them may be silent. If it
-    /// stays silent, the other configured addresses join in. Returns the first that answers, or the error of `configured`
-    /// once it and all replicas have failed.
+    /// stays silent, the other configured addresses join in. Returns the first that answers, or the error of
+    /// `configured` once it and all replicas have failed.
     async fn dial_with_replicas(
         &self,
         configured: &Multiaddr,

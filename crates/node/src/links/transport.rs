@@ -22,8 +22,8 @@ const NEVER: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// Limits the resources that one untrusted peer can hold.
 const MAX_CONNECTIONS_PER_PEER: u32 = 64;
 
-/// Ends the agent version of a replicated broker in libp2p's identify protocol, which then lists the addresses of all its
-/// replicas.
+/// Ends the agent version of a replicated broker in libp2p's identify protocol, which then lists the addresses of all
+/// its replicas.
 pub(crate) const REPLICATED: &str = " (replicated)";
 
 #[derive(NetworkBehaviour)]

@@ -24,8 +24,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 pub(super) const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time for which the last bytes of a former leader still pass.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
-/// A client that takes no bytes for this long is disconnected. The leader's own limits cannot do that, because its close
-/// waits behind the unread bytes.
+/// A client that takes no bytes for this long is disconnected. The leader's own limits cannot do that, because its
+/// close waits behind the unread bytes.
 const CLIENT_STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// A buffer for copying grows between these sizes while reads fill it, so that an idle client costs little.
 const MIN_BUFFER_BYTES: usize = 1 << 10;

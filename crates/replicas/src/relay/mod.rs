@@ -1,7 +1,7 @@
 //! Holds a replica's public ports, and routes each connection to the broker, wherever that runs.
 //!
 //! 1. Each relay watches all relays of the set, which tell it whether they serve ([`view`]). The one that serves the
-//!    latest incarnation is the leader. Relaying does not depend on Raft, so a replica that is still joining relays too.
+//!    latest incarnation is the leader. Relaying does not depend on Raft, so a replica that is joining relays too.
 //! 2. The leader's relay hands its own sockets to the node and the gateway, which adds no copy.
 //! 3. A follower opens a connection to the leader for each client, names the port and the client's address, and then
 //!    copies bytes ([`forward`]). TLS and WebSocket pass unread, and the leader sees the client's real address.
