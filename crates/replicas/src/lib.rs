@@ -1,7 +1,7 @@
 //! Replicated brokers: three processes that act as one broker.
 //!
-//! Raft replicates the broker's log, and only the leader runs the broker's node. A *life* is one such run, and a failover
-//! is a restart on another machine. An acknowledgement means that the event is synced on two of the three machines.
+//! Raft replicates the broker's log, and only the leader runs the broker's node. A *life* is one such run, and a
+//! failover is a restart on another machine. An acknowledged event is synced on two of the three machines.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), enroute_replicas::Error> {
@@ -47,7 +47,7 @@
 //!     converted log reaches them only in a snapshot.
 //! 12. `three-voters`: The first life begins when the set has three voters.
 //! 13. `abandoned`: If the founder loses its data before that, the others discard theirs, and formation starts again.
-//! 14. `learner`: A replica with a new id joins as a learner. It replaces the voter at its address when it has caught up.
+//! 14. `learner`: A replica with a new id joins as a learner, and replaces the voter at its address once it catches up.
 //! 15. `scrub`: A replica verifies all its files at each start and then daily, and is not ready before the first pass.
 //!     If it finds damage, it stops voting and leading, sets its directory aside, and rejoins under a new id.
 //! 16. `last-copy`: A damaged replica keeps its directory in place until two other replicas are ready, or show that the

@@ -65,8 +65,8 @@ fn raft_config() -> Config {
         quorum_loss_probe_interval: Some(1200),
         // A restarted leader must win an election, because it may have lost entries that it had sent but not synced.
         enable_leader_restore: Some(false),
-        // A follower that was restored from a backup, against advice, is sent what it lacks. Otherwise it would stall or
-        // crash the leader's replication. Damage never comes this far: a damaged replica changes its id.
+        // A follower that was restored from a backup, against advice, is sent what it lacks. Otherwise it would stall
+        // or crash the leader's replication. Damage never comes this far: a damaged replica changes its id.
         allow_log_reversion: Some(true),
         // The state machine decides when to take snapshots, and the store how much to purge.
         snapshot_policy: SnapshotPolicy::Never,
