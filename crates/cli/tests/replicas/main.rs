@@ -7,6 +7,7 @@ mod chaos;
 mod conversion;
 mod failover;
 mod gateway;
+mod retention;
 mod set;
 mod successor;
 #[path = "../it/support/mod.rs"]
