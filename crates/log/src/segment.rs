@@ -108,7 +108,9 @@ pub(crate) fn ends_at(path: &Path, segment: &Segment, last: Position) -> io::Res
         bytes.resize((end - start) as usize, 0);
         file.seek(SeekFrom::Start(start))?;
         file.read_exact(&mut bytes)?;
-        for (index, window) in bytes.windows(WRITE_HEADER_BYTES).enumerate().rev() {
+        // After a crash, a sealed segment may still have its reserved space, and trying each offset there is slow.
+        let searched: &[u8] = if bytes.contains(&MARKER[0]) { &bytes } else { &[] };
+        for (index, window) in searched.windows(WRITE_HEADER_BYTES).enumerate().rev() {
             let offset = start + index as u64;
             if let Some(head) = WriteHeader::decode(window.try_into().expect("as long as a head"), segment.seed, offset)
             {
