@@ -34,8 +34,7 @@ use workload::Workload;
 /// The time limit for healing, and for every other wait.
 const DEADLINE: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The time for which a set must stay healthy before the next fault. A replica that has just started needs it to
-/// verify its files.
+/// The time for which a set must stay healthy, under one leader, before the next fault.
 const CALM: Duration = Duration::from_secs(1);
 /// The longest ordinary fault. Most of them outlast an election, and some end during one.
 const MAX_FAULT_MILLISECONDS: u64 = 5_000;
