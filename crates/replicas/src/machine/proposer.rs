@@ -106,7 +106,7 @@ impl Proposer {
         let mut ticks = interval_at(Instant::now() + TICK_INTERVAL, TICK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !(self.has_node_stopped && self.pending.is_empty()) {
-            // With a busy pipeline, the next answer from Raft collects the requests, and each one need not wake this task.
+            // While the pipeline is busy, requests do not wake this task. It collects them with the next answer.
             let takes_requests = !self.has_node_stopped && self.pending.len() < MAX_PENDING_PARTIAL;
             let retry_at = self.retry_at;
             tokio::select! {

@@ -304,7 +304,8 @@ impl Worker {
 }
 
 fn is_full(error: &Error) -> bool {
-    matches!(error, Error::Io { source, .. } if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
+    let Error::Io { source, .. } = error else { return false };
+    matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
 fn is_transient(error: &io::Error) -> bool {
