@@ -11,8 +11,10 @@ use enroute_client::{Builder, Client, ClientError, KEEP_ALIVE_RANGE, Keypair, Mu
 use enroute_filter::Filter;
 use enroute_node::read_keypair;
 use enroute_wire::RefusalCode;
+use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
 use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::OnceLock;
@@ -72,12 +74,48 @@ pub(crate) fn set_command(name: &str) {
 impl BrokerOption {
     /// Opens a session that ends with its connection.
     pub(crate) async fn connect(&self) -> Result<Client, Failure> {
-        self.session(false).await
+        Ok(self.session(false).await?.0)
     }
 
     /// Opens a session that reconnects and restores its subscriptions.
     pub(crate) async fn connect_persistent(&self) -> Result<Client, Failure> {
-        self.session(true).await
+        Ok(self.session(true).await?.0)
+    }
+
+    /// Opens a session with each broker, and returns the results with the index of their address, in that order.
+    ///
+    /// The replicas of one broker count once, and one that answers stands in for those that are down.
+    pub(crate) async fn connect_to_each(&self) -> Vec<(usize, Result<Client, Failure>)> {
+        let connect = |(index, address): (usize, &Multiaddr)| {
+            let single = self.with_addresses(vec![address.clone()]);
+            async move { (index, single.session(false).await) }
+        };
+        let mut attempts: FuturesUnordered<_> = self.broker.iter().enumerate().map(connect).collect();
+        let (mut results, mut sets) = (BTreeMap::new(), BTreeSet::new());
+        let mut settled = vec![false; self.broker.len()];
+        let mut failures = Vec::new();
+        let mut is_covered = settled.clone();
+        while settled.contains(&false)
+            && let Some((index, result)) = attempts.next().await
+        {
+            settled[index] = true;
+            match result {
+                Err(failure) => failures.push((index, failure)),
+                Ok((client, replicas)) if replicas.is_empty() => _ = results.insert(index, Ok(client)),
+                Ok((client, replicas)) => {
+                    let is_new = sets.insert(client.broker());
+                    for other in replicas_among(&self.broker, &replicas, !is_new) {
+                        (settled[other], is_covered[other]) = (true, true);
+                    }
+                    if is_new {
+                        results.insert(index, Ok(client));
+                    }
+                }
+            }
+        }
+        results
+            .extend(failures.into_iter().filter(|(index, _)| !is_covered[*index]).map(|(index, it)| (index, Err(it))));
+        results.into_iter().collect()
     }
 
     /// Runs a short command: connects, runs `work` unless it is interrupted, and closes the session.
@@ -112,7 +150,8 @@ impl BrokerOption {
         BrokerOption { runtime: Some(Handle::current()), ..self.clone() }
     }
 
-    async fn session(&self, reconnect: bool) -> Result<Client, Failure> {
+    /// Also returns the addresses of the broker's replicas.
+    async fn session(&self, reconnect: bool) -> Result<(Client, Vec<Multiaddr>), Failure> {
         let command = COMMAND.get().map_or("enroute", String::as_str);
         let name = self.client_name.clone().unwrap_or_else(|| format!("{command}[{}]", std::process::id()));
         let software = format!("enroute {} as {name}", env!("CARGO_PKG_VERSION"));
@@ -144,8 +183,23 @@ impl BrokerOption {
             }
             builder = builder.invitation(line);
         }
-        builder.connect().await.map_err(|error| no_broker(&error))
+        builder.connect_and_list_replicas().await.map_err(|error| no_broker(&error))
     }
+}
+
+/// Returns the indices of the addresses that are known to lead to a broker with these replicas.
+///
+/// A client may know the replicas under other names than they know each other. Three such addresses are taken for
+/// those of the three replicas if two of them have led to the broker.
+fn replicas_among(addresses: &[Multiaddr], replicas: &[Multiaddr], has_answered_twice: bool) -> Vec<usize> {
+    let host_and_port = |address: &Multiaddr| {
+        let text = address.to_string();
+        let parts: Vec<&str> = text.split('/').collect();
+        (parts.get(2).map(|host| host.to_ascii_lowercase()), parts.get(4).map(|port| (*port).to_owned()))
+    };
+    let is_replica = |index: &usize| replicas.iter().any(|it| host_and_port(it) == host_and_port(&addresses[*index]));
+    let named: Vec<usize> = (0..addresses.len()).filter(is_replica).collect();
+    if named.is_empty() && has_answered_twice && addresses.len() == 3 { vec![0, 1, 2] } else { named }
 }
 
 fn keep_alive(text: &str) -> Result<Duration, String> {
@@ -164,6 +218,9 @@ fn read_identity(dir: &Path) -> Result<Keypair, Failure> {
 fn no_broker(error: &ClientError) -> Failure {
     if let ClientError::HelloRefused(refused) = error {
         let hint = match refused.code {
+            RefusalCode::Busy if refused.text.to_string().contains("majority of its replicas") => {
+                "`enroute replicas status --replicas FILE` shows the state of each replica"
+            }
             RefusalCode::Busy => "try again later, or choose another broker with --broker or ENROUTE_BROKER",
             _ => "check --identity and --invitation, or choose another broker with --broker or ENROUTE_BROKER",
         };
@@ -321,5 +378,26 @@ fn describe(notice: &Notice, client: &Client) -> String {
             format!("{} (advertisement {name})", progress("advertised", answer, own))
         }
         Notice::Readvertised { name, result: Err(error) } => format!("advertisement {name} was refused: {error}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_addresses_of_a_set_are_taken_for_its_replicas() {
+        let parse = |list: &str| list.split(' ').map(|it| arguments::address(it).unwrap()).collect::<Vec<_>>();
+        let replicas = parse("/dns4/a/tcp/1 /dns4/b/tcp/1 /ip4/192.0.2.3/tcp/1");
+        for (addresses, has_answered_twice, expected) in [
+            ("a:1 B:1 192.0.2.3:1", false, &[0, 1, 2][..]),
+            ("a:1 b:1 other:1", true, &[0, 1]),
+            ("a:1 a:2", false, &[0]),
+            ("x:1 y:1 z:1", false, &[]),
+            ("x:1 y:1 z:1", true, &[0, 1, 2]),
+            ("w:1 x:1 y:1 z:1", true, &[]),
+        ] {
+            assert_eq!(replicas_among(&parse(addresses), &replicas, has_answered_twice), expected, "{addresses}");
+        }
     }
 }

@@ -219,12 +219,23 @@ impl Builder {
     /// [`ClientError::Address`], [`ClientError::Unreachable`], [`ClientError::HelloRefused`], [`ClientError::Protocol`]
     /// or [`ClientError::Disconnected`]. With [`Builder::retry_initial_connect`], only the first.
     pub async fn connect(self) -> Result<Client, ClientError> {
-        self.connect_boxed().await
+        self.connect_boxed(ReplicaAddresses::default()).await
+    }
+
+    /// As [`Builder::connect`], and also returns the addresses that the broker gives for its replicas. There are none
+    /// unless it is replicated.
+    ///
+    /// # Errors
+    /// As [`Builder::connect`].
+    pub async fn connect_and_list_replicas(self) -> Result<(Client, Vec<Multiaddr>), ClientError> {
+        let replicas = ReplicaAddresses::default();
+        let client = self.connect_boxed(replicas.clone()).await?;
+        Ok((client, replicas.get().iter().filter_map(|address| address.parse().ok()).collect()))
     }
 
     /// Boxed, so that sessions and libp2p are compiled with this crate instead of with each program that connects.
-    fn connect_boxed(mut self) -> ConnectFuture {
-        self.settings.replicas = Some(ReplicaAddresses::default());
+    fn connect_boxed(mut self, replicas: ReplicaAddresses) -> ConnectFuture {
+        self.settings.replicas = Some(replicas);
         Box::pin(async move {
             let invalid = |address: &Multiaddr, reason| ClientError::Address { address: address.to_string(), reason };
             self.transport.check().map_err(|error| invalid(&self.addresses[0], error.to_string()))?;
@@ -296,7 +307,7 @@ impl Builder {
 
     /// A session with one address, which ends with its connection.
     pub(crate) fn connect_once(&self, address: Multiaddr) -> ConnectFuture {
-        Builder { addresses: vec![address], ..self.clone() }.reconnect(false).connect_boxed()
+        Builder { addresses: vec![address], ..self.clone() }.reconnect(false).connect_boxed(ReplicaAddresses::default())
     }
 
     /// A session that stays with the home of a durable subscription. `current` is the address of the calling session.
@@ -316,7 +327,7 @@ impl Builder {
         if self.addresses.is_empty() {
             return Box::pin(std::future::ready(Err(no_address(&broker.peer_id))));
         }
-        self.connect_boxed()
+        self.connect_boxed(ReplicaAddresses::default())
     }
 
     /// Sorts a broker's addresses. A client that uses WebSocket is likely to be behind a firewall, where any other

@@ -43,9 +43,9 @@ pub(crate) fn run(command: &ProducerCommand) -> Result<(), Failure> {
 async fn run_at_each_broker(command: &ProducerCommand) -> Result<(), Failure> {
     let (ProducerCommand::Show { target, .. } | ProducerCommand::Delete { target }) = command;
     let (mut is_found, mut failure) = (false, None);
-    for address in target.broker.addresses() {
+    for (_, session) in target.broker.connect_to_each().await {
         let result = async {
-            let client = target.broker.with_addresses(vec![address.clone()]).connect().await?;
+            let client = session?;
             let result = run_at(&client, command, &target.id).await;
             close_session(&client).await;
             result

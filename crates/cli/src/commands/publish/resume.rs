@@ -39,9 +39,9 @@ impl Producer {
         if addresses.len() < 2 {
             return brokers.connect_persistent().await;
         }
-        let singles: Vec<_> = addresses.iter().map(|address| brokers.with_addresses(vec![address.clone()])).collect();
+        let ask = |(index, session)| async move { (index, self.ask(session).await) };
         let (mut home, mut unknown) = (None, None);
-        for (index, answer) in join_all(singles.iter().map(|broker| self.ask(broker))).await.into_iter().enumerate() {
+        for (index, answer) in join_all(brokers.connect_to_each().await.into_iter().map(ask)).await {
             match answer {
                 Ok(Some((id, last))) if home.is_none_or(|(_, _, most)| last > most) => home = Some((index, id, last)),
                 Ok(_) => {}
@@ -69,8 +69,8 @@ impl Producer {
     }
 
     /// A broker's id and its number of events of this producer. `None` if it stores nothing at all.
-    async fn ask(&self, broker: &BrokerOption) -> Result<Option<(BrokerId, u64)>, Failure> {
-        let client = broker.connect().await?;
+    async fn ask(&self, session: Result<Client, Failure>) -> Result<Option<(BrokerId, u64)>, Failure> {
+        let client = session?;
         let last = match client.describe_producer(&self.id).await {
             // A broker before 0.1.2 reveals the number only to the producer.
             Err(ClientError::Unsendable(_)) => client.publisher(&self.id).await.map(|publisher| publisher.last()),
