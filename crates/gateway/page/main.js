@@ -47,7 +47,7 @@ function showHeader() {
   const kind = broker.uplink
     ? "Leaf broker"
     : brokers.size === 1
-      ? "Standalone broker"
+      ? `${status.replicas ? "Replicated" : "Standalone"} broker`
       : `Broker in a network of ${status.left_out ? "more than " : ""}${number(brokers.size)}`;
   const words = [
     kind,

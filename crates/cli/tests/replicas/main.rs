@@ -4,6 +4,7 @@
 
 #[cfg(target_os = "linux")]
 mod chaos;
+mod commands;
 mod conversion;
 mod failover;
 mod gateway;

@@ -96,6 +96,11 @@ impl Set {
         self.running[index].take().expect("the replica is running")
     }
 
+    /// Sends a signal to a running replica.
+    pub(crate) fn signal(&self, index: usize, name: &str) {
+        self.running[index].as_ref().expect("the replica is running").signal(name);
+    }
+
     /// A replica's own status, if it answers.
     pub(crate) fn status(&self, index: usize) -> Option<Value> {
         let (_, body) = request(&self.addresses[index].probes, "GET /status", "", "").ok()?;
