@@ -7,7 +7,7 @@ mod set;
 mod settings;
 
 #[cfg(feature = "replicas")]
-pub(crate) use set::read_and_check;
+pub(crate) use set::{invitation, read_and_check};
 pub(crate) use settings::{Config, SETTINGS};
 
 use super::config::Configuration;

@@ -5,8 +5,10 @@ use crate::failure::{Context, Failure};
 use crate::output::{print, tell};
 use crate::runtime::{Interrupts, current_thread};
 use enroute_client::ReplicaSetStatus;
-use enroute_node::NodeConfig;
+use enroute_node::{Invitation, NodeConfig, Settings, read_invitation};
 use enroute_replicas::SetFile;
+use std::fs::File;
+use std::io::{self, Write};
 use std::path::Path;
 
 const WOULD_NOT_START: &str = "cannot start the replica";
@@ -20,6 +22,10 @@ pub(super) fn create(addresses: &[String], from: Option<&Path>) -> Result<(), Fa
         Some(data_dir) => SetFile::convert(addresses, data_dir).context("cannot convert the broker")?,
         None => SetFile::new(addresses).map_err(|error| Failure::usage(error.to_string()))?,
     };
+    #[cfg(unix)]
+    if let Err(error) = make_output_private() {
+        tell(format_args!("warning: cannot make the output private: {error}"));
+    }
     print(set.to_toml().trim_end())?;
     tell(format_args!(
         "created a replica set with the peer id {}. The file holds its private key: copy it to each replica, and run \
@@ -30,6 +36,38 @@ pub(super) fn create(addresses: &[String], from: Option<&Path>) -> Result<(), Fa
         tell(format_args!("start one replica in {}, and the other two in empty directories", data_dir.display()));
     }
     Ok(())
+}
+
+/// A shell creates the target of `>` readable by everybody.
+#[cfg(unix)]
+fn make_output_private() -> io::Result<()> {
+    use std::os::{fd::AsFd, unix::fs::PermissionsExt};
+    let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    if output.metadata()?.is_file() {
+        output.set_permissions(std::fs::Permissions::from_mode(0o600))?;
+    }
+    Ok(())
+}
+
+#[cfg(unix)]
+fn warn_if_public(file: &Path) {
+    use std::os::unix::fs::PermissionsExt;
+    if file.metadata().is_ok_and(|metadata| metadata.permissions().mode() & 0o007 != 0) {
+        let file = file.display();
+        tell(format_args!("warning: every user can read the private key in {file}: run `chmod o-rwx {file}`"));
+    }
+}
+
+/// Writes in place, which keeps the owner and the permissions. It truncates last, so that a full disk keeps the key.
+fn overwrite(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = File::options().write(true).open(path)?;
+    file.write_all(text.as_bytes())?;
+    file.set_len(text.len() as u64)?;
+    file.sync_all()
+}
+
+pub(crate) fn invitation(settings: &Settings) -> Option<Invitation> {
+    Some(read_invitation(settings.invitation.as_deref()?).ok()?.0)
 }
 
 pub(super) fn query(file: &Path) -> Result<ReplicaSetStatus, Failure> {
@@ -48,8 +86,7 @@ pub(super) fn move_replica(file: &Path, old: &str, new: &str) -> Result<(), Fail
             enroute_replicas::move_replica(&set, old, new).await.map_err(|error| Failure::new(error.to_string()))
         };
         let moved = Interrupts::new()?.interruptible(moving).await?;
-        // Writing in place keeps the file's owner and permissions, which protect the key.
-        std::fs::write(file, moved.to_toml()).map_err(|error| {
+        overwrite(file, &moved.to_toml()).map_err(|error| {
             Failure::new(format!("the replica has moved, but {} cannot be updated", file.display()))
                 .because(&error)
                 .hint(format!("replace {old} by {new} in every copy of the file"))
@@ -78,7 +115,10 @@ pub(super) fn detach(data_dir: &Path) -> Result<(), Failure> {
 pub(crate) fn read_and_check(configuration: &Configuration) -> Result<SetFile, Failure> {
     let Configuration { node, settings, gateway, replicas, .. } = configuration;
     let refuse = |what: String, hint: &str| Err(Failure::new(what).hint(hint));
-    let set = read(replicas.file.as_deref().unwrap_or(Path::new("")))?;
+    let file = replicas.file.as_deref().unwrap_or(Path::new(""));
+    let set = read(file)?;
+    #[cfg(unix)]
+    warn_if_public(file);
     if node.data_dir.is_none() {
         return refuse("a replica needs a data directory".into(), "pass --data-dir DIR or set `data_dir`");
     }
@@ -106,5 +146,8 @@ pub(crate) fn read_and_check(configuration: &Configuration) -> Result<SetFile, F
     let mut stateless = NodeConfig { data_dir: None, ..node.clone() };
     settings.clone().restore_membership(&mut stateless, Some(set.peer_id())).context(WOULD_NOT_START)?;
     configuration.check_invited(Some(set.peer_id()))?;
+    if let Some(invitation) = invitation(settings) {
+        configuration.access.check_with_invitation(&invitation).context(WOULD_NOT_START)?;
+    }
     Ok(set)
 }

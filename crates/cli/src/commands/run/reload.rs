@@ -7,7 +7,7 @@
 use crate::commands::config::{self, Configuration, Environment};
 use crate::commands::{gateway, replicas, tables};
 use crate::runtime::Hangups;
-use enroute_node::{AccessRules, Node, NodeBuilder, NodeConfig, Settings};
+use enroute_node::{AccessRules, Invitation, Node, NodeBuilder, NodeConfig, Settings};
 use parking_lot::Mutex;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -33,6 +33,8 @@ pub(super) struct Reloader {
     initial: (NodeConfig, Settings, gateway::Config, tables::Config, replicas::Config),
     /// The access rules of the last successful reading.
     rules: Mutex<AccessRules>,
+    /// The invitation of a replica, which restricts the rules.
+    invitation: Option<Invitation>,
     /// Called with the configuration of each successful reading.
     observer: Box<dyn Fn(&Configuration) + Send + Sync>,
     /// Set once both have started. The references are weak because the node owns this reloader.
@@ -60,6 +62,7 @@ impl Reloader {
                 initial.replicas.clone(),
             ),
             rules: Mutex::new(initial.access.clone()),
+            invitation: None,
             observer: Box::new(|_| {}),
             running: Mutex::default(),
             is_gateway_stale: AtomicBool::new(false),
@@ -147,7 +150,12 @@ impl Reloader {
     }
 
     fn load(&self) -> Result<Configuration, String> {
-        config::load(self.file.as_deref(), &self.environment).map_err(|failure| failure.text())
+        let new = config::load(self.file.as_deref(), &self.environment).map_err(|failure| failure.text())?;
+        // Rules that a node would refuse must not be kept for the next one.
+        if let Some(invitation) = &self.invitation {
+            new.access.check_with_invitation(invitation).map_err(|error| error.to_string())?;
+        }
+        Ok(new)
     }
 
     fn drops_all_rules(&self, new: &Configuration) -> bool {
@@ -186,8 +194,12 @@ impl Reloader {
 
 #[cfg(feature = "replicas")]
 impl Reloader {
-    pub(super) fn with_observer(self, observer: impl Fn(&Configuration) + Send + Sync + 'static) -> Reloader {
-        Reloader { observer: Box::new(observer), ..self }
+    pub(super) fn for_replica(
+        self,
+        invitation: Option<Invitation>,
+        observer: impl Fn(&Configuration) + Send + Sync + 'static,
+    ) -> Reloader {
+        Reloader { invitation, observer: Box::new(observer), ..self }
     }
 
     /// Reloads while this replica runs no node. The next node starts with the result.

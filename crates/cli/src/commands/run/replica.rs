@@ -1,4 +1,4 @@
-//! `enroute run --replicas`: follows the leader, and runs the broker during each life as the leader.
+//! `enroute run --replicas`: follows the leader, and runs the broker during each period as the leader.
 
 use super::reload::Reloader;
 use super::{Announcer, Broker, SHUTTING_DOWN, Stop, identity_lines};
@@ -9,7 +9,7 @@ use crate::failure::{Context, Failure};
 use crate::output::tell;
 use crate::runtime::{Hangups, Interrupts};
 use enroute_gateway::ReplicaProbes;
-use enroute_node::{Invitation, Multiaddr, Node, read_invitation};
+use enroute_node::{Invitation, Multiaddr, Node, Settings};
 use enroute_replicas::{Life, Relay, Replica, ReplicaConfig};
 use futures::FutureExt;
 use std::collections::BTreeMap;
@@ -50,7 +50,9 @@ pub(super) async fn run(
         let announcer = Announcer::new();
         announcer.print(lines);
         let observer = Arc::clone(&replica);
-        let reloader = reloader.with_observer(move |new| observer.set_settings(with_reloadable_settings(&fixed, new)));
+        let reloader = reloader.for_replica(replicas::invitation(&configuration.settings), move |new| {
+            observer.set_settings(with_reloadable_settings(&fixed, new));
+        });
         let mut process = Process {
             replica: &replica,
             configuration: &configuration,
@@ -162,9 +164,15 @@ fn fixed_settings(Configuration { node, settings, gateway, tables, .. }: &Config
     let fields = [toml::Table::try_from(node), toml::Table::try_from(settings)].into_iter().flatten().flatten();
     let fields = fields.filter(|(name, _)| !LOCAL_SETTINGS.contains(&name.as_str()));
     let mut fixed: BTreeMap<String, String> = fields.map(|(name, value)| (name, value.to_string())).collect();
+    // Four settings are serialized under their old names, which the operator may never have seen.
+    for old in ["allow_push_back", "keep_alive_ms", "log_bytes", "log_days"] {
+        if let Some((name, value)) = Settings::other_name(old).zip(fixed.remove(old)) {
+            fixed.insert(name.to_owned(), value);
+        }
+    }
+    fixed.insert("retention_age".to_owned(), settings.max_age().as_millis().to_string());
     // A failover must not open a closed broker.
-    let invited = settings.invitation.as_deref().and_then(|line| read_invitation(line).ok());
-    if let Some((Invitation { network, role, publish, subscribe, .. }, _)) = invited {
+    if let Some(Invitation { network, role, publish, subscribe, .. }) = replicas::invitation(settings) {
         fixed.insert("invitation".to_owned(), format!("{network} {role:?} {publish:?} {subscribe:?}"));
     }
     fixed.insert("table".to_owned(), format!("{tables:?}"));

@@ -186,6 +186,17 @@ impl AccessRules {
         Ok(AccessRules { rules })
     }
 
+    /// Checks that a broker with this invitation can enforce the rules, as it does when it starts or reloads.
+    ///
+    /// # Errors
+    /// [`NodeError::Config`] if a rule and the invitation's filters together exceed the limits of a filter.
+    pub fn check_with_invitation(&self, invitation: &crate::Invitation) -> Result<(), NodeError> {
+        match invitation.filters() {
+            Some(bound) => self.within(&bound).map(drop).map_err(NodeError::Config),
+            None => Ok(()),
+        }
+    }
+
     /// The number of rules.
     pub fn count(&self) -> usize {
         self.rules.len()
