@@ -208,7 +208,7 @@ impl Cluster {
     pub(super) async fn until(&mut self, what: &str, condition: impl Fn(&Cluster) -> bool) -> Duration {
         let started = Instant::now();
         while !condition(self) {
-            for process in self.processes.iter_mut().flatten().filter(|process| process.supervisor.is_finished()) {
+            if let Some(process) = self.processes.iter_mut().flatten().find(|it| it.supervisor.is_finished()) {
                 panic!("seed {}: a replica has ended: {:?}", self.seed, (&mut process.supervisor).await);
             }
             let reports = || self.running().map(|machine| format!("{:?}\n", self.report(machine))).collect::<String>();

@@ -78,7 +78,7 @@ pub(super) async fn run(
                     entry.resize(EVENT_BYTES, 7);
                     storage.send(LogRequest::Append { at, entry: entry.into() });
                     open.push_back((last, at));
-                    if last % EVENTS_PER_CHECKPOINT == 0 {
+                    if last.is_multiple_of(EVENTS_PER_CHECKPOINT) {
                         storage.send(LogRequest::Checkpoint(Bytes::copy_from_slice(&last.to_le_bytes())));
                     }
                 }
