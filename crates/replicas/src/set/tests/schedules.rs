@@ -250,7 +250,9 @@ async fn a_leader_with_a_full_disk_hands_over() {
     let mut cluster = Cluster::formed(1).await;
     let (leader, id) = (cluster.leader(), cluster.id(cluster.leader()));
     cluster.disks[leader].set_full(true);
-    cluster.until("a successor", |cluster| cluster.lives().last().unwrap().machine != leader).await;
+    cluster.until("a failed write", |cluster| cluster.report(leader).disk_full).await;
+    let waited = cluster.until("a successor", |cluster| cluster.lives().last().unwrap().machine != leader).await;
+    assert!(waited < Duration::from_millis(500), "{waited:?} suggests an election instead of a transfer");
     cluster.publish(20).await;
     assert_eq!(cluster.problems().await, ["replica_disk_full"]);
     cluster.disks[leader].set_full(false);
