@@ -67,8 +67,8 @@ fn problem_of(address: &str, report: Option<&Report>, leader: Option<&Report>) -
         return Some(Problem::new("replica_unreachable", format!("the replica at {address} does not answer"), remedy));
     };
     if let Some(damage) = &report.damage {
-        let remedy = "Check its disk. It is replaced automatically once the other two replicas are ready. If the set has \
-                      never stored anything, empty its data directory";
+        let remedy = "Check its disk. It is replaced automatically once the other two replicas are ready. If the set \
+                      has never stored anything, empty its data directory";
         return Some(Problem::new(
             "replica_damaged",
             format!("the replica at {address} has stopped: {damage}"),
@@ -77,8 +77,8 @@ fn problem_of(address: &str, report: Option<&Report>, leader: Option<&Report>) -
     }
     if report.disk_full {
         let cause = format!("the disk of the replica at {address} is full");
-        let remedy = "Free space on it, or lower the retention limits. If the other two are ready, you can also stop it \
-                      and start it with an empty directory";
+        let remedy = "Free space on it, or lower the retention limits. If the other two are ready, you can also stop \
+                      it and start it with an empty directory";
         return Some(Problem::new("replica_disk_full", cause, remedy));
     }
     let leader = leader.filter(|_| !report.ready)?;
