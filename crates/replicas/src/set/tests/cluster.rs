@@ -194,7 +194,9 @@ impl Cluster {
         crate::set::status::of_set(&self.set, &admin::survey(&self.network.dialer("operator"), &self.set, None).await)
     }
 
+    /// The kinds of the set's problems, once the replicas have refreshed their reports.
     pub(super) async fn problems(&self) -> Vec<String> {
+        pass(200).await;
         self.status().await.problems.into_iter().map(|problem| problem.kind).collect()
     }
 

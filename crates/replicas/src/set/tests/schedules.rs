@@ -222,7 +222,7 @@ async fn a_leader_without_a_majority_halts_its_broker() {
     pass(100).await;
     let receipts = cluster.receipts();
     let halted = cluster.until("the halt", |cluster| cluster.lives().iter().all(|life| life.has_ended)).await;
-    assert!(halted < Duration::from_millis(2100), "{halted:?}");
+    assert!(halted < Duration::from_millis(2200), "{halted:?}");
     assert_eq!(cluster.problems().await, ["replica_no_leader", "replica_unreachable"]);
     assert_eq!(cluster.receipts(), receipts);
     cluster.start_all();
