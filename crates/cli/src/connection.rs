@@ -84,7 +84,7 @@ impl BrokerOption {
 
     /// Opens a session with each broker, and returns the results with the index of their address, in that order.
     ///
-    /// The replicas of one broker count once, and one that answers stands in for those that are down.
+    /// The replicas of one broker count once, and one that answers represents those that are down.
     pub(crate) async fn connect_to_each(&self) -> Vec<(usize, Result<Client, Failure>)> {
         let connect = |(index, address): (usize, &Multiaddr)| {
             let single = self.with_addresses(vec![address.clone()]);

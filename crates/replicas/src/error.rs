@@ -33,7 +33,7 @@ pub enum Error {
         path: PathBuf,
         /// Why it is refused.
         reason: String,
-        /// What the operator can do.
+        /// The remedy for the operator.
         hint: String,
     },
     /// The set file is invalid, or the set cannot do what was asked.

@@ -45,7 +45,7 @@ impl fmt::Debug for ReplicaId {
     }
 }
 
-/// What the membership records about a replica. It is stored in the Raft log, so a change needs a new format version.
+/// A replica's entry in the membership. It is stored in the Raft log, so a change needs a new format version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Member {
     /// The `host:port` at which the other replicas reach it.

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// The most addresses in a hello. This many of the greatest length still fit into [`MAX_HELLO`](crate::MAX_HELLO).
 const MAX_ADDRESSES: usize = (crate::MAX_HELLO - 512 - MAX_TEXT) / (MAX_TEXT + 2);
 
-/// What a client needs to notice a silent leader quickly, and to find its successor.
+/// The hints that let a client notice a silent leader quickly, and find its successor.
 ///
 /// Layout: the heartbeat interval in milliseconds, four bytes; the number of addresses, one byte; for each address, its
 /// length in two bytes and its text.

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Like TCP, a link that is cut holds its bytes and tells nobody.
+/// Like TCP, a link that is cut holds its bytes and reports no error.
 #[derive(Clone)]
 pub(crate) struct MemoryNetwork {
     state: Arc<Mutex<State>>,

@@ -34,7 +34,7 @@ pub(crate) const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 /// A connection that has carried nothing for this long is closed, because its peer may have vanished.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a connection is for.
+/// The purpose of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Purpose {

@@ -43,7 +43,7 @@ struct Attached {
     detached: CancellationToken,
 }
 
-/// What an admitted connection is served by.
+/// The handler of an admitted connection.
 enum Service {
     Raft(Attached),
     Snapshot(Attached),

@@ -99,7 +99,7 @@ pub(super) enum Step {
     HandOver,
 }
 
-/// What a leader knows when it chooses a [`Step`].
+/// The state from which a leader chooses a [`Step`].
 pub(super) struct Situation<'a> {
     pub(super) own: ReplicaId,
     /// The committed membership. No other is pending.
@@ -151,7 +151,7 @@ impl Situation<'_> {
         }
         let mut promoted = BTreeSet::new();
         for (address, voter) in &places {
-            // A voter that answers at another's address, as stale DNS can cause, replaces nobody.
+            // A voter that answers at another's address, as stale DNS can cause, replaces no voter.
             let newcomer = answering(address).filter(|id| !voters.contains(id) && *voter != Some(self.own));
             match newcomer {
                 Some(id) if self.membership.get_node(&id).is_none() => {

@@ -42,7 +42,7 @@ pub(super) enum Stage {
     Formed,
 }
 
-/// What a replica says about itself.
+/// A replica's description of itself.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Report {
@@ -78,7 +78,7 @@ pub(super) struct Report {
     pub(super) settings: BTreeMap<String, u32>,
 }
 
-/// What only a leader knows.
+/// The part of a report that only a leader has.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Leadership {

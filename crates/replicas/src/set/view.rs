@@ -1,4 +1,4 @@
-//! What a replica knows about itself and the others, and the probes that keep that knowledge fresh.
+//! A replica's view of itself and the others, and the probes that refresh it.
 
 use super::file::SetFile;
 use super::report::{self, Move, Report, Reports, Request};
@@ -138,7 +138,7 @@ impl View {
             let mut addresses = BTreeSet::from_iter(current.clone());
             self.addresses.send_if_modified(|known| std::mem::replace(known, current) != *known);
             addresses.extend(self.requested_move().map(|wanted| wanted.new));
-            // Its own address may be out of reach. It is worth asking only if this replica is reached by another.
+            // Its own address may be unreachable. It is worth asking only if this replica is reached by another.
             let dialled = self.state.lock().dialled.clone();
             addresses.retain(|address| Some(address) != own.voter_address() || Some(address) != dialled.as_ref());
             let request = |address: &str| Request { set: self.set.id, dialled: Some(address.into()), relocate: None };

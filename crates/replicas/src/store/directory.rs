@@ -13,7 +13,7 @@ pub(super) const ROOT: &str = "replica";
 pub(super) const KEY: &str = "identity.key";
 pub(super) const IDENTITY: &str = "identity";
 const DAMAGED_PREFIX: &str = "replica.damaged-";
-/// Stands in for the key of a single broker. Releases without replicas refuse to start with it.
+/// Replaces the key of a single broker. Releases without replicas refuse to start with it.
 const PLACEHOLDER: &str = "This directory belongs to a replica. Start it with `enroute run --replicas FILE`.\n\
                            Do not delete this file: it keeps older releases from starting an empty broker here.\n";
 

@@ -111,7 +111,7 @@ impl StateFiles {
 
     pub(super) fn open(disk: &Disk, root: &Path, raft: &RaftLog, faults: &Faults) -> Result<StateFiles, Error> {
         let (dir, replaced) = (root.join(STATE), root.join(REPLACED));
-        // An interrupted installation is undone. Raft has not been told of it, so the log still fits the old state.
+        // An interrupted installation is undone. Raft does not know of it, so the log still fits the old state.
         if !dir.exists() && replaced.exists() {
             disk.rename(&replaced, &dir)?;
         }

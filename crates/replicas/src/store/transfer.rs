@@ -27,7 +27,7 @@ pub(crate) struct SnapshotFiles {
     staged: Option<Arc<Claim>>,
 }
 
-/// What a sender tells the receiver before any data.
+/// The description of a snapshot, which precedes its data.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Offer {
     manifest: Manifest,

@@ -29,7 +29,7 @@ const RULE_PRIORITY: &str = "100";
 /// A short retention makes checkpoints, snapshots and purging frequent. With `refuse` it cannot excuse a lost event.
 const CONFIG: &str = "retention_age = \"8s\"\nretention_size = \"128 MiB\"\nretention_policy = \"refuse\"\n";
 
-/// What a replica reports about itself.
+/// A replica's own status.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Status {
     pub(super) id: Option<String>,

@@ -1,6 +1,6 @@
 //! The producers and consumers of a run.
 //!
-//! Most clients rely on the library to reconnect. One producer and two shared consumers start anew after each lost
+//! Most clients rely on the library to reconnect. One producer and two shared consumers restart after each lost
 //! connection instead, as a program does that restarts. The exclusive consumer comes only every few seconds, so it
 //! reads events that an earlier leader has stored.
 

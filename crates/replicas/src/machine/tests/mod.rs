@@ -18,7 +18,7 @@ use std::time::Duration;
 /// A plausible time, in milliseconds since 1970.
 const NOW: u64 = 1_800_000_000_000;
 
-/// What the substitute for Raft does with a proposal.
+/// The outcome of a proposal at the substitute for Raft.
 #[derive(Clone, Copy, PartialEq)]
 enum Fate {
     Apply,

@@ -16,7 +16,7 @@ const EVENTS_PER_CHECKPOINT: u64 = 40;
 /// Large enough that a few seconds of events make the test disk purge its Raft log.
 const EVENT_BYTES: usize = 2000;
 
-/// What the publisher has seen, in all lives.
+/// The publisher's observations, under all leaders.
 #[derive(Default)]
 pub(super) struct History {
     /// The position that each receipt named, by the event's number.

@@ -1,4 +1,4 @@
-//! What the records of the Raft log amount to: the vote, and the record that holds each entry. This module does no I/O.
+//! The index of the Raft log: the vote, and the record that holds each entry. This module does no I/O.
 
 use crate::types::{LogId, Vote};
 use serde::{Deserialize, Serialize};

@@ -44,7 +44,7 @@ struct Shared {
     faults: Faults,
 }
 
-/// What the writer shares with its callers.
+/// The state that the writer shares with its callers.
 struct Progress {
     /// The last record that is synced.
     durable: AtomicU64,
