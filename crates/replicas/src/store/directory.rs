@@ -109,7 +109,7 @@ impl Directory {
             let hint = "start it with the file of its own set, or give this replica an empty directory";
             Error::refused(&self.path, "it belongs to another replica set", hint)
         };
-        // The key identifies the set even if the identity is damaged, so that another set's data is never set aside.
+        // The key identifies the set even if the identity is damaged, so that another set's data is never replaced.
         let stored_key = read_key(&self.root);
         if stored_key.as_ref().is_some_and(|stored| stored.public() != key.public()) {
             return Err(foreign());

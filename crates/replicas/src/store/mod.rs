@@ -3,7 +3,7 @@
 //! 1. Nothing is confirmed before it is synced, and after each sync an unsynced state file notes how far the log
 //!    reaches. A log that is shorter than its state file says is damaged. Anything else at its end is a torn write.
 //! 2. Damage is never repaired in place, because the replica may have promised the lost part to a leader. The directory
-//!    is set aside, and the replica returns under a new id.
+//!    is renamed, and the replica returns under a new id.
 //! 3. The manifest describes a state that the event log has reached, and the Raft log has every entry after it.
 
 mod backup;
