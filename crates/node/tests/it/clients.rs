@@ -70,7 +70,8 @@ async fn a_hundred_clients_connect_concurrently() {
     for client in connecting.collect::<Vec<_>>() {
         clients.push(within("connect", client).await.unwrap().unwrap());
     }
-    assert_eq!(node.status().await.unwrap().clients.len(), 100);
+    // The broker answers the hello before it registers the client.
+    until(&node, "all clients", |status| status.clients.len() == 100).await;
 }
 
 #[tokio::test]
