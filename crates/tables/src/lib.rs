@@ -12,6 +12,7 @@ mod flat;
 mod hash;
 mod order;
 mod pages;
+pub mod sorted;
 
 pub use cache::{prefetch, prefetch_all};
 pub use directory::Directory;
@@ -19,3 +20,4 @@ pub use flat::{Flat, Item};
 pub use hash::{fold, hash_number};
 pub use order::Order;
 pub use pages::Pages;
+pub use sorted::{SortedMap, SortedSet};
