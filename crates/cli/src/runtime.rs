@@ -3,19 +3,24 @@
 use crate::failure::{Context, Failure};
 use std::future::Future;
 use std::io::{IsTerminal, stdin};
+use std::pin::{Pin, pin};
 use tokio::runtime::{Builder, Runtime};
 
 /// Runs brokers on all cores.
 pub(crate) fn multi_thread(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    run(Builder::new_multi_thread().enable_all().build(), work)
+    run(Builder::new_multi_thread().enable_all().build(), pin!(work))
 }
 
 /// Runs a client on the current thread.
 pub(crate) fn current_thread(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    run(Builder::new_current_thread().enable_all().build(), work)
+    run(Builder::new_current_thread().enable_all().build(), pin!(work))
 }
 
-fn run(runtime: std::io::Result<Runtime>, work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+/// Takes a trait object, so that the runtime's loop is compiled once for all commands.
+fn run(
+    runtime: std::io::Result<Runtime>,
+    work: Pin<&mut dyn Future<Output = Result<(), Failure>>>,
+) -> Result<(), Failure> {
     let runtime = runtime.context("cannot start the async runtime")?;
     let result = runtime.block_on(work);
     // Do not wait for blocking tasks, such as a DNS lookup.

@@ -36,6 +36,7 @@
 //! | `devices/` | the connected MQTT clients, their listing, and the `$SYS` topics |
 //! | `app.rs` | the sessions with the broker |
 //! | `topics.rs`, `payload.rs` | topics and payloads as attributes, and topic filters as filters |
+//! | `task.rs` | spawns background tasks |
 //! | `problem.rs` | the error type of all requests |
 //! | `standby.rs`, `probes.rs` | the gateway of a replica between its periods as leader, and the replica's own probes |
 //! | `http/` | the HTTP API and the dashboard, described by `openapi.json` |
@@ -58,6 +59,7 @@ mod rights;
 mod server;
 mod standby;
 mod status;
+mod task;
 mod tls;
 mod token;
 mod topics;

@@ -7,6 +7,7 @@ use crate::GatewayError;
 use crate::http::{json, replica_metrics};
 use crate::problem::Problem;
 use crate::server::{accept, connections, listen, serve_http};
+use crate::task::{spawn, spawn_until};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
@@ -47,9 +48,9 @@ impl ReplicaProbes {
         let stopping = stop.clone();
         let accept =
             accept(connections(listener), Arc::new(Semaphore::new(MAX_CONNECTIONS)), move |stream, _, permit| {
-                tokio::spawn(serve_http(stream, router.clone(), stopping.clone(), Some(permit)));
+                spawn(serve_http(stream, router.clone(), stopping.clone(), Some(permit)));
             });
-        tokio::spawn(stop.clone().run_until_cancelled_owned(accept));
+        spawn_until(stop.clone(), accept);
         Ok(ReplicaProbes { address, _stop: stop.drop_guard() })
     }
 

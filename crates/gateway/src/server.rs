@@ -8,6 +8,7 @@ use crate::devices::system;
 use crate::http::{router, websocket_router};
 use crate::mqtt::Mqtt;
 use crate::policy::{MAIN_LISTENER, Policy, SharedPolicy};
+use crate::task::spawn_until;
 use crate::tls::Bytestream;
 use axum::{Extension, Router};
 use enroute_session::{Client, ClientError, DeviceDirectory, Options};
@@ -178,7 +179,7 @@ impl Gateway {
             for socket in mqtt {
                 gateway.accept_mqtt(socket, &started, &app);
             }
-            tokio::spawn(app.stopping().run_until_cancelled_owned(system::update(app.clone(), policy.clone())));
+            spawn_until(app.stopping(), system::update(app.clone(), policy.clone()));
             service = Some(started);
         }
         if let Some(socket) = http {

@@ -5,6 +5,7 @@ use crate::app::Connect;
 use crate::policy::{Policy, SharedPolicy};
 use crate::problem::Problem;
 use crate::server::{Endpoint, LISTEN_BACKLOG, Socket, reload_policy, serve_http};
+use crate::task::spawn;
 use crate::tls::Bytestream;
 use crate::{Gateway, GatewayConfig, GatewayError};
 use axum::Router;
@@ -85,7 +86,7 @@ impl StandbyGateway {
             backlogs.push(sender);
             sockets.push(Socket::new(*endpoint, stream::poll_fn(move |cx| receiver.poll_recv(cx)).boxed()));
         }
-        tokio::spawn(async move {
+        spawn(async move {
             while let Some(Accepted { endpoint, stream, client }) = accepted.next().await {
                 // A full backlog closes the connection.
                 let _ = backlogs.get(endpoint).map(|backlog| backlog.try_send((stream, client)));

@@ -3,6 +3,7 @@
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use data_encoding::{BASE64, BASE64URL_NOPAD, HEXLOWER, HEXLOWER_PERMISSIVE};
+use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Deserialize, Deserializer};
 use sha2::{Digest, Sha256};
 use std::fmt;
@@ -23,7 +24,14 @@ impl TokenHash {
 
 /// Generates a random token.
 pub fn new_token() -> String {
-    BASE64URL_NOPAD.encode(&rand::random::<[u8; 24]>())
+    BASE64URL_NOPAD.encode(&random_bytes::<24>())
+}
+
+/// Returns random bytes from the operating system.
+pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    SystemRandom::new().fill(&mut bytes).expect("the operating system provides random bytes");
+    bytes
 }
 
 /// Returns the token from `Authorization: Bearer TOKEN`, or the password from `Basic`.

@@ -7,8 +7,8 @@ use crate::view::{Contents, View};
 use crate::{Counters, PageId, ReaderId, Reply, Request, TableOptions};
 use enroute_filter::{Event, Filter, Limits};
 use enroute_protocol::{EventId, is_table_event};
+use enroute_tables::SortedMap;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The views together may use a quarter of the limit for rows, or this much if that is more.
@@ -46,7 +46,7 @@ pub struct TableStats {
 pub struct Table {
     options: TableOptions,
     contents: Contents,
-    views: BTreeMap<ReaderId, View>,
+    views: SortedMap<ReaderId, View>,
     next_page: PageId,
     is_connected: bool,
     is_caught_up: bool,
@@ -67,7 +67,7 @@ impl Table {
                 now: Duration::ZERO,
                 connected: Duration::ZERO,
             },
-            views: BTreeMap::new(),
+            views: SortedMap::new(),
             next_page: PageId { incarnation, number: 1 },
             is_connected: true,
             is_caught_up: options.since.is_none(),

@@ -20,6 +20,7 @@ use crate::storage::replication::{ReplicatedFiles, ReplicatedStorage};
 use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, neighbours, storage};
 use bytes::Bytes;
 use enroute_broker::{Broker, Config, Identity, Time};
+use enroute_tables::SortedSet;
 use enroute_transport::{Handover, check_port_is_free, lacks_interface};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -27,7 +28,6 @@ use libp2p::core::transport::ListenerId;
 use libp2p::identity::Keypair;
 use libp2p::swarm::SwarmEvent;
 use libp2p::{Multiaddr, PeerId, Swarm};
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -367,7 +367,7 @@ fn admission_of(
 ) -> Result<(Admission, Option<Bytes>), NodeError> {
     let (network, invitation) = settings.membership()?;
     // Not collected, which would add a sort to the code of small nodes.
-    let mut allowed = BTreeSet::new();
+    let mut allowed = SortedSet::new();
     allowed.extend(&config.allow);
     if !allowed.is_empty() || network.is_some() {
         // Configured peers and uplinks are implicitly allowed.

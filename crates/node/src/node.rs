@@ -175,13 +175,7 @@ impl Node {
     }
 
     async fn connect_in_process(&self, principal: Principal, options: Options) -> Result<Client, ClientError> {
-        let context = self.context.clone();
-        let connect = move || {
-            let (near, far) = tokio::io::duplex(PIPE_BYTES);
-            context.spawn(clients::serve(context.clone(), principal.clone(), far));
-            std::future::ready(Ok(near))
-        };
-        let client = Client::start(connect, options).await?;
+        let client = clients::connect(self.context.clone(), principal, PIPE_BYTES, options).await?;
         let mut pending = self.pending.lock();
         pending.retain(|pending| !pending.is_over());
         pending.push(client.pending_publications());

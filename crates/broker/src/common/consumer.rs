@@ -7,7 +7,8 @@ use crate::envelope::has_tests;
 use crate::envelope::reserved::attribute::TTL;
 use enroute_filter::{Event, Filter, ValueRef};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
-use std::collections::{BTreeMap, VecDeque};
+use enroute_tables::SortedMap;
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,8 +42,8 @@ pub(crate) struct FilterIndex<K> {
     matcher: Option<Box<Matcher>>,
     /// The filters of other brokers that have expression tests. Each has its id as its owner.
     peer_tests: PeerIndex,
-    keys: BTreeMap<SubscriptionId, K>,
-    filters: BTreeMap<K, (SubscriptionId, Arc<Filter>)>,
+    keys: SortedMap<SubscriptionId, K>,
+    filters: SortedMap<K, (SubscriptionId, Arc<Filter>)>,
 }
 
 #[derive(Default)]
@@ -54,7 +55,12 @@ struct Matcher {
 
 impl<K> Default for FilterIndex<K> {
     fn default() -> FilterIndex<K> {
-        FilterIndex { matcher: None, peer_tests: PeerIndex::default(), keys: BTreeMap::new(), filters: BTreeMap::new() }
+        FilterIndex {
+            matcher: None,
+            peer_tests: PeerIndex::default(),
+            keys: SortedMap::new(),
+            filters: SortedMap::new(),
+        }
     }
 }
 

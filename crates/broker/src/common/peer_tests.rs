@@ -13,7 +13,7 @@
 use crate::envelope::{and_tests, as_written, has_tests, marked_tests, plain_part};
 use enroute_filter::{ArrayCache, Conjunction, Constraint, Event, Filter, FormulaTest, ValueRef};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
-use std::collections::BTreeMap;
+use enroute_tables::SortedMap;
 use std::sync::Arc;
 
 const MAX_INDEXED_STEPS: u64 = 250_000;
@@ -94,9 +94,9 @@ struct Contents {
     scratch: Scratch,
     candidates: Vec<SubscriptionId>,
     /// The conjunctions, by their ids in the matcher.
-    entries: BTreeMap<SubscriptionId, Entry>,
+    entries: SortedMap<SubscriptionId, Entry>,
     /// The conjunctions of each filter.
-    filters: BTreeMap<SubscriptionId, Vec<SubscriptionId>>,
+    filters: SortedMap<SubscriptionId, Vec<SubscriptionId>>,
     last_id: u64,
     indexed_steps: u64,
     held_weight: u64,

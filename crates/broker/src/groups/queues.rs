@@ -3,7 +3,8 @@
 use crate::context::stretch;
 use crate::envelope::{Assignment, Probe, Run, Ticket};
 use crate::{EventId, Time};
-use std::collections::{BTreeMap, VecDeque};
+use enroute_tables::SortedMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,10 +24,10 @@ pub(super) type KeyId = (Arc<str>, u64);
 /// The queues of all keys that have assignments waiting or in flight. `T` is the kind of recipient.
 #[derive(Debug)]
 pub(super) struct KeyQueues<T> {
-    queues: BTreeMap<KeyId, Queue<T>>,
+    queues: SortedMap<KeyId, Queue<T>>,
     /// The key of each assignment in flight. Returned assignments and confirmations do not carry it.
-    keys: BTreeMap<(EventId, Arc<str>), u64>,
-    backlogs: BTreeMap<Arc<str>, Backlog>,
+    keys: SortedMap<(EventId, Arc<str>), u64>,
+    backlogs: SortedMap<Arc<str>, Backlog>,
     last_sequence: u64,
 }
 
@@ -71,7 +72,7 @@ pub(super) struct InFlight {
 
 impl<T> Default for KeyQueues<T> {
     fn default() -> Self {
-        KeyQueues { queues: BTreeMap::new(), keys: BTreeMap::new(), backlogs: BTreeMap::new(), last_sequence: 0 }
+        KeyQueues { queues: SortedMap::new(), keys: SortedMap::new(), backlogs: SortedMap::new(), last_sequence: 0 }
     }
 }
 
@@ -93,7 +94,7 @@ impl<T: Copy + Eq> KeyQueues<T> {
     pub(super) fn waiting_keys(&self, group: &Arc<str>) -> Vec<KeyId> {
         let queues = self.queues.range((group.clone(), 0)..=(group.clone(), u64::MAX));
         let heads = queues.filter_map(|(key, queue)| Some(((queue.waiting.front()?.0.sequence, key.1), key.clone())));
-        heads.collect::<BTreeMap<_, _>>().into_values().collect()
+        heads.collect::<SortedMap<_, _>>().into_values().collect()
     }
 
     /// The keys that have waiting assignments and no holder.

@@ -6,7 +6,8 @@ use crate::envelope::{has_reserved_constraint, has_tests};
 use crate::{AnnouncedFilter, BrokerId};
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch};
-use std::collections::{BTreeMap, VecDeque};
+use enroute_tables::SortedMap;
+use std::collections::VecDeque;
 
 /// A store with one set of filters for each remote broker, called its origin. The broker itself tracks versions and
 /// digests. A leaf has a single set with origin 0, in which its parent announces the interest of all others.
@@ -72,7 +73,7 @@ pub trait RemoteFilters: Send {
 /// The default [`RemoteFilters`], with its own matcher.
 #[derive(Default)]
 pub(crate) struct PrivateFilters {
-    sets: BTreeMap<BrokerId, FilterSet>,
+    sets: SortedMap<BrokerId, FilterSet>,
     /// The discarded sets whose filters have not been freed yet.
     garbage: VecDeque<FilterSet>,
     matcher: Enindex,

@@ -7,15 +7,15 @@
 use crate::envelope::{with_marks, without_tests};
 use enroute_filter::{Conjunction, Filter};
 use enroute_matcher::SubscriptionId;
+use enroute_tables::{SortedMap, SortedSet};
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The most distinct conjunctions with marks, of subscriptions and again of group members.
 const MAX_MARKED: usize = 1_024;
 
 /// The conjunctions of subscriptions that are announced with marks, each with those subscriptions.
 #[derive(Debug, Default)]
-pub(super) struct MarkedSubscriptions(BTreeMap<Conjunction, BTreeSet<SubscriptionId>>);
+pub(super) struct MarkedSubscriptions(SortedMap<Conjunction, SortedSet<SubscriptionId>>);
 
 impl MarkedSubscriptions {
     /// Returns the conjunctions to announce for a new subscription.
@@ -53,7 +53,7 @@ fn announced(filter: &Filter, mut is_marked: impl FnMut(&Conjunction) -> bool) -
 
 /// The conjunctions of group members that have tests, each with its announced form and the number of its uses.
 #[derive(Debug, Default)]
-pub(super) struct MarkedMembers(BTreeMap<Conjunction, (Conjunction, usize)>);
+pub(super) struct MarkedMembers(SortedMap<Conjunction, (Conjunction, usize)>);
 
 impl MarkedMembers {
     /// Counts or uncounts one use of a conjunction, and returns its announced form.

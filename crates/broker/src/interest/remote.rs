@@ -11,7 +11,7 @@ use crate::routing::Router;
 use crate::{AnnouncedFilter, BrokerId, Interest, Notice, Output, Payload};
 use enroute_filter::{Conjunction, Event};
 use enroute_matcher::Owner;
-use std::collections::BTreeMap;
+use enroute_tables::SortedMap;
 use std::time::Duration;
 
 /// The number of consecutive full syncs that may fail their digest before the next one is delayed.
@@ -32,7 +32,7 @@ struct PeerSync {
 
 /// The filters of all other brokers.
 pub(crate) struct RemoteInterest {
-    peers: BTreeMap<BrokerId, PeerSync>,
+    peers: SortedMap<BrokerId, PeerSync>,
     pub(crate) filters: Box<dyn RemoteFilters>,
     /// A reusable buffer for the result of [`RemoteInterest::interested`].
     interested: Vec<Owner>,
@@ -40,7 +40,7 @@ pub(crate) struct RemoteInterest {
 
 impl RemoteInterest {
     pub(super) fn new(filters: Box<dyn RemoteFilters>) -> RemoteInterest {
-        RemoteInterest { peers: BTreeMap::new(), filters, interested: Vec::new() }
+        RemoteInterest { peers: SortedMap::new(), filters, interested: Vec::new() }
     }
 
     /// The number of filters that a broker has announced.

@@ -21,8 +21,8 @@ use crate::{
     Role, is_extended,
 };
 use enroute_filter::{Event, Filter};
+use enroute_tables::SortedMap;
 use intake::{Intake, is_for_intake};
-use std::collections::BTreeMap;
 use std::time::Duration;
 use sync::{Path, Peer};
 
@@ -36,11 +36,11 @@ const LEAF_DELAY: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(crate) struct Retained {
     intake: Intake,
-    peers: BTreeMap<BrokerId, Peer>,
+    peers: SortedMap<BrokerId, Peer>,
     /// Whether the latest parent is of a release without this protocol.
     has_old_parent: bool,
     /// The read rights of the restricted leaves.
-    leaf_rights: BTreeMap<LinkId, Vec<Filter>>,
+    leaf_rights: SortedMap<LinkId, Vec<Filter>>,
     /// The requests that are answered when the map has caught up.
     waiting: Vec<(ClientId, RequestId)>,
 }

@@ -15,7 +15,7 @@ use crate::{
     RequestId, SessionChange, SessionCommand, SessionEntry, SessionNotice, SessionState, Time,
 };
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use enroute_tables::{SortedMap, SortedSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,8 +34,8 @@ pub(super) type Handle = (ClientId, u64);
 
 #[derive(Debug, Default)]
 pub(super) struct Holders {
-    by_handle: BTreeMap<Handle, Holder>,
-    by_circuit: BTreeMap<CircuitId, Handle>,
+    by_handle: SortedMap<Handle, Holder>,
+    by_circuit: SortedMap<CircuitId, Handle>,
 }
 
 #[derive(Debug)]
@@ -46,7 +46,7 @@ struct Holder {
     /// The circuit to the session's home.
     circuit: Option<CircuitId>,
     /// The requests without a reply, each with whether it gives the session up.
-    requests: BTreeMap<u64, bool>,
+    requests: SortedMap<u64, bool>,
     /// Whether the handle ends when all requests have their replies.
     is_released: bool,
 }
@@ -62,7 +62,7 @@ struct Claim {
     retry_delay: Duration,
     lock: Option<CircuitId>,
     /// The circuits that end older sessions.
-    ending: BTreeSet<CircuitId>,
+    ending: SortedSet<CircuitId>,
     /// The values of a session that the claim has ended.
     ended_values: Vec<(Arc<str>, Bytes)>,
     /// The home at which the session is being opened.
@@ -174,13 +174,13 @@ impl Sessions {
             deadline,
             retry_delay: FIRST_RETRY_DELAY,
             lock: None,
-            ending: BTreeSet::new(),
+            ending: SortedSet::new(),
             ended_values: Vec::new(),
             opening: None,
             missing_home: None,
         };
         let claim = Some(Box::new(claim));
-        let holder = Holder { name, claim, circuit: None, requests: BTreeMap::new(), is_released: false };
+        let holder = Holder { name, claim, circuit: None, requests: SortedMap::new(), is_released: false };
         self.holders.by_handle.insert(handle, holder);
         self.timers.set(SessionTimer::ClaimDeadline(handle), Some(deadline));
         match mode {
@@ -220,7 +220,8 @@ impl Sessions {
         let Some(holder) = self.holders.by_handle.get_mut(&handle) else { return };
         let mut circuits = Vec::from_iter(holder.circuit.take());
         if let Some(claim) = &mut holder.claim {
-            circuits.extend(std::mem::take(&mut claim.ending).into_iter().chain(claim.lock.take()));
+            circuits.extend(std::mem::take(&mut claim.ending));
+            circuits.extend(claim.lock.take());
             claim.opening = None;
         }
         for circuit in circuits {
@@ -319,7 +320,7 @@ impl Sessions {
                 self.retry_claim(handle, lower.net);
             }
             _ => {
-                let mut ending = BTreeSet::new();
+                let mut ending = SortedSet::new();
                 for (Place { home, .. }, _) in places.iter().filter(|(_, is_reachable)| *is_reachable) {
                     let (name, access, edit) = (name.clone(), Access::End, Edit::default());
                     let opening = Opening { home: *home, name, access, stamp, edit };

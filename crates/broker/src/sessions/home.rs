@@ -10,7 +10,8 @@ use crate::interest::Requester;
 use crate::streams::{Session, Step, Storage};
 use crate::{BrokerId, ClientId, Output, Position, Refusal, RejectionKind, RequestId, SessionCommand};
 use enroute_filter::{Event, Filter};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use enroute_tables::{SortedMap, SortedSet};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,12 +28,12 @@ const MAX_SHARED_UNACKNOWLEDGED: usize = 32;
 #[derive(Debug, Default)]
 pub(super) struct Home {
     /// The sessions that have holders or claimants.
-    occupied: BTreeMap<Arc<str>, Occupied>,
-    names: BTreeMap<CircuitId, Arc<str>>,
+    occupied: SortedMap<Arc<str>, Occupied>,
+    names: SortedMap<CircuitId, Arc<str>>,
     /// The responses that wait for the log, by position and in order.
-    commits: BTreeMap<(Position, u64), Pending>,
+    commits: SortedMap<(Position, u64), Pending>,
     /// The responses that wait for filters to propagate.
-    propagating: BTreeMap<u64, Pending>,
+    propagating: SortedMap<u64, Pending>,
     /// The number of confirmations that the interest layer still owes.
     confirmations: usize,
     last_pending: u64,
@@ -61,7 +62,7 @@ struct Attachment {
     untaken: VecDeque<usize>,
     untaken_bytes: usize,
     /// The unacknowledged deliveries to a holder of a shared session.
-    unacknowledged: BTreeSet<u64>,
+    unacknowledged: SortedSet<u64>,
 }
 
 #[derive(Debug)]

@@ -39,12 +39,13 @@ use crate::recipients::Recipients;
 use crate::streams::Streams;
 use crate::{BrokerId, ClientId, CommandExt, Refusal, Reply, ReplyExt, RequestId, Role, SessionNotice, Time};
 use circuits::Circuit;
+use enroute_tables::{SortedMap, SortedSet};
 use holder::{Handle, Holders};
 use home::Home;
 use locks::Locks;
 use peers::Peers;
 use places::Absences;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// A session that has lost its holder in a failure is not due for this long, so that its client can reconnect first.
@@ -96,17 +97,17 @@ pub(crate) struct Sessions {
     inbox: VecDeque<(BrokerId, SessionMessage)>,
     peers: Peers,
     /// The peers through which each home is reachable. The last one is used.
-    routes: BTreeMap<BrokerId, Vec<BrokerId>>,
+    routes: SortedMap<BrokerId, Vec<BrokerId>>,
     absences: Absences,
-    circuits: BTreeMap<CircuitId, Circuit>,
+    circuits: SortedMap<CircuitId, Circuit>,
     last_circuit: u64,
     locks: Locks,
     holders: Holders,
     home: Home,
     /// The clients that wait for sessions to be due.
-    watchers: BTreeSet<ClientId>,
+    watchers: SortedSet<ClientId>,
     /// After a restart, the peers that have not announced their sessions again, each with the end of the wait.
-    former_peers: BTreeMap<BrokerId, Time>,
+    former_peers: SortedMap<BrokerId, Time>,
     /// The earliest time for alarms after a restart, until they have begun.
     alarms_from: Option<Time>,
 }

@@ -17,7 +17,7 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::{BrokerId, EventId, Gap, Output, Position, Time};
 use enroute_filter::{Event, Filter};
-use std::collections::BTreeMap;
+use enroute_tables::SortedMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,14 +32,14 @@ const MAX_CONJUNCTIONS: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct Audits {
     /// The last event that has come down from each source, and when.
-    received: BTreeMap<Origin, (Position, Time)>,
+    received: SortedMap<Origin, (Position, Time)>,
     /// The outage of each kind of stream that has not been audited yet.
     outages: [Option<Outage>; 2],
     last_request: u64,
     /// The pending fetches, by number.
-    fetches: BTreeMap<u64, AuditFetch>,
+    fetches: SortedMap<u64, AuditFetch>,
     /// The number of those fetches for each leaf and kind of stream.
-    pending: BTreeMap<(BrokerId, Stream), usize>,
+    pending: SortedMap<(BrokerId, Stream), usize>,
     /// The gaps for the attached leaves, each with the latest time at which its events were published.
     pub(super) gaps: Vec<(Stream, Gap, Time)>,
 }
@@ -199,7 +199,7 @@ impl Streams {
         let origins: Vec<Origin> = own.into_iter().chain(others).filter(|origin| origin.0 != leaf).collect();
         let filter = Arc::new(PeerFilter::new(Arc::new(request.filter.clone())));
         let start = Time(net.cx.now.0.saturating_sub(request.since.min(FOREVER).as_micros() as u64));
-        let positions: BTreeMap<BrokerId, Position> = request.after.iter().copied().collect();
+        let positions: SortedMap<BrokerId, Position> = request.after.iter().copied().collect();
         let mut numbers = Vec::new();
         for origin in origins {
             let (after, period) = (positions.get(&origin.0).copied().unwrap_or_default(), [start, net.cx.now]);

@@ -15,7 +15,8 @@ use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Request, Signal, 
 use crate::interest::Network;
 use crate::{BrokerId, Position, Time};
 use enroute_filter::{Event, Filter};
-use std::collections::{BTreeMap, VecDeque};
+use enroute_tables::SortedMap;
+use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,7 +121,7 @@ impl LeafFetch {
 /// All fetches of this broker from its leaves.
 #[derive(Debug, Default)]
 pub(super) struct LeafFetches {
-    fetches: BTreeMap<Key, LeafFetch>,
+    fetches: SortedMap<Key, LeafFetch>,
     last_number: u64,
 }
 

@@ -9,7 +9,7 @@ use super::upstream::core_of;
 use crate::envelope::{Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::{BrokerId, Time};
-use std::collections::BTreeMap;
+use enroute_tables::SortedMap;
 
 /// The number of a leaf's first announcement, which answers no question.
 const UNASKED: u64 = 0;
@@ -18,7 +18,7 @@ const UNASKED: u64 = 0;
 #[derive(Debug, Default)]
 pub(super) struct Standby {
     /// Each leaf, with the last question that it has answered or was not asked.
-    answered: BTreeMap<BrokerId, u64>,
+    answered: SortedMap<BrokerId, u64>,
     last_question: u64,
 }
 

@@ -4,7 +4,7 @@ use crate::{PredicateShape, PredicateSummary};
 use enroute_filter::{Comparison, Constraint, Test};
 use proptest::prelude::*;
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 thread_local! {
     /// Counts comparisons of conjunctions, as a measure of cost that does not depend on the machine.

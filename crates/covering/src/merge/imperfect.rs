@@ -25,7 +25,7 @@ use super::neighbours::{Excluded, merge_neighbours};
 use super::sample::{MAX_EVENTS, Role, Sample};
 use crate::{Forest, RootChange, RootDifference};
 use enroute_filter::{Conjunction, Event};
-use std::collections::{BTreeMap, BTreeSet};
+use enroute_tables::{SortedMap, SortedSet};
 
 /// The most filters that one merging pass considers, to keep a change short. Later passes continue with the rest.
 const MAX_NEIGHBOURS: usize = 1_024;
@@ -39,8 +39,8 @@ const HULLS: u64 = 1;
 pub(crate) struct Hulls {
     budget: Budget,
     /// Each wanted conjunction, and its hull if it has one.
-    parts: BTreeMap<Conjunction, Option<Conjunction>>,
-    hulls: BTreeMap<Conjunction, Hull>,
+    parts: SortedMap<Conjunction, Option<Conjunction>>,
+    hulls: SortedMap<Conjunction, Hull>,
     /// Holds parts and hulls. Its roots are announced.
     forest: Forest,
     /// The sample by which hulls are chosen.
@@ -57,7 +57,7 @@ pub(crate) struct Hulls {
 
 #[derive(Clone, Debug, Default)]
 struct Hull {
-    parts: BTreeSet<Conjunction>,
+    parts: SortedSet<Conjunction>,
     /// The number of parts when the hull was made.
     made_of: usize,
 }
@@ -67,8 +67,8 @@ impl Hulls {
         Hulls {
             merge_threshold: budget.filters,
             budget,
-            parts: BTreeMap::new(),
-            hulls: BTreeMap::new(),
+            parts: SortedMap::new(),
+            hulls: SortedMap::new(),
             forest: Forest::new(),
             training: Sample::default(),
             validation: Sample::default(),

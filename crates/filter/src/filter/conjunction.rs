@@ -3,8 +3,8 @@
 use super::constraint_list::ConstraintList;
 use crate::formula::number_or_time;
 use crate::{ArrayCache, Constraint, Event, FormulaTest, Test};
+use enroute_tables::SortedMap;
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// An AND of constraints on distinct attributes and tests of distinct [expressions](crate::Formula), both sorted. The
@@ -31,7 +31,11 @@ impl Conjunction {
     /// Combining patterns on one attribute can multiply their number. For untrusted input use
     /// [`Filter::and`](crate::Filter::and), which enforces limits.
     pub fn new(constraints: impl IntoIterator<Item = Constraint>) -> Option<Conjunction> {
-        let mut constraints: Vec<Constraint> = constraints.into_iter().collect();
+        Conjunction::combine(constraints.into_iter().collect())
+    }
+
+    /// The part of [`Conjunction::new`] that is not generic, so that the sort is compiled only once.
+    fn combine(mut constraints: Vec<Constraint>) -> Option<Conjunction> {
         constraints.sort_by(|a, b| a.attribute().cmp(b.attribute()));
         let mut distinct: Vec<Constraint> = Vec::with_capacity(constraints.len());
         for constraint in constraints {
@@ -253,7 +257,7 @@ impl Conjunction {
 
 /// Merges two lists of formula tests. Returns `None` if two tests of the same formula contradict each other.
 fn both_formulas(mine: &[FormulaTest], theirs: &[FormulaTest]) -> Option<Vec<FormulaTest>> {
-    let mut both: BTreeMap<_, FormulaTest> = BTreeMap::new();
+    let mut both: SortedMap<_, FormulaTest> = SortedMap::new();
     for test in mine.iter().chain(theirs) {
         let test = match both.get(test.formula()) {
             Some(other) => other.and(test)?,

@@ -6,8 +6,8 @@
 use super::bounds::{needles, points, spelling};
 use super::{Formula, Step};
 use crate::{Comparison, Conjunction, Event, Filter, FormulaTest, Limit, Limits, Test, Value, ValueRef, ValueSet};
+use enroute_tables::SortedMap;
 use serde_json::value::RawValue;
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -273,7 +273,7 @@ fn flatten(mut name: String, json: &str, depth: usize, leaves: &mut Vec<(String,
     match json.as_bytes().first()? {
         b'{' if depth == Limit::Nesting.default_maximum() => return None,
         b'{' => {
-            let members: BTreeMap<String, &RawValue> = serde_json::from_str(json).ok()?;
+            let members: SortedMap<String, &RawValue> = serde_json::from_str(json).ok()?;
             for (key, member) in members.iter().filter(|(key, _)| !key.ends_with(ARRAY_SUFFIX)) {
                 flatten(format!("{name}.{key}"), member.get(), depth + 1, leaves)?;
             }

@@ -7,6 +7,7 @@
 //! | `$argon2id$v=19$m=KIB,t=PASSES,p=LANES$SALT$HASH` | Argon2id |
 
 use super::lines;
+use crate::token::random_bytes;
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use data_encoding::{BASE64, BASE64_NOPAD};
 use ring::pbkdf2::{self, PBKDF2_HMAC_SHA512};
@@ -136,7 +137,7 @@ impl PasswordHash {
 
     /// Returns a digest under a secret key. The time that it takes to compare two of them reveals nothing.
     fn fingerprint(&self, bytes: &[u8]) -> [u8; 32] {
-        static KEY: LazyLock<[u8; 32]> = LazyLock::new(rand::random);
+        static KEY: LazyLock<[u8; 32]> = LazyLock::new(random_bytes);
         Sha256::new().chain_update(*KEY).chain_update(&self.salt).chain_update(bytes).finalize().into()
     }
 }
@@ -166,7 +167,7 @@ impl fmt::Debug for PasswordHash {
 
 /// Hashes a password for a password file, with a random salt. Mosquitto 2 reads the result too.
 pub fn hash_password(password: &[u8]) -> String {
-    let (salt, mut hash) = (rand::random::<[u8; 12]>(), [0; HASH_BYTES]);
+    let (salt, mut hash) = (random_bytes::<12>(), [0; HASH_BYTES]);
     pbkdf2::derive(PBKDF2_HMAC_SHA512, NEW_ITERATIONS, &salt, password, &mut hash);
     format!("$7${NEW_ITERATIONS}${}${}", BASE64.encode(&salt), BASE64.encode(&hash))
 }

@@ -6,6 +6,7 @@
 
 use super::{Devices, Entry};
 use crate::app::{App, WeakApp};
+use crate::task::spawn;
 use enroute_protocol::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
 use enroute_session::{ClientError, DeviceDirectory};
 use futures::future::BoxFuture;
@@ -103,7 +104,7 @@ async fn snapshot(app: App) -> Result<Arc<Snapshot>, ClientError> {
     let snapshot = Arc::new(Snapshot { devices, summary, fresh_until });
     *listing.latest.lock() = Some(Arc::clone(&snapshot));
     let weak = app.downgrade();
-    tokio::spawn(async move {
+    spawn(async move {
         sleep_until(fresh_until + SNAPSHOT_LIFETIME).await;
         if let Some(app) = weak.upgrade() {
             app.devices().listing.latest.lock().take_if(|latest| latest.fresh_until == fresh_until);

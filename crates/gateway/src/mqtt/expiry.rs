@@ -10,6 +10,7 @@ use super::service::Service;
 use super::shared;
 use super::stored::{self, ClientEntry, Entries, seconds};
 use super::will::Will;
+use crate::task::spawn;
 use enroute_session::{ClientError, SessionChange, SessionInfo};
 use futures::{StreamExt, stream};
 use std::sync::Arc;
@@ -33,7 +34,7 @@ pub(super) async fn run(service: Arc<Service>) {
             let (service, Ok(permit)) = (Arc::clone(&service), Arc::clone(&permits).acquire_owned().await) else {
                 return;
             };
-            tokio::spawn(async move {
+            spawn(async move {
                 // The broker reports the session again if it is still due.
                 if let Err(error) = maintain(&service, &name).await {
                     tracing::debug!(session = &*name, %error, "skipped a due MQTT session");

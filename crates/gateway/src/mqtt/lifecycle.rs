@@ -18,6 +18,7 @@ use crate::access::Peer;
 use crate::auth::{Denied, Login};
 use crate::config::MqttLimits;
 use crate::devices::Device;
+use crate::token::random_bytes;
 use enroute_protocol::Refusal;
 use enroute_session::{Client, ClientError, OpenMode, OpenSession, SessionChange, SessionState};
 use futures::stream::FuturesUnordered;
@@ -100,7 +101,7 @@ async fn authenticate(service: &Service, wire: &mut Wire, peer: &Peer) -> Result
         return Err(Refused(ConnectAckReason::PacketTooLarge, detail));
     }
     let expiry = limit_expiry(connect.session_expiry_interval_secs, &limits);
-    let assigned = connect.client_id.is_empty().then(|| format!("{:016x}", rand::random::<u64>()));
+    let assigned = connect.client_id.is_empty().then(|| format!("{:016x}", u64::from_le_bytes(random_bytes())));
     let login = Login {
         client_id: assigned.as_deref().unwrap_or(&connect.client_id),
         user: connect.username.as_deref(),

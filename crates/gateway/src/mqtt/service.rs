@@ -12,6 +12,7 @@ use super::{expiry, migration};
 use crate::access::Caller;
 use crate::app::App;
 use crate::policy::SharedPolicy;
+use crate::task::{spawn, spawn_until};
 use enroute_filter::Event;
 use enroute_protocol::Refusal;
 use enroute_session::{Client, ClientError, Mode};
@@ -56,15 +57,15 @@ impl Service {
         };
         let (stopping, refusals, legacy) = (app.stopping(), Refusals::default(), Mutex::new(legacy));
         let service = Arc::new(Service { app, policy, sessions, retained, refusals, has_log, legacy });
-        tokio::spawn(stopping.clone().run_until_cancelled_owned(expiry::apply_limit(Arc::clone(&service))));
-        tokio::spawn(stopping.run_until_cancelled_owned(expiry::run(Arc::clone(&service))));
+        spawn_until(stopping.clone(), expiry::apply_limit(Arc::clone(&service)));
+        spawn_until(stopping, expiry::run(Arc::clone(&service)));
         Ok(service)
     }
 
     /// Connects a broker session for one MQTT client.
     pub(super) async fn client(&self, caller: &Caller, software: &str) -> Result<Client, ClientError> {
         let client = self.app.client(caller.behalf(), software, DELIVERY_WINDOW).await?;
-        tokio::spawn(log_losses(client.connection(), software.to_owned()));
+        spawn(log_losses(client.connection(), software.to_owned()));
         Ok(client)
     }
 

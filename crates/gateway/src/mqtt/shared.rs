@@ -12,6 +12,7 @@ use super::service::Service;
 use super::session::Session;
 use super::stored::{self, seconds};
 use super::subscription::Selection;
+use crate::task::spawn;
 use enroute_filter::{Event, Filter, Limits};
 use enroute_protocol::RejectionKind;
 use enroute_session::{
@@ -105,7 +106,7 @@ pub(super) fn leave(service: &Service, queue: String, session: &str) {
     }
     let (client, mut change) = (service.app.own().clone(), SessionChange::default());
     change.remove.push(stored::key(MEMBER, session));
-    tokio::spawn(async move {
+    spawn(async move {
         if let Err(error) = open(&client, &queue, change).await {
             tracing::debug!(queue, %error, "cannot leave a shared MQTT subscription");
         }

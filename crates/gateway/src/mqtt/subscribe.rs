@@ -9,6 +9,7 @@ use super::packet::{
 use super::shared::{self, Member, Messages};
 use super::stored::{self, SubscriptionEntry};
 use super::subscription::{Refused, SHARED, Selection, Subscription, filters};
+use crate::task::spawn;
 use enroute_filter::Filter;
 use enroute_protocol::Refusal;
 use enroute_session::{Client, ClientError, SessionChange, SessionEntry};
@@ -213,7 +214,7 @@ impl Connection {
             };
             match self.service.take_legacy(&self.owner, &subscription.pattern) {
                 Some(name) if self.is_clean_start || subscription.qos() == QoS::AtMostOnce => {
-                    drop(tokio::spawn(async move { client.delete_durable(&name).await }));
+                    spawn(async move { _ = client.delete_durable(&name).await });
                 }
                 name => change.adopt.extend(name.map(Arc::from)),
             }

@@ -21,7 +21,7 @@ use crate::security::expiry;
 use crate::security::invitation::Invitation;
 use bytes::BytesMut;
 use enroute_broker::ClientId;
-use enroute_session::{ClientStatus, IdleTimeout, Keepalive, SlowSubscriber};
+use enroute_session::{Client, ClientError, ClientStatus, IdleTimeout, Keepalive, Options, SlowSubscriber};
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{
     CLIENT_VERSIONS, ClientFrame, ClientHello, Goodbye, HelloRefused, RefusalCode, ReplicaHello, ServerFrame,
@@ -83,17 +83,23 @@ impl ClientEntry {
     }
 }
 
-/// Serves a client in the same process.
-pub(crate) fn serve<S: AsyncRead + AsyncWrite + Unpin>(
+/// Starts a session in the same process, through a pipe that buffers this many bytes in each direction.
+pub(crate) async fn connect(
     context: Shared,
     principal: Principal,
-    stream: S,
-) -> impl Future<Output = ()> {
-    serve_over(context, principal, stream, None)
+    pipe_bytes: usize,
+    options: Options,
+) -> Result<Client, ClientError> {
+    let connect = move || {
+        let (near, far) = tokio::io::duplex(pipe_bytes);
+        context.spawn(serve(context.clone(), principal.clone(), far, None));
+        std::future::ready(Ok(near))
+    };
+    Client::start(connect, options).await
 }
 
 /// Serves one client, from the handshake until its stream closes.
-pub(crate) async fn serve_over<S: AsyncRead + AsyncWrite + Unpin>(
+pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     context: Shared,
     mut principal: Principal,
     stream: S,

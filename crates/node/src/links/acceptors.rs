@@ -68,7 +68,7 @@ impl Acceptors {
         accept(context, self.clients, move |context, peer, mut stream| {
             let principal = Principal::Peer(peer.to_string(), None);
             let (meter, pinger) = (ConnectionMeter::of(&mut stream), Pinger::new(streams.clone(), peer));
-            Some(clients::serve_over(context, principal, stream.compat(), Some(ClientConnection { meter, pinger })))
+            Some(clients::serve(context, principal, stream.compat(), Some(ClientConnection { meter, pinger })))
         });
     }
 }

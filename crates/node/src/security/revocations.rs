@@ -162,14 +162,8 @@ struct RevocationClient<'a> {
 
 impl RevocationClient<'_> {
     async fn run(context: &Shared, file_writer: Option<&FileWriter>) -> Result<(), ClientError> {
-        let serving = context.clone();
-        let connect = move || {
-            let (near, far) = tokio::io::duplex(PIPE_BYTES);
-            serving.spawn(clients::serve(serving.clone(), Principal::Own, far));
-            std::future::ready(Ok(near))
-        };
         let options = Options { software: "follows revocations".into(), ..Options::default() };
-        let client = Client::start(connect, options).await?;
+        let client = clients::connect(context.clone(), Principal::Own, PIPE_BYTES, options).await?;
         let follower = RevocationClient { context, file_writer, client, advertised: OnceCell::new() };
         tokio::try_join!(follower.subscribe(), follower.receive(), follower.poll_hourly(), follower.serve_links())?;
         Ok(())

@@ -3,8 +3,9 @@
 use super::request::Request;
 use enroute_filter::Filter;
 use enroute_protocol::{Attachment, BrokerId, Command, CommandExt, ConsumerLimits, DurableCommand, Reply};
+use enroute_tables::SortedMap;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// The latest requested state of each subscription and advertisement, by name.
@@ -13,12 +14,12 @@ pub(crate) struct ActiveSubscriptions(Mutex<Entries>);
 
 #[derive(Default)]
 struct Entries {
-    advertisements: BTreeMap<Arc<str>, Filter>,
-    subscriptions: BTreeMap<Arc<str>, Filter>,
+    advertisements: SortedMap<Arc<str>, Filter>,
+    subscriptions: SortedMap<Arc<str>, Filter>,
     /// Consumers of durable subscriptions, and members of groups.
-    shared: BTreeMap<Arc<str>, ConsumerEntry>,
+    shared: SortedMap<Arc<str>, ConsumerEntry>,
     /// The effective filters of the subscriptions that the access rules have narrowed.
-    narrowed: BTreeMap<Arc<str>, Filter>,
+    narrowed: SortedMap<Arc<str>, Filter>,
     /// The session's producer id.
     publisher: Option<Arc<str>>,
 }

@@ -101,7 +101,7 @@ where
                 }
                 result => return result,
             }
-            tokio::time::sleep(wait.mul_f64(rand::random::<f64>())).await; // sleep: before trying again
+            tokio::time::sleep(random_part(wait)).await; // sleep: before trying again
             wait *= 2;
             again = true;
         }
@@ -124,4 +124,9 @@ fn combine_errors(mut errors: Vec<ClientError>) -> ClientError {
         }
     }
     ClientError::Unreachable { address: addresses.join(" or "), reason: reasons.join("; ") }
+}
+
+/// Returns a random part of a delay. The function is not generic, so that callers do not compile the generator again.
+fn random_part(wait: Duration) -> Duration {
+    wait.mul_f64(rand::random())
 }

@@ -6,7 +6,8 @@
 
 use crate::interest::SnapshotKey;
 use crate::{AnnouncedFilter, Digest, InterestPart};
-use std::collections::{BTreeSet, VecDeque};
+use enroute_tables::SortedSet;
+use std::collections::VecDeque;
 
 /// The number of unacknowledged steps at which further changes are queued.
 pub(crate) const STEP_WINDOW: usize = 8;
@@ -39,9 +40,9 @@ pub(crate) struct InterestSender {
 #[derive(Debug, Default)]
 struct Pending {
     /// The queued additions.
-    added: BTreeSet<AnnouncedFilter>,
+    added: SortedSet<AnnouncedFilter>,
     /// The queued removals. They are sent after all additions, so that no event is missed in between.
-    removed: BTreeSet<AnnouncedFilter>,
+    removed: SortedSet<AnnouncedFilter>,
     /// The version of the oldest queued change.
     oldest_queued_version: u64,
     /// The mark of each unacknowledged step, and the version of its oldest change.
@@ -227,7 +228,7 @@ impl InterestSender {
 }
 
 /// Removes filters until the budget is spent. The last one may exceed it.
-fn take_within(all: &mut BTreeSet<AnnouncedFilter>, budget: &mut usize) -> Vec<AnnouncedFilter> {
+fn take_within(all: &mut SortedSet<AnnouncedFilter>, budget: &mut usize) -> Vec<AnnouncedFilter> {
     let mut some = Vec::new();
     while *budget > 0
         && let Some(filter) = all.pop_first()

@@ -17,7 +17,7 @@ use crate::interest::Network;
 use crate::streams::Streams;
 use crate::{BrokerId, ClientId, EventId, Output, Position, RequestId, Time};
 use enroute_filter::{Event, Filter};
-use std::collections::{BTreeMap, BTreeSet};
+use enroute_tables::{SortedMap, SortedSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(super) const RESUME_DELAY: Duration = Duration::from_secs(5);
 /// The backfills that run.
 #[derive(Debug, Default)]
 pub(super) struct Backfills {
-    running: BTreeMap<ClientId, Backfill>,
+    running: SortedMap<ClientId, Backfill>,
     /// The number of backfills started. Their client ids count down from the highest, which no driver reaches.
     started: u64,
 }
@@ -42,7 +42,7 @@ struct Backfill {
     unacknowledged: Option<Position>,
     requested: Option<Requested>,
     /// The sources that the replay has reported as unreachable.
-    unreachable: BTreeSet<BrokerId>,
+    unreachable: SortedSet<BrokerId>,
     /// Whether one of those sources has answered since.
     has_source_returned: bool,
     /// Whether the replay has caught up with all other sources.
@@ -56,7 +56,7 @@ struct Backfill {
 struct Requested {
     at: Time,
     /// The positions that the sources are known to have reached by then.
-    positions: BTreeMap<BrokerId, Position>,
+    positions: SortedMap<BrokerId, Position>,
 }
 
 impl Backfill {
@@ -141,7 +141,7 @@ impl Streams {
             name: name.clone(),
             unacknowledged: None,
             requested,
-            unreachable: BTreeSet::new(),
+            unreachable: SortedSet::new(),
             has_source_returned: false,
             is_caught_up: false,
             needs_path: false,

@@ -10,7 +10,8 @@ use super::ledger::MAX_PENDING_GAPS;
 use crate::common::Window;
 use crate::{ClientId, EventId, Gap, Portion, Position, Time};
 use enroute_filter::Event;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use enroute_tables::{SortedMap, SortedSet};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -43,12 +44,12 @@ pub(super) struct ConsumerSet {
     pub(super) is_handover_due: bool,
     /// The gaps in the log that have been reported, until a later event is acknowledged. New members get them too.
     pub(super) gaps: Vec<(Position, Gap)>,
-    open: BTreeMap<Position, OpenEvent>,
+    open: SortedMap<Position, OpenEvent>,
     cached_bytes: usize,
     /// Ready events that any member may get.
-    ready: BTreeSet<Position>,
+    ready: SortedSet<Position>,
     /// The open events of each key, by the key's hash.
-    keys: BTreeMap<u64, VecDeque<Position>>,
+    keys: SortedMap<u64, VecDeque<Position>>,
     ack_rate: AckRate,
     /// Dead letters in this incarnation.
     pub(super) given_up: u64,
@@ -60,9 +61,9 @@ struct Member {
     portion: Portion,
     window: Window,
     /// Ready events whose keys belong to this member.
-    ready: BTreeSet<Position>,
+    ready: SortedSet<Position>,
     /// Events that timed out here since the member stalled. They still occupy its capacity.
-    overdue: BTreeSet<Position>,
+    overdue: SortedSet<Position>,
     /// The time when it last finished an event, or got one while it had none.
     since: Time,
     /// The next check of its ack timeout.
@@ -174,8 +175,8 @@ impl ConsumerSet {
             client,
             portion,
             window: Window::default(),
-            ready: BTreeSet::new(),
-            overdue: BTreeSet::new(),
+            ready: SortedSet::new(),
+            overdue: SortedSet::new(),
             since: now,
             next_check: now,
             is_stalled: false,
@@ -202,8 +203,8 @@ impl ConsumerSet {
     pub(super) fn remove(&mut self, client: ClientId, crashed: bool) {
         let Some(place) = self.members.iter().position(|member| member.client == client) else { return };
         self.requeue(place, crashed.then_some("its consumer disconnected"));
-        let mut member = self.members.remove(place);
-        self.ready.append(&mut member.ready);
+        let member = self.members.remove(place);
+        self.ready.extend(member.ready);
         self.assign_keys();
         self.is_live &= !self.members.is_empty();
         if self.members.is_empty() {
@@ -250,7 +251,7 @@ impl ConsumerSet {
         }
         let mut ready = std::mem::take(&mut self.ready);
         for member in &mut self.members {
-            ready.append(&mut member.ready);
+            ready.extend(std::mem::take(&mut member.ready));
         }
         for at in ready {
             self.make_ready(at);
@@ -275,7 +276,7 @@ impl ConsumerSet {
     /// The oldest ready event that a member has room for, and the member with the least to do.
     pub(super) fn next_delivery(&self) -> Option<(Position, ClientId)> {
         let offer = |member: &Member| {
-            let first = |ready: &BTreeSet<Position>| ready.iter().copied().find(|at| !member.overdue.contains(at));
+            let first = |ready: &SortedSet<Position>| ready.iter().copied().find(|at| !member.overdue.contains(at));
             let at = first(&self.ready).into_iter().chain(first(&member.ready)).min()?;
             Some((at, member.window.len(), member.client))
         };

@@ -11,8 +11,9 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
 use crate::{ClientId, KeyedEvent, Position, Refusal, RejectionKind, ReplyExt, RequestId, Time};
+use enroute_tables::SortedMap;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -39,7 +40,7 @@ pub(super) struct KeyTable {
     /// The keys with the positions of their events, oldest first.
     entries: VecDeque<(KeyRecord, Position)>,
     /// The position of each key's event, by which its entry is found.
-    positions: BTreeMap<KeyHash, Position>,
+    positions: SortedMap<KeyHash, Position>,
 }
 
 impl KeyTable {

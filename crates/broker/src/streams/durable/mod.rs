@@ -54,6 +54,7 @@ use backfill::Backfills;
 use consumer::ConsumerSet;
 use counting::Counting;
 use enroute_filter::{Event, Filter};
+use enroute_tables::{SortedMap, SortedSet};
 use homes::Homes;
 use ledger::Ledger;
 use lookup::Lookups;
@@ -61,7 +62,7 @@ use producers::acknowledge_duplicate;
 use redelivery::ScheduledTask;
 use retention::Retention;
 use scan::Scan;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -89,26 +90,26 @@ pub(crate) struct Storage {
     /// The total size of the events in those entries.
     unstored_bytes: usize,
     /// The pending reads, by number.
-    reads: BTreeMap<u64, ReadPurpose>,
+    reads: SortedMap<u64, ReadPurpose>,
     last_read: u64,
     /// Whether this incarnation has appended an entry.
     has_begun: bool,
     /// Whether there are durable subscriptions from earlier incarnations.
     has_old_subscriptions: bool,
     /// The creation times of the subscriptions that this incarnation has created.
-    created: BTreeMap<Arc<str>, Time>,
+    created: SortedMap<Arc<str>, Time>,
     subscriptions: FilterIndex<Arc<str>>,
     /// The consumers of each durable subscription.
-    consumers: BTreeMap<Arc<str>, ConsumerSet>,
+    consumers: SortedMap<Arc<str>, ConsumerSet>,
     /// The scheduled tasks, each with its time and subscription.
-    due: BTreeSet<(Time, Arc<str>, ScheduledTask)>,
+    due: SortedSet<(Time, Arc<str>, ScheduledTask)>,
     /// Whether this incarnation has published a dead letter.
     has_dead_letters: bool,
     /// The events of each origin that were dropped for lack of room, and whose gap is not stored yet.
-    dropped: BTreeMap<BrokerId, Gap>,
+    dropped: SortedMap<BrokerId, Gap>,
     lookups: Lookups,
     /// Sources that are recorded when the log has begun.
-    unrecorded_sources: BTreeSet<BrokerId>,
+    unrecorded_sources: SortedSet<BrokerId>,
     homes: Homes,
     counting: Counting,
     retention: Retention,
@@ -116,9 +117,9 @@ pub(crate) struct Storage {
     sessions: sessions::SessionIndex,
     retained: retained::RetainedState,
     /// The client that currently holds each producer id.
-    producers: BTreeMap<Arc<str>, ClientId>,
+    producers: SortedMap<Arc<str>, ClientId>,
     /// The producer id and subscriptions of each client that uses the log.
-    clients: BTreeMap<ClientId, ClientState>,
+    clients: SortedMap<ClientId, ClientState>,
 }
 
 impl Storage {
@@ -134,7 +135,7 @@ struct ClientState {
     producer_id: Option<Arc<str>>,
     allows_sequence_gaps: bool,
     /// The durable subscriptions that it consumes, or consumed until another client took over.
-    consumes: BTreeSet<Arc<str>>,
+    consumes: SortedSet<Arc<str>>,
 }
 
 /// The action that follows when an entry is stored.

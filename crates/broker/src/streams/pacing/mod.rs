@@ -15,7 +15,8 @@ use crate::envelope::reserved::is_from_pacing_release;
 use crate::envelope::{Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
-use std::collections::{BTreeMap, VecDeque};
+use enroute_tables::SortedMap;
+use std::collections::VecDeque;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 use window::SendWindow;
@@ -53,10 +54,10 @@ pub(super) struct Outgoing {
 pub(super) struct Outbox {
     window: SendWindow,
     /// The waiting messages, each with the time since which it waits. No queue is empty.
-    queues: BTreeMap<Flow, VecDeque<(Outgoing, Time)>>,
+    queues: SortedMap<Flow, VecDeque<(Outgoing, Time)>>,
     last_served: Option<Flow>,
     /// The responses that continue when they get credit or their queues have drained.
-    pub(super) paused: BTreeMap<Flow, Response>,
+    pub(super) paused: SortedMap<Flow, Response>,
 }
 
 impl Outbox {
@@ -113,7 +114,7 @@ struct Peer {
 /// The outboxes of this broker.
 #[derive(Debug, Default)]
 pub(super) struct Pacer {
-    peers: BTreeMap<BrokerId, Peer>,
+    peers: SortedMap<BrokerId, Peer>,
     last_probe: u64,
 }
 

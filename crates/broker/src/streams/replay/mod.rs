@@ -24,8 +24,8 @@ use crate::interest::{Network, Requester};
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, OutputExt, Position, RequestId, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
+use enroute_tables::{SortedMap, SortedSet};
 use read_ahead::ReadAhead;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,11 +39,11 @@ pub(super) type Key = (ClientId, Arc<str>);
 #[derive(Debug, Default)]
 pub(crate) struct Replays {
     pub(super) index: FilterIndex<Key>,
-    pub(super) replays: BTreeMap<Key, Replay>,
+    pub(super) replays: SortedMap<Key, Replay>,
     /// The replays to check when [`Timer::CheckReplays`] fires.
-    waiting: BTreeSet<Key>,
+    waiting: SortedSet<Key>,
     /// The pending fetches, by number.
-    fetches: BTreeMap<u64, (Key, BrokerId)>,
+    fetches: SortedMap<u64, (Key, BrokerId)>,
     last_fetch: u64,
     /// The messages of feeds and relays that go to their outboxes at the end of the current input.
     pub(super) unsent: Vec<Outgoing>,
@@ -88,7 +88,7 @@ pub(super) struct Replay {
     /// The number of its question to the leaves on [standby](super::standby), or 0 for a feed.
     question: u64,
     /// The progress of delivery for each source.
-    sources: BTreeMap<BrokerId, Progress>,
+    sources: SortedMap<BrokerId, Progress>,
     pub(super) window: Window,
     /// The number of messages delivered so far.
     delivered: u64,
@@ -263,7 +263,7 @@ impl Replays {
     pub(super) fn report_reliable_gap(&self, gap: Gap, latest: Time, cx: &mut Context) -> bool {
         let replays = self.replays.iter();
         let concerned = replays.filter(|(_, replay)| replay.target == Target::Client && replay.created <= latest);
-        let clients: BTreeSet<ClientId> = concerned.map(|((client, _), _)| *client).collect();
+        let clients: SortedSet<ClientId> = concerned.map(|((client, _), _)| *client).collect();
         cx.out.extend(clients.iter().map(|&client| Output::Gap { client, gap }));
         !clients.is_empty()
     }
@@ -364,7 +364,7 @@ impl Streams {
                 &mut net.cx,
             );
         }
-        let mut sources: BTreeMap<BrokerId, Progress> =
+        let mut sources: SortedMap<BrokerId, Progress> =
             self.durable_sources(&net.cx).map(|source| (source, Progress::after(Position::default()))).collect();
         sources.extend(after.into_iter().map(|(source, at)| (source, Progress::after(at))));
         // A leaf broker already has its own events.

@@ -10,7 +10,8 @@ use crate::envelope::Age;
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
 use enroute_filter::{Event, Filter};
-use std::collections::{BTreeMap, VecDeque};
+use enroute_tables::SortedMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ const MAX_BYTES: usize = 64 << 20;
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(in crate::streams) struct ReadAhead {
-    by_leaf: BTreeMap<BrokerId, Fetched>,
+    by_leaf: SortedMap<BrokerId, Fetched>,
     bytes: usize,
 }
 

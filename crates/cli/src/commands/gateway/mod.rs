@@ -34,11 +34,11 @@ const DEFAULT_MQTT: &str = "127.0.0.1:1883";
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Config {
-    gateway: GatewayConfig,
+    pub(crate) gateway: GatewayConfig,
 }
 
 impl Config {
-    /// Parses text that contains only this table.
+    /// Parses this table, and ignores the rest of the text.
     pub(crate) fn read(text: &str) -> Result<Config, String> {
         toml::from_str(text).map_err(|error| describe_without_values(&error, text))
     }

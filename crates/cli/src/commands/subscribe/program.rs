@@ -6,7 +6,7 @@ use crate::failure::{Context, Failure};
 use crate::output::{EventFormat, EventLine, tell};
 use crate::table::counted;
 use enroute_client::{EventId, Message, SharedSubscription};
-use std::collections::BTreeSet;
+use enroute_tables::SortedSet;
 use std::process::{ExitStatus, Output, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub(super) struct Handler {
     running: JoinSet<(Message, Outcome)>,
     has_succeeded: bool,
     /// The events whose last run failed. `None` for a service, which would collect them for ever.
-    failed: Option<BTreeSet<EventId>>,
+    failed: Option<SortedSet<EventId>>,
 }
 
 enum Outcome {
@@ -59,7 +59,7 @@ impl Handler {
             acks,
             running: JoinSet::new(),
             has_succeeded: false,
-            failed: is_batch.then(BTreeSet::new),
+            failed: is_batch.then(SortedSet::new),
         }
     }
 
@@ -135,7 +135,7 @@ impl Handler {
 
     /// Fails if the last run for some event has failed.
     pub(super) fn verdict(&self) -> Result<(), Failure> {
-        match self.failed.as_ref().map_or(0, BTreeSet::len) {
+        match self.failed.as_ref().map_or(0, SortedSet::len) {
             0 => Ok(()),
             events => {
                 Err(Failure::new(format!("the program failed for {}", counted(events as u64, "event", "events"))))

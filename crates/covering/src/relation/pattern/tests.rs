@@ -3,6 +3,7 @@ use crate::budget::COMPARISON_COST;
 use crate::domain::{mixed_tests, parsed, pattern_tests};
 use crate::relation::covers_with;
 use enroute_filter::Comparison;
+use std::collections::BTreeSet;
 
 /// Returns all strings of up to five characters, over two that the patterns mention, one lower and one higher.
 fn strings() -> Vec<String> {

@@ -23,6 +23,8 @@ use super::{header_text, json, output, publish};
 use crate::access::Caller;
 use crate::app::App;
 use crate::problem::Problem;
+use crate::task::spawn;
+use crate::token::random_bytes;
 use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
@@ -149,7 +151,7 @@ pub(crate) async fn create(
     let (client, permit) = app.consumer(&caller, header_text(&headers, USER_AGENT)).await?;
     let (source, subscribed) = definition.subscribe(&client, &caller, filter, &settings).await?;
 
-    let id = format!("{:032x}", rand::random::<u128>());
+    let id = format!("{:032x}", u128::from_le_bytes(random_bytes()));
     let (sender, calls) = mpsc::channel(1);
     let owner = caller.name().map(str::to_owned);
     app.consumers().0.lock().insert(
@@ -158,7 +160,7 @@ pub(crate) async fn create(
     );
     let body = serde_json::json!({ "id": id, "missing": output::missing([subscribed]), "warnings": warnings });
     let location = format!("/v1/consumers/{id}");
-    tokio::spawn(async move {
+    spawn(async move {
         task::run(Consumer::new(client, source, caller, settings), calls, permit, app.stopping()).await;
         app.consumers().0.lock().remove(&id);
     });

@@ -8,12 +8,12 @@ use axum::http::StatusCode;
 use enroute_filter::Event;
 use enroute_protocol::{EventId, Gap};
 use enroute_session::{Client, ClientError, Delivery};
+use enroute_tables::SortedMap;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, join_all};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
-use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,10 +78,10 @@ pub(super) struct Consumer {
     pub(super) caller: Caller,
     pub(super) settings: Settings,
     /// The events that have a number and are not settled.
-    unsettled: BTreeMap<u64, Received>,
+    unsettled: SortedMap<u64, Received>,
     last_number: u64,
     /// The requests that the client of a plain consumer has received and may still reply to.
-    open_requests: BTreeMap<u64, EventId>,
+    open_requests: SortedMap<u64, EventId>,
     /// Each gap with the last number before it. A client that has received a later number has seen the gap.
     gaps: Vec<(u64, Gap)>,
     /// The latest settlement that needed a confirmation.
@@ -90,7 +90,7 @@ pub(super) struct Consumer {
 
 impl Consumer {
     pub(super) fn new(client: Client, source: Source, caller: Caller, settings: Settings) -> Consumer {
-        let (unsettled, open_requests) = (BTreeMap::new(), BTreeMap::new());
+        let (unsettled, open_requests) = (SortedMap::new(), SortedMap::new());
         Consumer {
             client,
             source,
@@ -177,8 +177,8 @@ impl Consumer {
             }
         }
         if let Source::Durable(consumer) = &mut self.source {
-            let later = self.unsettled.split_off(&(acks.iter().max().unwrap_or(&0) + 1));
-            if let Some((_, last)) = std::mem::replace(&mut self.unsettled, later).pop_last() {
+            let upto = acks.iter().max().unwrap_or(&0);
+            if let Some((_, last)) = self.unsettled.extract_if(..=upto, |_, _| true).last() {
                 confirmations.push(consumer.ack_pipelined(last.delivery().id).boxed());
             }
         }
@@ -246,8 +246,7 @@ impl Consumer {
 
     /// Forgets the events of a plain subscription that the client has received, but keeps the ids of requests.
     fn forget_received(&mut self, after: u64) {
-        let later = self.unsettled.split_off(&(after + 1));
-        for (number, received) in std::mem::replace(&mut self.unsettled, later) {
+        for (number, received) in self.unsettled.extract_if(..=after, |_, _| true) {
             if received.delivery().is_request() {
                 self.open_requests.insert(number, received.delivery().id);
             }
@@ -275,8 +274,7 @@ impl Consumer {
             self.last_number += 1;
             self.unsettled.insert(self.last_number, received);
         }
-        let later = self.unsettled.split_off(&(upto + 1));
-        for received in std::mem::replace(&mut self.unsettled, later).into_values() {
+        for (_, received) in self.unsettled.extract_if(..=upto, |_, _| true) {
             if let Received::Shared(message) = received {
                 message.release();
             }

@@ -6,9 +6,9 @@ use crate::NodeError;
 use crate::config::units;
 use enroute_broker::{Bound, guard_arrays, guard_dead_letters, guard_tables, names_table};
 use enroute_filter::{Filter, LimitExceeded, Limits};
+use enroute_tables::SortedSet;
 use enroute_transport::parse_peer_id;
 use serde::{Deserialize, Deserializer, de::Error};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The name of the rule that is derived from a broker's invitation.
@@ -235,7 +235,7 @@ impl AccessRules {
 
 /// Checks the rules as a whole.
 fn check(rules: &[Arc<Rule>]) -> Result<(), String> {
-    let mut names = BTreeSet::new();
+    let mut names = SortedSet::new();
     let mut last = None;
     for rule in rules {
         let name = &rule.name;

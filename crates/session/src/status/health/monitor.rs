@@ -3,7 +3,8 @@
 use super::{Health, conditions, counted, list};
 use crate::{ClientStatus, DroppedEvents, NodeStatus};
 use enroute_protocol::{Counters, CountersExt, Problem, StatusExt};
-use std::collections::{BTreeMap, VecDeque};
+use enroute_tables::SortedMap;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// How long a loss keeps a broker degraded. It is long enough for an alert to fire and for a person to look.
@@ -126,7 +127,7 @@ struct Drops {
     total: u64,
     episode: Episode,
     /// The time of the last drop, by receiver.
-    receivers: BTreeMap<String, Duration>,
+    receivers: SortedMap<String, Duration>,
 }
 
 #[derive(Debug, Default)]
@@ -146,7 +147,7 @@ pub struct HealthMonitor {
     losses: [(u64, Episode); LOSS_COUNTERS.len()],
     clients: Drops,
     links: Drops,
-    link_failures: BTreeMap<String, LinkFailures>,
+    link_failures: SortedMap<String, LinkFailures>,
     identity_conflicts: Episode,
     /// Whether all losses come from one status, which does not say when they happened.
     is_snapshot: bool,
@@ -293,7 +294,7 @@ impl HealthMonitor {
 }
 
 /// Keeps a map within [`MAX_TRACKED`] entries.
-fn evict_oldest<T>(map: &mut BTreeMap<String, T>, time: impl Fn(&T) -> Duration) {
+fn evict_oldest<T>(map: &mut SortedMap<String, T>, time: impl Fn(&T) -> Duration) {
     if map.len() > MAX_TRACKED
         && let Some(oldest) = map.iter().min_by_key(|(_, value)| time(value)).map(|(name, _)| name.clone())
     {

@@ -3,8 +3,9 @@
 use super::directory::Directory;
 use crate::envelope::session::{Change, Place, SessionValue, Standing};
 use crate::{BrokerId, Position, Role, Time};
+use enroute_tables::SortedMap;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,9 +53,9 @@ pub(crate) enum Step {
 /// The sessions whose home is this broker, and its knowledge of the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SessionTable {
-    pub(super) sessions: BTreeMap<Arc<str>, Box<Session>>,
+    pub(super) sessions: SortedMap<Arc<str>, Box<Session>>,
     pub(super) directory: Directory,
-    pub(super) peers: BTreeMap<BrokerId, Role>,
+    pub(super) peers: SortedMap<BrokerId, Role>,
 }
 
 impl SessionTable {

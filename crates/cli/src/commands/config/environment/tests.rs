@@ -1,6 +1,6 @@
 use super::super::{Configuration, EXAMPLE, combine, parse};
 use super::*;
-use std::collections::BTreeSet;
+use enroute_tables::SortedSet;
 
 /// Parses `NAME=VALUE` pairs whose names lack the prefix.
 fn environment(variables: &[&str]) -> Environment {
@@ -41,7 +41,7 @@ fn as_variable(value: &Value) -> String {
 
 #[test]
 fn every_setting_has_a_variable() {
-    let paths: BTreeSet<String> =
+    let paths: SortedSet<String> =
         ["", "gateway.", "access.", "access_file.", "replicas.", "replica_listen.", "replica_http."]
             .into_iter()
             .flat_map(settings_of_parser)

@@ -8,15 +8,17 @@ mod listeners;
 mod options;
 mod source;
 
+use crate::commands::gateway;
 use crate::failure::Failure;
 use crate::output::{print, tell};
 use crate::table::printable;
 use enroute_filter::Limit;
-use enroute_gateway::{GatewayConfig, GatewayError};
+use enroute_gateway::GatewayError;
+use enroute_tables::SortedMap;
 use listeners::Listener;
 use options::{Scope, scope};
 use source::Directive;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::fmt::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -141,7 +143,7 @@ impl Import<'_> {
     fn sort(&mut self, directives: Vec<Directive>) -> Result<(Options, Vec<Options>), Failure> {
         // The first listener is the default one, and is current at the start of each file.
         let (mut global, mut listeners) = (Options::default(), vec![Options::default()]);
-        let (mut current, mut is_per_listener, mut has_security) = (BTreeMap::new(), false, false);
+        let (mut current, mut is_per_listener, mut has_security) = (SortedMap::new(), false, false);
         for directive in directives {
             let scope = scope(&directive.name);
             if directive.name == "per_listener_settings" {
@@ -232,9 +234,7 @@ impl Import<'_> {
     /// for the user who converts.
     fn check_files(&mut self, text: &str) -> Result<(), Failure> {
         let invalid = |reason: String| Failure::new("the converted configuration is invalid").showing(reason);
-        let mut table: toml::Table = toml::from_str(text).map_err(|error| invalid(error.to_string()))?;
-        let gateway = table.remove("gateway").unwrap_or(toml::Table::new().into());
-        let config: GatewayConfig = gateway.try_into().map_err(|error| invalid(error.to_string()))?;
+        let config = gateway::Config::read(text).map_err(invalid)?.gateway;
         match config.check_files() {
             Ok(warning) => self.notes.extend(warning),
             Err(error @ GatewayError::Certificate { .. }) => {
