@@ -36,3 +36,8 @@ fn a_seek_skips_nothing_if_only_another_subscription_has_its_target() {
 fn a_subscription_from_after_a_restart_has_no_redeliveries() {
     run_file("testdata", "new-subscription-after-restart.toml");
 }
+
+#[test]
+fn a_restored_subscription_may_count_redeliveries_after_a_seek() {
+    run_file("testdata", "seek-after-restore.toml");
+}

@@ -47,6 +47,7 @@ impl DurableOracle {
             shared: old.shared.map(|shared| shared.after_seek()),
             backfill: old.backfill,
             is_placed: true,
+            is_adopted: old.is_adopted,
             moved: moment,
             ..Subscription::new(&old.filter, old.client, old.is_on_leaf, Cutoff::default())
         };
