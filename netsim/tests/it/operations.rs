@@ -195,3 +195,8 @@ fn a_source_that_crashed_before_storing_its_only_event_equals_a_fresh_build() {
         ]"#;
     run_clean(text, 400_092);
 }
+
+#[test]
+fn a_restored_broker_with_a_slow_clock_does_not_reuse_event_ids() {
+    crate::run_file("testdata", "restore-twice-with-slow-clock.toml");
+}

@@ -15,6 +15,7 @@ use crate::clock::{latest_incarnation, unix_milliseconds};
 use libp2p::identity::Keypair;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 const KEY: &str = "identity.key";
@@ -26,6 +27,11 @@ const KEY_REMEDY: &str = "restore it from a backup, or delete it to start with a
 
 /// The highest incarnation that is accepted when the clock is not set. As a time, it is thousands of years away.
 const MAX_INCARNATION: u64 = 1 << 48;
+
+/// The distance from the last known incarnation to the next, if the clock is behind. A restored directory does not know
+/// the runs that followed its backup, and a random step makes it unlikely to repeat their event ids. A step of 1 is left
+/// to a running broker that hears of its own erased run.
+const INCARNATION_STEP: RangeInclusive<u64> = 2..=1_000;
 
 /// A size that no key or incarnation file reaches.
 const MAX_FILE_BYTES: u64 = 4096;
@@ -84,8 +90,8 @@ impl DataDir {
         replace(&self.path, KEY, &bytes)
     }
 
-    /// Chooses the incarnation of this run: the clock, or the next one after all that are known if that is greater.
-    /// `in_log` is the last incarnation in the log, or 0.
+    /// Chooses the incarnation of this run: the clock, or one above all that are known if the clock is not ahead of
+    /// them. `in_log` is the last incarnation in the log, or 0.
     ///
     /// Positions in the log must ascend, so a broker with a log stays above a run whose clock was ahead. One without a
     /// log returns to its clock, because brokers before 0.1.2 refuse an incarnation from the future.
@@ -102,7 +108,9 @@ impl DataDir {
                 0
             }
         };
-        let incarnation = unix_milliseconds().max(stored.max(in_log).saturating_add(1));
+        let (clock, known) = (unix_milliseconds(), stored.max(in_log));
+        let incarnation =
+            if clock > known { clock } else { known.saturating_add(rand::random_range(INCARNATION_STEP)) };
         if incarnation > latest {
             tracing::warn!(
                 incarnation,

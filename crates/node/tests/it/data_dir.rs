@@ -61,10 +61,14 @@ async fn start_with_incarnation_file(content: &str) -> (u64, String) {
 async fn incarnations_increase_and_a_bad_file_is_ignored() {
     let now = || std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
     let in_an_hour = now() + 3_600_000;
-    assert_eq!(
-        start_with_incarnation_file(&format!("{in_an_hour}\n")).await,
-        (in_an_hour + 1, format!("{}\n", in_an_hour + 1))
-    );
+    let mut chosen = Vec::new();
+    for _ in 0..5 {
+        let (incarnation, stored) = start_with_incarnation_file(&format!("{in_an_hour}\n")).await;
+        assert!((in_an_hour + 2..=in_an_hour + 1_000).contains(&incarnation), "{incarnation}");
+        assert_eq!(stored, format!("{incarnation}\n"));
+        chosen.push(incarnation);
+    }
+    assert!(chosen.iter().any(|other| *other != chosen[0]), "restores of one backup must differ: {chosen:?}");
     for useless in ["", "\0\0\0\0", "many", "-1", "9000000000000", &u64::MAX.to_string()] {
         let before = now();
         let (incarnation, stored) = start_with_incarnation_file(useless).await;

@@ -39,13 +39,14 @@ async fn a_log_from_a_clock_that_was_years_ahead_stays_usable_in_a_network() {
     let other = start(Node::builder().listen("/memory/0".parse().unwrap())).await;
     let builder = Node::builder().data_dir(&path).peer(other.addresses()[0].clone());
     let node = start(builder).await;
-    assert_eq!(node.status().await.unwrap().broker.incarnation, ahead + 1);
+    let incarnation = node.status().await.unwrap().broker.incarnation;
+    assert!((ahead + 2..=ahead + 1_000).contains(&incarnation), "{incarnation}");
     within("join", other.joined(1)).await.unwrap();
     within("join", node.joined(1)).await.unwrap();
     let subscriber = client(&other).await;
     within("subscribe", subscriber.subscribe("all", filter("n > 0"))).await.unwrap();
     store(&node, 1).await;
-    assert_eq!(within("delivery", subscriber.next()).await.unwrap().id.incarnation, ahead + 1);
+    assert_eq!(within("delivery", subscriber.next()).await.unwrap().id.incarnation, incarnation);
 }
 
 #[tokio::test]

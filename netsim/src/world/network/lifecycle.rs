@@ -64,8 +64,10 @@ impl World {
         broker.dials = 0;
         broker.dropped_copies = 0;
         self.oracle.down.remove(&broker.id);
-        broker.incarnation =
-            milliseconds.max(broker.incarnation.max(std::mem::take(&mut broker.reserved_incarnation)) + 1);
+        let known = broker.incarnation.max(std::mem::take(&mut broker.reserved_incarnation));
+        // A node whose clock is behind takes a random step, and a replica takes the next number.
+        let step = if broker.is_replicated { 1 } else { 2 + start_nonce % 999 };
+        broker.incarnation = if milliseconds > known { milliseconds } else { known + step };
         while !broker.used_incarnations.insert(broker.incarnation) {
             broker.incarnation += 1;
         }
