@@ -1,6 +1,6 @@
 //! Replicated brokers: three processes that act as one broker.
 //!
-//! Raft replicates the broker's log, and only the leader runs the broker's node. A *life* is one such run, and a
+//! Raft replicates the broker's log, and only the leader runs the broker's node. A *tenure* is one such run, and a
 //! failover is a restart on another machine. An acknowledged event is synced on two of the three machines.
 //!
 //! ```no_run
@@ -11,8 +11,8 @@
 //! let set = SetFile::read("/etc/enroute/orders.set".as_ref())?;
 //! let replica = Replica::start(ReplicaConfig::new(set, "/var/lib/enroute")).await?;
 //! loop {
-//!     let mut life = replica.next_life().await?;
-//!     if let Some(node) = life.start(Node::builder()).await? {
+//!     let mut tenure = replica.next_tenure().await?;
+//!     if let Some(node) = tenure.start(Node::builder()).await? {
 //!         node.stopped().await;
 //!     }
 //! }
@@ -25,7 +25,7 @@
 //! | `machine` | the state machine, which is the broker's ordinary log, and the leader's proposals |
 //! | `net` | the connections between replicas |
 //! | `relay` | passes the connections of clients and brokers to the leader |
-//! | `set` | formation, membership, lives and status |
+//! | `set` | formation, membership, tenures and status |
 //!
 //! # Rules
 //!
@@ -34,8 +34,8 @@
 //! 1. `sync`: A replica syncs votes and entries before it confirms them.
 //! 2. `sequence`: A batch takes effect only if it has the next number. Raft refuses proposals while the leader's lease
 //!    has lapsed and accepts later ones, which would otherwise leave a hole.
-//! 3. `clock`: A life's incarnation is the median of three clocks or the earlier of two, unless the last one is later.
-//! 4. `life`: A batch takes effect only if it belongs to the current life, so a deposed leader gets no receipt.
+//! 3. `clock`: A tenure's incarnation is the median of three clocks or the earlier of two, unless the last is later.
+//! 4. `tenure`: A batch takes effect only if it belongs to the current tenure, so a deposed leader gets no receipt.
 //! 5. `halt`: A leader halts its node when it sees a later term, or when no majority has confirmed it for 2 s. Safety
 //!    does not depend on this rule, which only sends the clients elsewhere.
 //! 6. `hand-over`: A leader that shuts down transfers its leadership to a replica that has caught up.
@@ -45,7 +45,7 @@
 //! 10. `converted`: If the set continues a broker, its founder is the replica that holds that broker's log.
 //! 11. `founder-snapshot`: The founder takes a snapshot and purges its Raft log before it adds learners, because a
 //!     converted log reaches them only in a snapshot.
-//! 12. `three-voters`: The first life begins when the set has three voters.
+//! 12. `three-voters`: The first tenure begins when the set has three voters.
 //! 13. `abandoned`: If the founder loses its data before that, the others discard theirs, and formation starts again.
 //! 14. `learner`: A replica with a new id joins as a learner, and replaces the voter at its address once it catches up.
 //! 15. `scrub`: A replica verifies all its files at each start and then daily, and is not ready before the first pass.
@@ -66,6 +66,6 @@ mod types;
 
 pub use error::Error;
 pub use relay::{Bytestream, GatewayPort, Incoming, Relay, RelayLink, Serving};
-pub use set::{DEFAULT_PORT, Life, Replica, ReplicaConfig, SetFile, move_replica, query_status};
+pub use set::{DEFAULT_PORT, Replica, ReplicaConfig, SetFile, Tenure, move_replica, query_status};
 pub use store::{Detached, backup, detach, is_replica};
 pub use types::ReplicaId;

@@ -7,8 +7,8 @@
 //! | header, 33 bytes | |
 //! | --- | --- |
 //! | 0 | format, 1 byte: 1 |
-//! | 1 | life: the index of the Raft entry that began it |
-//! | 9 | number of the batch within its life, from 1 |
+//! | 1 | tenure: the index of the Raft entry that began it |
+//! | 9 | number of the batch within its tenure, from 1 |
 //! | 17 | clock, since 1970 |
 //! | 25 | running time |
 //!
@@ -39,7 +39,7 @@ const FILE: u8 = 5;
 /// The payload of a Raft entry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Command {
-    /// Begins a life, and ends the previous one. `clock` is in milliseconds since 1970.
+    /// Begins a tenure, and ends the previous one. `clock` is in milliseconds since 1970.
     Begin {
         clock: u64,
     },
@@ -67,19 +67,19 @@ impl fmt::Display for Command {
 pub(crate) enum Outcome {
     /// The entry belongs to Raft itself.
     Internal,
-    /// The entry has begun this life.
-    Begun { life: u64 },
-    /// The batch's life is the current one, and its batches are applied up to this number. If that is below the batch's
-    /// own number, an earlier batch is missing and this one was ignored.
+    /// The entry has begun this tenure.
+    Begun { tenure: u64 },
+    /// The batch's tenure is the current one, and its batches are applied up to this number. If that is below the
+    /// batch's own number, an earlier batch is missing and this one was ignored.
     AppliedUpto(u64),
-    /// A later life has begun, so the batch was ignored.
+    /// A later tenure has begun, so the batch was ignored.
     Superseded,
 }
 
-/// The place of a batch in its life, and its leader's times.
+/// The place of a batch in its tenure, and its leader's times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
-    pub(super) life: u64,
+    pub(super) tenure: u64,
     pub(super) number: u64,
     pub(super) clock: u64,
     pub(super) running: Duration,
@@ -125,7 +125,7 @@ impl Batch {
 
 impl fmt::Debug for Batch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "batch {} of life {}, {} bytes", self.header.number, self.header.life, self.encoded.len())
+        write!(f, "batch {} of tenure {}, {} bytes", self.header.number, self.header.tenure, self.encoded.len())
     }
 }
 
@@ -200,7 +200,7 @@ impl BatchBuilder {
     pub(super) fn finish(&mut self, header: Header) -> Batch {
         let mut encoded = Vec::with_capacity(HEADER_BYTES + self.records.len());
         encoded.put_u8(ENTRY_FORMAT as u8);
-        for number in [header.life, header.number, header.clock, header.running.as_millis() as u64] {
+        for number in [header.tenure, header.number, header.clock, header.running.as_millis() as u64] {
             encoded.put_u64_le(number);
         }
         encoded.extend_from_slice(&self.records);
@@ -236,8 +236,8 @@ fn take_bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 fn take_header(rest: &mut &[u8]) -> Option<Header> {
-    let (life, number, clock) = (take_number(rest)?, take_number(rest)?, take_number(rest)?);
-    Some(Header { life, number, clock, running: Duration::from_millis(take_number(rest)?) })
+    let (tenure, number, clock) = (take_number(rest)?, take_number(rest)?, take_number(rest)?);
+    Some(Header { tenure, number, clock, running: Duration::from_millis(take_number(rest)?) })
 }
 
 fn take_record<'a>(rest: &mut &'a [u8]) -> Option<Record<'a>> {
@@ -258,7 +258,7 @@ fn take_record<'a>(rest: &mut &'a [u8]) -> Option<Record<'a>> {
 mod tests {
     use super::*;
 
-    const HEADER: Header = Header { life: 2, number: 3, clock: 4, running: Duration::from_millis(5) };
+    const HEADER: Header = Header { tenure: 2, number: 3, clock: 4, running: Duration::from_millis(5) };
     const AT: Position = Position { life: 6, number: 7 };
     const RECORDS: [Record<'static>; 5] = [
         Record::Append { at: AT, entry: b"e" },

@@ -36,7 +36,7 @@ pub(super) struct EventLog {
     store: StateFiles,
     pub(super) log: Log,
     pub(super) times: Times,
-    /// The highest incarnation that any life has used or may use.
+    /// The highest incarnation that any tenure has used or may use.
     pub(super) incarnation: u64,
     pub(super) files: BTreeMap<String, Bytes>,
     /// The position up to which retention may delete.
@@ -102,7 +102,7 @@ impl EventLog {
                         self.log.append(at, entry)?;
                         self.appended = at;
                     }
-                    // The first entry of a life records the downtime, and so does a checkpoint.
+                    // The first entry of a tenure records the downtime, and so does a checkpoint.
                     self.times.downtime = Duration::ZERO;
                 }
                 Record::Checkpoint { after, segment_bytes, content } => {
@@ -183,14 +183,14 @@ impl EventLog {
         self.store.save_snapshot(&self.log, sequencer.meta.clone(), contents)
     }
 
-    /// Encodes [`STATE_FORMAT`] and seven little-endian numbers of 8 bytes: the life plus 1 (or 0), the number of its
+    /// Encodes [`STATE_FORMAT`] and seven little-endian numbers of 8 bytes: the tenure plus 1 (or 0), the number of its
     /// last batch, the clock, the running time, the downtime and the released position. Times are milliseconds.
-    fn encode_state(&self, Progress { life, number }: Progress) -> Bytes {
+    fn encode_state(&self, Progress { tenure, number }: Progress) -> Bytes {
         let Times { clock, running, downtime } = self.times;
         let (running, downtime) = (running.as_millis() as u64, downtime.as_millis() as u64);
-        let life = life.map_or(0, |life| life + 1);
+        let tenure = tenure.map_or(0, |tenure| tenure + 1);
         let mut state = vec![STATE_FORMAT];
-        for number in [life, number, clock, running, downtime, self.released.life, self.released.number] {
+        for number in [tenure, number, clock, running, downtime, self.released.life, self.released.number] {
             state.put_u64_le(number);
         }
         state.into()
@@ -207,7 +207,7 @@ impl EventLog {
 fn decode_state(mut state: &[u8]) -> Option<(Progress, Times, Position)> {
     state.try_get_u8().ok().filter(|format| *format == STATE_FORMAT)?;
     let mut next = || state.try_get_u64_le().ok();
-    let progress = Progress { life: next()?.checked_sub(1), number: next()? };
+    let progress = Progress { tenure: next()?.checked_sub(1), number: next()? };
     let times =
         Times { clock: next()?, running: Duration::from_millis(next()?), downtime: Duration::from_millis(next()?) };
     Some((progress, times, Position { life: next()?, number: next()? }))

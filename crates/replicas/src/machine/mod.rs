@@ -1,8 +1,8 @@
 //! The replicated state machine: the broker's ordinary log, which receives only committed entries.
 //!
-//! A *life* is one run of the broker's node on a leader. It starts with the entry [`Command::Begin`], and the node's
-//! requests follow in numbered batches. A batch takes effect only if it has the current life and the next number. So a
-//! deposed leader stores nothing, and a refused or repeated proposal leaves neither a hole nor a duplicate.
+//! A *tenure* is one run of the broker's node on a leader. It starts with the entry [`Command::Begin`], and the node's
+//! requests follow in numbered batches. A batch takes effect only if it has the current tenure and the next number. So
+//! a deposed leader stores nothing, and a refused or repeated proposal leaves neither a hole nor a duplicate.
 //!
 //! ```text
 //! node --> proposer --> Raft --> sequencer --> worker --> event log
@@ -41,7 +41,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
-use worker::{Job, LifeStart, Worker};
+use worker::{Job, TenureStart, Worker};
 
 /// The most bytes of applied commands that wait for the worker. Beyond that, a slow disk delays the receipts.
 const MAX_QUEUED_BYTES: usize = 32 << 20;
@@ -75,9 +75,9 @@ impl Machine {
         Ok(Machine(Arc::new(Inner { store, sequencer, snapshot_lock, jobs, queued_bytes, snapshot_due, closing })))
     }
 
-    /// Whether any life has ever begun.
+    /// Whether any tenure has ever begun.
     pub(crate) fn has_begun(&self) -> bool {
-        self.0.sequencer.lock().progress.life.is_some()
+        self.0.sequencer.lock().progress.tenure.is_some()
     }
 
     /// Waits until Raft should build a snapshot: after a checkpoint, or after many entries without one.
@@ -91,11 +91,11 @@ impl Machine {
         self.0.jobs.closed().await;
     }
 
-    /// Begins a life, and returns the storage for its node. Returns `None` if this replica cannot lead now.
+    /// Begins a tenure, and returns the storage for its node. Returns `None` if this replica cannot lead now.
     ///
-    /// Cancelling `halt` ends the life and halts its node. The life cancels `halt` when it ends by itself: because a
-    /// later one has begun, the event log has failed, or the node has stopped.
-    pub(crate) async fn begin_life(
+    /// Cancelling `halt` ends the tenure and halts its node. The tenure cancels `halt` when it ends by itself: because
+    /// a later one has begun, the event log has failed, or the node has stopped.
+    pub(crate) async fn begin_tenure(
         &self,
         raft: &Raft<Types, Machine>,
         clock: u64,
@@ -106,26 +106,26 @@ impl Machine {
             let raft = raft.clone();
             Box::pin(async move { raft.client_write(command).await.ok().map(|response| response.data) })
         });
-        self.begin_life_with(propose, clock, halt).await
+        self.begin_tenure_with(propose, clock, halt).await
     }
 
-    async fn begin_life_with(
+    async fn begin_tenure_with(
         &self,
         propose: Propose,
         clock: u64,
         halt: CancellationToken,
     ) -> Option<ReplicatedStorage> {
-        let Outcome::Begun { life } = propose(Command::Begin { clock }).await? else { return None };
+        let Outcome::Begun { tenure } = propose(Command::Begin { clock }).await? else { return None };
         let ((reporter, reports), (started, start)) = (unbounded_channel(), oneshot::channel());
         {
             let sequencer = self.0.sequencer.lock();
-            if sequencer.progress.life != Some(life) {
+            if sequencer.progress.tenure != Some(tenure) {
                 return None;
             }
-            self.0.jobs.send(Job::Lead { life, reports: reporter, started }).ok()?;
+            self.0.jobs.send(Job::Lead { tenure, reports: reporter, started }).ok()?;
         }
-        let LifeStart { incarnation, clock, recovered, files } = start.await.ok()?;
-        let (base, stored) = (Header { life, number: 0, clock, running: recovered.ran }, recovered.stored);
+        let TenureStart { incarnation, clock, recovered, files } = start.await.ok()?;
+        let (base, stored) = (Header { tenure, number: 0, clock, running: recovered.ran }, recovered.stored);
         let (mut storage, node) = ReplicatedStorage::new(incarnation, recovered, halt.clone());
         (storage.files, storage.dir) = (files, self.0.store.dir());
         let channels = Channels { propose, node, jobs: self.0.jobs.clone(), reports };

@@ -50,13 +50,13 @@ pub(super) struct Channels {
     pub(super) propose: Propose,
     pub(super) node: NodePort,
     pub(super) jobs: UnboundedSender<Job>,
-    /// Closes when another life begins or the worker fails.
+    /// Closes when another tenure begins or the worker fails.
     pub(super) reports: UnboundedReceiver<Report>,
 }
 
 pub(super) struct Proposer {
     channels: Channels,
-    /// The number of the last batch, and the times at which the life began.
+    /// The number of the last batch, and the times at which the tenure began.
     base: Header,
     segment_bytes: u64,
     /// The records that are not in a batch yet, and the callers that wait for them.
@@ -79,7 +79,7 @@ pub(super) struct Proposer {
 }
 
 impl Proposer {
-    /// `base` has the life, its first times and the number 0. `stored` is the last position of earlier lives.
+    /// `base` has the tenure, its first times and the number 0. `stored` is the last position of earlier tenures.
     pub(super) fn new(channels: Channels, base: Header, stored: Position) -> Proposer {
         Proposer {
             channels,
@@ -101,7 +101,7 @@ impl Proposer {
         }
     }
 
-    /// Runs until the life is superseded, the worker has failed, or the node has stopped and all is applied.
+    /// Runs until the tenure is superseded, the worker has failed, or the node has stopped and all is applied.
     pub(super) async fn run(mut self) {
         let mut ticks = interval_at(Instant::now() + TICK_INTERVAL, TICK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -238,7 +238,7 @@ impl Proposer {
     fn fetch(&mut self, fetch: Fetch) {
         self.fetching += 1;
         // If the worker has ended, the next turn notices that its reports have too.
-        let _ = self.channels.jobs.send(Job::Fetch { life: self.base.life, fetch });
+        let _ = self.channels.jobs.send(Job::Fetch { tenure: self.base.tenure, fetch });
     }
 
     async fn on_report(&mut self, report: Report) {

@@ -4,11 +4,11 @@ use super::entry::{Command, Outcome};
 use crate::types::{Entry, SnapshotMeta, StoredMembership};
 use openraft::EntryPayload;
 
-/// The current life, and the number of its last applied batch.
+/// The current tenure, and the number of its last applied batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Progress {
-    /// The index of the Raft entry that began the life, or `None` before the first one.
-    pub(super) life: Option<u64>,
+    /// The index of the Raft entry that began the tenure, or `None` before the first one.
+    pub(super) tenure: Option<u64>,
     pub(super) number: u64,
 }
 
@@ -30,11 +30,11 @@ impl Sequencer {
                 (Outcome::Internal, None)
             }
             EntryPayload::Normal(begin @ Command::Begin { .. }) => {
-                let life = entry.log_id.index;
-                self.progress = Progress { life: Some(life), number: 0 };
-                (Outcome::Begun { life }, Some(begin))
+                let tenure = entry.log_id.index;
+                self.progress = Progress { tenure: Some(tenure), number: 0 };
+                (Outcome::Begun { tenure }, Some(begin))
             }
-            EntryPayload::Normal(Command::Batch(batch)) if Some(batch.header.life) != self.progress.life => {
+            EntryPayload::Normal(Command::Batch(batch)) if Some(batch.header.tenure) != self.progress.tenure => {
                 (Outcome::Superseded, None)
             }
             EntryPayload::Normal(Command::Batch(batch)) => {

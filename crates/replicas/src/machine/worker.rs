@@ -34,15 +34,15 @@ const OUT_OF_DESCRIPTORS: [i32; 2] = [23, 24];
 pub(super) enum Job {
     /// The permit stands for the command's memory.
     Apply(Command, OwnedSemaphorePermit),
-    /// Recovers the state for a life that has just begun, and sends it the reports from now on.
+    /// Recovers the state for a tenure that has just begun, and sends it the reports from now on.
     Lead {
-        life: u64,
+        tenure: u64,
         reports: UnboundedSender<Report>,
-        started: oneshot::Sender<LifeStart>,
+        started: oneshot::Sender<TenureStart>,
     },
     Limits(Limits),
     Fetch {
-        life: u64,
+        tenure: u64,
         fetch: Fetch,
     },
     Snapshot(Sequencer, oneshot::Sender<SnapshotFiles>),
@@ -51,8 +51,8 @@ pub(super) enum Job {
     Reader(oneshot::Sender<enroute_log::Reader>),
 }
 
-/// The state with which a life begins.
-pub(super) struct LifeStart {
+/// The state with which a tenure begins.
+pub(super) struct TenureStart {
     pub(super) incarnation: u64,
     pub(super) clock: u64,
     pub(super) recovered: Recovered,
@@ -74,9 +74,9 @@ pub(super) enum Report {
     RetentionDue(Due),
 }
 
-/// The life that this replica leads.
+/// The tenure that this replica leads.
 struct Leading {
-    life: u64,
+    tenure: u64,
     reports: UnboundedSender<Report>,
     /// `None` until the node has started.
     limits: Option<Limits>,
@@ -164,13 +164,13 @@ impl Worker {
     async fn handle(&mut self, job: Job) -> Result<(), Error> {
         match job {
             Job::Apply(command, _memory) => self.apply(&command).await?,
-            Job::Lead { life, reports, started } => {
+            Job::Lead { tenure, reports, started } => {
                 self.commit().await?;
                 let EventLog { incarnation, times, files, .. } = &self.events;
                 let (recovered, files) = (self.events.recover()?, files.clone());
-                let _ = started.send(LifeStart { incarnation: *incarnation, clock: times.clock, recovered, files });
+                let _ = started.send(TenureStart { incarnation: *incarnation, clock: times.clock, recovered, files });
                 self.leading =
-                    Some(Leading { life, reports, limits: None, has_asked_for_checkpoint: false, due: None });
+                    Some(Leading { tenure, reports, limits: None, has_asked_for_checkpoint: false, due: None });
             }
             Job::Limits(limits) => {
                 self.events.set_segment_bytes(limits.log_settings().segment_bytes);
@@ -178,10 +178,11 @@ impl Worker {
                     leading.limits = Some(limits);
                 }
             }
-            Job::Fetch { life, fetch } => {
+            Job::Fetch { tenure, fetch } => {
                 self.commit().await?;
-                // An earlier life must not take its successor's positions for proof that its own are stored.
-                let Some(Leading { reports, .. }) = self.leading.as_ref().filter(|leading| leading.life == life) else {
+                // An earlier tenure must not take its successor's positions for proof that its own are stored.
+                let Some(Leading { reports, .. }) = self.leading.as_ref().filter(|leading| leading.tenure == tenure)
+                else {
                     return Ok(());
                 };
                 let newest = from_log(self.events.log.newest());
@@ -214,7 +215,7 @@ impl Worker {
 
     async fn apply(&mut self, command: &Command) -> Result<(), Error> {
         if matches!(command, Command::Begin { .. }) {
-            // Closing the reports ends the previous life.
+            // Closing the reports ends the previous tenure.
             self.leading = None;
         }
         let released = self.events.released;

@@ -1,11 +1,11 @@
 //! The duties of a leader: it runs the broker, keeps three voters in the set, and hands over when it cannot go on.
 
 use super::file::REPLICAS;
-use super::life::Life;
 use super::participant::{MAJORITY_TIMEOUT, Participant, has_majority};
 use super::plan::{self, Situation, Step};
 use super::report::Leadership;
 use super::supervisor::TICK;
+use super::tenure::Tenure;
 use crate::ReplicaId;
 use crate::types::Types;
 use openraft::async_runtime::WatchReceiver;
@@ -28,11 +28,11 @@ pub(super) struct Leading<'a> {
     replica: &'a Participant<'a>,
     /// The number of committed entries at each tick of the last [`MAX_LAG`], oldest first.
     commits: Mutex<VecDeque<(Instant, u64)>>,
-    /// Halts the node of the latest life.
+    /// Halts the node of the latest tenure.
     halt: Mutex<CancellationToken>,
     /// The term in which this leader has changed a member's address. openraft keeps dialling the old one in that term.
     readdressed_in: Mutex<Option<u64>>,
-    /// Held during a transfer of leadership, in which no life begins.
+    /// Held during a transfer of leadership, in which no tenure begins.
     handover: tokio::sync::Mutex<()>,
 }
 
@@ -51,7 +51,7 @@ impl<'a> Leading<'a> {
     pub(super) async fn lead(&self) -> Infallible {
         tokio::select! {
             biased;
-            never = self.run_lives() => never,
+            never = self.run_tenures() => never,
             never = self.manage_members() => never,
             never = self.avoid_full_disk() => never,
         }
@@ -86,7 +86,7 @@ impl<'a> Leading<'a> {
         *self.readdressed_in.lock() == Some(metrics.current_term)
     }
 
-    async fn run_lives(&self) -> Infallible {
+    async fn run_tenures(&self) -> Infallible {
         let Participant { supervisor, machine, raft, .. } = self.replica;
         loop {
             self.wait_until(|metrics| has_majority(metrics) && self.may_begin(metrics)).await;
@@ -99,9 +99,9 @@ impl<'a> Leading<'a> {
             let live = async {
                 let released = released.clone().drop_guard();
                 let clock = plan::agreed_clock(self.replica.id(), (view.clock)(), &view.reports())?;
-                let storage = Some(machine.begin_life(raft, clock, halt.clone()).await?);
-                let life = Life { view: view.clone(), storage, halt: halt.clone(), _released: released };
-                supervisor.lives.send(Ok(life)).ok()?;
+                let storage = Some(machine.begin_tenure(raft, clock, halt.clone()).await?);
+                let tenure = Tenure { view: view.clone(), storage, halt: halt.clone(), _released: released };
+                supervisor.tenures.send(Ok(tenure)).ok()?;
                 std::future::pending::<Option<()>>().await
             };
             tokio::select! {

@@ -3,28 +3,28 @@
 //! | file | job |
 //! | --- | --- |
 //! | `file.rs` | the set file |
-//! | `replica.rs`, `life.rs`, `admin.rs` | the public handles, and the operator's commands |
+//! | `replica.rs`, `tenure.rs`, `admin.rs` | the public handles, and the operator's commands |
 //! | `supervisor.rs` | opens the directory, and sets it aside if it is damaged |
 //! | `participant.rs` | runs Raft under one id: formation, snapshots, scrubs, and this replica's report |
-//! | `leader.rs` | the leader's duties: lives, changes of membership, and the transfer of leadership |
+//! | `leader.rs` | the leader's duties: tenures, changes of membership, and the transfer of leadership |
 //! | `view.rs`, `report.rs` | what the replicas know about each other |
 //! | `plan.rs`, `status.rs` | decisions and status, as functions of that knowledge |
 
 mod admin;
 mod file;
 mod leader;
-mod life;
 mod participant;
 mod plan;
 mod replica;
 mod report;
 mod status;
 mod supervisor;
+mod tenure;
 #[cfg(test)]
 mod tests;
 mod view;
 
 pub use admin::{move_replica, query_status};
 pub use file::{DEFAULT_PORT, SetFile};
-pub use life::Life;
 pub use replica::{Replica, ReplicaConfig};
+pub use tenure::Tenure;

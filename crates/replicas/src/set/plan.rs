@@ -167,7 +167,7 @@ impl Situation<'_> {
     }
 }
 
-/// Returns the time at which a life begins: the median of three clocks, or the earlier of two. One clock alone is not
+/// Returns the time at which a tenure begins: the median of three clocks, or the earlier of two. One clock alone is not
 /// trusted, because incarnations never go back, and other brokers refuse one from the future.
 pub(super) fn agreed_clock(own: ReplicaId, own_clock: u64, reports: &Reports) -> Option<u64> {
     let age = |report: &Report| report.received.map_or(0, |received| received.elapsed().as_millis() as u64);

@@ -1,8 +1,8 @@
 //! The handle of a running replica.
 
 use super::file::{SetFile, split_address};
-use super::life::Life;
 use super::supervisor::Supervisor;
+use super::tenure::Tenure;
 use super::view::View;
 use crate::net::Endpoint;
 use crate::store::Disk;
@@ -46,8 +46,8 @@ impl ReplicaConfig {
 pub struct Replica {
     view: Arc<View>,
     started: Started,
-    /// The lives, and finally the error that has ended the replica.
-    lives: Mutex<mpsc::UnboundedReceiver<Result<Life, Error>>>,
+    /// The tenures, and finally the error that has ended the replica.
+    tenures: Mutex<mpsc::UnboundedReceiver<Result<Tenure, Error>>>,
     stop: CancellationToken,
     finished: CancellationToken,
 }
@@ -72,8 +72,8 @@ impl Replica {
         let view = Arc::new(View::new(config.set.clone(), Box::new(unix_milliseconds)));
         view.set_settings(&config.settings);
         let (stop, finished) = (CancellationToken::new(), CancellationToken::new());
-        let ((lives, received), (report_start, started)) = (mpsc::unbounded_channel(), oneshot::channel());
-        let run = run(config, view.clone(), lives.clone(), stop.clone(), report_start);
+        let ((tenures, received), (report_start, started)) = (mpsc::unbounded_channel(), oneshot::channel());
+        let run = run(config, view.clone(), tenures.clone(), stop.clone(), report_start);
         let finish_on_drop = finished.clone().drop_guard();
         let span = tracing::Span::current();
         let thread = move || {
@@ -86,7 +86,7 @@ impl Replica {
                 result
             });
             if let Err(error) = result {
-                let _ = lives.send(Err(error));
+                let _ = tenures.send(Err(error));
             }
         };
         thread::Builder::new().name("raft".to_owned()).spawn(thread).map_err(cannot_start)?;
@@ -95,19 +95,19 @@ impl Replica {
             return Err(received.recv().await.and_then(Result::err).unwrap_or_else(has_stopped));
         };
         stop_if_cancelled.disarm();
-        Ok(Replica { view, started, lives: Mutex::new(received), stop, finished })
+        Ok(Replica { view, started, tenures: Mutex::new(received), stop, finished })
     }
 
     /// Waits until this replica leads and may start the broker. Cancel safe.
     ///
     /// # Errors
     /// If the replica has failed or was shut down.
-    pub async fn next_life(&self) -> Result<Life, Error> {
-        let mut lives = self.lives.lock().await;
+    pub async fn next_tenure(&self) -> Result<Tenure, Error> {
+        let mut tenures = self.tenures.lock().await;
         loop {
-            let life = lives.recv().await.ok_or_else(has_stopped)??;
-            if !life.halt.is_cancelled() {
-                return Ok(life);
+            let tenure = tenures.recv().await.ok_or_else(has_stopped)??;
+            if !tenure.halt.is_cancelled() {
+                return Ok(tenure);
             }
         }
     }
@@ -161,7 +161,7 @@ impl fmt::Debug for Replica {
 async fn run(
     config: ReplicaConfig,
     view: Arc<View>,
-    lives: mpsc::UnboundedSender<Result<Life, Error>>,
+    tenures: mpsc::UnboundedSender<Result<Tenure, Error>>,
     stop: CancellationToken,
     started: oneshot::Sender<Started>,
 ) -> Result<(), Error> {
@@ -170,7 +170,7 @@ async fn run(
     let (endpoint, local_addr) = Endpoint::bind(bind, key).map_err(|error| {
         Error::Set(format!("cannot listen for replicas on {bind}: {error}; `--replica-listen` chooses the address"))
     })?;
-    let supervisor = Supervisor::new(view.clone(), endpoint, Disk::real(), config.data_dir, lives, stop).await?;
+    let supervisor = Supervisor::new(view.clone(), endpoint, Disk::real(), config.data_dir, tenures, stop).await?;
     let opened = match supervisor.open().await {
         Err(error) if !matches!(error, Error::Damaged { .. }) => return Err(error),
         opened => opened,
@@ -241,7 +241,7 @@ mod tests {
         assert!(start(first.local_addr()).await.unwrap_err().to_string().contains("cannot listen"));
         assert!(matches!(start(any_port).await, Err(Error::Node(_))));
         first.shutdown().await;
-        assert!(first.next_life().await.is_err());
+        assert!(first.next_tenure().await.is_err());
         assert!(matches!(start(any_port).await, Err(Error::Directory { .. })), "it belongs to another set");
     }
 }

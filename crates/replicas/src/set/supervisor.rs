@@ -1,8 +1,8 @@
 //! Runs a replica under one id after another, until it is shut down or fails.
 
-use super::life::Life;
 use super::participant::{End, Participant};
 use super::plan;
+use super::tenure::Tenure;
 use super::view::View;
 use crate::Error;
 use crate::machine::Machine;
@@ -24,7 +24,7 @@ pub(super) struct Supervisor {
     pub(super) server: Server,
     pub(super) disk: Disk,
     directory: Arc<Directory>,
-    pub(super) lives: mpsc::UnboundedSender<Result<Life, Error>>,
+    pub(super) tenures: mpsc::UnboundedSender<Result<Tenure, Error>>,
     pub(super) stop: CancellationToken,
 }
 
@@ -38,13 +38,13 @@ impl Supervisor {
         endpoint: Endpoint,
         disk: Disk,
         data_dir: PathBuf,
-        lives: mpsc::UnboundedSender<Result<Life, Error>>,
+        tenures: mpsc::UnboundedSender<Result<Tenure, Error>>,
         stop: CancellationToken,
     ) -> Result<Supervisor, Error> {
         let directory = Arc::new(Directory::lock(disk.clone(), &data_dir)?);
         let answering = view.clone();
         let server = Server::start(endpoint, move |request| std::future::ready(answering.answer(&request)).boxed());
-        Ok(Supervisor { view, server, disk, directory, lives, stop })
+        Ok(Supervisor { view, server, disk, directory, tenures, stop })
     }
 
     pub(super) async fn open(&self) -> Result<Opened, Error> {

@@ -50,7 +50,7 @@ impl Standby {
         gateway.reload(&config.gateway).map_err(|error| error.to_string())
     }
 
-    /// Starts the gateway for one life as the leader.
+    /// Starts the gateway for one tenure as the leader.
     pub(crate) async fn start(
         &self,
         node: &Arc<Node>,

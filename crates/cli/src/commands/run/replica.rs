@@ -10,7 +10,7 @@ use crate::output::tell;
 use crate::runtime::{Hangups, Interrupts};
 use enroute_gateway::ReplicaProbes;
 use enroute_node::{Invitation, Multiaddr, Node, Settings};
-use enroute_replicas::{Life, Relay, Replica, ReplicaConfig};
+use enroute_replicas::{Relay, Replica, ReplicaConfig, Tenure};
 use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -89,8 +89,8 @@ struct Process<'a> {
 
 impl Process<'_> {
     async fn serve(&mut self) -> Result<(), Failure> {
-        while let Some(life) = self.follow().await? {
-            if self.lead(life).await?.is_break() {
+        while let Some(tenure) = self.follow().await? {
+            if self.lead(tenure).await?.is_break() {
                 return Ok(());
             }
         }
@@ -99,7 +99,7 @@ impl Process<'_> {
     }
 
     /// Waits until this replica is the leader. Returns `None` if the process is asked to stop.
-    async fn follow(&mut self) -> Result<Option<Life>, Failure> {
+    async fn follow(&mut self) -> Result<Option<Tenure>, Failure> {
         loop {
             tokio::select! {
                 biased;
@@ -108,28 +108,28 @@ impl Process<'_> {
                     true => self.reloader.handle_hangup(|| self.reloader.reload_standby(&self.gateway)),
                     false => return Ok(None),
                 },
-                life = self.replica.next_life() => return life.map(Some).context("the replica has failed"),
+                tenure = self.replica.next_tenure() => return tenure.map(Some).context("the replica has failed"),
             }
         }
     }
 
-    /// Runs the broker until the life ends, or until the process has to stop.
-    async fn lead(&mut self, mut life: Life) -> Result<ControlFlow<()>, Failure> {
+    /// Runs the broker until the tenure ends, or until the process has to stop.
+    async fn lead(&mut self, mut tenure: Tenure) -> Result<ControlFlow<()>, Failure> {
         // `enroute access reload` reaches only the leader. Without this, a failover would bring back revoked rights.
         let reloaded = self.reloader.reload_standby(&self.gateway);
         let Configuration { node, settings, tables, .. } = self.configuration;
         let builder = self.reloader.install(Node::builder().config(node.clone()).settings(settings.clone()));
         let builder = self.relay.prepare(builder).await;
-        let Some(node) = life.start(builder).await.context("cannot start the broker")? else {
+        let Some(node) = tenure.start(builder).await.context("cannot start the broker")? else {
             return Ok(ControlFlow::Continue(()));
         };
         let replica = Arc::clone(self.replica);
         node.report_replicas(move || replica.set_status());
         let (serving, incoming) = self.relay.serve(&node);
-        // The end of a life stops the node, and with it the tables and the gateway. That is not a failure.
-        let has_ended = || life.ended().now_or_never().is_some();
+        // The end of a tenure stops the node, and with it the tables and the gateway. That is not a failure.
+        let has_ended = || tenure.ended().now_or_never().is_some();
         let started = tokio::select! {
-            () = life.ended() => None,
+            () = tenure.ended() => None,
             started = Broker::start(&node, tables, self.gateway.start(&node, incoming), &self.reloader) => Some(started),
         };
         if let Some(started) = started.filter(|_| !has_ended()) {
@@ -140,7 +140,7 @@ impl Process<'_> {
             }
             self.announcer.print(vec!["leading".to_owned()]);
             let stop = tokio::select! {
-                () = life.ended() => None,
+                () = tenure.ended() => None,
                 stop = broker.serve(&self.reloader, &mut self.hangups, self.interrupts) => Some(stop),
             };
             if let Some(stop) = stop.filter(|stop| matches!(stop, Stop::Requested) || !has_ended()) {

@@ -102,7 +102,7 @@ impl Rig {
                 machine.apply_entry(entry?).await.ok().filter(|_| fate == Fate::Apply)
             })
         });
-        self.machine.begin_life_with(propose, clock, halt).await.unwrap()
+        self.machine.begin_tenure_with(propose, clock, halt).await.unwrap()
     }
 
     async fn numbers(&self) -> Vec<u64> {

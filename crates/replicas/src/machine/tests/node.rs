@@ -15,12 +15,12 @@ async fn a_node_can_be_halted_and_started_many_times_without_leaving_tasks() {
     let rig = Rig::new(1);
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let before = tasks();
-    for life in 0..6 {
+    for tenure in 0..6 {
         let (node, halt) = start(&rig, Settings::default()).await;
         let client = node.client().await.unwrap();
-        let event = Event::builder().attribute("n", life).build().unwrap();
+        let event = Event::builder().attribute("n", tenure).build().unwrap();
         client.publish_as(Mode::Durable, event).await.unwrap();
-        if life % 2 == 0 {
+        if tenure % 2 == 0 {
             let started = tokio::time::Instant::now();
             halt.cancel();
             node.stopped().await;
@@ -32,9 +32,9 @@ async fn a_node_can_be_halted_and_started_many_times_without_leaving_tasks() {
     }
     pass(Duration::from_secs(60)).await;
     assert_eq!(tasks(), before);
-    let mut lives: Vec<u64> = rig.machine.read_all().await.iter().map(|(at, _)| at.incarnation - NOW).collect();
-    lives.dedup();
-    assert_eq!(lives, [0, 1, 2, 3, 4, 5]);
+    let mut tenures: Vec<u64> = rig.machine.read_all().await.iter().map(|(at, _)| at.incarnation - NOW).collect();
+    tenures.dedup();
+    assert_eq!(tenures, [0, 1, 2, 3, 4, 5]);
 }
 
 #[tokio::test(start_paused = true)]

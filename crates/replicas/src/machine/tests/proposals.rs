@@ -1,4 +1,4 @@
-//! The proposer, and the rule of lives and numbers.
+//! The proposer, and the rule of tenures and numbers.
 
 use super::*;
 use crate::store::Fault;
@@ -25,7 +25,7 @@ async fn a_lease_that_lapses_between_two_batches_leaves_no_hole() {
         storage.send(LogRequest::Checkpoint(Bytes::new()));
         let mut reported = 0;
         while reported < 2 {
-            let Some(Input::Stored { upto, .. }) = storage.next_input().await else { panic!("the life has ended") };
+            let Some(Input::Stored { upto, .. }) = storage.next_input().await else { panic!("the tenure has ended") };
             reported = upto.number;
             let applied = rig.machine.read_all().await.iter().any(|(at, _)| *at == upto);
             assert!(applied, "schedule {schedule}: {upto:?} was reported before it was applied");
@@ -156,7 +156,7 @@ async fn a_machine_closes_while_its_disk_is_full() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn damage_that_a_read_finds_ends_the_life_and_is_not_a_gap() {
+async fn damage_that_a_read_finds_ends_the_tenure_and_is_not_a_gap() {
     for is_deleted in [false, true] {
         let rig = Rig::new(1);
         let mut storage = rig.begin(NOW).await;

@@ -1,21 +1,21 @@
-//! Restarts, snapshots, and the times and incarnations of successive lives.
+//! Restarts, snapshots, and the times and incarnations of successive tenures.
 
 use super::*;
 use enroute_testkit::Random;
 
 const YEAR: u64 = 365 * 24 * 60 * 60 * 1_000;
 
-/// The entries of three lives that use every kind of record.
+/// The entries of three tenures that use every kind of record.
 async fn history() -> Vec<Entry> {
     let rig = Rig::new(0);
-    for life in 0..3 {
-        let mut storage = rig.begin(NOW + life * 60_000).await;
+    for tenure in 0..3 {
+        let mut storage = rig.begin(NOW + tenure * 60_000).await;
         store(&mut storage, 1, 3_000).await;
-        storage.send(LogRequest::File { name: "members", content: format!("of life {life}"), stored: None });
+        storage.send(LogRequest::File { name: "members", content: format!("of tenure {tenure}"), stored: None });
         store(&mut storage, 2, 3_000).await;
         pass(Duration::from_millis(700)).await;
-        storage.send(LogRequest::Checkpoint(format!("checkpoint {life}").into()));
-        if life == 1 {
+        storage.send(LogRequest::Checkpoint(format!("checkpoint {tenure}").into()));
+        if tenure == 1 {
             storage.send(LogRequest::Release { upto: storage.recovered.stored });
             storage.send(LogRequest::Incarnation(NOW + YEAR));
         }
@@ -25,7 +25,7 @@ async fn history() -> Vec<Entry> {
     rig.committed()
 }
 
-/// All that a replica stores and that its next life starts from.
+/// All that a replica stores and that its next tenure starts from.
 async fn state_of(rig: &Rig) -> String {
     rig.snapshot().await;
     let storage = rig.begin(NOW + 500_000).await;
@@ -47,7 +47,7 @@ async fn expected_state(history: &[Entry]) -> String {
     rig.follow(history).await;
     let state = state_of(&rig).await;
     assert_eq!(rig.segments(), ["00000002.log", "00000003.log", "00000004.log"]);
-    assert!(state.starts_with(&format!("{} (b\"checkpoint 2\"", NOW + YEAR + 2)) && state.contains("of life 2"));
+    assert!(state.starts_with(&format!("{} (b\"checkpoint 2\"", NOW + YEAR + 2)) && state.contains("of tenure 2"));
     state
 }
 
@@ -59,7 +59,7 @@ async fn power_may_fail_between_any_two_steps_of_applying() {
         // The worker has done nothing with the last entries, has appended them, or has committed them.
         for delay in [None, Some(1), Some(200)] {
             let mut rig = Rig::new(random.next_u64());
-            // The founder's snapshot precedes the first life.
+            // The founder's snapshot precedes the first tenure.
             rig.snapshot().await;
             let snapshot_after = random.below(crash_after as u64 + 1) as usize;
             rig.follow(&history[..snapshot_after]).await;
@@ -132,7 +132,7 @@ async fn running_time_and_downtime_continue_across_failovers() {
     store(&mut first, 1, 10).await;
     let second = rig.begin(NOW + 31_000).await;
     assert_eq!((second.recovered.ran, second.recovered.away), (seconds(1), seconds(30)));
-    // This life stops after a second, and no entry of it records the downtime.
+    // This tenure stops after a second, and no entry of it records the downtime.
     pass(seconds(1)).await;
     drop(second);
     pass(seconds(1)).await;
@@ -145,13 +145,13 @@ async fn running_time_and_downtime_continue_across_failovers() {
 #[tokio::test(start_paused = true)]
 async fn wrong_clocks_neither_lower_the_incarnation_nor_add_downtime() {
     let rig = Rig::new(1);
-    let mut lives = Vec::new();
+    let mut tenures = Vec::new();
     for clock in [NOW, NOW - YEAR, NOW + 1_000, NOW + YEAR, NOW + 2_000] {
         let mut storage = rig.begin(clock).await;
         store(&mut storage, 1, 10).await;
-        lives.push((storage.incarnation - NOW, storage.recovered.away.as_millis() as u64));
+        tenures.push((storage.incarnation - NOW, storage.recovered.away.as_millis() as u64));
     }
-    assert_eq!(lives, [(0, 0), (1, 0), (1_000, 1_000), (YEAR, YEAR - 1_000), (YEAR + 1, 0)]);
+    assert_eq!(tenures, [(0, 0), (1, 0), (1_000, 1_000), (YEAR, YEAR - 1_000), (YEAR + 1, 0)]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -86,11 +86,11 @@ impl Cluster {
         let view = Arc::new(View::new(self.set.clone(), clock));
         let endpoint = self.network.endpoint(ADDRESSES[machine]);
         let (disk, path) = (self.disks[machine].disk(), self.disks[machine].path());
-        let (stop, (lives, received)) = (CancellationToken::new(), mpsc::unbounded_channel());
+        let (stop, (tenures, received)) = (CancellationToken::new(), mpsc::unbounded_channel());
         let supervisor = tokio::spawn({
             let (view, stop) = (view.clone(), stop.clone());
             async move {
-                let supervisor = Supervisor::new(view, endpoint, disk, path, lives, stop).await?;
+                let supervisor = Supervisor::new(view, endpoint, disk, path, tenures, stop).await?;
                 supervisor.run(supervisor.open().await).await
             }
         });
@@ -185,8 +185,8 @@ impl Cluster {
         self.history.lock().receipts.len()
     }
 
-    pub(super) fn lives(&self) -> Vec<publisher::LifeRecord> {
-        self.history.lock().lives.clone()
+    pub(super) fn tenures(&self) -> Vec<publisher::TenureRecord> {
+        self.history.lock().tenures.clone()
     }
 
     /// The status that `enroute replicas status` prints.
@@ -262,6 +262,10 @@ impl Cluster {
         }
         let history = self.history.lock();
         assert_eq!(history.violations, [""; 0], "seed {seed}");
-        assert!(history.lives.is_sorted_by(|a, b| a.incarnation < b.incarnation), "seed {seed}: {:?}", history.lives);
+        assert!(
+            history.tenures.is_sorted_by(|a, b| a.incarnation < b.incarnation),
+            "seed {seed}: {:?}",
+            history.tenures
+        );
     }
 }

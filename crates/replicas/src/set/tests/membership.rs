@@ -48,7 +48,7 @@ async fn the_founder_alone_acknowledges_nothing() {
     cluster.until("a founder", |cluster| matches!(cluster.report(0).stage, Stage::Forming { .. })).await;
     cluster.isolate(0);
     pass(5000).await;
-    assert!(cluster.lives().is_empty());
+    assert!(cluster.tenures().is_empty());
     cluster.check().await;
 }
 
@@ -208,10 +208,10 @@ async fn a_damaged_replica_does_not_count_as_empty() {
     cluster.disks[2].corrupt(1);
     cluster.wipe(0);
     cluster.wipe(1);
-    let lives = cluster.lives().len();
+    let tenures = cluster.tenures().len();
     cluster.start_all();
     pass(10_000).await;
-    assert_eq!((cluster.lives().len(), cluster.report(0).stage), (lives, Stage::Empty));
+    assert_eq!((cluster.tenures().len(), cluster.report(0).stage), (tenures, Stage::Empty));
 }
 
 #[tokio::test(start_paused = true)]

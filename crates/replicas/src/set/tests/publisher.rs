@@ -1,7 +1,7 @@
 //! A model of the broker with one named publisher, which numbers its events and resumes after the last stored one.
 
 use crate::Error;
-use crate::set::Life;
+use crate::set::Tenure;
 use bytes::Bytes;
 use enroute_broker::{Input, Position};
 use enroute_node::replication::LogRequest;
@@ -21,12 +21,12 @@ const EVENT_BYTES: usize = 2000;
 pub(super) struct History {
     /// The position that each receipt named, by the event's number.
     pub(super) receipts: BTreeMap<u64, Position>,
-    pub(super) lives: Vec<LifeRecord>,
+    pub(super) tenures: Vec<TenureRecord>,
     pub(super) violations: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct LifeRecord {
+pub(super) struct TenureRecord {
     pub(super) machine: usize,
     pub(super) incarnation: u64,
     /// The number of the last event that it found in the log.
@@ -41,17 +41,17 @@ pub(super) fn number_of(entry: &[u8]) -> u64 {
 
 pub(super) async fn run(
     machine: usize,
-    mut lives: UnboundedReceiver<Result<Life, Error>>,
+    mut tenures: UnboundedReceiver<Result<Tenure, Error>>,
     history: Arc<Mutex<History>>,
 ) {
-    while let Some(Ok(mut life)) = lives.recv().await {
-        let mut storage = life.storage.take().unwrap();
+    while let Some(Ok(mut tenure)) = tenures.recv().await {
+        let mut storage = tenure.storage.take().unwrap();
         let (incarnation, recovered) = (storage.incarnation, &storage.recovered);
         let mut last = number_of(recovered.entries.last().map_or(&recovered.checkpoint, |entry| &entry.bytes));
         let index = {
             let mut history = history.lock();
-            history.lives.push(LifeRecord { machine, incarnation, recovered: last, receipts: 0, has_ended: false });
-            history.lives.len() - 1
+            history.tenures.push(TenureRecord { machine, incarnation, recovered: last, receipts: 0, has_ended: false });
+            history.tenures.len() - 1
         };
         let (mut open, mut number) = (VecDeque::new(), 0);
         let mut ticks = tokio::time::interval(Duration::from_millis(40));
@@ -63,7 +63,7 @@ pub(super) async fn run(
                         let mut history = history.lock();
                         while let Some(&(event, at)) = open.front().filter(|(_, at)| *at <= upto) {
                             open.pop_front();
-                            history.lives[index].receipts += 1;
+                            history.tenures[index].receipts += 1;
                             if let Some(earlier) = history.receipts.insert(event, at) {
                                 history.violations.push(format!("event {event} was stored at {earlier:?} and {at:?}"));
                             }
@@ -84,6 +84,6 @@ pub(super) async fn run(
                 }
             }
         }
-        history.lock().lives[index].has_ended = true;
+        history.lock().tenures[index].has_ended = true;
     }
 }

@@ -130,7 +130,10 @@ async fn the_leader_dies_between_commit_and_receipt() {
     let acknowledged = cluster.receipts() as u64;
     cluster.kill(leader);
     let outage = cluster.publish(1).await;
-    assert!(cluster.lives().last().unwrap().recovered > acknowledged, "the successor knows the unacknowledged events");
+    assert!(
+        cluster.tenures().last().unwrap().recovered > acknowledged,
+        "the successor knows the unacknowledged events"
+    );
     assert!(outage < Duration::from_secs(10));
     cluster.start(leader);
     cluster.check().await;
@@ -142,15 +145,15 @@ async fn a_leader_thaws_after_its_successor_began() {
     let mut overlaps = 0;
     for seed in seeds(6) {
         let mut cluster = Cluster::formed(seed).await;
-        let (leader, life) = (cluster.leader(), cluster.lives().len() - 1);
+        let (leader, tenure) = (cluster.leader(), cluster.tenures().len() - 1);
         cluster.isolate(leader);
-        cluster.until("a successor", |cluster| cluster.lives().len() > life + 1).await;
-        overlaps += u32::from(!cluster.lives()[life].has_ended);
+        cluster.until("a successor", |cluster| cluster.tenures().len() > tenure + 1).await;
+        overlaps += u32::from(!cluster.tenures()[tenure].has_ended);
         cluster.network.heal();
         cluster.until("the later term", |cluster| cluster.report(leader).role == ReplicaRole::Follower).await;
         pass(10).await;
         // It may still learn of commits, but only of those that its successor has found in the log.
-        let [old, new, ..] = &cluster.lives()[life..] else { unreachable!() };
+        let [old, new, ..] = &cluster.tenures()[tenure..] else { unreachable!() };
         assert!(old.has_ended && old.recovered + old.receipts <= new.recovered, "seed {seed}: {old:?} {new:?}");
         cluster.check().await;
     }
@@ -180,14 +183,14 @@ async fn two_replicas_return_empty() {
         cluster.wipe((survivor + 1) % 3);
         cluster.wipe((survivor + 2) % 3);
         cluster.kill(survivor);
-        let lives = cluster.lives().len();
+        let tenures = cluster.tenures().len();
         // The empty ones are alone at first.
         cluster.start((survivor + 1) % 3);
         cluster.start((survivor + 2) % 3);
         pass(5000).await;
         cluster.start(survivor);
         pass(10_000).await;
-        assert_eq!((cluster.lives().len(), cluster.id(survivor)), (lives, id));
+        assert_eq!((cluster.tenures().len(), cluster.id(survivor)), (tenures, id));
         assert!((0..3).all(|machine| machine == survivor || cluster.report(machine).stage == Stage::Empty));
         assert_eq!(cluster.problems().await, ["replica_no_leader"]);
     }
@@ -207,9 +210,9 @@ async fn one_clock_is_a_year_ahead() {
         cluster.publish(1).await;
         cluster.start(leader);
     }
-    let lives = cluster.lives();
-    assert_eq!(lives[0].machine, 0);
-    assert!(lives.iter().all(|life| (EPOCH..EPOCH + HOUR).contains(&life.incarnation)), "{lives:?}");
+    let tenures = cluster.tenures();
+    assert_eq!(tenures[0].machine, 0);
+    assert!(tenures.iter().all(|tenure| (EPOCH..EPOCH + HOUR).contains(&tenure.incarnation)), "{tenures:?}");
     cluster.check().await;
 }
 
@@ -221,7 +224,7 @@ async fn a_leader_without_a_majority_halts_its_broker() {
     }
     pass(100).await;
     let receipts = cluster.receipts();
-    let halted = cluster.until("the halt", |cluster| cluster.lives().iter().all(|life| life.has_ended)).await;
+    let halted = cluster.until("the halt", |cluster| cluster.tenures().iter().all(|tenure| tenure.has_ended)).await;
     assert!(halted < Duration::from_millis(2200), "{halted:?}");
     assert_eq!(cluster.problems().await, ["replica_no_leader", "replica_unreachable"]);
     assert_eq!(cluster.receipts(), receipts);
@@ -251,7 +254,7 @@ async fn a_leader_with_a_full_disk_hands_over() {
     let (leader, id) = (cluster.leader(), cluster.id(cluster.leader()));
     cluster.disks[leader].set_full(true);
     cluster.until("a failed write", |cluster| cluster.report(leader).disk_full).await;
-    let waited = cluster.until("a successor", |cluster| cluster.lives().last().unwrap().machine != leader).await;
+    let waited = cluster.until("a successor", |cluster| cluster.tenures().last().unwrap().machine != leader).await;
     assert!(waited < Duration::from_millis(500), "{waited:?} suggests an election instead of a transfer");
     cluster.publish(20).await;
     assert_eq!(cluster.problems().await, ["replica_disk_full"]);

@@ -36,8 +36,8 @@ fn assert_no_empty_broker_starts(dir: &Path, events: u64) {
     assert!(dir.join("identity.key").exists(), "a release would start under a new identity");
 }
 
-/// The entry that begins a life, and a batch with one event, in the documented encoding.
-fn life_with_event(index: u64, number: u64) -> [Entry; 2] {
+/// The entry that begins a tenure, and a batch with one event, in the documented encoding.
+fn tenure_with_event(index: u64, number: u64) -> [Entry; 2] {
     let mut batch = vec![1];
     for field in [index, 1, number, number] {
         batch.put_u64_le(field);
@@ -59,7 +59,7 @@ async fn founder() -> (TestDisk, Store) {
     let disk = disk_with(&broker(25, true));
     lock(&disk).unwrap().convert(SET).unwrap();
     let store = open(&disk).unwrap();
-    append(&store, life_with_event(0, 26)).await.unwrap();
+    append(&store, tenure_with_event(0, 26)).await.unwrap();
     (disk, store)
 }
 

@@ -15,8 +15,8 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The right to run the broker, from an election until this replica is deposed.
 ///
-/// Drop it when the node and its gateways have stopped. The next life does not begin before that.
-pub struct Life {
+/// Drop it when the node and its gateways have stopped. The next tenure does not begin before that.
+pub struct Tenure {
     pub(super) view: Arc<View>,
     pub(super) storage: Option<ReplicatedStorage>,
     /// Halts the node. It is also cancelled when the node has stopped by itself.
@@ -24,11 +24,11 @@ pub struct Life {
     pub(super) _released: DropGuard,
 }
 
-impl Life {
-    /// Starts the broker with the set's key, on the replicated log. Returns `None` if the life has already ended.
+impl Tenure {
+    /// Starts the broker with the set's key, on the replicated log. Returns `None` if the tenure has already ended.
     ///
     /// # Errors
-    /// [`Error::Node`] if the node cannot start, for example because of a setting. Another life would fail too.
+    /// [`Error::Node`] if the node cannot start, for example because of a setting. Another tenure would fail too.
     pub async fn start(&mut self, builder: NodeBuilder) -> Result<Option<Arc<Node>>, Error> {
         let Some(storage) = self.storage.take().filter(|_| !self.halt.is_cancelled()) else { return Ok(None) };
         let builder = builder.keypair(self.view.set.keypair().clone());
@@ -37,15 +37,15 @@ impl Life {
         Ok(Some(node))
     }
 
-    /// Waits until the life has ended. The node is then stopping, and acknowledges nothing more. Cancel safe.
+    /// Waits until the tenure has ended. The node is then stopping, and acknowledges nothing more. Cancel safe.
     pub async fn ended(&self) {
         self.halt.cancelled().await;
     }
 }
 
-impl fmt::Debug for Life {
+impl fmt::Debug for Tenure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Life").field("ended", &self.halt.is_cancelled()).finish_non_exhaustive()
+        f.debug_struct("Tenure").field("ended", &self.halt.is_cancelled()).finish_non_exhaustive()
     }
 }
 
