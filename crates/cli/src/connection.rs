@@ -133,10 +133,11 @@ impl BrokerOption {
         &self.broker
     }
 
-    /// Whether the command line names a broker other than the default.
+    /// Whether the command line names brokers other than those of `ENROUTE_BROKER` or the default.
     #[cfg(feature = "replicas")]
     pub(crate) fn is_given(&self) -> bool {
-        std::env::var_os("ENROUTE_BROKER").is_none() && self.broker.iter().any(|it| it.to_string() != DEFAULT_LISTEN)
+        let implied = std::env::var("ENROUTE_BROKER").unwrap_or_else(|_| DEFAULT_LISTEN.to_owned());
+        !implied.split(',').map(arguments::address).eq(self.broker.iter().cloned().map(Ok))
     }
 
     /// The same credentials for other addresses.

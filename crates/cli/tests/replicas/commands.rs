@@ -1,7 +1,7 @@
 //! The operator's commands, options, probes and reloads.
 
 use crate::set::{Addresses, Set, eventually, request};
-use crate::support::{Running, run};
+use crate::support::{Running, enroute, run};
 use serde_json::Value;
 use std::fs;
 use std::io::{Read, Write};
@@ -145,4 +145,16 @@ fn a_replica_moves_to_a_new_address() {
         let shown = run(&["durable", "show", "orders", "--broker", &new.broker], "");
         if shown.code == Some(0) { Ok(()) } else { Err(shown) }
     });
+}
+
+#[test]
+fn status_refuses_a_broker_option_beside_the_file_but_not_the_variable() {
+    let status = |options: &[&str]| {
+        let mut command = enroute(&["replicas", "status", "--replicas", "missing.toml"]);
+        command.args(options).env("ENROUTE_BROKER", "127.0.0.1:1,127.0.0.1:2");
+        Running::of(command).read_all().end()
+    };
+    status(&[]).fails("missing.toml");
+    let refused = status(&["--broker", "127.0.0.1:3"]);
+    assert!(refused.code == Some(2) && refused.stderr.contains("are alternatives"), "{refused:?}");
 }
