@@ -3,8 +3,8 @@
 //! At that size, a lookup mostly waits for memory. A caller can [`prefetch`] many addresses first, so that the waits
 //! overlap.
 //!
-//! The filter, matcher, covering and broker crates share this crate, including its [sorting](Order). Applications do
-//! not need it.
+//! This crate also has [sorting](Order) and [ordered maps](sorted) that compile to little code. The other crates of
+//! Enroute share it, and applications do not need it.
 
 mod cache;
 mod directory;

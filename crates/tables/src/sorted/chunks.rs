@@ -6,8 +6,9 @@ use std::ops::{Index, IndexMut};
 const MIN_SPLIT_LEN: usize = 32;
 /// Two adjacent chunks with at most this many items in total are merged, which limits the unused memory.
 const MERGE_LEN: usize = MIN_SPLIT_LEN / 2;
-/// Chunks grow with their number, in this ratio. Otherwise the splits of a long sequence would take quadratic time.
-const CHUNKS_PER_ITEM: usize = 32;
+/// The number of chunks divided by this is the length at which a chunk of a long sequence is split. With a fixed
+/// length, the splits would take quadratic time.
+const COUNT_TO_LEN_RATIO: usize = 32;
 
 /// The position of an item, or the position at which one can be inserted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,7 +23,7 @@ impl Place {
     }
 }
 
-/// No chunk is empty, except that an emptied sequence keeps its last chunk for the next item.
+/// No chunk is empty, except that an emptied sequence may keep a small chunk for the next item.
 #[derive(Clone)]
 pub(super) struct Chunks<T> {
     pub(super) list: Vec<Vec<T>>,
@@ -64,7 +65,7 @@ impl<T> Chunks<T> {
             self.list = Vec::with_capacity(1);
             self.list.insert(0, Vec::new());
         }
-        let split_len = MIN_SPLIT_LEN.max(self.list.len() / CHUNKS_PER_ITEM);
+        let split_len = MIN_SPLIT_LEN.max(self.list.len() / COUNT_TO_LEN_RATIO);
         let is_last = place.chunk + 1 == self.list.len();
         let chunk = &mut self.list[place.chunk];
         if chunk.len() >= split_len {
@@ -86,7 +87,10 @@ impl<T> Chunks<T> {
     pub(super) fn remove(&mut self, place: &mut Place) -> T {
         let item = self.list[place.chunk].remove(place.index);
         self.len -= 1;
-        if place.chunk > 0 && self.merge_with_next(place.chunk - 1, &mut place.index) {
+        if self.len == 0 && self.list[0].capacity() > MERGE_LEN {
+            // A burst has ended, and thousands of idle maps must not keep its memory.
+            self.list = Vec::new();
+        } else if place.chunk > 0 && self.merge_with_next(place.chunk - 1, &mut place.index) {
             place.chunk -= 1;
         } else {
             self.merge_with_next(place.chunk, &mut 0);

@@ -1,11 +1,13 @@
 //! An ordered map and an ordered set that compile to little code.
 //!
-//! They have the methods, the iteration order and the serialised form of the standard `BTreeMap` and `BTreeSet`. The
-//! compiler generates those anew for each pair of key and value types, and a broker has more than a hundred such pairs.
-//! See docs/decisions/0059-sorted-maps.md.
+//! The compiler generates the standard `BTreeMap` and `BTreeSet` again for each pair of key and value types, and a
+//! broker has more than a hundred such pairs. See docs/decisions/0059-sorted-maps.md.
+//!
+//! The types here have the common methods of the standard ones, and the same order and serialised form. Their iterators
+//! do not know their length, and a range that ends before its start is empty instead of causing a panic.
 //!
 //! A map is a list of sorted chunks. A lookup takes logarithmic time. An insertion or a removal also shifts part of one
-//! chunk, which holds up to 32 entries in a small map and about 200 in a map of a million.
+//! chunk, which holds up to 32 entries in a small map and a few hundred in a map of a million.
 
 mod chunks;
 mod entry;

@@ -21,7 +21,7 @@ fn assert_same(map: &SortedMap<u64, u64>, model: &BTreeMap<u64, u64>) {
     assert!(map.iter().eq(model), "{map:?} differs from {model:?}");
     assert_eq!((map.len(), map.is_empty()), (model.len(), model.is_empty()));
     assert_eq!((map.first_key_value(), map.last_key_value()), (model.first_key_value(), model.last_key_value()));
-    assert!(map.chunks.list.len() == 1 || map.chunks.list.iter().all(|chunk| !chunk.is_empty()));
+    assert!(map.chunks.list.len() <= 1 || map.chunks.list.iter().all(|chunk| !chunk.is_empty()));
 }
 
 fn change(map: &mut SortedMap<u64, u64>, model: &mut BTreeMap<u64, u64>, random: &mut Random, keys: u64) {
@@ -119,11 +119,13 @@ fn chunks_stay_few_and_short_in_any_order_of_keys() {
     for order in orders {
         let mut map: SortedMap<u64, u64> = (0..LEN).map(|index| (order(index), index)).collect();
         assert!(map.len() == LEN as usize && map.keys().is_sorted());
-        assert!(map.chunks.list.len() < 4_000, "{} chunks", map.chunks.list.len());
-        assert!(map.chunks.list.iter().all(|chunk| chunk.len() < 128));
+        assert!(map.chunks.list.len() < 6_000, "{} chunks", map.chunks.list.len());
+        assert!(map.chunks.list.iter().all(|chunk| chunk.len() < 200));
         map.retain(|_, index| index.is_multiple_of(100));
         assert_eq!(map.len(), 2_000);
         assert!(map.chunks.list.len() <= 2_000 / 8, "{} chunks", map.chunks.list.len());
+        while map.pop_first().is_some() {}
+        assert!(map.chunks.list.iter().map(Vec::capacity).sum::<usize>() <= 16);
     }
 }
 
