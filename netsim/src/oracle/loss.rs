@@ -23,11 +23,11 @@
 //!
 //! 3. A replay by time need not deliver an event that is outside its window after adding the forward steps of its
 //!    source's clock. No wall clock excuses anything for a durable subscription.
-//! 4. A restored broker whose clock is behind picks its incarnation at random. It could pick one that it has used before,
-//!    and then give old ids to new events. The simulator lets it start below its earlier incarnations, but never with
-//!    the same number. Such a broker does not know the higher incarnations either, so their events count as lost by a
-//!    plain restore. Once it hears of one, it must assume a clone, and may report the events that it has stored since
-//!    the restore as a gap.
+//! 4. A restored broker whose clock is behind picks its incarnation at random. It could pick one that it has used
+//!    before, and then give old ids to new events. The simulator lets it start below its earlier incarnations, but
+//!    never with the same number. Such a broker does not know the higher incarnations either, so their events count as
+//!    lost by a plain restore. Once it hears of one, it must assume a clone, and may report the events that it has
+//!    stored since the restore as a gap.
 //!
 //! A restore or a lost tail also takes acknowledgements and producers' sequence numbers with it. The oracle accepts a
 //! redelivery only if its acknowledgement was in the lost part of the log, and lets a producer resume after the last

@@ -29,8 +29,8 @@ const KEY_REMEDY: &str = "restore it from a backup, or delete it to start with a
 const MAX_INCARNATION: u64 = 1 << 48;
 
 /// The distance from the last known incarnation to the next, if the clock is behind. A restored directory does not know
-/// the runs that followed its backup, and a random step makes it unlikely to repeat their event ids. A step of 1 is left
-/// to a running broker that hears of its own erased run.
+/// the runs that followed its backup, and a random step makes it unlikely to repeat their event ids. A step of 1 is
+/// left to a running broker that hears of its own erased run.
 const INCARNATION_STEP: RangeInclusive<u64> = 2..=1_000;
 
 /// A size that no key or incarnation file reaches.
@@ -90,8 +90,8 @@ impl DataDir {
         replace(&self.path, KEY, &bytes)
     }
 
-    /// Chooses the incarnation of this run: the clock, or one above all that are known if the clock is not ahead of
-    /// them. `in_log` is the last incarnation in the log, or 0.
+    /// Chooses the incarnation of this run: the clock, or a number above all known incarnations if the clock is not
+    /// ahead of them. `in_log` is the last incarnation in the log, or 0.
     ///
     /// Positions in the log must ascend, so a broker with a log stays above a run whose clock was ahead. One without a
     /// log returns to its clock, because brokers before 0.1.2 refuse an incarnation from the future.
