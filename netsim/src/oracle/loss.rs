@@ -97,6 +97,8 @@ pub(crate) struct Log<'a> {
     pub(crate) has_clone: bool,
     /// The broker's ended incarnations that were below one which others may know. It cannot tell that from a clone.
     pub(crate) superseded: &'a BTreeSet<u64>,
+    /// The incarnation with which the broker has started, if that was below an earlier one.
+    pub(crate) regressed: Option<u64>,
     /// The current incarnation, if the broker is a leaf.
     pub(crate) leaf_incarnation: Option<u64>,
 }
@@ -148,10 +150,19 @@ impl Log<'_> {
         }
         let is_evidence = |(number, other): (usize, &ReliableEvent)| {
             let is_earlier = other.id.map(Position::from) < event.id.map(Position::from);
-            other.host == event.host && is_earlier && self.lost(other) == Some(cause) && received(number)
+            let is_same_loss = other.host == event.host && self.lost(other) == Some(cause);
+            is_earlier && is_same_loss && received(number) && !self.has_regressed_between(other, event)
         };
         let is_undetectable = matches!(cause, Cause::PlainRestore(_)) && !reliable.acknowledged().any(is_evidence);
         is_undetectable.then_some(Excuse::Undetectable)
+    }
+
+    /// Whether the broker has gone back to an incarnation between those of two lost events. The gap that the earlier
+    /// event reveals ends at that incarnation, so it cannot cover the later one (rule 4).
+    fn has_regressed_between(&self, earlier: &ReliableEvent, later: &ReliableEvent) -> bool {
+        let Some((earlier, later)) = earlier.id.zip(later.id) else { return false };
+        let mut incarnations = self.superseded.iter().chain(&self.regressed);
+        incarnations.any(|&incarnation| earlier.incarnation < incarnation && incarnation < later.incarnation)
     }
 
     /// Whether a gap in this log excuses an event for one of the broker's own durable subscriptions. The gap must cover

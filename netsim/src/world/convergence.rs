@@ -55,6 +55,7 @@ impl Host {
             losses: &self.disk.losses,
             has_clone: self.has_clone,
             superseded: &self.superseded,
+            regressed: self.regressed,
             leaf_incarnation,
         }
     }

@@ -200,3 +200,8 @@ fn a_source_that_crashed_before_storing_its_only_event_equals_a_fresh_build() {
 fn a_restored_broker_with_a_slow_clock_does_not_reuse_event_ids() {
     crate::run_file("testdata", "restore-twice-with-slow-clock.toml");
 }
+
+#[test]
+fn a_gap_need_not_cover_a_run_that_the_restored_broker_cannot_know() {
+    crate::run_file("testdata", "restore-below-lost-incarnation.toml");
+}
