@@ -244,6 +244,7 @@ impl Broker {
                 streams.on_log_gap(after, until, local, net);
                 retained.on_log_gap(streams, local, net);
             }
+            InputExt::LogFormat(format) => streams.storage.on_log_format(format),
             InputExt::Stopping => streams.on_stopping(net),
         }
         self.settle_all();

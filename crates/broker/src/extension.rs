@@ -105,6 +105,10 @@ pub enum InputExt {
         /// The last position that may be lost. For a lost tail, that is number 0 of the current incarnation.
         until: Position,
     },
+    /// The part of the log that receives new entries has this format from now on. Until a driver reports
+    /// [`LOG_FORMAT`](crate::LOG_FORMAT), the broker writes only entries and checkpoints that release 0.1.2 reads. A
+    /// driver reports the format after [`Input::Recovered`](crate::Input::Recovered), and again when it has raised it.
+    LogFormat(u32),
     /// The driver is about to close the links, and sends no further input. The broker outputs the reliable events that
     /// it has held back for slow links, and warns of those that it cannot send.
     Stopping,

@@ -129,5 +129,5 @@ pub use io::{After, Fetched, Input, Interested, LogEntry, Neighbour, Notice, Out
 
 pub use routing::{LONG_WAY, Members, cost_of};
 
-pub use streams::{BlockFilter, ReadFilter, SummaryBuilder};
+pub use streams::{BlockFilter, LOG_FORMAT, ReadFilter, SummaryBuilder};
 pub use subscribers::Insertions;

@@ -65,6 +65,8 @@ pub struct Loss {
 /// The usable parts of one segment.
 #[derive(Default)]
 pub(crate) struct Salvage {
+    /// `None` if the header is unreadable.
+    pub(crate) format: Option<u32>,
     pub(crate) number: u64,
     pub(crate) seed: u32,
     pub(crate) beginning: Stamp,
@@ -169,6 +171,7 @@ impl Survey<'_> {
                 }
                 self.reached = header.stamp;
                 self.push(number).seed = seed;
+                self.current().format = Some(header.format);
                 Some(self.check_checkpoint(&header, &bytes))
             }
             Ok(_) | Err(HeaderError::Damaged) => {

@@ -1,6 +1,7 @@
 //! A log together with its state file.
 
 use crate::disk::{Disk, RealDisk};
+use crate::format::{FIRST_VERSION, VERSION};
 use crate::state::State;
 use crate::{Error, Log, Recovered, Settings, recovery};
 use std::path::PathBuf;
@@ -14,6 +15,8 @@ use std::time::Duration;
 pub struct LogFiles {
     pub(crate) dir: PathBuf,
     pub(crate) state: PathBuf,
+    /// The lowest format of new segments.
+    pub(crate) format: u32,
 }
 
 /// The findings of [`LogFiles::open`], besides the entries.
@@ -42,7 +45,17 @@ pub enum Strictness {
 impl LogFiles {
     /// Names the log's directory and its state file. Neither has to exist.
     pub fn new(dir: impl Into<PathBuf>, state: impl Into<PathBuf>) -> LogFiles {
-        LogFiles { dir: dir.into(), state: state.into() }
+        LogFiles { dir: dir.into(), state: state.into(), format: FIRST_VERSION }
+    }
+
+    /// As [`Log::raise_format`], and also for the first segment of a new log.
+    ///
+    /// # Panics
+    /// If this release does not know the format.
+    #[must_use]
+    pub fn with_format(self, format: u32) -> LogFiles {
+        assert!(format <= VERSION, "log format {format} is unknown");
+        LogFiles { format: self.format.max(format), ..self }
     }
 
     /// Whether a log has ever been created here.

@@ -1,12 +1,14 @@
-//! Encodes and decodes format 1, which the crate's documentation describes. This module does no I/O.
+//! Encodes and decodes the format that the crate's documentation describes. This module does no I/O.
 
 use crate::{Entry, Position};
 use bytes::{Buf, BufMut, Bytes};
 use crc32c::{crc32c, crc32c_append};
 use std::time::Duration;
 
-/// The format of new segments.
-pub(crate) const VERSION: u32 = 1;
+/// The format of new segments, unless the log's owner raises it.
+pub(crate) const FIRST_VERSION: u32 = 1;
+/// The newest format that this release reads.
+pub(crate) const VERSION: u32 = 2;
 /// The size limit of an entry or a checkpoint.
 pub(crate) const MAX_ENTRY_BYTES: usize = 1 << 30;
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 68;
@@ -30,6 +32,7 @@ pub(crate) struct Stamp {
 /// The start of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
+    pub(crate) format: u32,
     pub(crate) number: u64,
     /// The stamp at the start of the segment.
     pub(crate) stamp: Stamp,
@@ -58,7 +61,7 @@ impl SegmentHeader {
     pub(crate) fn encode(&self) -> (Vec<u8>, u32) {
         let mut bytes = Vec::with_capacity(SEGMENT_HEADER_BYTES);
         bytes.put_slice(&MAGIC);
-        bytes.put_u32_le(VERSION);
+        bytes.put_u32_le(self.format);
         bytes.put_u32_le(crc32c(&bytes));
         bytes.put_u64_le(self.number);
         put_stamp(&mut bytes, &self.stamp);
@@ -84,6 +87,7 @@ impl SegmentHeader {
             return Err(HeaderError::Damaged);
         }
         let header = SegmentHeader {
+            format: version,
             number: fields.get_u64_le(),
             stamp: take_stamp(&mut fields),
             checkpoint_bytes: fields.get_u32_le(),

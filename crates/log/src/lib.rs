@@ -54,7 +54,7 @@
 //! | header, 68 bytes | |
 //! | --- | --- |
 //! | 0 | `ENRT-LOG` |
-//! | 8 | format version, 4 bytes: 1 |
+//! | 8 | format version, 4 bytes: 1 or 2 |
 //! | 12 | checksum of the 12 bytes above; so much is the same in all versions |
 //! | 16 | number of the segment, 8 bytes |
 //! | 24 | stamp of the segment's beginning |
@@ -72,6 +72,9 @@
 //! | 64 | checksum of the entries |
 //!
 //! An entry is its position, its length in 4 bytes, and its bytes.
+//!
+//! Formats 1 and 2 have the same layout. The version also covers the content of entries and checkpoints, so the log's
+//! owner chooses it with [`Log::raise_format`]. A new segment never has a lower format than the one before it.
 //!
 //! Because its checksum depends on the segment and the offset, a write cannot be confused with the remains of an older
 //! one or with a copy inside an entry. A segment is read according to its own format version, and only a repair

@@ -1,7 +1,7 @@
 //! The writer of a log: it appends, commits, and creates and deletes segments.
 
 use crate::disk::{Disk, RealDisk, is_full, sync_directory};
-use crate::format::{MAX_ENTRY_BYTES, Stamp};
+use crate::format::{MAX_ENTRY_BYTES, Stamp, VERSION};
 use crate::lock::Lock;
 use crate::reader::{After, ReadResult, Reader};
 use crate::recovery::{self, Recovered};
@@ -51,6 +51,8 @@ pub struct SegmentInfo {
 pub struct Log {
     pub(crate) dir: PathBuf,
     pub(crate) settings: Settings,
+    /// The format of the next segment.
+    pub(crate) next_format: u32,
     pub(crate) disk: Box<dyn Disk>,
     /// The last segment.
     pub(crate) file: File,
@@ -195,7 +197,15 @@ impl Log {
         }
         self.verify_summaries();
         let number = self.reader.table().last().number + 1;
-        let created = segment::create(&mut *self.disk, &self.dir, number, self.stamp, checkpoint, reserve_bytes);
+        let created = segment::create(
+            &mut *self.disk,
+            &self.dir,
+            self.next_format,
+            number,
+            self.stamp,
+            checkpoint,
+            reserve_bytes,
+        );
         let (segment, file) = created.map_err(|e| self.on_write_error(e))?;
         sync_directory(&self.dir).map_err(|e| self.fail(e))?;
         // Release the reserved space that the old segment did not use.
@@ -249,6 +259,21 @@ impl Log {
     pub fn remove_spare(&mut self) {
         // The file may not exist.
         let _ = fs::remove_file(self.dir.join(SPARE_FILE));
+    }
+
+    /// The format of the last segment, which receives all new entries.
+    pub fn format(&self) -> u32 {
+        self.reader.table().last().format
+    }
+
+    /// Gives later segments at least this format, so that a release which does not know it refuses the log. Begin a
+    /// segment before you append an entry that such a release would misread.
+    ///
+    /// # Panics
+    /// If this release does not know the format.
+    pub fn raise_format(&mut self, format: u32) {
+        assert!(format <= VERSION, "log format {format} is unknown");
+        self.next_format = self.next_format.max(format);
     }
 
     /// Changes the settings. Segments that exist keep their size.

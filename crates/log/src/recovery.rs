@@ -1,7 +1,7 @@
 //! Opens a log: finds its segments, removes a write that a crash has torn, and detects the loss of committed data.
 
 use crate::disk::{Disk, is_full, sync_directory};
-use crate::format::{SEGMENT_HEADER_BYTES, Stamp};
+use crate::format::{FIRST_VERSION, SEGMENT_HEADER_BYTES, Stamp};
 use crate::lock::Lock;
 use crate::log::{Log, Settings};
 use crate::reader::{After, Entries, Reader, SegmentTable};
@@ -52,8 +52,9 @@ pub(crate) fn open_verified(
     if files.is_some() {
         verify_segments(dir, &segments, state)?;
     }
+    let format = files.map_or(FIRST_VERSION, |files| files.format);
     if segments.is_empty() {
-        segments.push_back(create_first(&mut *disk, dir, settings)?);
+        segments.push_back(create_first(&mut *disk, dir, format, settings)?);
     }
     let last = segments.back_mut().expect("one was created if there was none");
     let path = path(dir, last.number);
@@ -82,6 +83,7 @@ pub(crate) fn open_verified(
     let state = state.filter(|state| state.stamp.stored == tail.stamp.stored);
     let time = state.map_or(tail.stamp, |state| state.stamp);
     let downtime = state.filter(|state| state.last_segment == last.number).map_or(0, |state| state.downtime);
+    let next_format = last.format.max(format);
     let checkpoint_at = last.beginning().stored;
     let reader = Reader::new(dir.to_owned(), SegmentTable { segments, newest: tail.stamp.stored });
     let after_checkpoint = reader.entries(After::Position(checkpoint_at));
@@ -90,6 +92,7 @@ pub(crate) fn open_verified(
     let mut log = Log {
         dir: dir.to_owned(),
         settings,
+        next_format,
         disk,
         file,
         end: tail.end,
@@ -165,8 +168,8 @@ fn segments(dir: &Path) -> Result<VecDeque<Segment>, Error> {
     Ok(segments)
 }
 
-fn create_first(disk: &mut dyn Disk, dir: &Path, settings: Settings) -> Result<Segment, Error> {
-    let created = segment::create(disk, dir, 1, Stamp::default(), &[], settings.segment_bytes)
+fn create_first(disk: &mut dyn Disk, dir: &Path, format: u32, settings: Settings) -> Result<Segment, Error> {
+    let created = segment::create(disk, dir, format, 1, Stamp::default(), &[], settings.segment_bytes)
         .and_then(|(segment, _)| sync_directory(dir).map(|()| segment))
         // The directory itself may be new too.
         .and_then(|segment| sync_directory(&dir.join("..")).map(|()| segment));

@@ -4,7 +4,7 @@
 
 use crate::check::{Report, Salvage, Survey, head_at, intact_entries};
 use crate::disk::{RealDisk, sync_directory};
-use crate::format::{SegmentHeader, Stamp, WRITE_HEADER_BYTES, WriteHeader};
+use crate::format::{SegmentHeader, Stamp, VERSION, WRITE_HEADER_BYTES, WriteHeader};
 use crate::lock::Lock;
 use crate::recovery::create_directory;
 use crate::segment::{self, NEW_FILE};
@@ -64,7 +64,9 @@ impl LogFiles {
             Some(range) => fs::read(path(first))?.get(range).ok_or_else(changed)?.to_vec(),
             None => Vec::new(),
         };
-        let mut output = SegmentWriter::create(&self.dir.join(NEW_FILE), first, &checkpoint)?;
+        // A segment without a header may have had any format.
+        let format = sources.iter().map(|source| source.format.unwrap_or(VERSION)).max().unwrap_or(VERSION);
+        let mut output = SegmentWriter::create(&self.dir.join(NEW_FILE), format, first, &checkpoint)?;
         for source in sources.iter().filter(|source| !source.runs.is_empty()) {
             output.copy_writes(&fs::read(path(source))?, source)?;
         }
@@ -114,10 +116,15 @@ struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    fn create(path: &Path, first: &Salvage, checkpoint: &[u8]) -> io::Result<SegmentWriter> {
+    fn create(path: &Path, format: u32, first: &Salvage, checkpoint: &[u8]) -> io::Result<SegmentWriter> {
         let (checkpoint_bytes, checkpoint_checksum) = (checkpoint.len() as u32, crc32c(checkpoint));
-        let header =
-            SegmentHeader { number: first.number, stamp: first.beginning, checkpoint_bytes, checkpoint_checksum };
+        let header = SegmentHeader {
+            format,
+            number: first.number,
+            stamp: first.beginning,
+            checkpoint_bytes,
+            checkpoint_checksum,
+        };
         let (mut bytes, seed) = header.encode();
         bytes.extend(checkpoint);
         let mut file = BufWriter::new(File::create(path)?);

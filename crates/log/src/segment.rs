@@ -30,6 +30,7 @@ pub(crate) const TRUNCATED: &str = "committed entries are missing from the end o
 /// The metadata of a segment that is kept in memory.
 #[derive(Debug)]
 pub(crate) struct Segment {
+    pub(crate) format: u32,
     pub(crate) number: u64,
     /// The checksum of the segment header, which seeds the checksums of the writes.
     pub(crate) seed: u32,
@@ -49,7 +50,8 @@ pub(crate) struct IndexEntry {
 impl Segment {
     pub(crate) fn new(header: &SegmentHeader, seed: u32, bytes: u64) -> Segment {
         let offset = SEGMENT_HEADER_BYTES as u64 + u64::from(header.checkpoint_bytes);
-        Segment { number: header.number, seed, bytes, index: vec![IndexEntry { offset, stamp: header.stamp }] }
+        let index = vec![IndexEntry { offset, stamp: header.stamp }];
+        Segment { format: header.format, number: header.number, seed, bytes, index }
     }
 
     /// The stamp at the start of the segment.
@@ -127,12 +129,14 @@ pub(crate) fn ends_at(path: &Path, segment: &Segment, last: Position) -> io::Res
 pub(crate) fn create(
     disk: &mut dyn Disk,
     dir: &Path,
+    format: u32,
     number: u64,
     stamp: Stamp,
     checkpoint: &[u8],
     reserve_bytes: u64,
 ) -> io::Result<(Segment, File)> {
     let header = SegmentHeader {
+        format,
         number,
         stamp,
         checkpoint_bytes: checkpoint.len() as u32,

@@ -245,6 +245,9 @@ impl NodeBuilder {
         let bound = settings.membership()?.1.and_then(|(invitation, _)| invitation.filters()).map(Arc::new);
         let access = Access::load(access, bound).map_err(NodeError::Config)?;
         let storage = data_dir.as_ref().map(|dir| storage::Storage::open(dir, &settings)).transpose()?;
+        if FULL_FEATURED && let Some(replicated) = &replicated {
+            storage::require_known_entries(&replicated.recovered, &replicated.dir)?;
+        }
         let (incarnation, start_nonce) = match &replicated {
             Some(replicated) => (replicated.incarnation, enroute_broker::replicated_start_nonce(rand::random())),
             None => (

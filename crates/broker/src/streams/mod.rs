@@ -48,7 +48,7 @@ mod unreachable;
 mod upstream;
 
 pub(crate) use durable::retained::{RetainedMap, RetainedRecord, SourcePositions, Urgency, retained_filter};
-pub use durable::{BlockFilter, ReadFilter, SummaryBuilder};
+pub use durable::{BlockFilter, LOG_FORMAT, ReadFilter, SummaryBuilder};
 pub(crate) use response::Response;
 
 use crate::common::PublicationQueue;

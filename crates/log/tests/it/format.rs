@@ -57,10 +57,32 @@ fn a_newer_format_is_refused_by_name() {
     write_example(&dir);
     let file = dir.join("00000002.log");
     let mut bytes = fs::read(&file).unwrap();
-    bytes[8] = 2;
+    bytes[8] = 3;
     let checksum = crc32c::crc32c(&bytes[..12]);
     bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
     fs::write(&file, bytes).unwrap();
     let error = open(&dir, 512).err().unwrap();
-    assert!(matches!(error, Error::NewerFormat { version: 2, known: 1, .. }), "{error}");
+    assert!(matches!(error, Error::NewerFormat { version: 3, known: 2, .. }), "{error}");
+}
+
+#[test]
+fn a_raised_format_applies_from_the_next_segment_and_survives_a_restart_and_a_repair() {
+    let dir = Directory::new();
+    let files = enroute_log::LogFiles::new(dir.join("log"), dir.join("state"));
+    let (settings, at) = (enroute_log::Settings { segment_bytes: 512 }, enroute_log::Position { life: 1, number: 1 });
+    let (mut log, ..) = files.open(settings).unwrap();
+    log.raise_format(2);
+    assert_eq!(log.format(), 1);
+    log.begin_segment(b"first").unwrap();
+    drop(log);
+    let (mut log, ..) = files.open(settings).unwrap();
+    log.begin_segment(b"second").unwrap();
+    log.append(at, b"entry").unwrap();
+    log.commit(0, std::time::Duration::ZERO).unwrap();
+    drop(log);
+    let segment = |number: u32| dir.join(format!("log/0000000{number}.log"));
+    assert_eq!([1, 2, 3].map(|number| fs::read(segment(number)).unwrap()[8]), [1, 2, 2]);
+    fs::File::options().write(true).open(segment(3)).unwrap().set_len(100).unwrap();
+    assert!(!files.repair(&dir.join("originals")).unwrap().damage.is_empty());
+    assert_eq!(files.open(settings).unwrap().0.format(), 2);
 }

@@ -27,7 +27,7 @@ use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use crate::{DataDir, NodeError, Settings};
 use bytes::Bytes;
-use enroute_broker::{InputExt, LogEntry, Position, Problem, Recovered};
+use enroute_broker::{InputExt, LOG_FORMAT, LogEntry, Position, Problem, Recovered};
 use enroute_log::{Entry, Error, Log, LogFiles};
 use fetch::Fetch;
 use gaps::{Cause, PendingGap};
@@ -108,6 +108,7 @@ impl Storage {
             true => recover(&files, limits).map_err(|error| start_error(error, path))?,
             false => (None, Recovered::default()),
         };
+        require_known_entries(&recovered, path)?;
         if let Some(log) = &mut log {
             log.keep_summaries(summaries::settings(path));
         }
@@ -124,6 +125,9 @@ impl Storage {
     ///
     /// Call this before the core's task starts, so that the core learns of gaps before it serves anyone.
     pub(crate) fn start(self, context: &Shared, started: Instant) -> (UnboundedSender<LogRequest>, Recovered) {
+        let format = InputExt::LogFormat(self.log.as_ref().map_or(LOG_FORMAT, Log::format));
+        // The channel is still empty.
+        let _ = context.control.try_send(ControlInput::StorageExt(format));
         let gaps_handled = self.report_gaps(context);
         let Storage { data_dir, log, limits, recovered, .. } = self;
         let writer = Writer::new(context.clone(), data_dir, log, limits, recovered.ran, started);
@@ -179,7 +183,7 @@ async fn send_ticks(work: WeakUnboundedSender<LogRequest>, gaps_handled: Option<
 }
 
 fn log_files(data_dir: &Path) -> LogFiles {
-    LogFiles::new(data_dir.join(LOG_DIRECTORY), data_dir.join(STATE_FILE))
+    LogFiles::new(data_dir.join(LOG_DIRECTORY), data_dir.join(STATE_FILE)).with_format(LOG_FORMAT)
 }
 
 fn recover(files: &LogFiles, limits: Limits) -> Result<(Option<Log>, Recovered), Error> {
@@ -204,6 +208,16 @@ fn recover(files: &LogFiles, limits: Limits) -> Result<(Option<Log>, Recovered),
         away,
     };
     Ok((Some(log), recovered))
+}
+
+/// Refuses a log with an entry that this release does not know.
+pub(crate) fn require_known_entries(recovered: &Recovered, data_dir: &Path) -> Result<(), NodeError> {
+    let Some(Position { incarnation, number }) = recovered.unknown_entry() else { return Ok(()) };
+    let reason = format!(
+        "entry {incarnation}.{number} of its log is unknown to this release. Start the newer release that wrote it, or \
+         restore a backup from before the upgrade"
+    );
+    Err(data_dir::failed("use", data_dir, std::io::Error::other(reason)))
 }
 
 fn start_error(error: Error, data_dir: &Path) -> NodeError {

@@ -61,6 +61,11 @@ impl NodePort {
         let _ = self.control.send(ControlInput::Storage(input)).await;
     }
 
+    /// Tells the core that the log's last segment has this format from now on.
+    pub async fn send_log_format(&self, format: u32) {
+        let _ = self.control.send(ControlInput::StorageExt(InputExt::LogFormat(format))).await;
+    }
+
     /// Asks the core to release the oldest segment.
     pub async fn send_retention_due(&self, Due { upto, is_over_size }: Due) {
         let _ = self.control.send(ControlInput::StorageExt(InputExt::RetentionDue { upto, is_over_size })).await;

@@ -7,7 +7,7 @@ use crate::clock::unix_milliseconds;
 use crate::context::Shared;
 use crate::event_loop::ControlInput;
 use bytes::Bytes;
-use enroute_broker::{Fetched, Input, InputExt, Position, Problem, ReadFilter};
+use enroute_broker::{Fetched, Input, InputExt, LOG_FORMAT, Position, Problem, ReadFilter};
 use enroute_log::{Error, Log};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -190,7 +190,7 @@ impl Writer {
 
     fn wants_segment(&self) -> bool {
         let Some(log) = self.log.as_ref().filter(|_| !self.has_failed) else { return false };
-        self.limits.is_segment_due(log, self.running())
+        (log.format() < LOG_FORMAT || self.limits.is_segment_due(log, self.running()))
             && self.next_segment_attempt.is_none_or(|at| at <= Instant::now())
     }
 
@@ -204,7 +204,11 @@ impl Writer {
                 begun => begun,
             };
             match begun {
-                Ok(()) => self.next_segment_attempt = None,
+                Ok(()) => {
+                    let format = InputExt::LogFormat(log.format());
+                    self.next_segment_attempt = None;
+                    self.send_control(ControlInput::StorageExt(format));
+                }
                 Err(Error::Full { .. } | Error::NotCommitted) => {
                     self.next_segment_attempt = Some(Instant::now() + SEGMENT_RETRY_DELAY);
                 }

@@ -1,11 +1,11 @@
 //! The entries of the log.
 //!
 //! An entry is a [`LogRecord`] in bincode, followed by the event if it has one. Released variants never change, and new
-//! ones are added at the end.
+//! ones are added at the end. A release that adds one raises [`LOG_FORMAT`], and writes it only to a log of that format.
 
 use super::retained::RetainedRecord;
 use crate::envelope::{Origin, Stream};
-use crate::{BrokerId, EventId, Gap, Position, Time};
+use crate::{BrokerId, EventId, Gap, Position, Recovered, Time};
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter, Limits};
@@ -13,6 +13,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The newest format of the log that this release reads and writes. Format 1 has the entries and checkpoints of releases
+/// 0.1.1 and 0.1.2.
+pub const LOG_FORMAT: u32 = 2;
 
 /// The most memory that a decoder may claim. No checkpoint is that long.
 const MAX_CLAIM: usize = 1 << 30;
@@ -153,6 +157,14 @@ pub(crate) struct Entry {
     pub(crate) stored: Time,
     pub(crate) record: LogRecord,
     pub(crate) event: Option<Event>,
+}
+
+impl Recovered {
+    /// The first entry that this release does not know. A driver must not start a broker with such a log, because the
+    /// broker would lack a part of its state.
+    pub fn unknown_entry(&self) -> Option<Position> {
+        self.entries.iter().find(|entry| read(&entry.bytes).is_none()).map(|entry| entry.at)
+    }
 }
 
 /// Encodes an entry.

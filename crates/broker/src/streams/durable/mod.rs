@@ -34,6 +34,7 @@ mod status;
 mod subscriptions;
 mod summary;
 
+pub use entry::LOG_FORMAT;
 pub(crate) use entry::{Entry, LogRecord};
 pub(crate) use history::History;
 pub use read_filter::ReadFilter;
@@ -78,6 +79,8 @@ const READ_BYTES: usize = 1 << 20;
 pub(crate) struct Storage {
     /// Whether the broker has a log. Without one, the other fields are unused.
     has_log: bool,
+    /// The format of new entries, or 0 until the driver reports it.
+    log_format: u32,
     /// The reason why the log accepts no more entries.
     failed: Option<Arc<str>>,
     ledger: Ledger,
@@ -260,6 +263,10 @@ impl Storage {
         if let Some(event) = published {
             self.offer_published(at, event, cx);
         }
+    }
+
+    pub(crate) fn on_log_format(&mut self, format: u32) {
+        self.log_format = self.log_format.max(format);
     }
 
     pub(crate) fn has_log(&self) -> bool {
