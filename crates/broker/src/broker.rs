@@ -144,6 +144,12 @@ impl Broker {
         self.local.clients.handles.pop_front()
     }
 
+    /// Whether a client has a replay of this name. Only this project's driver uses it, and it may change.
+    #[doc(hidden)]
+    pub fn has_replay(&self, client: ClientId, name: &std::sync::Arc<str>) -> bool {
+        self.streams.has_replay(&(client, name.clone()))
+    }
+
     /// The best batch size for [`Broker::prefetch_subscriptions`]. The memory of such a batch stays in the CPU cache.
     pub const PREFETCH_BATCH: usize = PREFETCH_BATCH;
 

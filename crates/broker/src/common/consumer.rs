@@ -15,8 +15,6 @@ use std::time::Duration;
 
 /// The most events that a consumer may leave unacknowledged.
 const MAX_UNACKNOWLEDGED_EVENTS: usize = 4_096;
-/// The same for a replay's events that are not durable. They cannot wait in a log, so a burst must fit here.
-const MAX_UNACKNOWLEDGED_BURST: usize = 50_000;
 /// The most bytes that a consumer may leave unacknowledged.
 const MAX_UNACKNOWLEDGED_BYTES: usize = 16 << 20;
 
@@ -155,11 +153,6 @@ struct InFlight {
 impl Window {
     pub(crate) fn has_room(&self) -> bool {
         self.unacknowledged.len() < MAX_UNACKNOWLEDGED_EVENTS && self.bytes < MAX_UNACKNOWLEDGED_BYTES
-    }
-
-    /// Whether there is room for an event that would otherwise be dropped.
-    pub(crate) fn has_room_for_burst(&self) -> bool {
-        self.unacknowledged.len() < MAX_UNACKNOWLEDGED_BURST && self.bytes < MAX_UNACKNOWLEDGED_BYTES
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -326,9 +326,6 @@ impl Streams {
         if relay.offset.get(&id.origin).is_some_and(|offset| Position::from(id) <= *offset) {
             return;
         }
-        if !replay.window.has_room() {
-            return self.replays.count_dropped(key, 1, &mut net.cx);
-        }
         if relay.delivered_early.len() >= MAX_DELIVERED_EARLY {
             relay.delivered_early.pop_first();
         }

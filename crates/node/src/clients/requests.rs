@@ -9,7 +9,7 @@ use crate::event_loop::{ClientRequest, Traffic};
 use crate::links::frames::{FramedReader, ReadError};
 use crate::security::access::{Authorized, ClientAuthorizer};
 use bytes::Bytes;
-use enroute_broker::{ClientId, CommandExt, Purpose, Refusal, RejectionKind, RequestId};
+use enroute_broker::{ClientId, Command, CommandExt, Purpose, Refusal, RejectionKind, RequestId};
 use enroute_filter::Event;
 use enroute_session::{IdleTimeout, KEEP_ALIVE_RANGE};
 use enroute_wire::{ClientFrame, ClientFrameExt, Frame, FrameReader, Kind, NOTIFICATION, supports_extensions};
@@ -263,7 +263,13 @@ impl<'a> RequestReader<'a> {
         let (request, purpose, event) = match frame {
             ClientFrame::Publish { request, event } => (request, Purpose::default(), event),
             ClientFrame::PublishAs { request, purpose, event } => (request, purpose, event),
-            ClientFrame::Request { request, command } => return Ok(self.authorizer.command(request, command)),
+            ClientFrame::Request { request, command } => {
+                // Like credit, this must not wait for the event loop, where the client's own queue may block it.
+                if let Command::Acknowledge { name, upto } = &command {
+                    self.entry.outbox.acknowledge_replay(name, upto.number);
+                }
+                return Ok(self.authorizer.command(request, command));
+            }
             ClientFrame::StatusRequest { request } => return self.diagnose(request, None).await.map(|()| None),
             ClientFrame::Trace { request, event } => return self.diagnose(request, Some(event)).await.map(|()| None),
             ClientFrame::Credit { deliveries } => {

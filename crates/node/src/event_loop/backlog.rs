@@ -79,27 +79,48 @@ impl Backlog {
         }
     }
 
-    /// Queues the frame that `encode` appends, subject to the policy. `size` is its approximate length.
-    pub(crate) fn put(&mut self, size: usize, encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Queued {
-        let outcome = match self.policy {
-            _ if self.finished => return self.drop_new(),
+    /// Applies the policy to a new event of `size` bytes. An error is the result for an event that is not queued.
+    #[inline(always)]
+    fn admit(&mut self, size: usize) -> Result<PushOutcome, Queued> {
+        Ok(match self.policy {
+            _ if self.finished => return Err(self.drop_new()),
             _ if !self.exceeds(size, 2) => PushOutcome::Done,
             SlowSubscriber::DropOldest => {
                 self.make_room(size);
                 PushOutcome::Done
             }
-            SlowSubscriber::DropNewest => return self.drop_new(),
+            SlowSubscriber::DropNewest => return Err(self.drop_new()),
             SlowSubscriber::Disconnect => {
-                self.dropped += 1 + self.events.frames() as u64;
+                self.dropped += 1 + self.queued().0 as u64;
                 self.close();
-                return Queued { outcome: PushOutcome::Disconnect, wake_up: WakeUp::AfterBatch };
+                return Err(Queued { outcome: PushOutcome::Disconnect, wake_up: WakeUp::AfterBatch });
             }
             // Events that were in flight when their sources were blocked are still accepted, up to twice the limit.
             SlowSubscriber::PushBack if self.exceeds(size, 4) => {
-                return Queued { outcome: PushOutcome::PushBack, ..self.drop_new() };
+                return Err(Queued { outcome: PushOutcome::PushBack, ..self.drop_new() });
             }
             SlowSubscriber::PushBack if self.exceeds(size, 3) => PushOutcome::NearlyFull,
             SlowSubscriber::PushBack => PushOutcome::PushBack,
+        })
+    }
+
+    /// As [`Backlog::put`], for an event that the owner stores in `keep`. It counts as queued until
+    /// [`Backlog::release_moved`].
+    pub(crate) fn put_moved(&mut self, size: usize, keep: impl FnOnce()) -> Queued {
+        let outcome = match self.admit(size) {
+            Ok(outcome) => outcome,
+            Err(rejected) => return rejected,
+        };
+        keep();
+        self.moved = (self.moved.0 + 1, self.moved.1 + size);
+        Queued { outcome, wake_up: WakeUp::NotNeeded }
+    }
+
+    /// Queues the frame that `encode` appends, subject to the policy. `size` is its approximate length.
+    pub(crate) fn put(&mut self, size: usize, encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Queued {
+        let outcome = match self.admit(size) {
+            Ok(outcome) => outcome,
+            Err(rejected) => return rejected,
         };
         let (first, half_empty) = (self.events.frames() == 0, self.is_half_empty());
         if let Err(error) = self.events.push(size, encode) {
@@ -128,9 +149,9 @@ impl Backlog {
         self.permits.clear();
     }
 
-    /// Whether an event of `size` bytes would block its source.
-    pub(crate) fn would_block(&self, size: usize) -> bool {
-        self.policy == SlowSubscriber::PushBack && self.exceeds(size, 2)
+    /// Whether an event of `size` bytes would exceed the limits.
+    pub(crate) fn is_full(&self, size: usize) -> bool {
+        self.exceeds(size, 2)
     }
 
     /// Whether another event of `size` bytes would exceed `halves / 2` times the limits. An empty queue accepts any
@@ -159,7 +180,7 @@ impl Backlog {
         Some(chunk)
     }
 
-    /// Records that events from [`Backlog::move_out`] have been taken for a write.
+    /// Records that events from [`Backlog::move_out`] or [`Backlog::put_moved`] have left the owner's queue.
     pub(crate) fn release_moved(&mut self, events: usize, bytes: usize) {
         self.moved = (self.moved.0 - events, self.moved.1 - bytes);
         if self.is_half_empty() {

@@ -76,6 +76,11 @@ impl EventLoop {
             Some(handles) => entry.outbox.deliver_handles(delivery, handles),
             None => entry.outbox.deliver(delivery),
         };
+        self.on_delivered(queued, client);
+    }
+
+    #[inline(always)]
+    fn on_delivered(&mut self, queued: Queued, client: ClientId) {
         if queued.outcome == PushOutcome::Disconnect {
             tracing::warn!(client = client.0, "disconnected a slow client whose queue is full");
         }
@@ -111,7 +116,13 @@ impl EventLoop {
             Output::Forward { link, frame } => self.forward(link, &frame),
             Output::Deliver { client, delivery } => self.deliver(client, &delivery),
             Output::DeliverDurably { client, at, delivery, durable, age, tries } => {
-                self.answer(client, ServerFrame::DurableDelivery { at, delivery, durable, age, tries });
+                let is_replay = |name| self.broker.has_replay(client, name);
+                let is_droppable = !durable && delivery.subscriptions.first().is_some_and(is_replay);
+                let frame = ServerFrame::DurableDelivery { at, delivery, durable, age, tries };
+                match self.clients.get(&client).filter(|_| is_droppable) {
+                    Some(entry) => self.on_delivered(entry.outbox.deliver_replayed(frame), client),
+                    None => self.answer(client, frame),
+                }
             }
             Output::Answer { client, to, event } => self.enqueue(client, |outbox| outbox.push_response(to, event)),
             Output::TakenOver { client, name } => self.answer(client, ServerFrame::TakenOver(name)),
@@ -127,7 +138,12 @@ impl EventLoop {
                 }));
             }
             Output::Gap { client, gap } => self.enqueue(client, |outbox| outbox.push_gap(gap)),
-            Output::Reply { client, request, reply } => self.enqueue(client, |outbox| outbox.reply(request, reply)),
+            Output::Reply { client, request, reply } => {
+                if let (Reply::Withdrawn, Some(entry)) = (&reply, self.clients.get(&client)) {
+                    entry.outbox.retain_replays(|name| self.broker.has_replay(client, name));
+                }
+                self.enqueue(client, |outbox| outbox.reply(request, reply));
+            }
             Output::CloseLink { link, reason } => self.close_link(link, reason),
             Output::StoreIncarnation(incarnation) => self.store_incarnation(incarnation),
             Output::IdentityInUse => self.context.on_identity_in_use(),

@@ -1,7 +1,8 @@
 //! Subscribers that stop reading.
 
 use crate::support::{client, configured, event, filter, stalled, take, until, within};
-use enroute_node::{Node, NodeConfig, Notice, Options, SlowSubscriber};
+use enroute_node::{Mode, Node, NodeConfig, Notice, Options, SlowSubscriber};
+use std::time::Duration;
 
 /// The limit of a client's queue at the broker.
 const QUEUE_EVENTS: usize = 10;
@@ -87,4 +88,53 @@ async fn a_stalled_subscriber_blocks_the_publisher_for_a_limited_time() {
     }
     let status = until(&node, "drops", |status| status.clients.iter().any(|client| client.dropped > 0)).await;
     assert!(status.clients.iter().all(|client| client.waiting <= 2 * QUEUE_EVENTS as u64), "{:?}", status.clients);
+}
+
+/// The events that are not durable and that a replay receives without an acknowledgement.
+const REPLAY_WINDOW: i64 = 4_096;
+
+#[tokio::test]
+async fn a_stalled_replay_follows_the_policy_and_keeps_its_durable_events_in_order() {
+    use SlowSubscriber::{Disconnect, DropNewest, DropOldest, PushBack};
+    let (end, queue) = (REPLAY_WINDOW + EVENTS, QUEUE_EVENTS as i64);
+    let durable = REPLAY_WINDOW + 5;
+    for policy in [DropOldest, DropNewest, Disconnect, PushBack] {
+        let config = NodeConfig { client_queue_events: QUEUE_EVENTS, ..NodeConfig::default() };
+        let directory = crate::support::directory("stalled-replay");
+        let node = Node::builder().config(config).data_dir(directory).start().await.unwrap();
+        let options = Options { slow_subscriber: Some(policy), reconnect: false, ..Options::default() };
+        let (slow, publisher) = (within("connect", node.client_with(options)).await.unwrap(), client(&node).await);
+        within("a source", publisher.publish_as(Mode::Durable, event(-1))).await.unwrap();
+        let mut replay = within("replay", slow.replay("all", filter("n >= 0"), Duration::ZERO, None)).await.unwrap();
+        assert!(within("the history", replay.next_past()).await.is_none());
+        let publishing = tokio::spawn(async move {
+            for n in 0..end {
+                let mode = if n == durable { Mode::Durable } else { Mode::BestEffort };
+                within("publish", publisher.publish_as(mode, event(n))).await.unwrap();
+            }
+        });
+        let expected: Vec<i64> = match policy {
+            DropOldest => (0..REPLAY_WINDOW).chain([durable]).chain(end - queue..end).collect(),
+            DropNewest => (0..=REPLAY_WINDOW + queue).collect(),
+            Disconnect => (0..REPLAY_WINDOW).collect(),
+            PushBack => (0..end).collect(),
+        };
+        if policy == PushBack {
+            until(&node, "a full queue", |status| status.clients.iter().any(|it| it.waiting >= queue as u64)).await;
+        } else {
+            within("the publisher", publishing).await.unwrap();
+        }
+        for n in &expected {
+            assert_eq!(within("an event", replay.next()).await.unwrap().event, event(*n), "{policy:?}");
+        }
+        if policy == Disconnect {
+            assert!(within("the end", replay.next()).await.is_none());
+        } else {
+            let (status, lost) = (node.status().await.unwrap(), end as u64 - expected.len() as u64);
+            let dropped: u64 = status.clients.iter().map(|client| client.dropped).sum();
+            assert_eq!((dropped, status.broker.counters.lost_overflow), (lost, 0), "{policy:?}");
+            within("the report", slow.lost().wait_for(|reported| *reported == lost)).await.unwrap();
+        }
+        node.shutdown().await;
+    }
 }

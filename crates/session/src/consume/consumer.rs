@@ -96,8 +96,8 @@ pub(crate) struct ReplayState {
 }
 
 impl ReplayState {
-    pub(crate) fn command(&self, name: &Arc<str>) -> Command {
-        let (since, after) = (self.since.saturating_add(self.started.elapsed()), self.last.values().copied().collect());
+    pub(crate) fn command(&self, name: &Arc<str>, now: Instant) -> Command {
+        let (since, after) = (self.since.saturating_add(now - self.started), self.last.values().copied().collect());
         Command::Replay { name: name.clone(), filter: self.filter.clone(), since, after }
     }
 }
@@ -165,7 +165,7 @@ impl ConsumerQueues {
             if contents.state.in_flight.is_some() {
                 contents.items.clear();
             }
-            let command = contents.state.past.as_ref()?.command(name);
+            let command = contents.state.past.as_ref()?.command(name, Instant::now());
             // A replay's positions start again on each connection.
             contents.state.last_received = None;
             Some(command)

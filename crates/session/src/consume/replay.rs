@@ -94,10 +94,9 @@ impl Replay {
         since: Duration,
         token: ResumeToken,
     ) -> Result<Replay, ClientError> {
-        let past =
-            ReplayState { filter, since, started: Instant::now(), last: token.last.clone(), is_caught_up: false };
-        let name = name.into();
-        let request = StartRequest::Command(past.command(&name));
+        let (name, started) = (name.into(), Instant::now());
+        let past = ReplayState { filter, since, started, last: token.last.clone(), is_caught_up: false };
+        let request = StartRequest::Command(past.command(&name, started));
         let consumer = Consumer::start(client.clone(), name, request, |state| state.past = Some(past)).await?;
         Ok(Replay { consumer, token, unacked: 0, unacked_bytes: 0 })
     }

@@ -5,9 +5,9 @@
 //! then the replay ignores the source's new events, because the responses will bring them.
 //!
 //! A replay is complete or says what it lacks. It has caught up when every reachable source is live, and each known
-//! source that is unreachable at that moment is first reported as a gap. At a leaf broker, a [relay](super::relay)
-//! brings the events of other sources. A source that is a leaf broker must first answer a
-//! [barrier](super::leaf_proxy::barrier).
+//! source that is unreachable at that moment is first reported as a gap, unless the replay asks for none of its past.
+//! At a leaf broker, a [relay](super::relay) brings the events of other sources. A source that is a leaf broker must
+//! first answer a [barrier](super::leaf_proxy::barrier).
 
 mod fetch;
 mod read_ahead;
@@ -95,7 +95,7 @@ pub(super) struct Replay {
     pub(super) is_caught_up: bool,
     /// The downtime that was last announced to the leaf.
     downtime: Duration,
-    /// Events that were dropped because the window was full, and have not been reported yet.
+    /// Events that were dropped while a relay held them back, and have not been reported yet.
     dropped: u64,
 }
 
@@ -113,10 +113,14 @@ impl Replay {
 
     /// Numbers a delivery and adds it to the window of unacknowledged ones.
     fn track_delivery(&mut self, key: &Key, bytes: usize) -> Position {
-        self.delivered += 1;
-        let at = Position { incarnation: key.0.0, number: self.delivered };
+        let at = self.number_delivery(key);
         self.window.push(at, bytes);
         at
+    }
+
+    fn number_delivery(&mut self, key: &Key) -> Position {
+        self.delivered += 1;
+        Position { incarnation: key.0.0, number: self.delivered }
     }
 }
 
@@ -174,11 +178,11 @@ impl Replays {
         }
     }
 
-    /// Counts events that a replay has no room for and cannot fetch later. They are reported together.
+    /// Counts events that a replay has no room for and cannot fetch later. The driver gets them together, and
+    /// counts them for the client.
     pub(super) fn count_dropped(&mut self, key: &Key, events: u64, cx: &mut Context) {
         let Some(replay) = self.replays.get_mut(key) else { return };
         replay.dropped += events;
-        cx.counters.lost_overflow += events;
         self.check_replay_soon(key, cx);
     }
 
@@ -195,7 +199,8 @@ impl Replays {
         !self.index.is_empty()
     }
 
-    /// Delivers one replayed event and counts it against the replay's window.
+    /// Delivers one replayed event. Only a durable one counts against the replay's window. The others cannot wait in a
+    /// log, so the driver queues them for a slow client as it does for a plain subscription.
     pub(super) fn deliver(
         &mut self,
         key: &Key,
@@ -215,7 +220,7 @@ impl Replays {
             let message = |feed, number| StreamMessage::FeedEvent { feed, number, age: age.running, event };
             return self.send_to_feed(key, id, bytes, message);
         }
-        let at = replay.track_delivery(key, event.len());
+        let at = if durable { replay.track_delivery(key, event.len()) } else { replay.number_delivery(key) };
         net.cx.counters.delivered += 1;
         let delivery = Delivery { id, event, subscriptions: [key.1.clone()].into() };
         net.cx.out.push(Output::DeliverDurably { client: key.0, at, delivery, durable, age: age.total(), tries: 0 });
@@ -439,8 +444,11 @@ impl Streams {
         }
         // Durable subscriptions wait for a source until it is given up.
         let is_given_up = |source| self.cursors.get(&(source, Stream::Durable)).is_some_and(|it| it.is_given_up);
-        let missing = replay.sources.iter().filter(|(_, progress)| !progress.is_live).map(|(source, _)| *source);
-        let missing: Vec<BrokerId> = missing.filter(|source| !target.is_feed() || is_given_up(*source)).collect();
+        // So does a replay that starts now, which lacks no history.
+        let starts_now = replay.since.is_zero() && !self.storage.is_backfill(key.0);
+        let waits = |progress: &Progress| target.is_feed() || starts_now && progress.offset == Position::default();
+        let missing = replay.sources.iter().filter(|(source, it)| !it.is_live && (!waits(it) || is_given_up(**source)));
+        let missing: Vec<BrokerId> = missing.map(|(source, _)| *source).collect();
         for source in missing {
             self.replays.report_unreachable(key, source, net);
             if !target.is_feed() {
@@ -500,7 +508,7 @@ impl Streams {
         for key in &keys {
             let Some(replay) = self.replays.replays.get_mut(key) else { continue };
             let is_durable = stream == Some(Stream::Durable);
-            let has_room = if is_durable { replay.window.has_room() } else { replay.window.has_room_for_burst() };
+            let has_room = !is_durable || replay.window.has_room();
             if is_durable {
                 let progress = replay.sources.entry(id.origin).or_insert(Progress::after(Position::default()));
                 if !progress.is_live {
@@ -514,8 +522,6 @@ impl Streams {
                 if has_room {
                     progress.offset = id.into();
                 }
-            } else if !has_room {
-                self.replays.count_dropped(key, 1, &mut net.cx);
             }
             if has_room {
                 self.replays.deliver(key, id, event, is_durable, age, net);
@@ -544,6 +550,10 @@ impl Streams {
         self.acknowledge_relay(key, net);
         self.resume_replay(key, net);
         true
+    }
+
+    pub(crate) fn has_replay(&self, key: &Key) -> bool {
+        self.replays.replays.contains_key(key)
     }
 
     /// Ends a replay. Returns false if there is no such replay.

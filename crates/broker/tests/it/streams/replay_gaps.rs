@@ -140,14 +140,29 @@ fn a_slow_client_of_a_leaf_gets_a_long_replay_at_its_own_pace() {
 }
 
 #[test]
-fn best_effort_events_that_do_not_fit_the_window_are_reported_together() {
+fn best_effort_events_go_to_the_driver_and_leave_the_window_to_durable_ones() {
     let mut site = Site::new(LAYOUTS[0]);
     replay(&mut site, HOUR, vec![]);
     for value in 1..=50_500 {
         site.world.publish(site.reader, 1, event("x", value));
     }
+    site.publish([50_501]);
     site.world.advance(SETTLE_TIME);
-    assert_eq!((inbox(&site).durable.len(), &inbox(&site).dropped[..]), (50_000, &[500][..]));
+    assert_eq!((inbox(&site).durable.len(), &inbox(&site).dropped[..]), (50_501, &[][..]));
+}
+
+#[test]
+fn a_replay_that_starts_now_waits_for_an_unreachable_source_without_a_gap() {
+    let mut site = Site::new(LAYOUTS[0]);
+    site.publish([1]);
+    replay(&mut site, HOUR, vec![]);
+    site.world.cut(site.source, site.hub);
+    site.world.advance(SETTLE_TIME);
+    replay(&mut site, Duration::ZERO, vec![]);
+    site.publish([2]);
+    site.connect(site.source);
+    site.world.advance(SETTLE_TIME);
+    assert_eq!(replayed(&site), (vec![2], vec![0]));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! A client's outbound queues: replies, which are never dropped, and deliveries, which are bounded.
 
 mod definitions;
+mod replays;
 mod replies;
 
 use crate::event_loop::backlog::{Backlog, PushOutcome, Queued, WakeUp};
@@ -15,6 +16,7 @@ use enroute_wire::{
     supports_reliable,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use replays::{Removed, ReplayQueues};
 pub(crate) use replies::Receipts;
 use replies::ReplyQueue;
 use std::sync::Arc;
@@ -55,6 +57,7 @@ pub(crate) struct Outbox {
 struct State {
     replies: ReplyQueue,
     deliveries: Backlog,
+    replays: ReplayQueues,
     definitions: PendingDefinitions,
     /// The number of deliveries that the client has room for.
     credit: u64,
@@ -94,6 +97,7 @@ impl Outbox {
         let state = State {
             replies: ReplyQueue::default(),
             deliveries: Backlog::new(policy, max_events, max_bytes),
+            replays: ReplayQueues::default(),
             definitions: PendingDefinitions::default(),
             credit: 0,
             delivered: 0,
@@ -149,15 +153,65 @@ impl Outbox {
                 (delivery.event, *tries) = (empty.as_bytes().clone(), enroute_broker::session_delivery::WITHHELD);
                 state.deliveries.dropped += 1;
             }
-        } else if let (Some(permit), ServerFrame::DurableDelivery { delivery, .. }) = (&state.permit, &frame)
-            && !permit.can_read(&delivery.event)
-        {
+        } else if state.forbids(&frame) {
             drop(state);
-            let reason = "a subscription of this client holds an event that its access rule does not permit";
-            self.finish(Goodbye::Other(ShortText::clip(reason)));
+            self.finish_as_forbidden();
             return false;
         }
-        state.push_reply(frame, None)
+        let replaced = state.replays.forget_replaced(&frame);
+        state.release_replayed(replaced);
+        state.replays.hold(frame).is_some_and(|frame| state.push_reply(frame, None))
+    }
+
+    fn finish_as_forbidden(&self) {
+        let reason = "a subscription of this client holds an event that its access rule does not permit";
+        self.finish(Goodbye::Other(ShortText::clip(reason)));
+    }
+
+    /// Queues a replay's delivery of an event that is not durable, subject to the client's policy.
+    pub(crate) fn deliver_replayed(&self, frame: ServerFrame) -> Queued {
+        let ServerFrame::DurableDelivery { delivery, .. } = &frame else { return Queued::NOTHING };
+        let (size, mut guard) = (frame_size(delivery), self.state.lock());
+        if guard.deliveries.finished {
+            return Queued::NOTHING;
+        }
+        if guard.forbids(&frame) {
+            drop(guard);
+            self.finish_as_forbidden();
+            return Queued::NOTHING;
+        }
+        let state = &mut *guard;
+        let replaced = state.replays.forget_replaced(&frame);
+        state.release_replayed(replaced);
+        let is_first = state.replies.len() == 0;
+        let Some(frame) = state.replays.try_send(frame, size, &mut state.replies) else {
+            let wake_up = if is_first { WakeUp::AfterBatch } else { WakeUp::NotNeeded };
+            return Queued { outcome: PushOutcome::Done, wake_up };
+        };
+        self.apply_limits(state, size);
+        let queued = state.deliveries.put_moved(size, || state.replays.push(frame, size));
+        self.conclude(state, queued);
+        queued
+    }
+
+    /// Handles the acknowledgement of the deliveries up to a number, if the name is that of a replay.
+    pub(crate) fn acknowledge_replay(&self, name: &str, upto: u64) {
+        let state = &mut *self.state.lock();
+        if !state.deliveries.finished {
+            let before = state.replies.len();
+            let sent = state.replays.acknowledge(name, upto, &mut state.replies);
+            state.release_replayed(sent);
+            if state.replies.len() > before {
+                self.filled.notify_one();
+            }
+        }
+    }
+
+    /// Discards the waiting deliveries of the replays that have ended.
+    pub(crate) fn retain_replays(&self, exists: impl Fn(&Arc<str>) -> bool) {
+        let mut state = self.state.lock();
+        let discarded = state.replays.retain(exists);
+        state.release_replayed(discarded);
     }
 
     /// Checks all later durable deliveries against these permissions.
@@ -238,19 +292,33 @@ impl Outbox {
         if !can_encode(self.version, event) {
             return state.deliveries.drop_new();
         }
-        state.deliveries.max_bytes = self.max_bytes(state);
-        if state.deliveries.would_block(size) && !state.may_block() {
-            state.deliveries.make_room(size);
-        }
+        self.apply_limits(state, size);
         let mut queued = state.deliveries.put(size, encode);
-        state.update_total(&self.total_bytes);
-        if queued.outcome == PushOutcome::Disconnect {
-            state.goodbye = Some(Goodbye::TooSlow);
-        } else if state.credit == 0 {
+        self.conclude(state, queued);
+        if state.credit == 0 && queued.outcome != PushOutcome::Disconnect {
             // The writer can send nothing now, and new credit wakes it.
             queued.wake_up = WakeUp::NotNeeded;
         }
         queued
+    }
+
+    /// Updates the size limit, and drops the oldest events for one of `size` bytes if the policy asks for that.
+    #[inline(always)]
+    fn apply_limits(&self, state: &mut State, size: usize) {
+        state.deliveries.max_bytes = self.max_bytes(state);
+        if state.deliveries.is_full(size) && state.drops_oldest() {
+            state.make_room(size);
+        }
+    }
+
+    /// Records the result of queueing an event.
+    #[inline(always)]
+    fn conclude(&self, state: &mut State, queued: Queued) {
+        if queued.outcome == PushOutcome::Disconnect {
+            state.goodbye = Some(Goodbye::TooSlow);
+            state.discard_replays();
+        }
+        state.update_total(&self.total_bytes);
     }
 
     /// The current size limit. If the total of all clients is over its limit, this queue may not grow.
@@ -259,7 +327,7 @@ impl Outbox {
         if self.total_bytes.load(Ordering::Relaxed) < limit {
             return self.max_bytes;
         }
-        state.deliveries.events.bytes().max(GUARANTEED_BYTES).min(self.max_bytes)
+        state.deliveries.queued().1.max(GUARANTEED_BYTES).min(self.max_bytes)
     }
 
     /// Locks the queue of deliveries.
@@ -292,6 +360,7 @@ impl Outbox {
         let mut state = self.state.lock();
         state.replies = ReplyQueue::default();
         state.deliveries.close();
+        state.discard_replays();
         state.update_total(&self.total_bytes);
     }
 
@@ -321,24 +390,54 @@ impl Outbox {
 
     pub(crate) fn counts(&self) -> OutboxCounts {
         let state = self.state.lock();
-        OutboxCounts {
-            delivered: state.delivered,
-            dropped: state.deliveries.dropped,
-            waiting: state.deliveries.events.frames(),
-            waiting_bytes: state.deliveries.events.bytes(),
-        }
+        let (waiting, waiting_bytes) = state.deliveries.queued();
+        OutboxCounts { delivered: state.delivered, dropped: state.deliveries.dropped, waiting, waiting_bytes }
     }
 }
 
 impl State {
-    /// Whether this client may still block publishers. The first call starts the timer.
-    fn may_block(&mut self) -> bool {
-        self.backpressure.get_or_insert_with(Instant::now).elapsed() < MAX_BLOCK_TIME
+    /// Whether the full queue drops its oldest events. For a client that blocks publishers, the first call starts the
+    /// timer after which it does.
+    fn drops_oldest(&mut self) -> bool {
+        match self.deliveries.policy {
+            SlowSubscriber::DropOldest => true,
+            SlowSubscriber::DropNewest | SlowSubscriber::Disconnect => false,
+            SlowSubscriber::PushBack => self.backpressure.get_or_insert_with(Instant::now).elapsed() >= MAX_BLOCK_TIME,
+        }
+    }
+
+    /// Drops the oldest events until one of `size` bytes fits. Replays lose theirs while they have most of the queue.
+    fn make_room(&mut self, size: usize) {
+        while self.deliveries.is_full(size)
+            && self.deliveries.queued().1 > 2 * self.deliveries.events.bytes()
+            && let Some(dropped) = self.replays.drop_oldest()
+        {
+            self.release_replayed((1, dropped));
+            self.deliveries.dropped += 1;
+        }
+        self.deliveries.make_room(size);
+    }
+
+    fn release_replayed(&mut self, (events, bytes): Removed) {
+        if events > 0 {
+            self.deliveries.release_moved(events, bytes);
+        }
+    }
+
+    fn discard_replays(&mut self) {
+        let discarded = self.replays.retain(|_| false);
+        self.release_replayed(discarded);
+    }
+
+    /// Whether a frame delivers an event that the client's access rule does not permit.
+    fn forbids(&self, frame: &ServerFrame) -> bool {
+        let ServerFrame::DurableDelivery { delivery, .. } = frame else { return false };
+        self.permit.as_ref().is_some_and(|permit| !permit.can_read(&delivery.event))
     }
 
     /// Updates the total of all clients if this queue's size has changed significantly, which is rare.
     fn update_total(&mut self, total_bytes: &AtomicUsize) {
-        let waiting = self.deliveries.events.bytes();
+        let waiting = self.deliveries.queued().1;
         if waiting.abs_diff(self.counted) >= GUARANTEED_BYTES || (waiting == 0 && self.counted > 0) {
             total_bytes.fetch_add(waiting, Ordering::Relaxed);
             total_bytes.fetch_sub(self.counted, Ordering::Relaxed);
