@@ -132,6 +132,23 @@ async fn last_event_id_resumes_a_stream() {
 }
 
 #[tokio::test]
+async fn a_stream_resumes_although_its_filters_together_exceed_a_limit() {
+    let site = Site::of(Node::builder().data_dir(scratch("resume-many")), "").await;
+    let filters: Vec<_> = (1..=100).map(|n| format!("filter=title%20MATCHES%20'.*word{n}y.*'")).collect();
+    let path = format!("/v1/events?{}", filters.join("&"));
+    let id = Stream::open(&site, &path, "accept: text/event-stream").await.first_id().await;
+    let events = r#"{"title":"word17y"}{"title":"other"}{"title":"word100y"}"#;
+    assert_eq!(site.call("POST /v1/events?durable", "", events).await.status, 200);
+    for (query, header) in [(String::new(), format!("last-event-id: {id}")), (format!("&since={id}"), String::new())] {
+        let mut stream = Stream::open(&site, &format!("{path}&count=2{query}"), &header).await;
+        assert!(stream.json().await["warning"].as_str().unwrap().contains("exceed the limits"));
+        for name in ["17", "100"] {
+            assert_eq!(stream.json().await["subscriptions"], json!([name]));
+        }
+    }
+}
+
+#[tokio::test]
 async fn an_id_holds_the_last_durable_event_of_every_broker() {
     let far = Node::builder().data_dir(scratch("resume-far")).listen("/memory/0".parse().unwrap());
     let far = Site::of(far, "").await;

@@ -1,11 +1,11 @@
 //! The response body of a subscription: events, and notices about losses and gaps.
 
-use super::source::{ReplayStart, Source};
+use super::source::{Fallback, ReplayStart, Source};
 use crate::access::{Caller, REVOKED, ended_by_rules};
 use crate::http::output::{self, Content};
 use crate::http::stream::{CHUNK_BYTES, KEEPALIVE_INTERVAL, StreamFormat};
 use crate::{payload, topics};
-use enroute_protocol::Gap;
+use enroute_protocol::{EventId, Gap};
 use enroute_session::Delivery;
 use futures::stream::{Stream, unfold};
 use serde_json::json;
@@ -13,6 +13,9 @@ use std::convert::Infallible;
 use std::io::Write;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
+
+/// Maximum events that are examined before other tasks get a turn. A wider filter can bring many that are not written.
+const MAX_EVENTS_PER_TURN: usize = 1_024;
 
 /// The event stream of one reader. Dropping it ends the broker session and its subscriptions.
 pub(crate) struct Deliveries {
@@ -80,6 +83,23 @@ impl Deliveries {
         self.format.write(Some("warning"), &json!({ "warning": warning }), &mut self.written);
     }
 
+    /// Tells the reader that the source is not a replay of exactly its filters.
+    pub(super) fn report_fallback(&mut self, fallback: Fallback) {
+        match fallback {
+            Fallback::Widened => self.warn(
+                "the filters together exceed the limits of one filter, so the gateway receives more events than they \
+                 match and tests each; use several streams if this one falls behind",
+            ),
+            Fallback::Live { reason, has_missed_events } => {
+                self.warn(&format!("this stream has only live events, and cannot resume after a reconnect: {reason}"));
+                if has_missed_events {
+                    let origin = self.source.client().broker();
+                    self.report_gap(Gap::unreachable(EventId { origin, incarnation: 0, sequence: 0 }));
+                }
+            }
+        }
+    }
+
     /// Converts to a stream of body chunks.
     pub(crate) fn into_stream(self) -> impl Stream<Item = Result<Vec<u8>, Infallible>> {
         unfold(self, |mut deliveries| async move {
@@ -96,6 +116,7 @@ impl Deliveries {
             self.report_losses();
             self.report_gaps();
         }
+        let keepalive_at = tokio::time::Instant::now() + KEEPALIVE_INTERVAL;
         while self.written.is_empty() {
             if self.is_over || self.remaining == Some(0) {
                 return None;
@@ -107,6 +128,7 @@ impl Deliveries {
                 error = ended_by_rules(Some(client.clone())) => self.end(&error.to_string()),
                 Ok(()) = self.losses.changed() => self.report_losses(),
                 Some(gap) = client.next_gap() => self.report_gap(gap),
+                () = tokio::time::sleep_until(keepalive_at) => self.written.extend_from_slice(self.format.keepalive()), // sleep: keepalive
                 delivery = self.source.next() => match delivery {
                     Some(delivery) => self.write_all(delivery),
                     None => {
@@ -114,7 +136,9 @@ impl Deliveries {
                         self.end(reason.as_deref().unwrap_or("the broker closed the session"));
                     }
                 },
-                () = tokio::time::sleep(KEEPALIVE_INTERVAL) => self.written.extend_from_slice(self.format.keepalive()), // sleep: keepalive
+            }
+            if self.written.is_empty() {
+                tokio::task::yield_now().await;
             }
         }
         Some(std::mem::take(&mut self.written))
@@ -122,14 +146,16 @@ impl Deliveries {
 
     /// Encodes an event and any others that are already available.
     fn write_all(&mut self, first: Delivery) {
-        let mut next = Some(first);
+        let (mut next, mut examined) = (Some(first), 0);
         while let Some(delivery) = next {
             let is_forged = self.checks_topics && topics::is_contradictory(&delivery.event);
-            if !is_forged && self.caller.may_read(&delivery.event) {
+            if !delivery.subscriptions.is_empty() && !is_forged && self.caller.may_read(&delivery.event) {
                 self.write(&delivery);
                 self.remaining = self.remaining.map(|remaining| remaining - 1);
             }
-            let is_enough = self.written.len() >= CHUNK_BYTES || self.remaining == Some(0);
+            examined += 1;
+            let is_enough =
+                self.written.len() >= CHUNK_BYTES || self.remaining == Some(0) || examined == MAX_EVENTS_PER_TURN;
             next = if is_enough { None } else { self.source.try_next() };
         }
     }

@@ -1,5 +1,6 @@
 //! `GET /v1/events`: streams the events that match the request's filters.
 
+mod cover;
 mod deliveries;
 mod source;
 
@@ -17,7 +18,7 @@ use axum::http::header::USER_AGENT;
 use axum::response::Response;
 use deliveries::Deliveries;
 use enroute_filter::{Filter, Limits};
-use source::{ReplayStart, Source};
+use source::{Begun, ReplayStart, Source};
 
 /// Maximum filters per stream.
 pub(crate) const MAX_FILTERS: usize = 100;
@@ -38,7 +39,7 @@ pub(crate) async fn subscribe(
     let past = ReplayStart::of(&parameters, &headers)?;
     let past = past.or_else(|| (format == StreamFormat::EventStream).then(ReplayStart::now));
     // If the request is cancelled here, dropping the client removes its subscriptions.
-    let (source, missing) = Source::begin(client, filters, past.as_ref()).await?;
+    let Begun { source, missing, fallback } = Source::begin(client, filters, past.as_ref(), &caller).await?;
     let mut deliveries = Deliveries::new(source, format, count, missing, &caller, app.stopping(), permit);
     deliveries.checks_topics = parameters.all("topic").next().is_some();
     deliveries.as_documents = as_documents;
@@ -47,6 +48,9 @@ pub(crate) async fn subscribe(
     }
     for warning in parameters.all("filter").flat_map(|text| values.warnings(text)) {
         deliveries.warn(&warning);
+    }
+    if let Some(fallback) = fallback {
+        deliveries.report_fallback(fallback);
     }
     Ok(format.response(deliveries.into_stream()))
 }

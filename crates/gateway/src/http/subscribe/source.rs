@@ -4,6 +4,8 @@
 //! knows which events are durable, and delivers those of each broker in order. Its position is therefore a valid point
 //! to resume from: the last durable event of each broker, and the stream's start for all other brokers.
 
+use super::cover::cover;
+use crate::access::Caller;
 use crate::http::output::missing;
 use crate::http::parameters::Parameters;
 use crate::problem::Problem;
@@ -32,12 +34,30 @@ pub(crate) struct ReplayStart {
     margin: Duration,
     /// Whether the request has asked for a replay, and must fail without one. A browser that reconnects must not.
     is_required: bool,
+    /// Whether the stream starts now, and so has no past.
+    is_new: bool,
+}
+
+/// A source that has subscribed.
+pub(crate) struct Begun {
+    pub(crate) source: Source,
+    /// The brokers that the subscriptions have not reached yet.
+    pub(crate) missing: Vec<String>,
+    pub(crate) fallback: Option<Fallback>,
+}
+
+/// The way in which a source differs from a replay of exactly the stream's filters.
+pub(crate) enum Fallback {
+    /// The replay has a wider filter, because the union exceeds a limit.
+    Widened,
+    /// The broker has refused the replay, so the stream has only live events.
+    Live { reason: ClientError, has_missed_events: bool },
 }
 
 /// The subscriptions of a stream, named 1, 2, …
 pub(crate) enum Source {
     Live(Client),
-    /// A replay of the union of all filters.
+    /// A replay of a filter that covers all of these.
     Replay(Client, Replay, Vec<Filter>),
 }
 
@@ -57,11 +77,15 @@ impl ReplayStart {
 
     /// Returns the start of a new stream.
     pub(crate) fn now() -> ReplayStart {
-        ReplayStart { position: ResumeToken::at(SystemTime::now()), margin: Duration::ZERO, is_required: false }
+        ReplayStart { is_new: true, ..ReplayStart::at(ResumeToken::at(SystemTime::now())) }
+    }
+
+    fn at(position: ResumeToken) -> ReplayStart {
+        ReplayStart { position, margin: Duration::ZERO, is_required: false, is_new: false }
     }
 
     fn parse(text: &str) -> Option<ReplayStart> {
-        let required = |position| ReplayStart { position, margin: Duration::ZERO, is_required: true };
+        let required = |position| ReplayStart { is_required: true, ..ReplayStart::at(position) };
         if let Ok(event) = text.parse() {
             return Some(required(ResumeToken::at(SystemTime::now()).after(event)));
         }
@@ -83,11 +107,11 @@ impl ReplayStart {
     /// Parses the id of a server-sent event. Earlier releases wrote `EVENT@MILLISECONDS`.
     fn from_id(id: &str) -> Option<ReplayStart> {
         let Some((event, written)) = id.split_once('@') else {
-            return Some(ReplayStart { position: id.parse().ok()?, margin: CLOCK_MARGIN, is_required: false });
+            return Some(ReplayStart { margin: CLOCK_MARGIN, ..ReplayStart::at(id.parse().ok()?) });
         };
         let written =
             UNIX_EPOCH.checked_add(Duration::from_millis(written.parse().ok()?).saturating_sub(OLD_ID_MARGIN))?;
-        Some(ReplayStart { position: ResumeToken::at(written).after(event.parse().ok()?), ..ReplayStart::now() })
+        Some(ReplayStart::at(ResumeToken::at(written).after(event.parse().ok()?)))
     }
 
     /// Returns the position after the events that a source has returned. Its start stays the same, so that the margin
@@ -99,27 +123,38 @@ impl ReplayStart {
     }
 
     fn age(&self) -> Duration {
-        // A position counts whole milliseconds, which must not add events to a stream that starts now.
+        if self.is_new {
+            return Duration::ZERO;
+        }
+        // A position counts whole milliseconds, which must not add events from before it.
         let age = self.position.start().elapsed().unwrap_or_default().saturating_sub(Duration::from_millis(1));
         (age + self.margin).min(MAX_REPLAY_AGE)
     }
 }
 
 impl Source {
-    /// Subscribes, and also returns the brokers that the subscriptions have not reached yet.
+    /// Subscribes. With a start, the source is a replay if the broker allows one.
     pub(crate) async fn begin(
         client: Client,
         filters: Vec<Filter>,
         past: Option<&ReplayStart>,
-    ) -> Result<(Source, Vec<String>), Problem> {
+        caller: &Caller,
+    ) -> Result<Begun, Problem> {
+        let mut fallback = None;
         if let Some(past) = past {
-            match replay(&client, &filters, past).await {
+            let filter = super::union(&filters).unwrap_or_else(|_| {
+                fallback = Some(Fallback::Widened);
+                let wider = cover(&filters);
+                // Without this, the broker's access rule for the same user could refuse the wider filter.
+                caller.authorize_filter(wider.clone()).unwrap_or(wider)
+            });
+            match client.replay("1", filter, past.age(), past.position.last_events()).await {
                 Ok(replay) => {
                     let missing = missing([replay.subscribed().clone()]);
-                    return Ok((Source::Replay(client, replay, filters), missing));
+                    return Ok(Begun { source: Source::Replay(client, replay, filters), missing, fallback });
                 }
-                Err(_) if !past.is_required => {}
-                Err(problem) => return Err(problem),
+                Err(error) if past.is_required => return Err(error.into()),
+                Err(reason) => fallback = Some(Fallback::Live { reason, has_missed_events: !past.is_new }),
             }
         }
         let permit = |(name, filter): (String, Filter)| {
@@ -127,7 +162,7 @@ impl Source {
             async move { client.subscribe(&name, filter).await }
         };
         let placed = try_join_all(names().zip(filters).map(permit)).await?;
-        Ok((Source::Live(client), missing(placed)))
+        Ok(Begun { source: Source::Live(client), missing: missing(placed), fallback })
     }
 
     pub(crate) fn client(&self) -> &Client {
@@ -161,15 +196,12 @@ impl Source {
     }
 }
 
-async fn replay(client: &Client, filters: &[Filter], past: &ReplayStart) -> Result<Replay, Problem> {
-    client.replay("1", super::union(filters)?, past.age(), past.position.last_events()).await.map_err(Problem::from)
-}
-
 fn names() -> impl Iterator<Item = String> {
     (1..).map(|number: usize| number.to_string())
 }
 
-/// Labels a replayed event with the filters that it matches, as if each were a separate subscription.
+/// Labels a replayed event with the filters that it matches, as if each were a separate subscription. An
+/// event that only a wider filter has brought gets no label.
 fn named(delivery: Delivery, filters: &[Filter]) -> Delivery {
     let matching = names().zip(filters).filter(|(_, filter)| filter.matches(&delivery.event));
     let subscriptions = matching.map(|(name, _)| Arc::from(name)).collect();
