@@ -34,7 +34,7 @@ const HELP: &[(&str, &str)] = &[
     ("durable_failed", "1 if the log has failed and the broker refuses durable events."),
     ("durable_subscriptions", "Durable subscriptions stored at this broker."),
     ("durable_unstored_bytes", "Bytes of durable events waiting to be written to disk."),
-    ("durable_waiting", "Total backlog of all durable subscriptions."),
+    ("durable_waiting", "Total backlog of all durable subscriptions and persistent MQTT sessions."),
     ("evicted", "Unacknowledged events deleted by retention, counted once per durable subscription."),
     ("expired", "Events whose TTL ended before a durable subscription delivered them."),
     ("forwarded", "Events forwarded to neighbouring brokers."),

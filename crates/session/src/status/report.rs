@@ -150,7 +150,7 @@ impl StatusReport {
             metrics.extend(counters_by_name(&extension.counters));
             metrics.insert("durable_subscriptions".into(), extension.durable_subscriptions);
             // `NodeStatus` lists at most 1,000 subscriptions, so its sum can be too small.
-            metrics.insert("durable_waiting".into(), extension.durable_waiting);
+            metrics.insert("durable_waiting".into(), extension.durable_waiting + extension.sessions_waiting);
         }
         metrics
     }

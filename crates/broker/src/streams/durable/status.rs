@@ -18,7 +18,7 @@ const MAX_LISTED: usize = 1_000;
 /// A page ends when its filters have this many bytes.
 const MAX_PAGE_BYTES: usize = 1 << 20;
 /// The most characters of a filter in the extension of the status.
-const MAX_STATUS_FILTER: usize = 500;
+pub(super) const MAX_STATUS_FILTER: usize = 500;
 /// An eviction makes the broker degraded for this long.
 const EVICTION_ALERT_TIME: Duration = Duration::from_secs(3_600);
 
@@ -45,11 +45,13 @@ impl Storage {
                 given_up: counts.given_up,
             }
         });
+        let mut subscriptions: Vec<_> = subscriptions.collect();
+        subscriptions.extend(self.session_backlogs(MAX_LISTED - subscriptions.len(), cx));
         DurableStatus {
             failed: storage.failed.as_ref().map(ToString::to_string),
             is_disk_full: false,
             unstored_bytes: storage.unstored_bytes as u64,
-            subscriptions: subscriptions.collect(),
+            subscriptions,
         }
     }
 

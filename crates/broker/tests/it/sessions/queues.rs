@@ -237,3 +237,23 @@ fn a_full_disk_lets_a_session_resume_with_its_queue_but_creates_no_persistent_on
     assert_eq!(holder.call(&mut world, SessionCommand::Update(SessionChange::default())), None);
     assert_eq!((holder.take(&mut world), new.state(&world)), (vec![(1, 1), (2, 2)], None));
 }
+
+#[test]
+fn the_status_lists_the_longest_queues_after_the_durable_subscriptions() {
+    let mut world = new_world();
+    let [home] = cores(&mut world);
+    let command = durable_subscription("work", "x > 0");
+    world.input(home, Input::Command { client: ClientId(1), request: RequestId(1), command });
+    let names = (0..1_000).map(|number| (format!("s{number}"), "x > 1"));
+    for (name, filter) in names.chain([("idle".to_owned(), "x > 2"), ("z".to_owned(), "x > 0")]) {
+        let change = change(|it| (it.is_persistent, it.put) = (Some(true), subscribe("all", filter).put));
+        Holder::claim(&mut world, home, &name, OpenMode::Resume, change);
+    }
+    world.advance(SECOND);
+    publish_all(&mut world, home, [1, 2]);
+    let listed = world.status(home).durable.subscriptions;
+    let ends = [0, 999].map(|index| (&*listed[index].name, &*listed[index].filter, listed[index].waiting));
+    assert_eq!((listed.len(), ends), (1_000, [("work", "x > 0", 2), ("z", "x > 0", 2)]));
+    assert!(listed.iter().all(|it| it.waiting > 0));
+    assert_eq!(world.broker(home).status_ext().durable.len(), 1);
+}

@@ -9,6 +9,7 @@
 mod adopt;
 mod directory;
 mod queue;
+mod status;
 mod table;
 
 pub(super) use adopt::AdoptionScan;

@@ -122,6 +122,16 @@ impl Queues {
         self.total
     }
 
+    /// The event at a position, if it is cached.
+    pub(super) fn cached(&self, at: Position) -> Option<&Body> {
+        self.cache.get(&at)
+    }
+
+    /// The highest sequence number that has been delivered, if the session's events are being delivered.
+    pub(super) fn cursor(&self, name: &str) -> Option<u64> {
+        self.readers.get(name).map(|reader| reader.cursor)
+    }
+
     pub(super) fn retain(&mut self, at: Position) {
         *self.references.entry(at).or_default() += 1;
         self.total += 1;
