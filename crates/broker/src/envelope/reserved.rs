@@ -33,6 +33,7 @@
 //! | client ids counting down from [`LAST_BACKFILL_CLIENT`] | the replay of a backfill |
 //! | client id [`RETAINED_CLIENT`] | the intake of retained messages |
 //! | client id [`SESSIONS_CLIENT`] | the subscriber of all stored sessions |
+//! | session key [`CLEAN_START_KEY`] | the time of a clean start, which clients do not see |
 //! | a leaf's broker id as a client id | the feed and the relays of that leaf |
 //! | lease request numbers with bits from [`LEASE_SECONDS_SHIFT`] | a request for a longer lease |
 //! | broker id [`PARENT`] | at a leaf broker, the rest of the network |
@@ -152,6 +153,8 @@ pub(crate) const LAST_BACKFILL_CLIENT: u64 = u64::MAX;
 pub(crate) const RETAINED_CLIENT: ClientId = ClientId(0x7e7a << 48);
 /// Stored sessions wait for the confirmation of their filters under this client id, which no driver reaches.
 pub(crate) const SESSIONS_CLIENT: u64 = 0xe5 << 56;
+/// The key of a hidden value of a session that began with a clean start. The value is the stamp of that claim.
+pub(crate) const CLEAN_START_KEY: &str = "\u{1}clean";
 /// Marks the name of a stored session where the log lists durable subscriptions.
 pub(crate) const SESSION_NAME_PREFIX: &str = "\u{1}session\u{1}";
 /// A leaf broker stores the subscriptions of the rest of the network under this id, which no broker has.

@@ -117,6 +117,13 @@ pub(crate) struct Standing {
     pub(crate) is_persistent: bool,
 }
 
+impl Standing {
+    /// Whether the session was imported and has not been claimed since. Its stamp is then a length, and not a time.
+    pub(crate) fn is_unclaimed(&self) -> bool {
+        self.stamp < 1 << 32
+    }
+}
+
 /// A session of some name that is known to exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Place {
@@ -172,7 +179,13 @@ pub(crate) enum SessionMessage {
     HangUp(CircuitId),
     /// The target, or a broker on its side, ends the circuit.
     Close(CircuitId, Box<Refusal>),
+    /// As `Synced`, with the sender's capabilities. They follow that message's bytes, where release 0.1.2 ignores them.
+    #[serde(skip)]
+    SyncedWith(u64),
 }
+
+/// The capability to accept and forward [`Target::Merge`] and [`Request::Merge`].
+pub(crate) const MERGES_SESSIONS: u64 = 1 << 7;
 
 /// The far end of a circuit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -180,6 +193,19 @@ pub(crate) enum Target {
     /// The lock on a name, which is held until the circuit ends.
     Lock(Arc<str>),
     Session(Box<Opening>),
+    /// The session that inherits from a superseded one. Only for a peer with [`MERGES_SESSIONS`].
+    Merge(Box<Offer>),
+}
+
+/// The start of a transfer from a superseded session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Offer {
+    /// The home of the session that has won.
+    pub(crate) home: BrokerId,
+    pub(crate) name: Arc<str>,
+    /// The stamp of the superseded session.
+    pub(crate) stamp: u64,
+    pub(crate) subscriptions: Vec<(Arc<str>, SessionValue)>,
 }
 
 /// A request to a session's home for access.
@@ -210,8 +236,17 @@ pub(crate) enum Access {
 /// A holder's message to the home.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Request {
-    Edit { number: u64, then: Then, edit: Box<Edit> },
+    Edit {
+        number: u64,
+        then: Then,
+        edit: Box<Edit>,
+    },
     Credit(u32),
+    /// Events of a transfer, and whether the sender's queue has no others at present.
+    Merge {
+        events: Vec<SessionDelivery>,
+        is_last: bool,
+    },
 }
 
 /// The step that follows an edit.
@@ -273,7 +308,10 @@ impl SessionMessage {
     /// Encodes the message with its length.
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = vec![0; 4];
-        encode(self, &mut bytes);
+        match self {
+            SessionMessage::SyncedWith(capabilities) => encode(&(SessionMessage::Synced, capabilities), &mut bytes),
+            message => encode(message, &mut bytes),
+        }
         let length = (bytes.len() - 4) as u32;
         bytes[..4].copy_from_slice(&length.to_le_bytes());
         bytes
@@ -281,13 +319,28 @@ impl SessionMessage {
 
     /// Decodes a message without its length. Returns `None` if this release does not know it.
     pub(crate) fn read(bytes: &[u8]) -> Option<SessionMessage> {
-        bincode::serde::decode_from_slice(bytes, CONFIGURATION).ok().map(|(message, _)| message)
+        match bincode::serde::decode_from_slice(bytes, CONFIGURATION).ok()? {
+            (SessionMessage::Synced, used) if used < bytes.len() => Some(SessionMessage::SyncedWith(
+                bincode::serde::decode_from_slice(&bytes[used..], CONFIGURATION).ok()?.0,
+            )),
+            (message, _) => Some(message),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn capabilities_follow_the_released_bytes_of_synced() {
+        let cases: [(_, &[u8]); 2] =
+            [(SessionMessage::Synced, &[1]), (SessionMessage::SyncedWith(MERGES_SESSIONS), &[1, 128])];
+        for (message, bytes) in cases {
+            assert_eq!(&message.to_bytes()[4..], bytes);
+            assert_eq!(SessionMessage::read(bytes), Some(message));
+        }
+    }
 
     #[test]
     fn packets_round_trip_and_truncated_headers_are_rejected() {

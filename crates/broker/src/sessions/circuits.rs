@@ -46,20 +46,31 @@ impl Sessions {
 
     pub(super) fn on_open(&mut self, from: BrokerId, id: CircuitId, target: Target, lower: &mut Layers) {
         let own = lower.net.cx.identity.id;
+        let towards = |home| if home == own { Some(own) } else { self.next_hop(home).filter(|next| *next != from) };
         let next = match &target {
             Target::Lock(_) => self.peers.responsive(PeerKind::Parent).next().or(Some(own)),
-            Target::Session(opening) if opening.home == own => Some(own),
-            Target::Session(opening) => self.next_hop(opening.home).filter(|next| *next != from),
+            Target::Session(opening) => towards(opening.home),
+            Target::Merge(offer) => towards(offer.home),
         };
         // A circuit that is known here has run in a circle, while routes were changing.
         let Some(next) = next.filter(|_| !self.circuits.contains_key(&id) && self.circuits.len() < MAX_CIRCUITS) else {
             return self.pass_close(from, id, home_unreachable(), lower);
         };
+        if matches!(target, Target::Merge(_)) && next != own {
+            let unsupported =
+                || RejectionKind::Unsupported.refusal(format_args!("broker {next} cannot merge sessions"));
+            match self.peers.merges_sessions(next) {
+                Some(true) => {}
+                Some(false) => return self.pass_close(from, id, unsupported(), lower),
+                None => return self.pass_close(from, id, home_unreachable(), lower),
+            }
+        }
         self.circuits.insert(id, Circuit { towards_opener: from, towards_target: next });
         match target {
             target if next != own => self.peers.send(next, &SessionMessage::Open(id, Box::new(target))),
             Target::Lock(name) => self.on_lock_request(id, name, lower),
             Target::Session(opening) => self.on_opening(id, *opening, lower),
+            Target::Merge(offer) => self.on_offer(id, *offer, lower),
         }
     }
 
@@ -74,8 +85,9 @@ impl Sessions {
     pub(super) fn on_response(&mut self, from: BrokerId, id: CircuitId, response: Response, lower: &mut Layers) {
         let Some(circuit) = self.circuits.get(&id).filter(|it| it.towards_target == from) else { return };
         match circuit.towards_opener {
-            next if next == lower.net.cx.identity.id => self.on_target_response(id, response, lower),
-            next => self.peers.send(next, &SessionMessage::Response(id, response)),
+            next if next != lower.net.cx.identity.id => self.peers.send(next, &SessionMessage::Response(id, response)),
+            _ if self.transfers.has_circuit(id) => self.on_transfer_response(id, response, lower),
+            _ => self.on_target_response(id, response, lower),
         }
     }
 
@@ -98,6 +110,7 @@ impl Sessions {
 
     fn pass_close(&mut self, to: BrokerId, id: CircuitId, reason: Refusal, lower: &mut Layers) {
         match to == lower.net.cx.identity.id {
+            true if self.transfers.has_circuit(id) => self.on_transfer_closed(id, &reason, lower),
             true => self.on_circuit_closed(id, reason, lower.net),
             false => self.peers.send(to, &SessionMessage::Close(id, Box::new(reason))),
         }

@@ -4,6 +4,7 @@ use super::circuits::home_unreachable;
 use super::locks::lock_timeout;
 use super::{Layers, PeerKind, SessionTimer, Sessions};
 use crate::context::Context;
+use crate::envelope::reserved::CLEAN_START_KEY;
 use crate::envelope::session::{
     Access, Change, CircuitId, Edit, Findings, Opening, Place, Request, Response, SessionDelivery, SessionMessage,
     SessionValue, Snapshot, Standing, Target, Then,
@@ -67,6 +68,8 @@ struct Claim {
     ended_values: Vec<(Arc<str>, Bytes)>,
     /// The home at which the session is being opened.
     opening: Option<BrokerId>,
+    /// Whether the claim gives up the queues of earlier sessions.
+    is_clean: bool,
     /// The home that the claim waits for.
     missing_home: Option<BrokerId>,
 }
@@ -177,6 +180,7 @@ impl Sessions {
             ending: SortedSet::new(),
             ended_values: Vec::new(),
             opening: None,
+            is_clean: false,
             missing_home: None,
         };
         let claim = Some(Box::new(claim));
@@ -320,6 +324,7 @@ impl Sessions {
                 self.retry_claim(handle, lower.net);
             }
             _ => {
+                claim.is_clean = mode == OpenMode::Clean || resumable.is_some();
                 let mut ending = SortedSet::new();
                 for (Place { home, .. }, _) in places.iter().filter(|(_, is_reachable)| *is_reachable) {
                     let (name, access, edit) = (name.clone(), Access::End, Edit::default());
@@ -344,7 +349,13 @@ impl Sessions {
     fn open_session(&mut self, handle: Handle, home: BrokerId, access: Access, net: &Network) {
         let Some((name, claim)) = self.claim(handle) else { return };
         claim.opening = Some(home);
-        let opening = Opening { home, name, access, stamp: claim.stamp, edit: claim.edit.clone() };
+        let mut edit = claim.edit.clone();
+        if claim.is_clean && matches!(access, Access::Create { .. }) && edit.change.is_persistent != Some(false) {
+            let value =
+                SessionValue { bytes: claim.stamp.to_be_bytes().to_vec().into(), filter: None, is_queued: false };
+            edit.change.put.push((CLEAN_START_KEY.into(), value));
+        }
+        let opening = Opening { home, name, access, stamp: claim.stamp, edit };
         let circuit = self.open_for(handle, Target::Session(Box::new(opening)), net);
         if let Some(holder) = self.holders.by_handle.get_mut(&handle) {
             holder.circuit = Some(circuit);

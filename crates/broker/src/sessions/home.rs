@@ -82,7 +82,7 @@ fn is_housekeeping(access: Access) -> bool {
     matches!(access, Access::Maintain | Access::Import)
 }
 
-fn new_filters(change: &Change) -> Option<Arc<Filter>> {
+pub(super) fn new_filters(change: &Change) -> Option<Arc<Filter>> {
     let mut filters = change.put.iter().filter_map(|(_, value)| value.filter.as_ref());
     let first = filters.next()?;
     Some(filters.next().map_or_else(|| first.clone(), |_| Arc::new(Filter::always())))
@@ -103,6 +103,11 @@ impl Home {
     pub(super) fn holder_of(&self, name: &str) -> Option<BrokerId> {
         let holder = self.occupied.get(name)?.holders.iter().find(|holder| !is_housekeeping(holder.access))?;
         Some(holder.circuit.opener)
+    }
+
+    /// Whether a session has a holder or a claimant.
+    pub(super) fn is_occupied(&self, name: &str) -> bool {
+        self.occupied.contains_key(name)
     }
 
     pub(super) fn awaits_confirmations(&self) -> bool {
@@ -131,7 +136,7 @@ impl Sessions {
     }
 
     /// Admits the claimants that need not wait for holders, and asks the holders to leave for the next one.
-    fn admit_claimants(&mut self, name: &Arc<str>, lower: &mut Layers) {
+    pub(super) fn admit_claimants(&mut self, name: &Arc<str>, lower: &mut Layers) {
         while let Some(occupied) = self.home.occupied.get_mut(name) {
             let Some(&(circuit, Opening { access, .. })) = occupied.claimants.front() else {
                 if occupied.holders.is_empty() {
@@ -194,6 +199,7 @@ impl Sessions {
             _ => Some(Step::Claim { stamp: stamp.max(standing.map_or(0, |it| it.stamp.saturating_add(1))) }),
         };
         let filter = new_filters(&edit.change);
+        self.interrupt_transfer(&name, lower);
         if access == Access::End {
             self.home.names.remove(&circuit);
         } else if let Some(occupied) = self.home.occupied.get_mut(&name) {
@@ -232,7 +238,14 @@ impl Sessions {
     }
 
     /// Changes a session, and announces that if other brokers have to know.
-    fn apply(&mut self, name: &Arc<str>, step: Step, change: Change, event: Option<Event>, lower: &mut Layers) {
+    pub(super) fn apply(
+        &mut self,
+        name: &Arc<str>,
+        step: Step,
+        change: Change,
+        event: Option<Event>,
+        lower: &mut Layers,
+    ) {
         if step == Step::Update && change == Change::default() && event.is_none() {
             return;
         }
@@ -269,23 +282,24 @@ impl Sessions {
     }
 
     /// Takes a session from all its holders.
-    fn evict_holders(&mut self, name: &Arc<str>, lower: &mut Layers) {
+    pub(super) fn evict_holders(&mut self, name: &Arc<str>, reason: &Refusal, lower: &mut Layers) {
         while let Some(holder) = self.home.occupied.get(name).and_then(|occupied| occupied.holders.front()) {
             let circuit = holder.circuit;
             self.lose_holder(name, circuit, lower);
-            self.close(circuit, Refusal::TakenOver { name: name.clone() }, lower.net);
+            self.close(circuit, reason.clone(), lower.net);
         }
     }
 
     pub(super) fn on_handover_due(&mut self, claimant: CircuitId, lower: &mut Layers) {
         if let Some(name) = self.home.names.get(&claimant).cloned() {
-            self.evict_holders(&name, lower);
+            self.evict_holders(&name, &Refusal::TakenOver { name: name.clone() }, lower);
             self.admit_claimants(&name, lower);
         }
     }
 
     /// Handles the end of the circuit of a holder or claimant.
     pub(super) fn on_holder_gone(&mut self, circuit: CircuitId, lower: &mut Layers) {
+        self.end_intake(circuit, lower);
         let Some(name) = self.home.names.get(&circuit).cloned() else { return };
         if let Some(occupied) = self.home.occupied.get_mut(&name) {
             occupied.is_handing_over &= occupied.claimants.front().is_some_and(|(first, _)| *first != circuit);
@@ -296,16 +310,37 @@ impl Sessions {
         self.admit_claimants(&name, lower);
     }
 
-    /// Deletes a session whose stamp is below `floor`. Its holder gets no time to publish a will, because the client
-    /// has connected elsewhere since.
+    /// Ends a session whose stamp is below `floor`, after a transfer if it is persistent. Its holder gets no time to
+    /// publish a will, because the client has connected elsewhere since.
     pub(super) fn end_superseded(&mut self, name: &Arc<str>, floor: u64, lower: &mut Layers) {
+        let Some(standing) = lower.streams.storage.session(name).map(|it| it.standing).filter(|it| it.stamp < floor)
+        else {
+            return;
+        };
+        if !standing.is_persistent {
+            return self.delete_superseded(name, lower);
+        }
+        // An import is completed first, so that all its backlogs are transferred.
+        let holder = self.home.occupied.get(name).and_then(|occupied| occupied.holders.front());
+        if holder.is_none_or(|holder| holder.access != Access::Import) {
+            self.vacate(name, lower);
+        }
+        self.begin_transfer(name, floor, lower);
+    }
+
+    /// Deletes a superseded session, and counts the events that are still in its queue as lost.
+    pub(super) fn delete_superseded(&mut self, name: &Arc<str>, lower: &mut Layers) {
         let storage = &mut lower.streams.storage;
-        let Some(session) = storage.session(name).filter(|session| session.standing.stamp < floor) else { return };
-        let (backlog, cause) =
-            (session.backlog(), "its client has started another session while this one was unreachable");
+        let Some(backlog) = storage.session(name).map(Session::backlog) else { return };
+        let cause = "its client has started another session while this one was unreachable";
         storage.note_session_loss(name, backlog, cause, &mut lower.net.cx);
         self.apply(name, Step::Delete, Change::default(), None, lower);
-        self.evict_holders(name, lower);
+        self.vacate(name, lower);
+    }
+
+    /// Removes the holders and the claimants of a superseded session.
+    fn vacate(&mut self, name: &Arc<str>, lower: &mut Layers) {
+        self.evict_holders(name, &Refusal::TakenOver { name: name.clone() }, lower);
         // Claimants that waited for the holders find the session gone, and start again.
         for (circuit, _) in self.home.occupied.remove(name).unwrap_or_default().claimants {
             self.home.names.remove(&circuit);
@@ -324,6 +359,7 @@ impl Sessions {
                 holder.untaken_bytes -= taken.sum::<usize>();
                 lower.streams.storage.wake_session(&name);
             }
+            Request::Merge { events, is_last } => self.on_batch(circuit, events, is_last, lower),
             Request::Edit { number, then, edit } => {
                 let adopted = edit.adopt.clone();
                 if let Err(refusal) = self.edit(circuit, number, then, edit, lower) {
@@ -384,10 +420,11 @@ impl Sessions {
         let response = Response::Edited { number, refusal: None };
         self.respond_later(&name, Pending { circuit, response, filter }, needs_log, lower);
         if then == Then::Delete {
-            self.evict_holders(&name, lower);
+            self.evict_holders(&name, &Refusal::TakenOver { name: name.clone() }, lower);
         }
         if then != Then::Keep {
             self.admit_claimants(&name, lower);
+            self.resume_transfer(&name, lower);
         }
         Ok(())
     }
@@ -401,6 +438,15 @@ impl Sessions {
         }
         self.home.last_pending += 1;
         self.home.commits.insert((occupied.awaited, self.home.last_pending), pending);
+    }
+
+    /// Confirms a step of a transfer when all entries so far are stored, and the filter has propagated.
+    pub(super) fn confirm_when_stored(&mut self, circuit: CircuitId, filter: Option<Arc<Filter>>, lower: &mut Layers) {
+        let storage = &mut lower.streams.storage;
+        let at = storage.fence(&mut lower.net.cx).unwrap_or(storage.last_appended());
+        self.home.last_pending += 1;
+        let response = Response::Edited { number: 0, refusal: None };
+        self.home.commits.insert((at, self.home.last_pending), Pending { circuit, response, filter });
     }
 
     /// Sends the responses whose entries are stored, continues adoptions, and delivers events.
@@ -430,7 +476,9 @@ impl Sessions {
             }
         }
         while let Some(name) = lower.streams.storage.take_ready_session() {
+            self.take_in(&name, lower);
             self.deliver(&name, lower);
+            self.wake_transfer(&name);
         }
     }
 

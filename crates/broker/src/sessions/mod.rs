@@ -14,8 +14,8 @@
 //!    waits briefly for its release, and from then on refuses its changes.
 //! 4. Holder and home talk over a [circuit](circuits) along the peers between them.
 //! 5. Each claim gives the session a **stamp** above all that it has seen. If a partition has let two sessions of one
-//!    name arise, the one with the lower stamp is **superseded**: it ends when its home learns of that, and is never
-//!    reported as due.
+//!    name arise, the one with the lower stamp is **superseded**: when its home learns of that, it
+//!    [transfers](transfer) its subscriptions and its queue to the other, and ends. It is never reported as due.
 //! 6. After a restart, no session is reported as due until the former peers have announced their sessions.
 //! 7. A replicated broker answers a query, grants a lock and opens a session only behind a fence in its log. During its
 //!    failover, it and its peers count each other as silent, so that neither creates a second session.
@@ -26,9 +26,11 @@ mod channel;
 mod circuits;
 mod holder;
 mod home;
+mod intake;
 mod locks;
 mod peers;
 mod places;
+mod transfer;
 
 pub(crate) use peers::PeerKind;
 
@@ -42,11 +44,13 @@ use circuits::Circuit;
 use enroute_tables::{SortedMap, SortedSet};
 use holder::{Handle, Holders};
 use home::Home;
+use intake::Intakes;
 use locks::Locks;
 use peers::Peers;
 use places::Absences;
 use std::collections::VecDeque;
 use std::time::Duration;
+use transfer::Transfers;
 
 /// A session that has lost its holder in a failure is not due for this long, so that its client can reconnect first.
 const RECONNECT_GRACE: Duration = Duration::from_secs(3);
@@ -83,6 +87,8 @@ enum SessionTimer {
     Propagation(u64),
     /// A session may be due.
     Alarm,
+    /// The transfers of superseded sessions are checked.
+    Transfers,
 }
 
 /// See the [module documentation](self).
@@ -104,6 +110,8 @@ pub(crate) struct Sessions {
     locks: Locks,
     holders: Holders,
     home: Home,
+    transfers: Transfers,
+    intakes: Intakes,
     /// The clients that wait for sessions to be due.
     watchers: SortedSet<ClientId>,
     /// After a restart, the peers that have not announced their sessions again, each with the end of the wait.
@@ -213,6 +221,7 @@ impl Sessions {
             self.start_waiting_locks(lower);
             self.pass_fences(lower);
             self.serve_holders(lower);
+            self.run_transfers(lower);
         }
         self.check_absences(lower);
         self.flush(lower.net);
@@ -232,13 +241,15 @@ impl Sessions {
             SessionTimer::Commit(at, number) => self.on_commit_due(at, number),
             SessionTimer::Propagation(number) => self.end_propagation(number, lower),
             SessionTimer::Alarm => {}
+            SessionTimer::Transfers => self.check_transfers(lower),
         }
     }
 
     fn on_message(&mut self, from: BrokerId, message: SessionMessage, lower: &mut Layers) {
         match message {
             SessionMessage::Listing { home, sessions } => self.on_listing(from, home, sessions, lower),
-            SessionMessage::Synced => self.on_synced(from, lower),
+            SessionMessage::Synced => self.on_synced(from, 0, lower),
+            SessionMessage::SyncedWith(capabilities) => self.on_synced(from, capabilities, lower),
             SessionMessage::Announce { home, name, standing } => self.on_announce(from, home, &name, standing, lower),
             SessionMessage::HomeGone { home } => self.on_home_gone(from, home),
             SessionMessage::Supersede { home, name, floor } => self.supersede(home, &name, floor, lower),

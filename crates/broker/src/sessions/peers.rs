@@ -3,7 +3,7 @@
 use super::channel::{Agreement, Channel};
 use super::{Layers, SessionTimer, Sessions};
 use crate::context::Context;
-use crate::envelope::session::{Epoch, Packet, SessionMessage};
+use crate::envelope::session::{Epoch, MERGES_SESSIONS, Packet, SessionMessage};
 use crate::interest::Network;
 use crate::routing::FAILOVER_TIMEOUT;
 use crate::{BrokerId, LinkId, Neighbour, Role, Time, is_extended, is_replicated};
@@ -38,6 +38,8 @@ struct Peer {
     channel: Option<Channel>,
     /// Whether its listings have arrived.
     is_synced: bool,
+    /// The capabilities that it has stated with them.
+    capabilities: u64,
 }
 
 #[derive(Debug, Default)]
@@ -114,6 +116,11 @@ impl Peers {
         self.all.get(&peer).is_some_and(Peer::is_leaf)
     }
 
+    /// Whether a peer takes part in transfers. `None` until it has stated its capabilities.
+    pub(super) fn merges_sessions(&self, peer: BrokerId) -> Option<bool> {
+        self.all.get(&peer).filter(|peer| peer.is_synced).map(|peer| peer.capabilities & MERGES_SESSIONS != 0)
+    }
+
     /// The peers of a kind that can be asked now.
     pub(super) fn responsive(&self, kind: PeerKind) -> impl Iterator<Item = BrokerId> {
         let peers = self.all.iter().filter(move |(_, peer)| peer.kind == kind && peer.is_up() && peer.is_responsive());
@@ -155,7 +162,10 @@ impl Peers {
         let mut epoch = Epoch { incarnations: [0; 2], number: self.last_epoch };
         epoch.incarnations[own_end(id, &net.cx)] = net.cx.identity.incarnation;
         let channel = (!self.is_restricted(id, kind)).then(|| Channel::new(epoch));
-        self.all.insert(id, Peer { kind, incarnations: incarnations_with(id, net), channel, is_synced: false });
+        self.all.insert(
+            id,
+            Peer { kind, incarnations: incarnations_with(id, net), channel, is_synced: false, capabilities: 0 },
+        );
         self.unflushed.insert(id);
     }
 }
@@ -320,7 +330,7 @@ impl Sessions {
             if !self.peers.is_leaf(from) {
                 self.send_listings(from, lower);
             }
-            self.peers.send(from, &SessionMessage::Synced);
+            self.peers.send(from, &SessionMessage::SyncedWith(MERGES_SESSIONS));
         }
         let Some(channel) = self.peers.channel(from) else { return };
         if channel.on_segment(&header, &data) || !was_up {
@@ -348,9 +358,9 @@ impl Sessions {
     }
 
     /// A peer has announced all its sessions.
-    pub(super) fn on_synced(&mut self, from: BrokerId, lower: &mut Layers) {
+    pub(super) fn on_synced(&mut self, from: BrokerId, capabilities: u64, lower: &mut Layers) {
         let Some(peer) = self.peers.all.get_mut(&from) else { return };
-        peer.is_synced = true;
+        (peer.is_synced, peer.capabilities) = (true, capabilities);
         let kind = peer.kind;
         self.absences.on_routes_changed();
         self.note_answered(from, kind, lower);

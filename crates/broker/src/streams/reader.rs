@@ -464,6 +464,21 @@ impl Streams {
         self.cursors.iter().any(is_behind)
     }
 
+    /// The known sources whose durable events may not all have arrived. `None` while the sources are not known.
+    pub(crate) fn unread_sources(&self, net: &Network) -> Option<enroute_tables::SortedSet<BrokerId>> {
+        if net.interest.uplink.is_some() {
+            return (net.interest.has_path_to_core() && !self.is_feed_behind(net)).then(Default::default);
+        }
+        let is_unread = |source: &BrokerId| {
+            let origin = (*source, Stream::Durable);
+            !self.is_source_reachable(origin, net)
+                || self.cursors.get(&origin).is_some_and(|cursor| cursor.needs_catch_up)
+                || self.sources[origin].expects_delayed_events(net.cx.now)
+        };
+        let others = self.durable_sources(&net.cx).filter(|source| *source != net.cx.identity.id);
+        (!net.interest.may_discover_sources(&net.router, &net.cx)).then(|| others.filter(is_unread).collect())
+    }
+
     /// This broker's position in each stream of another broker.
     pub(crate) fn offsets(&self) -> impl Iterator<Item = (Origin, Position)> {
         self.cursors.iter().map(|(&origin, cursor)| (origin, cursor.offset))

@@ -47,6 +47,10 @@ pub(super) struct Connection {
     pub(super) is_stored: bool,
     /// Whether the client has asked to discard any earlier session.
     pub(super) is_clean_start: bool,
+    /// Whether the session may lack subscriptions that the client believes it to have.
+    pub(super) is_incomplete: bool,
+    /// Whether the gateway's broker is the session's home.
+    pub(super) is_at_home: bool,
     pub(super) subscriptions: Subscriptions,
     /// The queues of which the stored session is a member, by topic filter.
     pub(super) shares: HashMap<String, String>,

@@ -244,6 +244,15 @@ async fn start(service: Arc<Service>, mut wire: Wire, applicant: Applicant, clai
             shared::leave(&service, queue, &owner.session_name());
         }
     }
+    // The client is told that it has no session, so that it subscribes again. It then reuses its packet ids.
+    let is_incomplete = state.is_present && entries.is_incomplete;
+    if is_incomplete && !entries.inbound.is_empty() {
+        let mut change = SessionChange::default();
+        change.remove =
+            std::mem::take(&mut entries.inbound).iter().map(|id| stored::key(stored::INBOUND, id)).collect();
+        drop(session.update(change));
+    }
+    let is_at_home = state.home == publisher.broker();
     log_lost(&session, &state, entries.lost, &software);
 
     let (session, is_stored) = (Arc::new(session), state.is_present || owner.expiry > 0);
@@ -255,7 +264,7 @@ async fn start(service: Arc<Service>, mut wire: Wire, applicant: Applicant, clai
     let max_packet_size =
         limits.max_packet_size.map_or(MAX_SAFE_PACKET_BYTES, |limit| limit.min(MAX_SAFE_PACKET_BYTES));
     let connack = ConnectAck {
-        session_present: state.is_present,
+        session_present: state.is_present && !is_incomplete,
         session_expiry_interval_secs: Some(owner.expiry).filter(|it| *it != connect.session_expiry_interval_secs),
         receive_max: NonZeroU16::new(limits.receive_maximum).unwrap_or(NonZeroU16::MIN),
         max_packet_size: Some(max_packet_size as u32),
@@ -286,6 +295,8 @@ async fn start(service: Arc<Service>, mut wire: Wire, applicant: Applicant, clai
         session,
         is_stored,
         is_clean_start: connect.clean_start,
+        is_incomplete,
+        is_at_home,
         subscriptions: Default::default(),
         shares: entries.shares.into_iter().collect(),
         feed: Feed::new(client, stored.clone()),

@@ -3,18 +3,20 @@
 //! The name of such a subscription has the user, the client id and the topic filter, and its filter has the `$where`
 //! conditions. The release stored no options, so a converted subscription has QoS 1, which every client that has one
 //! supports. The broker moves the backlogs and deletes the subscriptions in one step, so an interrupted conversion is
-//! completed at the next start.
+//! completed at the next start. If the client has another session in the network, the brokers merge the two.
+//!
+//! The release did not store QoS 0 and shared subscriptions, so a converted session is marked as incomplete.
 
 use super::message;
 use super::shared::with_qos;
-use super::stored::{ClientEntry, Entries, SubscriptionEntry, seconds};
+use super::stored::{ClientEntry, Entries, INCOMPLETE, SubscriptionEntry, seconds};
 use super::subscription::{Selection, Subscription};
 use crate::access::Caller;
 use crate::config::View;
 use crate::policy::Policy;
 use enroute_filter::Filter;
 use enroute_protocol::Refusal;
-use enroute_session::{Client, ClientError, DurableInfo, OpenMode, OpenSession, SessionChange};
+use enroute_session::{Client, ClientError, DurableInfo, OpenMode, OpenSession, SessionChange, SessionEntry};
 use enroute_tables::SortedMap;
 use futures::{StreamExt, stream};
 use std::collections::HashSet;
@@ -23,6 +25,8 @@ use std::collections::HashSet;
 const MAX_CONCURRENT: usize = 4_096;
 /// Maximum subscriptions in one request to the broker.
 const MAX_PER_REQUEST: usize = 128;
+/// Maximum attempts to convert a session while its client claims it at another broker.
+const MAX_ATTEMPTS: usize = 3;
 
 /// Converts the sessions at this broker. Returns the names of the subscriptions that remain because their names are
 /// digests. Each of those is converted when its client subscribes again.
@@ -45,23 +49,37 @@ pub(super) async fn migrate(client: &Client, policy: &Policy) -> Result<HashSet<
     let conversions = stream::iter(sessions).map(|((user, id), subscriptions)| async move {
         let owner =
             ClientEntry { user: Some(user).filter(|user| !user.is_empty()), id, expiry, ..ClientEntry::default() };
-        match convert(client, &owner, subscriptions, &policy.views).await {
-            // The client has another session in the network, and the broker has reported the loss of this one.
-            Ok(()) | Err(ClientError::Refused(Refusal::TakenOver { .. })) => {}
-            Err(error) => {
-                tracing::warn!(client = owner.id, %error, "cannot convert an MQTT session; the next start tries again");
+        let read = |(pattern, durable): (String, DurableInfo)| {
+            let subscription = subscription(&pattern, &durable.filter, &policy.views);
+            if subscription.is_none() {
+                tracing::warn!(subscription = durable.name, "cannot convert an MQTT subscription: invalid filter");
             }
-        }
+            Some((subscription?, durable.name))
+        };
+        import(client, &owner, &subscriptions.into_iter().filter_map(read).collect::<Vec<_>>()).await;
     });
     conversions.buffer_unordered(MAX_CONCURRENT).collect::<()>().await;
     Ok(remaining)
 }
 
-async fn convert(
+/// Adds subscriptions to the client's session at this broker, each with the backlog of the named durable subscription.
+pub(super) async fn import(client: &Client, owner: &ClientEntry, subscriptions: &[(Subscription, String)]) {
+    for attempt in 1..=MAX_ATTEMPTS {
+        match try_import(client, owner, subscriptions).await {
+            Ok(()) => return,
+            Err(ClientError::Refused(Refusal::TakenOver { .. })) if attempt < MAX_ATTEMPTS => {}
+            Err(error) => {
+                let message = "cannot convert an MQTT session; the next start tries again";
+                return tracing::warn!(client = owner.id, %error, "{message}");
+            }
+        }
+    }
+}
+
+async fn try_import(
     client: &Client,
     owner: &ClientEntry,
-    subscriptions: Vec<(String, DurableInfo)>,
-    views: &[View],
+    subscriptions: &[(Subscription, String)],
 ) -> Result<(), ClientError> {
     let mut options = OpenSession::default();
     options.mode = OpenMode::Import;
@@ -70,18 +88,14 @@ async fn convert(
     for subscriptions in subscriptions.chunks(MAX_PER_REQUEST) {
         let mut change = SessionChange::default();
         if existing.client.is_none() {
-            change.put.push(owner.entry());
+            change.put.extend([owner.entry(), (INCOMPLETE.into(), SessionEntry::default())]);
             (change.is_persistent, change.alarm) = (Some(true), Some(Some(seconds(owner.expiry))));
         }
-        for (pattern, durable) in subscriptions {
-            let Some(subscription) = subscription(pattern, &durable.filter, views) else {
-                tracing::warn!(subscription = durable.name, "cannot convert an MQTT subscription: invalid filter");
-                continue;
-            };
-            if !existing.subscriptions.iter().any(|(known, _)| known == pattern) {
+        for (subscription, durable) in subscriptions {
+            if !existing.subscriptions.iter().any(|(known, _)| *known == subscription.pattern) {
                 change.put.push(subscription.entry());
             }
-            change.adopt.push(durable.name.as_str().into());
+            change.adopt.push(durable.as_str().into());
         }
         session.update(change).await?;
     }

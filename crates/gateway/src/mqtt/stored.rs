@@ -9,6 +9,7 @@
 //! | `retained/FILTER` | the time of a subscription that has not received all its retained messages |
 //! | `in/ID` | nothing; the client has not released this QoS 2 message |
 //! | `out/ID` | a number that orders these entries, then the unacknowledged PUBLISH, or nothing after PUBREC |
+//! | `incomplete` | nothing; the session was converted from release 0.1.1, and its client has not subscribed since |
 //! | `lost` | the number of lost messages that have been logged |
 //!
 //! Numbers are big-endian in binary values, and decimal in keys. These entries are in the log, so readers must keep
@@ -34,6 +35,7 @@ const MAX_NAME_BYTES: usize = 256;
 
 const CLIENT: &str = "client";
 const LOST: &str = "lost";
+pub(super) const INCOMPLETE: &str = "incomplete";
 pub(super) const WILL: &str = "will";
 pub(super) const SUBSCRIPTION: &str = "sub";
 pub(super) const SHARE: &str = "share";
@@ -102,6 +104,7 @@ pub(super) struct Entries {
     pub(super) inbound: SortedSet<NonZeroU16>,
     pub(super) outbound: Vec<OutboundEntry>,
     pub(super) lost: u64,
+    pub(super) is_incomplete: bool,
 }
 
 /// A stored session in the list of devices.
@@ -143,6 +146,7 @@ impl Entries {
                     .push((name.to_owned(), value.first_chunk().copied().map_or(i64::MAX, i64::from_be_bytes))),
                 INBOUND => all.inbound.extend(name.parse::<NonZeroU16>()),
                 OUTBOUND => all.outbound.extend(read_outbound(name, value)),
+                INCOMPLETE => all.is_incomplete = true,
                 LOST => all.lost = value.first_chunk().copied().map_or(0, u64::from_be_bytes),
                 _ => {}
             }

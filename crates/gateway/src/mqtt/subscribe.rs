@@ -2,6 +2,7 @@
 //! If that takes long, other packets are processed meanwhile.
 
 use super::connection::{CloseReason, Connection};
+use super::migration;
 use super::packet::{
     Malformed, Packet, QoS, Reason, RetainHandling, Subscribe, SubscribeAck, SubscribeAckReason, Unsubscribe,
     UnsubscribeAck, UnsubscribeAckReason,
@@ -85,10 +86,20 @@ impl Connection {
                 Ok(Attempt { number, previous, retain_handling: options.retain_handling, placement: placing.await })
             });
         }
+        self.note_complete();
         let id = subscribe.packet_id;
         self.last_request = Instant::now();
         self.pending.push(Box::pin(async move { Outcome::Subscribed(id, join_all(attempts).await) }));
         Ok(())
+    }
+
+    /// Records that the client has acted on a CONNACK without `session present`, so that the next one can have it.
+    pub(super) fn note_complete(&mut self) {
+        if std::mem::take(&mut self.is_incomplete) {
+            let mut change = SessionChange::default();
+            change.remove.push(stored::INCOMPLETE.into());
+            drop(self.session.update(change));
+        }
     }
 
     pub(super) async fn unsubscribe(&mut self, unsubscribe: Unsubscribe) -> Result<(), CloseReason> {
@@ -120,7 +131,9 @@ impl Connection {
             let digest = options.digest.clone();
             let mut subscription =
                 Subscription::new(pattern, options, selection.unwrap_or_else(|_| Selection::nothing()));
-            subscription.is_pending = subscription.selection.group.is_some() || subscription.options.digest != digest;
+            subscription.is_pending = subscription.selection.group.is_some()
+                || subscription.options.digest != digest
+                || self.service.has_legacy(&self.owner, &subscription.pattern);
             let (number, _) = self.add(subscription.clone());
             self.announce(number);
             if subscription.is_pending {
@@ -215,6 +228,10 @@ impl Connection {
             match self.service.take_legacy(&self.owner, &subscription.pattern) {
                 Some(name) if self.is_clean_start || subscription.qos() == QoS::AtMostOnce => {
                     spawn(async move { _ = client.delete_durable(&name).await });
+                }
+                Some(name) if !self.is_at_home => {
+                    let (own, owner) = (self.service.app.own().clone(), self.owner.clone());
+                    spawn(async move { migration::import(&own, &owner, &[(subscription, name)]).await });
                 }
                 name => change.adopt.extend(name.map(Arc::from)),
             }

@@ -86,6 +86,7 @@ impl Connection {
                 if reason_code == Reason::NormalDisconnection {
                     self.will = None;
                 }
+                self.note_complete();
                 self.owner.expiry = session_expiry_interval_secs.unwrap_or(self.owner.expiry);
                 return None;
             }

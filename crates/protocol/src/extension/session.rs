@@ -85,7 +85,7 @@ pub enum OpenMode {
     /// session's idle time keeps running.
     Maintain,
     /// Opens or creates the session at this broker if it has no holder, without asking the network. A session that is
-    /// created loses against any other of its name. Nothing is delivered.
+    /// created loses against any other of its name, which inherits its subscriptions and its queue. Nothing is delivered.
     Import,
 }
 

@@ -4,6 +4,7 @@ mod failover;
 mod faults;
 mod network;
 mod queues;
+mod transfers;
 
 use crate::support::{SECOND, World, decode, int, parse};
 use enroute_broker::*;

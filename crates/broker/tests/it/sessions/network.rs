@@ -1,9 +1,9 @@
 //! Claims across brokers and leaves.
 
 use super::*;
-use crate::support::{HOUR, durable_subscription, event};
+use crate::support::{HOUR, event};
 
-fn leaf(world: &mut World, name: &str, parent: BrokerId) -> BrokerId {
+pub(super) fn leaf(world: &mut World, name: &str, parent: BrokerId) -> BrokerId {
     let leaf = world.start_leaf_with_log(name);
     watch(world, leaf);
     world.attach(leaf, parent);
@@ -225,29 +225,4 @@ fn a_home_that_stays_away_for_a_month_is_forgotten() {
     world.advance(2 * 24 * HOUR);
     assert_eq!(rejection(blocked.reply(&world, blocked.opening)), Some(RejectionKind::HomeUnreachable));
     assert!(!Holder::resume(&mut world, b, "s").is_present(&world));
-}
-
-#[test]
-fn of_two_imported_sessions_the_one_with_the_longer_queue_stays() {
-    for order in [[0, 1], [1, 0]] {
-        let mut world = new_world();
-        let brokers: [_; 2] = cores(&mut world);
-        for (broker, filter) in brokers.into_iter().zip(["x > 0", "x > 1"]) {
-            let command = durable_subscription("old", filter);
-            world.input(broker, Input::Command { client: ClientId(1), request: RequestId(1), command });
-            world.input(broker, Input::ClientDisconnected { client: ClientId(1) });
-        }
-        world.advance(SECOND);
-        for x in [1, 2] {
-            publish(&mut world, brokers[0], Mode::Durable, event("x", x));
-        }
-        world.advance(SECOND);
-        for index in order {
-            let importer = Holder::open(&mut world, brokers[index], "s", OpenMode::Import, persistent());
-            importer.call(&mut world, SessionCommand::Update(change(|it| it.adopt = vec!["old".into()])));
-            importer.call(&mut world, SessionCommand::Release(SessionChange::default()));
-        }
-        let status = brokers.map(|broker| world.broker(broker).status_ext());
-        assert_eq!(status.map(|it| (it.sessions_waiting, it.durable_subscriptions)), [(2, 0), (0, 0)], "{order:?}");
-    }
 }

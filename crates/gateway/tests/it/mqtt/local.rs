@@ -73,7 +73,7 @@ async fn a_backlog_outlives_the_gateway_and_is_converted_in_the_end() {
         site.gateway.shutdown().await;
         site = Site::in_front_of(Arc::clone(&site.node), SETTINGS, own).await;
         let (mut reader, ack) = Client::connect(&site, persistent("reader")).await;
-        assert_eq!(ack.session_present, own.is_none());
+        assert!(!ack.session_present, "the subscriptions with QoS 0 are gone, also in a converted session");
         let mut packets = Vec::new();
         if own.is_some() {
             reader.send(super::client::subscription("a", with_qos(QoS::AtLeastOnce), &[])).await;

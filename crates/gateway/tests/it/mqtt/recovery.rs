@@ -223,12 +223,21 @@ async fn sessions_of_the_previous_release_are_converted() {
     drop(node);
 
     let broker = Broker::start(directory).await.restart(Stop::Shutdown).await;
-    let mut device = broker.resume("d\"1").await;
+    // The session may lack subscriptions, so it is not reported as present until the client has subscribed.
+    let (mut device, connack) = Client::connect(&broker.site, persistent("d\"1")).await;
+    assert!(!connack.session_present);
     broker.publish("b", "1").await;
     Client::new(&broker.site, "").await.send(message("b", "4", QoS::AtMostOnce)).await;
     for payload in ["0", "2", "3", "4"] {
         assert_eq!(device.take().await.payload, payload);
     }
+    drop(device);
+    let (mut device, connack) = Client::connect(&broker.site, persistent("d\"1")).await;
+    assert!(!connack.session_present);
+    device.send(subscription("c", with_qos(QoS::AtMostOnce), &[])).await;
+    while !matches!(device.next().await, Packet::SubscribeAck(_)) {}
+    drop(device);
+    broker.resume("d\"1").await;
     let (mut device, _) = Client::connect(&broker.site, persistent(&long)).await;
     device.send(subscription("a", with_qos(QoS::AtLeastOnce), &[])).await;
     let mut payloads = Vec::new();

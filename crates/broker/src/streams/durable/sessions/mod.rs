@@ -8,6 +8,7 @@
 
 mod adopt;
 mod directory;
+mod merge;
 mod queue;
 mod status;
 mod table;
@@ -140,7 +141,7 @@ impl Storage {
         let Some(session) = self.session(name) else { return Snapshot::default() };
         Snapshot {
             is_present: true,
-            values: session.values.iter().map(|it| (it.key.clone(), it.value.bytes.clone())).collect(),
+            values: session.visible_values().map(|it| (it.key.clone(), it.value.bytes.clone())).collect(),
             idle: self.idle_time(session, cx),
             backlog: session.backlog(),
             lost: session.lost,
@@ -162,7 +163,7 @@ impl Storage {
             let mut info = SessionInfo::default();
             (info.name, info.is_persistent) = (name.clone(), session.standing.is_persistent);
             (info.idle, info.backlog, info.lost) = (self.idle_time(session, cx), session.backlog(), session.lost);
-            info.entries = session.values.iter().map(|it| (it.key.clone(), shown(&it.value.bytes))).collect();
+            info.entries = session.visible_values().map(|it| (it.key.clone(), shown(&it.value.bytes))).collect();
             page.sessions.push(info);
         }
         page
@@ -301,6 +302,8 @@ impl Storage {
                 self.ledger.subscriptions.remove(subscription);
             }
         }
+        // An adopted subscription is older than its entry, and must get the events that are still on their way.
+        let now = if matches!(step, Step::Adopt { .. }) { Time(0) } else { now };
         let (sessions, index) = (&mut self.ledger.sessions.sessions, &mut self.sessions);
         if matches!(step, Step::Claim { .. }) {
             sessions.entry(name.clone()).or_insert_with(|| Box::new(Session::new()));
@@ -330,7 +333,7 @@ impl Storage {
                 for at in events {
                     index.queues.push(name, session, *at);
                 }
-                // An imported session loses to any claim. Of two, the longer queue is the one that lacks no event.
+                // An imported session loses to any claim. Of two, the one with the shorter queue is transferred.
                 if session.standing.stamp == 0 {
                     session.standing.stamp = 1 + session.backlog();
                 }
@@ -350,6 +353,7 @@ impl Storage {
         self.sessions.bytes -= session.bytes;
         self.sessions.set_due(name, &mut session, None);
         self.stop_delivering(name);
+        self.drop_inventory(name);
         for (_, at) in &session.queue {
             self.sessions.queues.release(*at);
         }

@@ -7,6 +7,7 @@
 //! An event that a session wants but does not queue **passes**: it waits in memory at its place in the order, and only
 //! while the session has a holder.
 
+use super::merge::Inventory;
 use super::table::{Session, SessionRecord, Step};
 use crate::common::is_expired;
 use crate::context::Context;
@@ -32,7 +33,7 @@ const CACHE_BYTES: usize = 16 << 20;
 /// The size of the cache at a broker without a log, where it holds the only copy of each event.
 const MEMORY_BYTES: usize = 256 << 20;
 /// The size of one read from the log.
-const READ_BYTES: usize = 64 << 10;
+pub(super) const READ_BYTES: usize = 64 << 10;
 /// The most bytes of passing events for one session, and for all. Beyond the latter, each session keeps a few.
 const MAX_PASSING_BYTES: usize = 16 << 20;
 const MAX_TOTAL_PASSING_BYTES: usize = 192 << 20;
@@ -89,6 +90,8 @@ pub(super) struct Queues {
     /// The sessions whose events are being delivered.
     readers: SortedMap<Arc<str>, Reader>,
     passing_bytes: usize,
+    /// The sessions into which others are being merged.
+    pub(super) inventories: SortedMap<Arc<str>, Inventory>,
     /// Those that may have an event to deliver, and those whose next event is not stored yet.
     ready: SortedSet<Arc<str>>,
     unstored: SortedSet<Arc<str>>,
@@ -155,12 +158,16 @@ impl Queues {
     }
 
     fn wake(&mut self, name: &Arc<str>) {
-        if self.readers.contains_key(name) {
+        if self.readers.contains_key(name) || self.inventories.contains_key(name) {
             self.ready.insert(name.clone());
         }
     }
 
-    fn cache(&mut self, at: Position, body: Body) {
+    pub(super) fn wake_when_stored(&mut self, name: &Arc<str>) {
+        self.unstored.insert(name.clone());
+    }
+
+    pub(super) fn cache(&mut self, at: Position, body: Body) {
         if self.references.contains_key(&at)
             && let MapEntry::Vacant(vacant) = self.cache.entry(at)
         {
@@ -169,7 +176,7 @@ impl Queues {
     }
 
     /// Shrinks the cache to its limit. The log has all its events.
-    fn trim_cache(&mut self) {
+    pub(super) fn trim_cache(&mut self) {
         while self.cached_bytes > CACHE_BYTES
             && let Some((_, body)) = self.cache.pop_first()
         {
@@ -384,6 +391,12 @@ impl Storage {
         reader.cursor
     }
 
+    /// Whether every event of a session's queue has been delivered.
+    pub(crate) fn has_delivered_all(&self, name: &str) -> bool {
+        let cursor = self.sessions.queues.cursor(name).unwrap_or(0);
+        self.session(name).is_none_or(|session| session.first_from(cursor + 1).is_none())
+    }
+
     /// Delivers again the events that a departed holder has not acknowledged.
     pub(crate) fn return_deliveries(&mut self, name: &Arc<str>, sequences: SortedSet<u64>) {
         if let Some(reader) = self.sessions.queues.readers.get_mut(name) {
@@ -503,6 +516,9 @@ impl Storage {
     pub(crate) fn end_session_read(&mut self, name: &Arc<str>) {
         if let Some(reader) = self.sessions.queues.readers.get_mut(name) {
             reader.is_reading = false;
+        }
+        if let Some(inventory) = self.sessions.queues.inventories.get_mut(name) {
+            inventory.is_reading = false;
         }
         self.wake_session(name);
     }

@@ -1,6 +1,7 @@
 //! The stored state of sessions, as it is in the log and in checkpoints.
 
 use super::directory::Directory;
+use crate::envelope::reserved::CLEAN_START_KEY;
 use crate::envelope::session::{Change, Place, SessionValue, Standing};
 use crate::{BrokerId, Position, Role, Time};
 use enroute_tables::SortedMap;
@@ -133,6 +134,29 @@ impl Session {
 
     pub(crate) fn backlog(&self) -> u64 {
         self.queue.len() as u64
+    }
+
+    pub(crate) fn last_sequence(&self) -> u64 {
+        self.last_sequence
+    }
+
+    pub(crate) fn has_value(&self, key: &str) -> bool {
+        self.find(key).is_ok()
+    }
+
+    /// The values that have a filter.
+    pub(crate) fn subscriptions(&self) -> Vec<(Arc<str>, SessionValue)> {
+        self.values.iter().filter(|it| it.value.filter.is_some()).map(|it| (it.key.clone(), it.value.clone())).collect()
+    }
+
+    /// The stamp of the claim that created the session, if that claim has asked to discard any earlier one.
+    pub(crate) fn clean_start(&self) -> Option<u64> {
+        self.get(CLEAN_START_KEY)?.value.bytes.first_chunk().copied().map(u64::from_be_bytes)
+    }
+
+    /// The values that holders have stored.
+    pub(super) fn visible_values(&self) -> impl Iterator<Item = &KeyedValue> {
+        self.values.iter().filter(|it| *it.key != *CLEAN_START_KEY)
     }
 
     fn find(&self, key: &str) -> Result<usize, usize> {

@@ -1,0 +1,110 @@
+//! The home of a session takes in the subscriptions and events that a superseded session [transfers](super::transfer).
+
+use super::circuits::home_unreachable;
+use super::{Layers, Sessions};
+use crate::envelope::session::{Change, CircuitId, Edit, Offer, SessionDelivery};
+use crate::streams::Step;
+use crate::{Refusal, RejectionKind};
+use enroute_tables::SortedMap;
+use std::sync::Arc;
+
+/// The circuits of transfers to this broker.
+#[derive(Debug, Default)]
+pub(super) struct Intakes {
+    /// The session of each, and the stamp of the superseded one.
+    circuits: SortedMap<CircuitId, (Arc<str>, u64)>,
+    /// The circuits of each session, each with the batch that waits for the session's inventory.
+    by_name: SortedMap<Arc<str>, SortedMap<CircuitId, Option<Batch>>>,
+}
+
+#[derive(Debug)]
+struct Batch {
+    events: Vec<SessionDelivery>,
+    is_last: bool,
+}
+
+impl Sessions {
+    /// Checks that a session inherits from a superseded one with this stamp. The sender gives up only after `NotOwner`.
+    fn check_heir(&self, name: &Arc<str>, stamp: u64, lower: &Layers) -> Result<(), Refusal> {
+        let storage = &lower.streams.storage;
+        // Two sessions that transfer to each other would both skip the events that they have in common.
+        let session = storage.session(name).filter(|it| it.standing.stamp >= stamp && !self.transfers.contains(name));
+        let session = session.ok_or_else(home_unreachable)?;
+        if !session.standing.is_persistent || session.clean_start().is_some_and(|clean| clean >= stamp) {
+            return Err(RejectionKind::NotOwner.refusal("the client has asked for a clean start"));
+        }
+        storage.log_failure().map_or(Ok(()), Err)
+    }
+
+    pub(super) fn on_offer(&mut self, circuit: CircuitId, offer: Offer, lower: &mut Layers) {
+        if let Err(refusal) = self.accept_offer(circuit, offer, lower) {
+            self.close(circuit, refusal, lower.net);
+        }
+    }
+
+    fn accept_offer(&mut self, circuit: CircuitId, offer: Offer, lower: &mut Layers) -> Result<(), Refusal> {
+        let Offer { name, stamp, subscriptions: mut put, .. } = offer;
+        self.check_heir(&name, stamp, lower)?;
+        let storage = &mut lower.streams.storage;
+        put.retain(|(key, _)| storage.session(&name).is_some_and(|session| !session.has_value(key)));
+        let edit = Edit { change: Change { put, ..Change::default() }, ..Edit::default() };
+        storage.check_edit(&name, &edit, &mut lower.net.cx)?;
+        if !edit.change.put.is_empty() {
+            // A holder would discard the events of subscriptions that it does not know, so it has to open the session again.
+            let reason = RejectionKind::InUse.refusal("the session has inherited subscriptions from an earlier one");
+            self.evict_holders(&name, &reason, lower);
+        }
+        let filter = super::home::new_filters(&edit.change);
+        self.apply(&name, Step::Update, edit.change, None, lower);
+        self.admit_claimants(&name, lower);
+        self.intakes.circuits.insert(circuit, (name.clone(), stamp));
+        self.intakes.by_name.entry(name).or_default().insert(circuit, None);
+        self.confirm_when_stored(circuit, filter, lower);
+        Ok(())
+    }
+
+    pub(super) fn on_batch(
+        &mut self,
+        circuit: CircuitId,
+        events: Vec<SessionDelivery>,
+        is_last: bool,
+        lower: &mut Layers,
+    ) {
+        let Some((name, _)) = self.intakes.circuits.get(&circuit).cloned() else { return };
+        self.intakes.by_name.entry(name.clone()).or_default().insert(circuit, Some(Batch { events, is_last }));
+        self.take_in(&name, lower);
+    }
+
+    /// Merges the batches that wait for a session, as far as its inventory is complete.
+    pub(super) fn take_in(&mut self, name: &Arc<str>, lower: &mut Layers) {
+        while let Some(batches) = self.intakes.by_name.get_mut(name)
+            && let Some((&circuit, batch)) = batches.iter_mut().find(|(_, batch)| batch.is_some())
+            && lower.streams.storage.take_inventory(name, &mut lower.net.cx)
+            && let Some(Batch { events, is_last }) = batch.take()
+        {
+            let stamp = self.intakes.circuits.get(&circuit).map_or(u64::MAX, |(_, stamp)| *stamp);
+            let checked = self.check_heir(name, stamp, lower);
+            let storage = &mut lower.streams.storage;
+            if let Err(refusal) = checked.and_then(|()| storage.merge_events(name, events, lower.net)) {
+                self.close(circuit, refusal, lower.net);
+                self.end_intake(circuit, lower);
+                continue;
+            }
+            if is_last && storage.take_inventory(name, &mut lower.net.cx) {
+                storage.sort_merged(name, lower.net);
+            }
+            self.confirm_when_stored(circuit, None, lower);
+        }
+    }
+
+    /// Handles the end of a circuit, which may be that of a transfer.
+    pub(super) fn end_intake(&mut self, circuit: CircuitId, lower: &mut Layers) {
+        let Some((name, _)) = self.intakes.circuits.remove(&circuit) else { return };
+        let Some(batches) = self.intakes.by_name.get_mut(&name) else { return };
+        batches.remove(&circuit);
+        if batches.is_empty() {
+            self.intakes.by_name.remove(&name);
+            lower.streams.storage.drop_inventory(&name);
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Adds the events of a superseded session to the queue of the session that has replaced it.
+//!
+//! Both sessions may have queued the same events, and a queue lists only positions. An **inventory** therefore reads
+//! the ids and ages of the queued events first. New events are appended to the log as for a backfill, and join the queue
+//! as in an [adoption](super::adopt), so every release that has sessions can read these entries.
+
+use super::queue::{Body, READ_BYTES};
+use super::table::{SessionRecord, Step};
+use crate::context::Context;
+use crate::envelope::reserved::SESSION_NAME_PREFIX;
+use crate::envelope::session::{Change, SessionDelivery};
+use crate::interest::Network;
+use crate::streams::durable::acked::before;
+use crate::streams::durable::{LogRecord, OnCommit, ReadPurpose, Storage};
+use crate::{After, BrokerId, EventId, Position, Refusal, Time};
+use enroute_tables::SortedMap;
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+/// The most events that are put in order, which limits the size of that entry. A longer queue keeps its order.
+const MAX_SORTED: usize = 200_000;
+
+/// The events that a session has had in its queue since a merge began.
+#[derive(Debug, Default)]
+pub(super) struct Inventory {
+    /// The highest sequence number that has been examined.
+    examined: u64,
+    /// The position of each event, and its time of publication in microseconds of the session clock.
+    events: SortedMap<EventId, (Position, i128)>,
+    pub(super) is_reading: bool,
+    /// Whether events have been added since the queue was last sorted.
+    is_unsorted: bool,
+}
+
+/// Sorts events by their time of publication. That time is approximate, so the ids decide within each origin.
+fn publication_order(mut events: Vec<(i128, EventId, Position)>) -> Vec<Position> {
+    events.sort_by_key(|(published, ..)| *published);
+    let mut by_origin = SortedMap::<BrokerId, Vec<(EventId, Position)>>::new();
+    for (_, id, at) in &events {
+        by_origin.entry(id.origin).or_default().push((*id, *at));
+    }
+    for events in by_origin.values_mut() {
+        events.sort_unstable_by_key(|(id, _)| Reverse(*id));
+    }
+    events.iter().filter_map(|(_, id, _)| Some(by_origin.get_mut(&id.origin)?.pop()?.1)).collect()
+}
+
+impl Storage {
+    /// Brings a session's inventory up to date. After `false`, the session is reported as ready when it can continue.
+    pub(crate) fn take_inventory(&mut self, name: &Arc<str>, cx: &mut Context) -> bool {
+        let (now, is_logging) = (self.session_clock(cx).as_micros().cast_signed(), self.is_logging());
+        let mut inventory = self.sessions.queues.inventories.remove(name).unwrap_or_default();
+        let mut missing = None;
+        while let Some((sequence, at)) = self.session(name).and_then(|it| it.first_from(inventory.examined + 1)) {
+            if let Some(body) = self.sessions.queues.cached(at) {
+                let age = body.age + self.age_with_downtime(at, body.stored, cx);
+                inventory.events.insert(body.id, (at, now - age.as_micros().cast_signed()));
+            } else if is_logging {
+                missing = Some(at);
+                break;
+            }
+            inventory.examined = sequence;
+        }
+        if let Some(at) = missing {
+            if at > self.stored {
+                self.sessions.queues.wake_when_stored(name);
+            } else if !std::mem::replace(&mut inventory.is_reading, true) {
+                self.fetch_bytes(ReadPurpose::Session(name.clone(), at), After::Position(before(at)), READ_BYTES, cx);
+            }
+        }
+        self.sessions.queues.inventories.insert(name.clone(), inventory);
+        missing.is_none()
+    }
+
+    pub(crate) fn drop_inventory(&mut self, name: &str) {
+        self.sessions.queues.inventories.remove(name);
+    }
+
+    /// Queues the events that the session's complete inventory lacks. The queue's limit does not apply if there is a
+    /// log, because the events have been accepted for the client already.
+    pub(crate) fn merge_events(
+        &mut self,
+        name: &Arc<str>,
+        mut events: Vec<SessionDelivery>,
+        net: &mut Network,
+    ) -> Result<(), Refusal> {
+        let cx = &mut net.cx;
+        if self.has_log {
+            self.check_storage(0, cx)?;
+            self.check_retention(cx)?;
+        }
+        let Some(inventory) = self.sessions.queues.inventories.get_mut(name) else { return Ok(()) };
+        events.retain(|event| !inventory.events.contains_key(&event.id));
+        inventory.is_unsorted |= !events.is_empty();
+        let (mut positions, mut bodies) = (Vec::new(), Vec::new());
+        for SessionDelivery { id, event, age, is_durable, .. } in events {
+            let body = Body { id, event: event.unshared(), stored: cx.uptime(), age, is_durable };
+            if self.has_log {
+                let record = LogRecord::Backfilled { name: format!("{SESSION_NAME_PREFIX}{name}").into(), id, age };
+                self.append(&record, Some(&event), OnCommit::Nothing, cx);
+                positions.push(self.appended());
+                bodies.push(body);
+            } else {
+                self.enqueue(std::slice::from_ref(name), None, &body, cx);
+            }
+        }
+        self.requeue(name, Vec::new(), positions.clone(), net);
+        if self.has_log {
+            self.sessions.queues.trim_cache();
+        }
+        for (at, body) in positions.into_iter().zip(bodies) {
+            self.sessions.queues.cache(at, body);
+        }
+        Ok(())
+    }
+
+    /// Sorts the events that no holder has received by their time of publication. The inventory must be complete.
+    pub(crate) fn sort_merged(&mut self, name: &Arc<str>, net: &mut Network) {
+        let (is_logging, queues) = (self.is_logging(), &mut self.sessions.queues);
+        let Some(session) = self.ledger.sessions.sessions.get(name) else { return };
+        let sent = session.sent.max(queues.cursor(name).unwrap_or(0));
+        let Some(inventory) = queues.inventories.get_mut(name) else { return };
+        // Without a log, an event would be gone as soon as it has left the queue.
+        if !std::mem::take(&mut inventory.is_unsorted) || !is_logging {
+            return;
+        }
+        let unsent: Vec<_> = session.queue.iter().copied().filter(|(sequence, _)| *sequence > sent).collect();
+        if unsent.len() > MAX_SORTED {
+            return;
+        }
+        let known = inventory.events.iter().map(|(id, (at, published))| (*at, (*published, *id, *at)));
+        let known: SortedMap<_, _> = known.collect();
+        // An event that is queued twice has only one entry in the inventory. Its other copy stays where it is.
+        let unsent: Vec<_> = unsent.into_iter().filter(|(_, at)| known.contains_key(at)).collect();
+        let sorted = publication_order(unsent.iter().map(|(_, at)| known[at]).collect());
+        let in_place = unsent.iter().zip(&sorted).take_while(|((_, at), wanted)| at == *wanted).count();
+        let moved = unsent[in_place..].iter().map(|(sequence, _)| *sequence).collect();
+        self.requeue(name, moved, sorted[in_place..].to_vec(), net);
+    }
+
+    /// Removes events from a queue by their sequence numbers and adds others by their positions, in one entry.
+    fn requeue(&mut self, name: &Arc<str>, ack: Vec<u64>, events: Vec<Position>, net: &mut Network) {
+        if !events.is_empty() {
+            let (step, change) =
+                (Step::Adopt { subscriptions: Vec::new(), events }, Change { ack, ..Change::default() });
+            let record = SessionRecord::Changed { name: name.clone(), step, change };
+            self.apply_session(&record, Time(0), net);
+            self.append_session(record, &mut net.cx);
+        }
+    }
+}
