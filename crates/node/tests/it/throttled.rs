@@ -6,7 +6,7 @@ use crate::support::{
     until, within,
 };
 use enroute_broker::{Command, RequestId};
-use enroute_node::{FullLink, Multiaddr, Node, NodeConfig, NodeStatus, Subscribed};
+use enroute_node::{Compression, FullLink, Multiaddr, Node, NodeConfig, NodeStatus, Settings, Subscribed};
 use enroute_wire::{CLIENT_PROTOCOL, CLIENT_VERSIONS, ClientFrame};
 use libp2p::multiaddr::Protocol;
 use std::time::Duration;
@@ -65,7 +65,10 @@ fn links(status: &NodeStatus) -> Vec<u64> {
 #[tokio::test]
 async fn a_throttled_link_bounds_its_queue_and_recovers() {
     let config = NodeConfig { link_queue_events: QUEUE_EVENTS, full_link: FullLink::Drop, ..NodeConfig::default() };
-    let near = configured(config).await;
+    // The payloads compress so well that only a fast machine could overload a link that compresses them.
+    let mut settings = Settings::default();
+    settings.compression = Some(Compression::Off);
+    let near = start(Node::builder().config(config).settings(settings).listen(loopback())).await;
     let far = start(Node::builder().listen(loopback()).peer(throttled(&near).await)).await;
     let before = linked(&near, &[&far]).await;
     let (publisher, subscriber, other) = (client(&near).await, client(&far).await, client(&far).await);
