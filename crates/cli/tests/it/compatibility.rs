@@ -97,3 +97,23 @@ fn old_log_keeps_its_contents() {
     let rest = broker.subscriber(&["--durable", "orders", "kind = 'order'", "--count", "5"]).end();
     assert_eq!(rest.stdout.lines().collect::<Vec<_>>(), orders.lines().skip(2).collect::<Vec<_>>());
 }
+
+#[test]
+fn options_that_release_0_1_1_ignored_draw_a_warning() {
+    let scratch = Scratch::new("ignored");
+    let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
+    // The ordering key cannot change while this worker is attached.
+    let attached = broker.subscriber(&["--durable", "jobs", "--shared", "n > 0"]);
+    let worker = ["sub", "--durable", "jobs", "--shared", "n > 0", "--exit-when-caught-up"];
+    broker.run(&[&worker[..], &["--key", "n"]].concat(), "").fails("cannot change");
+    let stderr = broker.run(&[&worker[..], &["--by", "n"]].concat(), "").succeeds().stderr;
+    assert!(stderr.contains("warning: --by is ignored"), "{stderr}");
+    attached.kill();
+    for published in ["published 1 event", "published 0 events"] {
+        let stderr = broker.run(&["pub", "--reliable", "--as", "import"], "{\"n\":1}").succeeds().stderr;
+        assert!(stderr.contains("--reliable has no effect") && stderr.contains(published), "{stderr}");
+    }
+    let ended = broker.run(&["sub", "--durable", "jobs", "--reply", "cat", "--count", "1"], "").succeeds();
+    assert!(ended.stderr.contains("warning: --reply has no effect"), "{}", ended.stderr);
+    assert_eq!(ended.stdout, "{\"n\":1}\n");
+}

@@ -90,14 +90,18 @@ pub(crate) struct Options {
     durable: bool,
     /// Publish as an idempotent producer: a rerun with the same input resumes after the last stored record. Stops at the
     /// first invalid record
-    #[arg(long, alias = "as", value_name = "ID", requires = "durable", conflicts_with = "reliable")]
+    #[arg(long, value_name = "ID", group = "producer", requires = "durable", conflicts_with = "reliable")]
     #[arg(value_parser = arguments::name)]
     producer_id: Option<String>,
+    /// The name of --producer-id in release 0.1.1, which also accepted it with --reliable and published durably
+    #[arg(long = "as", hide = true, value_name = "ID", group = "producer", requires = "durable")]
+    #[arg(value_parser = arguments::name)]
+    old_producer_id: Option<String>,
     /// Skip as many records as the broker has of the producer id, even if the input differs from what it stored
-    #[arg(long, requires = "producer_id", conflicts_with = "reliable")]
+    #[arg(long, requires = "producer", conflicts_with = "reliable")]
     force_resume: bool,
     /// Use another --broker when the one that has the producer id is unreachable. Events may then be duplicated
-    #[arg(long, requires = "producer_id", conflicts_with = "reliable")]
+    #[arg(long, requires = "producer", conflicts_with = "reliable")]
     allow_failover: bool,
     /// Publish at most this many events per second
     #[arg(long, value_name = "N", value_parser = arguments::positive)]
@@ -130,7 +134,12 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
     let reader = JsonReader { times: options.times, strict: options.strict, ..JsonReader::default() };
     let Options { format, decimal, payload, document, .. } = options;
     let read_options = ReadOptions { format, decimal, each: options.each, reader, payload, document };
+    let producer_id = options.producer_id.or(options.old_producer_id);
     let mode = match (options.reliable, options.durable) {
+        (true, _) if producer_id.is_some() => {
+            tell("warning: --reliable has no effect with --as, whose events are always durable");
+            Mode::Durable
+        }
         (true, _) => Mode::Reliable,
         (_, true) => Mode::Durable,
         _ => Mode::BestEffort,
@@ -139,7 +148,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
     if allow_failover && options.broker.addresses().len() < 2 {
         return Err(Failure::usage("--allow-failover needs more than one --broker"));
     }
-    let producer = options.producer_id.map(|id| Producer { id, force_resume, allow_failover });
+    let producer = producer_id.map(|id| Producer { id, force_resume, allow_failover });
     let source = Source::open(options.file.as_deref())?;
     let stall_timeout = StallTimeout::new(source.is_file());
     let feed = Feed::start(source, read_options)?;

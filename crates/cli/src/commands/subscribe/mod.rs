@@ -2,6 +2,7 @@
 
 mod acks;
 mod losses;
+mod old_options;
 mod options;
 mod program;
 mod replies;
@@ -47,8 +48,10 @@ struct Subscriber<'a> {
     remaining: Option<u64>,
 }
 
-pub(crate) fn run(options: Options) -> Result<(), Failure> {
+pub(crate) fn run(mut options: Options) -> Result<(), Failure> {
+    let warnings = options.adopt_old_names();
     options.check()?;
+    warnings.into_iter().for_each(tell);
     let mut filters = options.parameters.parse_all(&options.filters)?;
     let is_plain = options.durable.is_none() && options.group.is_none() && !options.is_replay();
     let combined = if is_plain { None } else { any_of(&std::mem::take(&mut filters))? };

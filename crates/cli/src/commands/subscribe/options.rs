@@ -1,5 +1,6 @@
 //! The options of `enroute sub`, and the combinations that make sense.
 
+use super::old_options::OldNames;
 use crate::arguments::{self, Since};
 use crate::connection::BrokerOption;
 use crate::failure::Failure;
@@ -60,23 +61,23 @@ pub(crate) struct Options {
     #[arg(long, value_name = "NAME", value_parser = arguments::name, help_heading = WORKERS)]
     pub(super) group: Option<String>,
     /// Maximum unacknowledged events per consumer. Use 1 for slow jobs [default: 16]
-    #[arg(long, alias = "at-once", value_name = "N", help_heading = WORKERS)]
+    #[arg(long, value_name = "N", help_heading = WORKERS)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) max_in_flight: Option<u16>,
     /// Ack timeout, such as 30s: after it, this consumer's unacknowledged events are redelivered to others
     ///
     /// With --exec, a program that runs longer is killed with its process group, and only its event is redelivered.
-    #[arg(long, alias = "within", value_name = "DURATION", value_parser = arguments::duration, help_heading = WORKERS)]
+    #[arg(long, value_name = "DURATION", value_parser = arguments::duration, help_heading = WORKERS)]
     pub(super) ack_wait: Option<Duration>,
     /// Ordering key: events with the same value of this attribute are delivered in order, to one consumer at a time
-    #[arg(long, alias = "by", value_name = "ATTR", value_parser = arguments::attribute, help_heading = WORKERS)]
+    #[arg(long, value_name = "ATTR", value_parser = arguments::attribute, help_heading = WORKERS)]
     pub(super) key: Option<String>,
     /// Run this program for each event, with the event on standard input. If it fails, the event is redelivered
     ///
     /// Up to --max-in-flight programs run concurrently. The last line of a failed program's standard error is recorded
     /// as the reason. Each run counts towards --count. With --count, --timeout or --exit-when-caught-up, the exit
     /// code is 1 if an event's last run has failed.
-    #[arg(long, alias = "handle", value_name = "PROGRAM", help_heading = WORKERS)]
+    #[arg(long, value_name = "PROGRAM", help_heading = WORKERS)]
     pub(super) exec: Option<String>,
 
     /// Replay durable events first, from this position: start, end, 2h (ago), 2026-12-24 (UTC), 2026-12-24T08:00+01:00,
@@ -108,11 +109,14 @@ pub(crate) struct Options {
     /// Exit with 1 as soon as events are lost, instead of printing a warning and continuing
     #[arg(long, help_heading = EXIT)]
     pub(super) fail_on_gap: bool,
+
+    #[command(flatten)]
+    pub(super) old: OldNames,
 }
 
 impl Options {
     pub(crate) fn runs_program(&self) -> bool {
-        self.exec.is_some() || self.reply.is_some()
+        self.exec.is_some() || self.old.handle.is_some() || self.reply.is_some()
     }
 
     pub(super) fn format(&self) -> EventFormat {
@@ -184,38 +188,69 @@ mod tests {
     use crate::arguments::{Arguments, Command};
     use clap::Parser;
 
-    fn check(line: &str) -> Result<(), String> {
+    /// Returns the warnings.
+    fn check(line: &str) -> Result<Vec<String>, String> {
         let arguments = Arguments::try_parse_from(["enroute", "sub"].into_iter().chain(line.split(' '))).unwrap();
-        let Command::Sub(options) = arguments.command else { unreachable!() };
-        options.check().map_err(|failure| failure.text())
+        let Command::Sub(mut options) = arguments.command else { unreachable!() };
+        let warnings = options.adopt_old_names();
+        options.check().map(|()| warnings).map_err(|failure| failure.text())
     }
 
     #[test]
-    fn each_option_is_accepted_exactly_where_it_has_an_effect() {
+    fn each_option_has_an_effect_or_draws_a_warning_or_is_refused() {
         let modes = ["TRUE", "TRUE --since 1h", "TRUE --group g", "TRUE --durable d", "TRUE --durable d --shared"];
         for (option, accepted) in [
             ("--key a", "..+.+"),
-            ("--by a", "..+.+"),
+            ("--by a", ".w+w+"),
             ("--max-in-flight 16", "..+.+"),
             ("--at-once 1", "..+.+"),
             ("--ack-wait 1s", "....+"),
-            ("--within 1s", "....+"),
+            ("--within 1s", "..w.+"),
             ("--exec cat --full", "....+"),
             ("--handle cat", "....+"),
-            ("--newest-by a", ".+..."),
+            ("--newest-by a", ".+w.."),
             ("--resume-file f", "++..."),
-            ("--reply cat", "+++.."),
+            ("--reply cat", "+++ww"),
             ("--here", "...++"),
             ("--force-filter", "...++"),
             ("--exit-when-caught-up", ".+.++"),
             ("--fail-on-gap", "+++++"),
             ("--document", "+++++"),
         ] {
-            let outcome = |mode| if check(&format!("{mode} {option}")).is_ok() { '+' } else { '.' };
+            let outcome = |mode| match check(&format!("{mode} {option}")) {
+                Ok(warnings) if warnings.is_empty() => '+',
+                Ok(_) => 'w',
+                Err(_) => '.',
+            };
             assert_eq!(String::from_iter(modes.map(outcome)), accepted, "{option}");
         }
         for line in ["--durable d --force-filter", "--durable d --set a=1", "TRUE --group g --shared"] {
             assert!(check(line).unwrap_err().contains("has no effect"), "{line}");
+        }
+    }
+
+    #[test]
+    fn every_combination_that_release_0_1_1_accepted_is_accepted() {
+        let options = "--durable=d --shared --within=1s --handle=cat --group=g --at-once=1 --by=a --since=1h \
+                       --newest-by=a --reply=cat --full";
+        let options: Vec<&str> = options.split(' ').collect();
+        for set in 0..1_u32 << options.len() {
+            let has = |index: usize| set & 1 << index != 0;
+            let [durable, shared, within, handle, group, at_once, by, since, newest_by, reply, full] =
+                std::array::from_fn(has);
+            let has_conflict = group && (shared || handle || durable || since)
+                || durable && (since || newest_by)
+                || handle && (reply || full);
+            // That release waived a requirement if the required option conflicted with a given one.
+            let is_complete = (!shared || durable || since)
+                && (!(within || handle || at_once) || shared || group)
+                && (!by || group || durable || since)
+                && (!newest_by || since || group);
+            if is_complete && !has_conflict {
+                let given = (0..options.len()).filter(|index| has(*index)).map(|index| options[index]);
+                let line = Vec::from_iter(given.chain(["TRUE"])).join(" ");
+                assert_eq!(check(&line).err(), None, "{line}");
+            }
         }
     }
 }

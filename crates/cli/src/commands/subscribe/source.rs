@@ -52,7 +52,7 @@ impl Source {
             None => None,
         };
         let (source, subscribed) = if options.shared {
-            let shared = handle.consume_shared(filter, consumer_options(options)).await.map_err(failed)?;
+            let shared = consume_shared(handle, filter, options).await.map_err(failed)?;
             let subscribed = shared.subscribed().clone();
             (Source::Shared(shared, Vec::new()), subscribed)
         } else {
@@ -246,7 +246,11 @@ pub(super) fn ended(reason: Option<ClientError>) -> Failure {
     }
 }
 
-fn consumer_options(options: &Options) -> ConsumerOptions {
+async fn consume_shared(
+    handle: &DurableHandle,
+    filter: Option<Filter>,
+    options: &Options,
+) -> Result<SharedSubscription, ClientError> {
     let mut consumer = ConsumerOptions::new();
     if let Some(events) = options.max_in_flight {
         consumer = consumer.max_in_flight(events);
@@ -254,10 +258,16 @@ fn consumer_options(options: &Options) -> ConsumerOptions {
     if let Some(timeout) = options.ack_wait {
         consumer = consumer.ack_wait(if options.exec.is_some() { broker_ack_wait(timeout) } else { timeout });
     }
-    if let Some(key) = &options.key {
-        consumer = consumer.key(key);
+    let Some(key) = &options.key else { return handle.consume_shared(filter, consumer).await };
+    match handle.consume_shared(filter.clone(), consumer.clone().key(key)).await {
+        // Release 0.1.1 ignored `--by` here, and its workers must start while others are still attached.
+        Err(error @ (ClientError::Refused(_) | ClientError::Unsendable(_))) if options.old.by.is_some() => {
+            let shared = handle.consume_shared(filter, consumer).await?;
+            tell(format_args!("warning: --by is ignored: {error}"));
+            Ok(shared)
+        }
+        attached => attached,
     }
-    consumer
 }
 
 /// Keeps a message until its line is written.
