@@ -245,6 +245,7 @@ impl Broker {
                 retained.on_log_gap(streams, local, net);
             }
             InputExt::LogFormat(format) => streams.storage.on_log_format(format),
+            InputExt::DiskRoom { bytes } => streams.on_disk_room(bytes, net),
             InputExt::Stopping => streams.on_stopping(net),
         }
         self.settle_all();

@@ -112,6 +112,13 @@ pub enum InputExt {
     /// The driver is about to close the links, and sends no further input. The broker outputs the reliable events that
     /// it has held back for slow links, and warns of those that it cannot send.
     Stopping,
+    /// The room that the disk has for further events, above the driver's reserve. The broker refuses durable events that
+    /// do not fit. The driver sends this before the [`Input::Stored`](crate::Input::Stored) whose entries it accounts
+    /// for, and repeats it about once a second while room is scarce.
+    DiskRoom {
+        /// The room, in bytes.
+        bytes: u64,
+    },
 }
 
 /// An output that [`Output`](crate::Output) has no variant for.

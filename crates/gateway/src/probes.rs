@@ -46,10 +46,10 @@ impl ReplicaProbes {
             .with_state(status);
         let stop = CancellationToken::new();
         let stopping = stop.clone();
-        let accept =
-            accept(connections(listener), Arc::new(Semaphore::new(MAX_CONNECTIONS)), move |stream, _, permit| {
-                spawn(serve_http(stream, router.clone(), stopping.clone(), Some(permit)));
-            });
+        let incoming = connections(listener, enroute_session::descriptors::Kind::Replica);
+        let accept = accept(incoming, Arc::new(Semaphore::new(MAX_CONNECTIONS)), move |stream, _, permit| {
+            spawn(serve_http(stream, router.clone(), stopping.clone(), Some(permit)));
+        });
         spawn_until(stop.clone(), accept);
         Ok(ReplicaProbes { address, _stop: stop.drop_guard() })
     }

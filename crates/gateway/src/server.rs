@@ -11,6 +11,7 @@ use crate::policy::{MAIN_LISTENER, Policy, SharedPolicy};
 use crate::task::spawn_until;
 use crate::tls::Bytestream;
 use axum::{Extension, Router};
+use enroute_session::descriptors::{BUDGET, Kind};
 use enroute_session::{Client, ClientError, DeviceDirectory, Options};
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -384,7 +385,8 @@ impl Socket {
     fn bind_all(config: &GatewayConfig) -> Result<Vec<Socket>, GatewayError> {
         let bind = |endpoint: Endpoint| {
             let (address, listener) = listen(endpoint.address, endpoint.is_one_family())?;
-            Ok(Socket::new(Endpoint { address, ..endpoint }, connections(listener)))
+            let kind = if endpoint.is_http() { Kind::Http } else { Kind::Mqtt };
+            Ok(Socket::new(Endpoint { address, ..endpoint }, connections(listener, kind)))
         };
         Endpoint::all(config)?.into_iter().map(bind).collect()
     }
@@ -406,14 +408,15 @@ pub(crate) fn listen(address: SocketAddr, is_one_family: bool) -> Result<(Socket
     bind().map_err(|reason| GatewayError::Listen { address, reason })
 }
 
-/// Returns the connections that a listener accepts.
-pub(crate) fn connections(listener: TcpListener) -> Incoming {
-    Box::pin(futures::stream::unfold(listener, |listener| async {
+/// Returns the connections that a listener accepts, as far as the process has file descriptors for their kind.
+pub(crate) fn connections(listener: TcpListener, kind: Kind) -> Incoming {
+    Box::pin(futures::stream::unfold(listener, move |listener| async move {
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => {
                     // Events are small and should not wait for Nagle's algorithm.
                     let _ = stream.set_nodelay(true);
+                    let stream = BUDGET.take(kind, 1).await.attach(stream);
                     return Some(((Box::new(stream) as Box<dyn Bytestream>, peer), listener));
                 }
                 Err(error) => {

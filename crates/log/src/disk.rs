@@ -57,10 +57,24 @@ pub(crate) fn evict(path: &Path) {
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn evict(_: &Path) {}
 
-/// Makes the creation, renaming and removal of files in `dir` durable.
+/// An open directory. Opening it before a change means that a lack of file descriptors cannot leave the change unsynced.
+pub(crate) struct Directory(Option<File>);
+
+impl Directory {
+    pub(crate) fn open(dir: &Path) -> io::Result<Directory> {
+        // Windows cannot open a directory, and orders its changes by itself.
+        cfg!(unix).then(|| File::open(dir)).transpose().map(Directory)
+    }
+
+    /// Makes the creation, renaming and removal of its files durable.
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.0.as_ref().map_or(Ok(()), File::sync_all)
+    }
+}
+
+/// See [`Directory::sync`].
 pub(crate) fn sync_directory(dir: &Path) -> io::Result<()> {
-    // Windows cannot open a directory, and orders such changes by itself.
-    if cfg!(unix) { File::open(dir)?.sync_all() } else { Ok(()) }
+    Directory::open(dir)?.sync()
 }
 
 /// Whether an error means that the disk or the quota is full.

@@ -1,6 +1,6 @@
 //! The writer of a log: it appends, commits, and creates and deletes segments.
 
-use crate::disk::{Disk, RealDisk, is_full, sync_directory};
+use crate::disk::{Directory, Disk, RealDisk, is_full};
 use crate::format::{MAX_ENTRY_BYTES, Stamp, VERSION};
 use crate::lock::Lock;
 use crate::reader::{After, ReadResult, Reader};
@@ -168,6 +168,7 @@ impl Log {
     ///
     /// # Errors
     /// After [`Error::Full`], the log continues in the old segment, and deleting another one frees space.
+    /// It also continues after [`Error::Io`], which means that a file could not be opened.
     /// [`Error::NotCommitted`] if entries are buffered. [`Error::TooLong`], [`Error::Failed`].
     pub fn begin_segment(&mut self, checkpoint: &[u8]) -> Result<(), Error> {
         self.begin_reserved(checkpoint, self.settings.segment_bytes)
@@ -184,9 +185,12 @@ impl Log {
             begun => return begun,
         }
         self.file.set_len(self.end).map_err(|e| self.on_write_error(e))?;
+        let reserved = std::mem::replace(&mut self.reader.table().last().bytes, self.end);
         self.begin_reserved(checkpoint, 0).inspect_err(|_| {
             // The log stays in the old segment, which works without a reservation too.
-            let _ = self.disk.reserve(&self.file, self.settings.segment_bytes);
+            if self.disk.reserve(&self.file, reserved).is_ok() {
+                self.reader.table().last().bytes = reserved;
+            }
         })
     }
 
@@ -197,17 +201,15 @@ impl Log {
         }
         self.verify_summaries();
         let number = self.reader.table().last().number + 1;
-        let created = segment::create(
-            &mut *self.disk,
-            &self.dir,
-            self.next_format,
-            number,
-            self.stamp,
-            checkpoint,
-            reserve_bytes,
-        );
+        let opened = Directory::open(&self.dir).and_then(|directory| Ok((directory, segment::open_new(&self.dir)?)));
+        let (directory, new) = opened.map_err(|error| match is_full(&error) {
+            true => Error::Full { dir: self.dir.clone() },
+            false => Error::io("create a segment in", &self.dir)(error),
+        })?;
+        let created =
+            segment::create(&mut *self.disk, new, self.next_format, number, self.stamp, checkpoint, reserve_bytes);
         let (segment, file) = created.map_err(|e| self.on_write_error(e))?;
-        sync_directory(&self.dir).map_err(|e| self.fail(e))?;
+        directory.sync().map_err(|e| self.fail(e))?;
         // Release the reserved space that the old segment did not use.
         self.file.set_len(self.end).map_err(|e| self.fail(e))?;
         self.file = file;
@@ -231,6 +233,7 @@ impl Log {
     /// [`Error::Io`]
     pub fn delete_before(&mut self, before: Position) -> Result<(), Error> {
         while self.oldest_segment().is_some_and(|part| part.before <= before) {
+            let directory = Directory::open(&self.dir).map_err(Error::io("open", &self.dir))?;
             let deleted = self.reader.table().segments.pop_front().expect("a log has a segment");
             let path = segment::path(&self.dir, deleted.number);
             if let Some(summaries) = &mut self.summaries {
@@ -249,7 +252,7 @@ impl Log {
                 self.update_state();
             }
             // Each deletion is synced before the next, so that a crash leaves no hole between segments.
-            sync_directory(&self.dir).map_err(Error::io("sync", &self.dir))?;
+            directory.sync().map_err(Error::io("sync", &self.dir))?;
         }
         Ok(())
     }
@@ -289,6 +292,16 @@ impl Log {
     /// The bytes of entries and checkpoints. Unlike [`Log::bytes`], this excludes the space that is only reserved.
     pub fn used_bytes(&self) -> u64 {
         self.reader.table().segments.iter().rev().skip(1).map(|segment| segment.bytes).sum::<u64>() + self.end
+    }
+
+    /// The space that the last segment has reserved and not used yet.
+    pub fn unused_bytes(&self) -> u64 {
+        self.reader.table().last().bytes.saturating_sub(self.end)
+    }
+
+    /// The size of the last checkpoint, with the header of its segment.
+    pub fn checkpoint_bytes(&self) -> u64 {
+        self.reader.table().last().index[0].offset
     }
 
     /// Sets the downtime that no entry records yet. The state file keeps it until the next commit or checkpoint.

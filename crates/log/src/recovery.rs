@@ -169,7 +169,8 @@ fn segments(dir: &Path) -> Result<VecDeque<Segment>, Error> {
 }
 
 fn create_first(disk: &mut dyn Disk, dir: &Path, format: u32, settings: Settings) -> Result<Segment, Error> {
-    let created = segment::create(disk, dir, format, 1, Stamp::default(), &[], settings.segment_bytes)
+    let created = segment::open_new(dir)
+        .and_then(|new| segment::create(disk, new, format, 1, Stamp::default(), &[], settings.segment_bytes))
         .and_then(|(segment, _)| sync_directory(dir).map(|()| segment))
         // The directory itself may be new too.
         .and_then(|segment| sync_directory(&dir.join("..")).map(|()| segment));

@@ -125,10 +125,24 @@ pub(crate) fn ends_at(path: &Path, segment: &Segment, last: Position) -> io::Res
     Ok(segment.beginning().stored == last)
 }
 
+/// The open file that [`create`] turns into a segment.
+pub(crate) struct NewFile<'a> {
+    dir: &'a Path,
+    file: File,
+}
+
+/// Opens the spare file, or creates a file if there is none.
+pub(crate) fn open_new(dir: &Path) -> io::Result<NewFile<'_>> {
+    let new = dir.join(NEW_FILE);
+    // The spare file may not exist.
+    let _ = fs::rename(dir.join(SPARE_FILE), &new);
+    File::options().read(true).write(true).create(true).truncate(false).open(&new).map(|file| NewFile { dir, file })
+}
+
 /// Creates a segment under a temporary name, and renames it when it is complete. The caller must sync the directory.
 pub(crate) fn create(
     disk: &mut dyn Disk,
-    dir: &Path,
+    NewFile { dir, file }: NewFile<'_>,
     format: u32,
     number: u64,
     stamp: Stamp,
@@ -146,9 +160,6 @@ pub(crate) fn create(
     bytes.extend(checkpoint);
     let reserve_bytes = reserve_bytes.max(bytes.len() as u64);
     let new = dir.join(NEW_FILE);
-    // The spare file may not exist.
-    let _ = fs::rename(dir.join(SPARE_FILE), &new);
-    let file = File::options().read(true).write(true).create(true).truncate(false).open(&new)?;
     let trimmed = if file.metadata()?.len() > reserve_bytes { file.set_len(reserve_bytes) } else { Ok(()) };
     let reserved = trimmed.and_then(|()| disk.reserve(&file, reserve_bytes));
     let created = reserved.and_then(|()| disk.write(&file, 0, &bytes)).and_then(|()| disk.sync(&file));

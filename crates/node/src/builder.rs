@@ -4,7 +4,6 @@ use crate::clock::unix_milliseconds;
 use crate::context::{Context, ContextParts, Shared};
 use crate::event_loop::{self, EventLoop};
 use crate::links::acceptors::Acceptors;
-use crate::links::connection_limit::ConnectionLimit;
 use crate::links::swarm::{SwarmTask, add_address};
 use crate::links::transport::{self, Behaviour};
 use crate::neighbours::peers;
@@ -257,8 +256,7 @@ impl NodeBuilder {
         };
         let (admission, invitation) = admission_of(&config, &settings, own)?;
         let membership = Membership::of(&config, &settings)?;
-        let connection_limit = ConnectionLimit::from_system();
-        let mut swarm = transport::build::<FULL_FEATURED>(&keypair, connection_limit, &transport_options)?;
+        let mut swarm = transport::build::<FULL_FEATURED>(&keypair, &transport_options)?;
         let is_relayed = transport_options.handover.is_some();
         for address in config.announce.iter().filter(|_| FULL_FEATURED && is_relayed) {
             swarm.add_external_address(address.clone());
@@ -283,7 +281,6 @@ impl NodeBuilder {
             incarnation,
             limits: core.limits.clone(),
             max_clients: core.clients,
-            connection_limit,
             control,
             traffic,
             swarm: commands,

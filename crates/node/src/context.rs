@@ -5,7 +5,6 @@ use crate::clients::remote_addresses::RemoteAddresses;
 use crate::clock::unix_seconds;
 use crate::event_loop::{ControlInput, Traffic};
 use crate::health::{HealthTracker, Problems};
-use crate::links::connection_limit::ConnectionLimit;
 use crate::links::swarm::{DialStatus, SwarmCommand};
 use crate::neighbours::LinkLimits;
 use crate::resources::ResourceMeter;
@@ -24,7 +23,7 @@ use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
@@ -84,9 +83,6 @@ pub(crate) struct Context {
     /// The limits on events and filters, which clients receive in the handshake.
     pub(crate) limits: enroute_filter::Limits,
     pub(crate) max_clients: usize,
-    pub(crate) connection_limit: ConnectionLimit,
-    /// The number of established inbound connections.
-    pub(crate) connections: AtomicU32,
     /// Throttles warnings about connections and clients refused for lack of capacity.
     pub(crate) overload_log: LogThrottle,
     identity_conflict_log: LogThrottle,
@@ -172,7 +168,6 @@ pub(crate) struct ContextParts {
     pub(crate) incarnation: u64,
     pub(crate) limits: enroute_filter::Limits,
     pub(crate) max_clients: usize,
-    pub(crate) connection_limit: ConnectionLimit,
     pub(crate) control: mpsc::Sender<ControlInput>,
     pub(crate) traffic: mpsc::Sender<Traffic>,
     pub(crate) swarm: mpsc::Sender<SwarmCommand>,
@@ -206,8 +201,6 @@ impl Context {
             access: parts.access,
             limits: parts.limits,
             max_clients: parts.max_clients,
-            connection_limit: parts.connection_limit,
-            connections: AtomicU32::new(0),
             overload_log: LogThrottle::default(),
             identity_conflict_log: LogThrottle::default(),
             control: parts.control,
@@ -358,11 +351,6 @@ impl Context {
         self.mesh().is_some_and(|limits| self.core_links.load(Ordering::Relaxed) >= limits.max)
     }
 
-    /// Whether the remaining connections are reserved for links.
-    pub(crate) fn is_client_limit_reached(&self) -> bool {
-        self.connections.load(Ordering::Relaxed) > self.connection_limit.max_for_clients
-    }
-
     /// Checks whether a broker with this invitation may take a role, as a neighbour or anywhere else in the network.
     pub(crate) fn admit(&self, peer: &PeerId, invitation: Option<&Bytes>, role: Role) -> Result<(), HelloRefused> {
         let admitted = self.admission.admit(peer, invitation, role, unix_seconds());
@@ -411,6 +399,7 @@ impl Context {
     pub(crate) async fn status_ext(&self) -> Option<StatusExt> {
         let mut status = self.query(ControlInput::StatusExt).await?;
         status.problems.extend(self.problems.all());
+        status.problems.extend(enroute_session::descriptors::BUDGET.problem());
         Some(status)
     }
 

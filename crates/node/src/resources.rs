@@ -1,6 +1,7 @@
 //! Measures the CPU time, memory and disk space for the status.
 
 use crate::clock::unix_seconds;
+use crate::storage::LOG_DIRECTORY;
 use enroute_session::{DiskUsage, Resources};
 use std::fs;
 use std::path::Path;
@@ -32,6 +33,7 @@ impl ResourceMeter {
         }
         resources.start_time_seconds = self.start_time_seconds;
         resources.uptime_seconds = self.started.elapsed().as_secs();
+        resources.connections_turned_away = enroute_session::descriptors::BUDGET.turned_away();
         resources.cpu_time_us = cpu_time().and_then(|time| time.as_micros().try_into().ok());
         resources.memory_bytes = fs::read("/proc/self/status").ok().and_then(|status| resident_bytes(&status));
         resources
@@ -61,22 +63,27 @@ fn resident_bytes(status: &[u8]) -> Option<u64> {
     kibibytes.checked_mul(1024)
 }
 
-#[cfg(unix)]
 fn disk_usage(data_dir: &Path) -> Option<DiskUsage> {
+    let mut usage = file_system(data_dir)?;
+    // Retention can delete a segment after it has been listed.
+    let entries = fs::read_dir(data_dir.join(LOG_DIRECTORY)).into_iter().flatten();
+    usage.log_bytes = entries.filter_map(|entry| entry.ok()?.metadata().ok()).map(|file| file.len()).sum();
+    Some(usage)
+}
+
+/// The size and the free space of the log's file system.
+#[cfg(unix)]
+pub(crate) fn file_system(data_dir: &Path) -> Option<DiskUsage> {
     use rustix::fs::statvfs;
     // The log's directory can be on another file system. It does not exist until the broker stores something.
-    let log = data_dir.join(crate::storage::LOG_DIRECTORY);
-    let file_system = statvfs(&log).or_else(|_| statvfs(data_dir)).ok()?;
+    let file_system = statvfs(data_dir.join(LOG_DIRECTORY)).or_else(|_| statvfs(data_dir)).ok()?;
     let mut usage = DiskUsage::default();
     usage.available_bytes = file_system.f_bavail.saturating_mul(file_system.f_frsize);
     usage.size_bytes = file_system.f_blocks.saturating_mul(file_system.f_frsize);
-    // Retention can delete a segment after it has been listed.
-    let files = fs::read_dir(log).into_iter().flatten().filter_map(|entry| entry.ok()?.metadata().ok());
-    usage.log_bytes = files.map(|file| file.len()).sum();
     Some(usage)
 }
 
 #[cfg(not(unix))]
-fn disk_usage(_: &Path) -> Option<DiskUsage> {
+pub(crate) fn file_system(_: &Path) -> Option<DiskUsage> {
     None
 }

@@ -41,7 +41,9 @@ fn refusal_hint(refusal: &Refusal) -> Option<&'static str> {
             "use the subscription's current filter, or change it with `enroute durable update`"
         }
         (_, Some(RejectionKind::OutOfSequence)) => "claim the producer id again, and resume after its last event",
-        (_, Some(RejectionKind::LogFull)) => "consume or purge the backlogs that `enroute durable list` shows",
+        (_, Some(RejectionKind::LogFull)) => {
+            "free disk space if the disk is full, or else consume or purge the backlogs that `enroute durable list` shows"
+        }
         (_, Some(RejectionKind::HomeUnreachable)) => "retry when that broker is reachable again",
         _ => return None,
     })

@@ -19,6 +19,8 @@
 mod client;
 mod connection;
 mod consume;
+#[doc(hidden)]
+pub mod descriptors;
 mod error;
 mod hint;
 pub mod live;

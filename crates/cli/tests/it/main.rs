@@ -29,5 +29,7 @@ mod proxy;
 mod real;
 mod recovery;
 mod requests;
+#[cfg(target_os = "linux")]
+mod reserves;
 mod restarts;
 mod support;

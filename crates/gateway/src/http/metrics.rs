@@ -155,7 +155,7 @@ fn families(report: &StatusReport) -> Vec<Family> {
 }
 
 /// The CPU time, memory and disk space. A resource that the broker has not measured has no series.
-fn of_resources(resources: &Resources) -> [Family; 6] {
+fn of_resources(resources: &Resources) -> [Family; 7] {
     let Resources { start_time_seconds, cpu_time_us, memory_bytes, disk, .. } = *resources;
     let gauge = |name, help, value: Option<u64>| {
         Family::new(name, help, false, SortedMap::from_iter(value.map(|value| (String::new(), value as f64))))
@@ -168,6 +168,12 @@ fn of_resources(resources: &Resources) -> [Family; 6] {
         gauge("log_size_bytes", "Size of the log's files, including reserved space.", disk.map(|it| it.log_bytes)),
         gauge("disk_available_bytes", "Free space in the log's file system.", disk.map(|it| it.available_bytes)),
         gauge("disk_size_bytes", "Size of the log's file system.", disk.map(|it| it.size_bytes)),
+        Family::new(
+            "connections_turned_away",
+            "Connections that were refused or had to wait because of the limit of open files.",
+            true,
+            SortedMap::from([(String::new(), resources.connections_turned_away as f64)]),
+        ),
     ]
 }
 

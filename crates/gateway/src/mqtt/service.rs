@@ -14,7 +14,7 @@ use crate::app::App;
 use crate::policy::SharedPolicy;
 use crate::task::{spawn, spawn_until};
 use enroute_filter::Event;
-use enroute_protocol::Refusal;
+use enroute_protocol::{Refusal, RejectionKind};
 use enroute_session::{Client, ClientError, Mode};
 use parking_lot::Mutex;
 use std::collections::HashSet;
@@ -78,7 +78,10 @@ impl Service {
     /// Publishes a will as an ordinary message.
     pub(super) async fn publish_will(&self, publisher: &Client, will: &Will, event: Event) {
         let mut result = publisher.publish_as(self.mode(&will.publish), event.clone()).await;
-        if matches!(result, Err(ClientError::Refused(Refusal::StorageFailed { .. }))) {
+        let has_no_room = |refusal: &Refusal| refusal.rejection().is_some_and(|it| it.kind == RejectionKind::LogFull);
+        if let Err(ClientError::Refused(refusal)) = &result
+            && (matches!(refusal, Refusal::StorageFailed { .. }) || has_no_room(refusal))
+        {
             result = publisher.publish(event).await;
         }
         if let Err(error) = result {

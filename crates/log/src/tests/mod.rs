@@ -171,6 +171,20 @@ fn a_small_segment_lets_retention_free_a_full_disk() {
 }
 
 #[test]
+fn a_segment_that_cannot_be_opened_leaves_the_log_working() {
+    let fixture = Fixture::new("unopened");
+    let (mut log, _) = fixture.open().unwrap();
+    let obstacle = log.dir.join(crate::segment::NEW_FILE);
+    fs::create_dir(&obstacle).unwrap();
+    assert!(matches!(log.begin_segment(b"one"), Err(Error::Io { .. })));
+    append(&mut log, 1).unwrap();
+    commit(&mut log).unwrap();
+    fs::remove_dir(obstacle).unwrap();
+    log.begin_segment(b"one").unwrap();
+    assert_eq!(numbers(&log), [1]);
+}
+
+#[test]
 fn a_log_cannot_begin_on_a_full_disk() {
     let fixture = Fixture::new("begin");
     fixture.make_room(1_000);

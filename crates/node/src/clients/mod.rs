@@ -21,6 +21,7 @@ use crate::security::expiry;
 use crate::security::invitation::Invitation;
 use bytes::BytesMut;
 use enroute_broker::ClientId;
+use enroute_session::descriptors::{self, BUDGET};
 use enroute_session::{Client, ClientError, ClientStatus, IdleTimeout, Keepalive, Options, SlowSubscriber};
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{
@@ -183,7 +184,7 @@ async fn read_hello<S: AsyncRead + Unpin>(
             .map_err(|error| Some(HelloRefused::new(RefusalCode::NotAllowed, error)))?;
         *team = invitation.as_ref().and_then(|invitation| invitation.team.clone());
     }
-    if !principal.peer_id().is_empty() && context.is_client_limit_reached() {
+    if !principal.peer_id().is_empty() && !BUDGET.admits(descriptors::Kind::Client) {
         let text = "this broker accepts no more clients, because it has reached its limit of open files";
         return Err(Some(HelloRefused::new(RefusalCode::Busy, text)));
     }

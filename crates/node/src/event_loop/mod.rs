@@ -528,7 +528,7 @@ impl EventLoop {
 
     fn status(&mut self) -> NodeStatus {
         let mut broker = self.broker.status();
-        broker.durable.is_disk_full = self.context.is_disk_full.load(Ordering::Relaxed);
+        broker.durable.is_disk_full |= self.context.is_disk_full.load(Ordering::Relaxed);
         let link_queues = self.links.values().map(|link| link.status()).collect();
         let past_neighbours = self.past_neighbours.status();
         NodeStatus { broker, link_queues, past_neighbours, ..NodeStatus::default() }

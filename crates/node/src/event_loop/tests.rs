@@ -4,7 +4,6 @@ use crate::Settings;
 use crate::clients::outbox::Outbox;
 use crate::config::NodeConfig;
 use crate::context::{Context, ContextParts};
-use crate::links::connection_limit::ConnectionLimit;
 use enroute_broker::{Command, Config, Identity, RequestId};
 use enroute_filter::Event;
 use enroute_session::SlowSubscriber;
@@ -44,7 +43,6 @@ fn event_loop_with(bound: usize, policy: SlowSubscriber, filter: &str) -> (Event
         incarnation: 1,
         limits: core.limits.clone(),
         max_clients: core.clients,
-        connection_limit: ConnectionLimit::of(1_024),
         control: mpsc::channel(1).0,
         traffic: mpsc::channel(1).0,
         swarm: mpsc::channel(1).0,

@@ -1,42 +1,101 @@
-//! Derives connection limits from the process's limit on open files, since each connection needs one.
+//! Charges libp2p's inbound connections to the process's budget of file descriptors.
 
-/// The files that a node needs besides connections: listeners, the data directory, DNS lookups and the runtime.
-const RESERVED_FILES: u32 = 32;
-/// The most connections reserved for links, in each direction.
-const MAX_RESERVED_FOR_LINKS: u32 = 256;
+use enroute_session::descriptors::{BUDGET, Kind, Permit};
+use enroute_tables::SortedMap;
+use libp2p::core::Endpoint;
+use libp2p::core::transport::PortUse;
+use libp2p::swarm::{
+    ConnectionClosed, ConnectionDenied, ConnectionId, FromSwarm, ListenFailure, NetworkBehaviour, ToSwarm, dummy,
+};
+use libp2p::{Multiaddr, PeerId};
+use std::convert::Infallible;
+use std::task::{Context, Poll};
+
 /// The most inbound connections in their transport handshake.
 const MAX_PENDING: u32 = 1_024;
 
-/// The limits on inbound connections.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Holds a permit for each inbound connection, and closes those for which there is none.
 pub(crate) struct ConnectionLimit {
-    /// Connections in their transport handshake.
-    pub(crate) max_pending: u32,
-    pub(crate) max_established: u32,
-    /// The number of established connections above which clients are refused. The rest is reserved for links.
-    pub(crate) max_for_clients: u32,
+    permits: SortedMap<ConnectionId, Permit>,
 }
 
 impl ConnectionLimit {
-    /// Raises the limit on open files as far as an unprivileged process may, and divides it up.
     pub(crate) fn from_system() -> ConnectionLimit {
         let files = raise_open_file_limit();
-        let limit = ConnectionLimit::of(files);
-        tracing::info!(files, clients = limit.max_for_clients, "client limit derived from the open-file limit");
-        limit
+        tracing::info!(files, clients = BUDGET.ceiling(Kind::Client), "client limit derived from the open-file limit");
+        ConnectionLimit { permits: SortedMap::new() }
     }
 
-    pub(crate) fn of(files: u32) -> ConnectionLimit {
-        let connections = files.saturating_sub(RESERVED_FILES).max(RESERVED_FILES);
-        let (max_pending, links) = (MAX_PENDING.min(connections / 8), MAX_RESERVED_FOR_LINKS.min(connections / 16));
-        let max_established = connections - max_pending - links;
-        ConnectionLimit { max_pending, max_established, max_for_clients: max_established - links }
+    /// The most connections in their transport handshake.
+    pub(crate) fn max_pending(&self) -> u32 {
+        MAX_PENDING.min(BUDGET.ceiling(Kind::Link) / 7)
     }
 }
 
-/// Raises the limit on open files as far as an unprivileged process may, and returns it.
-#[cfg(unix)]
+impl NetworkBehaviour for ConnectionLimit {
+    type ConnectionHandler = dummy::ConnectionHandler;
+    type ToSwarm = Infallible;
+
+    fn handle_pending_inbound_connection(
+        &mut self,
+        connection: ConnectionId,
+        _: &Multiaddr,
+        _: &Multiaddr,
+    ) -> Result<(), ConnectionDenied> {
+        let permit = BUDGET.try_take(Kind::Link, 1);
+        let permit = permit.ok_or_else(|| ConnectionDenied::new("the broker has reached its limit of open files"))?;
+        self.permits.insert(connection, permit);
+        Ok(())
+    }
+
+    fn handle_established_inbound_connection(
+        &mut self,
+        _: ConnectionId,
+        _: PeerId,
+        _: &Multiaddr,
+        _: &Multiaddr,
+    ) -> Result<dummy::ConnectionHandler, ConnectionDenied> {
+        Ok(dummy::ConnectionHandler)
+    }
+
+    fn handle_established_outbound_connection(
+        &mut self,
+        _: ConnectionId,
+        _: PeerId,
+        _: &Multiaddr,
+        _: Endpoint,
+        _: PortUse,
+    ) -> Result<dummy::ConnectionHandler, ConnectionDenied> {
+        Ok(dummy::ConnectionHandler)
+    }
+
+    fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
+        if let FromSwarm::ConnectionClosed(ConnectionClosed { connection_id, .. })
+        | FromSwarm::ListenFailure(ListenFailure { connection_id, .. }) = event
+        {
+            self.permits.remove(&connection_id);
+        }
+    }
+
+    fn on_connection_handler_event(&mut self, _: PeerId, _: ConnectionId, event: Infallible) {
+        match event {}
+    }
+
+    fn poll(&mut self, _: &mut Context<'_>) -> Poll<ToSwarm<Infallible, Infallible>> {
+        Poll::Pending
+    }
+}
+
+/// Raises the limit on open files as far as an unprivileged process may, and returns it. All listeners of the process
+/// share that limit from then on.
 pub fn raise_open_file_limit() -> u32 {
+    let files = raise_system_limit();
+    BUDGET.set_limit(files);
+    files
+}
+
+#[cfg(unix)]
+fn raise_system_limit() -> u32 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     /// The most that macOS grants, whatever hard limit it reports.
     const MACOS_MAX_FILES: u64 = 10_240;
@@ -52,27 +111,6 @@ pub fn raise_open_file_limit() -> u32 {
 
 /// Windows has no such limit.
 #[cfg(not(unix))]
-pub fn raise_open_file_limit() -> u32 {
+fn raise_system_limit() -> u32 {
     u32::MAX
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn connections_are_reserved_for_links_at_any_limit() {
-        for files in [0, 64, 256, 1_024, 20_000, u32::MAX] {
-            let ConnectionLimit { max_pending, max_established, max_for_clients } = ConnectionLimit::of(files);
-            assert!(max_for_clients > 0 && max_pending > 0 && max_established > max_for_clients, "{files}");
-            let dialled = max_established - max_for_clients;
-            assert!(
-                files < 2 * RESERVED_FILES || RESERVED_FILES + max_pending + max_established + dialled <= files,
-                "{files}"
-            );
-        }
-        assert!(
-            ConnectionLimit::of(1_024).max_for_clients > 700 && ConnectionLimit::of(20_000).max_for_clients > 18_000
-        );
-    }
 }

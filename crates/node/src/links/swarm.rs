@@ -16,7 +16,6 @@ use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError, ListenError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Swarm, identify, ping};
 use libp2p_stream::Control;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -161,7 +160,6 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
     fn on_event(&mut self, event: SwarmEvent<BehaviourEvent>) {
         match event {
             SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, .. } => {
-                self.count_connections();
                 tracing::debug!(peer = %peer_id, %connection_id, address = %endpoint.get_remote_address(), "connection");
                 match endpoint {
                     ConnectedPoint::Dialer { .. } => self.on_dialled(connection_id, peer_id),
@@ -172,7 +170,6 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
             }
             SwarmEvent::ConnectionClosed { peer_id, connection_id, .. } => {
                 self.context.remote_addresses.remove(peer_id, connection_id);
-                self.count_connections();
             }
             SwarmEvent::OutgoingConnectionError { connection_id, error, peer_id } => {
                 if let (DialError::WrongPeerId { .. }, Some(peer)) = (&error, peer_id) {
@@ -220,15 +217,10 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         }
     }
 
-    fn count_connections(&self) {
-        let established = self.swarm.network_info().connection_counters().num_established_incoming();
-        self.context.connections.store(established, Ordering::Relaxed);
-    }
-
     /// Logs an inbound connection that was rejected before any handshake.
     fn on_accept_error(&self, reason: &str) {
         if self.context.overload_log.is_due() {
-            let established = self.context.connections.load(Ordering::Relaxed);
+            let established = self.swarm.network_info().connection_counters().num_established_incoming();
             tracing::warn!(reason, connections = established, "cannot accept a connection");
         }
     }

@@ -33,6 +33,7 @@ pub(crate) struct Behaviour {
     /// Answers pings, and measures each new connection once.
     pub(crate) ping: ping::Behaviour,
     pub(crate) limits: connection_limits::Behaviour,
+    pub(crate) descriptors: ConnectionLimit,
     #[cfg(feature = "mdns")]
     pub(crate) mdns: libp2p::mdns::tokio::Behaviour,
 }
@@ -40,15 +41,14 @@ pub(crate) struct Behaviour {
 /// Builds a swarm without listeners. Unless `MAY_LISTEN` is set, it can only dial.
 pub(crate) fn build<const MAY_LISTEN: bool>(
     keypair: &Keypair,
-    connection_limit: ConnectionLimit,
     options: &TransportOptions,
 ) -> Result<Swarm<Behaviour>, NodeError> {
     let failed = |e: &dyn std::fmt::Display| NodeError::Transport(e.to_string());
     let transport = if MAY_LISTEN { TransportOptions::transport } else { TransportOptions::dialling_transport };
     let transport = transport(options, keypair, CONNECT_TIMEOUT).map_err(|e| failed(&e))?;
+    let descriptors = ConnectionLimit::from_system();
     let limits = connection_limits::ConnectionLimits::default()
-        .with_max_pending_incoming(Some(connection_limit.max_pending))
-        .with_max_established_incoming(Some(connection_limit.max_established))
+        .with_max_pending_incoming(Some(descriptors.max_pending()))
         .with_max_established_per_peer(Some(MAX_CONNECTIONS_PER_PEER));
     let (key, peer) = (keypair.public(), keypair.public().to_peer_id());
     let is_replicated = options.handover.is_some();
@@ -66,6 +66,7 @@ pub(crate) fn build<const MAY_LISTEN: bool>(
         ),
         ping: ping::Behaviour::new(ping::Config::new().with_interval(NEVER)),
         limits: connection_limits::Behaviour::new(limits),
+        descriptors,
         #[cfg(feature = "mdns")]
         mdns: libp2p::mdns::tokio::Behaviour::new(libp2p::mdns::Config::default(), peer).map_err(|e| failed(&e))?,
     };

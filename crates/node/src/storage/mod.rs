@@ -16,6 +16,7 @@ mod gaps;
 mod repair;
 pub mod replication;
 mod retention;
+mod space;
 mod summaries;
 mod writer;
 

@@ -53,6 +53,11 @@ impl Limits {
         log.active_since().is_some_and(|since| running.saturating_sub(since) >= self.age / SEGMENTS_PER_LIMIT)
     }
 
+    /// The bytes by which the log exceeds the size limit.
+    pub(super) fn excess(self, log: &Log) -> u64 {
+        log.used_bytes().saturating_sub(self.bytes)
+    }
+
     /// The oldest segment, if it exceeds a limit.
     pub fn due(self, log: &Log, running: Duration) -> Option<Due> {
         let part = log.oldest_segment()?;

@@ -2,6 +2,7 @@
 
 use super::fetch::Fetch;
 use super::retention::{Due, Limits};
+use super::space::{AMPLE_BYTES, Space};
 use super::{LOG_DAMAGED, LogRequest, from_log, gaps, log_files, summaries, to_log};
 use crate::clock::unix_milliseconds;
 use crate::context::Shared;
@@ -16,13 +17,19 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::time::Instant;
 
-/// Delay before another attempt to start a segment on a full disk.
+/// Delay before another attempt to start a segment.
 const SEGMENT_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// The interval at which running time is recorded. After a crash, at most this much of it counts as downtime.
 const RECORD_INTERVAL: Duration = Duration::from_secs(5);
-/// Kinds of [`Problem`] for reads and deletions that the system refuses.
+/// Kinds of [`Problem`] for reads, new files and deletions that the system refuses.
 const LOG_UNREADABLE: &str = "log_unreadable";
+const LOG_UNWRITABLE: &str = "log_unwritable";
 const RETENTION_FAILED: &str = "retention_failed";
+
+/// Whether the process (`EMFILE`) or the system (`ENFILE`) has too many open files.
+fn is_out_of_descriptors(error: &Error) -> bool {
+    matches!(error, Error::Io { source, .. } if cfg!(unix) && matches!(source.raw_os_error(), Some(23 | 24)))
+}
 
 pub(super) struct Writer {
     context: Shared,
@@ -46,6 +53,10 @@ pub(super) struct Writer {
     /// Whether the pending gaps are appended, and their file can go once they are committed.
     are_gaps_appended: bool,
     is_disk_full: bool,
+    /// The room that the core knows of.
+    room: u64,
+    /// Whether the last attempt to open a file for writing has failed.
+    is_open_failing: bool,
     next_segment_attempt: Option<Instant>,
     has_failed: bool,
 }
@@ -74,6 +85,8 @@ impl Writer {
             due: None,
             are_gaps_appended: false,
             is_disk_full: false,
+            room: AMPLE_BYTES,
+            is_open_failing: false,
             next_segment_attempt: None,
             has_failed: false,
         }
@@ -81,6 +94,7 @@ impl Writer {
 
     /// Runs until the core is gone, and then closes the log.
     pub(super) fn run(mut self, mut work: UnboundedReceiver<LogRequest>) {
+        self.report_room();
         while let Some(first) = self.next_request(&mut work) {
             let (mut next, mut reads, mut is_tick) = (Some(first), Vec::new(), false);
             while let Some(item) = next {
@@ -109,6 +123,7 @@ impl Writer {
                 self.due = None;
                 reads.append(&mut self.failed_reads);
                 self.record_time();
+                self.report_room();
             }
             for read in reads {
                 self.fetch(read);
@@ -149,15 +164,41 @@ impl Writer {
     }
 
     fn create_log(&mut self) {
-        match log_files(&self.data_dir).open(self.limits.log_settings()) {
+        let settings = self.limits.log_settings();
+        let first = if self.fits_segment() { settings } else { enroute_log::Settings { segment_bytes: 0 } };
+        match log_files(&self.data_dir).open(first) {
             Ok((mut log, ..)) => {
+                log.set_settings(settings);
+                self.on_opened();
                 log.keep_summaries(summaries::settings(&self.data_dir));
                 self.log = Some(log);
                 for (at, entry) in std::mem::take(&mut self.unlogged) {
                     self.append(at, entry);
                 }
             }
+            Err(error) if is_out_of_descriptors(&error) => self.on_open_error(&error),
             Err(error) => self.on_write_error(&error),
+        }
+    }
+
+    fn space(&self) -> Option<Space> {
+        Space::measure(&self.data_dir, self.log.as_ref(), self.limits)
+    }
+
+    fn fits_segment(&self) -> bool {
+        self.space().is_none_or(Space::fits_segment)
+    }
+
+    /// Tells the core how many bytes of events it may accept, unless that is ample as before.
+    fn report_room(&mut self) {
+        let mut space = self.space();
+        if let Some(log) = self.log.as_mut().filter(|_| space.is_some_and(|space| !space.fits_segment())) {
+            log.remove_spare();
+            space = self.space();
+        }
+        let bytes = space.map_or(AMPLE_BYTES, |space| space.room(self.log.as_ref()));
+        if std::mem::replace(&mut self.room, bytes).min(bytes) < AMPLE_BYTES {
+            self.send_control(ControlInput::StorageExt(InputExt::DiskRoom { bytes }));
         }
     }
 
@@ -182,7 +223,8 @@ impl Writer {
     }
 
     /// Reports the stored position to the core, and asks it for a checkpoint if a new segment is due.
-    fn confirm(&self) {
+    fn confirm(&mut self) {
+        self.report_room();
         if let Some(log) = &self.log {
             self.send(Input::Stored { upto: from_log(log.newest()), is_full: self.wants_segment() });
         }
@@ -197,17 +239,23 @@ impl Writer {
     fn begin_segment(&mut self, checkpoint: &[u8]) {
         let has_committed = self.commit();
         // The core may have been asked for several checkpoints before the first one arrived.
-        let is_wanted = self.wants_segment();
+        let (is_wanted, fits) = (self.wants_segment(), self.fits_segment());
         if let Some(log) = self.log.as_mut().filter(|_| is_wanted) {
-            let begun = match log.begin_segment(checkpoint) {
-                Err(Error::Full { .. }) => log.begin_small_segment(checkpoint),
-                begun => begun,
+            let begun = match fits.then(|| log.begin_segment(checkpoint)) {
+                None | Some(Err(Error::Full { .. })) => log.begin_small_segment(checkpoint),
+                Some(begun) => begun,
             };
             match begun {
                 Ok(()) => {
                     let format = InputExt::LogFormat(log.format());
                     self.next_segment_attempt = None;
                     self.send_control(ControlInput::StorageExt(format));
+                    self.on_opened();
+                }
+                // The last segment grows meanwhile.
+                Err(error @ Error::Io { .. }) => {
+                    self.next_segment_attempt = Some(Instant::now() + SEGMENT_RETRY_DELAY);
+                    self.on_open_error(&error);
                 }
                 Err(Error::Full { .. } | Error::NotCommitted) => {
                     self.next_segment_attempt = Some(Instant::now() + SEGMENT_RETRY_DELAY);
@@ -242,11 +290,17 @@ impl Writer {
             log.remove_spare();
         }
         self.next_segment_attempt = None;
-        if let Err(error) = released {
-            tracing::warn!(%error, "retention cannot delete the oldest segment of the log");
-            let remedy = "check the permissions of the log directory, and restart the broker";
-            self.context.problems.report(Problem::new(RETENTION_FAILED, error.to_string(), remedy));
+        match released {
+            Ok(()) => self.on_opened(),
+            // Nothing was deleted, so the segment is due again at the next tick.
+            Err(error) if is_out_of_descriptors(&error) => self.on_open_error(&error),
+            Err(error) => {
+                tracing::warn!(%error, "retention cannot delete the oldest segment of the log");
+                let remedy = "check the permissions of the log directory, and restart the broker";
+                self.context.problems.report(Problem::new(RETENTION_FAILED, error.to_string(), remedy));
+            }
         }
+        self.report_room();
     }
 
     fn record_time(&mut self) {
@@ -269,6 +323,20 @@ impl Writer {
             if let Err(error) = gaps::clear(&self.data_dir) {
                 tracing::warn!(%error, "the next start will report the same gaps again");
             }
+        }
+    }
+
+    fn on_open_error(&mut self, error: &Error) {
+        if !std::mem::replace(&mut self.is_open_failing, true) {
+            tracing::warn!(%error, "cannot open a file of the log; the broker keeps trying");
+        }
+        let remedy = "check the limit of open files, and the permissions of the log directory";
+        self.context.problems.report(Problem::new(LOG_UNWRITABLE, error.to_string(), remedy));
+    }
+
+    fn on_opened(&mut self) {
+        if std::mem::take(&mut self.is_open_failing) {
+            self.context.problems.clear(LOG_UNWRITABLE);
         }
     }
 

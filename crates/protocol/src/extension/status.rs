@@ -43,7 +43,7 @@ pub struct CountersExt {
     pub discarded: u64,
     /// Ranges of this broker's own log that are lost through damage or a restore.
     pub log_gaps: u64,
-    /// Durable events that were refused because the log was full of unacknowledged events.
+    /// Durable events that were refused because the log was full of unacknowledged events, or the disk nearly full.
     pub refused_log_full: u64,
     /// Events that stored sessions lost to a limit, to retention or to a conflict. An event counts once per session.
     pub session_dropped: u64,

@@ -2,6 +2,7 @@
 
 use super::dialer::CONNECT_TIMEOUT;
 use super::{Dialer, Endpoint, Stream};
+use enroute_session::descriptors::{BUDGET, Kind};
 use enroute_transport::{SameKeyTls, bind_tcp};
 use futures::future::select_ok;
 use futures::{FutureExt, StreamExt};
@@ -113,11 +114,14 @@ impl Acceptor {
 
     fn start_handshake(&mut self, socket: TcpStream) {
         self.unauthenticated.retain(|handshake| !handshake.is_finished());
-        if self.unauthenticated.len() >= MAX_UNAUTHENTICATED
+        let permit = BUDGET.try_take(Kind::Replica, 1);
+        if (permit.is_none() || self.unauthenticated.len() >= MAX_UNAUTHENTICATED)
             && let Some(oldest) = self.unauthenticated.pop_front()
         {
             oldest.abort();
         }
+        // A replica that is turned away dials again, and gets the place of the aborted handshake.
+        let Some(socket) = permit.map(|permit| permit.attach(socket)) else { return };
         let tls = self.tls.clone();
         self.unauthenticated.push_back(self.handshakes.spawn(async move {
             Ok(Box::new(timeout(CONNECT_TIMEOUT, tls.accept(socket.compat())).await??.compat()) as Stream)

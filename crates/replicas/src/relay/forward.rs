@@ -4,6 +4,7 @@ use super::view::{Leader, send_beacons};
 use super::{Incoming, Shared};
 use crate::net::protocol::{HELLO_TIMEOUT, read_json, write_json};
 use crate::net::{Purpose, Stream, accept};
+use enroute_session::descriptors::{BUDGET, Permit};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::SocketAddr;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::compat::TokioAsyncReadCompatExt;
 
@@ -35,6 +36,7 @@ pub(super) const NO_MAJORITY: &str =
     "the broker has no leader, because a majority of its replicas is down, unreachable or still starting; try again";
 pub(super) const NO_SUCH_PORT: &str =
     "the leading replica has no such port for this client; give all replicas the same listeners";
+const LEADER_BUSY: &str = "the leading replica accepts no more clients, because it has reached its limit of open files";
 
 /// The first message on a connection between relays, in JSON.
 #[derive(Serialize, Deserialize)]
@@ -53,6 +55,8 @@ enum Verdict {
     Accepted,
     NotServing,
     NoSuchPort,
+    /// The leader is short of file descriptors. Release 0.1.2 cannot read this, and tries again as for `NotServing`.
+    Busy,
 }
 
 /// A place at the local broker for one connection.
@@ -67,14 +71,13 @@ enum Route {
     Refused(&'static str),
 }
 
-/// Accepts the clients of one port. Those beyond the permits wait in the listen backlog.
-pub(super) async fn accept_clients(shared: Arc<Shared>, port: usize, listener: TcpListener, permits: Arc<Semaphore>) {
-    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
+/// Accepts the clients of one port. Those beyond the budget of file descriptors wait in the listen backlog.
+pub(super) async fn accept_clients(shared: Arc<Shared>, port: usize, listener: TcpListener) {
+    loop {
         let ((socket, client), relay) = (accept(&listener).await, Arc::clone(&shared));
-        shared.spawn(async move {
-            relay.serve_client(port, socket, client).await;
-            drop(permit);
-        });
+        // A relayed client needs a second connection, to the leader.
+        let permit = BUDGET.take(shared.ports[port].kind, 2).await;
+        shared.spawn(async move { relay.serve_client(port, socket, client, permit).await });
     }
 }
 
@@ -91,12 +94,17 @@ pub(super) async fn accept_replicas(shared: Arc<Shared>, mut streams: mpsc::Rece
 }
 
 impl Shared {
-    async fn serve_client(&self, port: usize, mut socket: TcpStream, client: SocketAddr) {
+    async fn serve_client(&self, port: usize, mut socket: TcpStream, client: SocketAddr, mut permit: Permit) {
         let (address, gateway) = (self.ports[port].address, self.ports[port].gateway);
-        match (self.route(port, client).await, gateway) {
+        let route = self.route(port, client).await;
+        if !matches!(route, Route::Remote { .. }) {
+            permit.keep(1);
+        }
+        match (route, gateway) {
+            // The node takes a permit of its own.
             (Route::Local(Entrance::Node), _) => self.node.pass_socket(address, socket, client),
             (Route::Local(Entrance::Gateway(port, place)), _) => {
-                place.send(Incoming { port, stream: Box::new(socket), client });
+                place.send(Incoming { port, stream: Box::new(permit.attach(socket)), client });
             }
             (Route::Remote { stream, address, incarnation }, _) => {
                 let mut view = self.view.subscribe();
@@ -109,7 +117,10 @@ impl Shared {
                     () = replaced => {}
                 }
             }
-            (Route::Refused(reason), None) => self.stand_in.refuse(address, socket, client, reason),
+            (Route::Refused(reason), None) => {
+                self.stand_in.refuse(address, socket, client, reason);
+                tokio::time::sleep(REFUSAL_TIMEOUT).await; // sleep: the stand-in may have the socket for this long
+            }
             (Route::Refused(reason), Some(port)) => {
                 let refusal = (self.refuse)(Incoming { port, stream: Box::new(socket), client }, reason);
                 let _ = timeout(REFUSAL_TIMEOUT, refusal).await;
@@ -157,6 +168,7 @@ impl Shared {
         match timeout_at(deadline, ask).await.ok()? {
             Ok((Verdict::Accepted, stream)) => Some(Route::Remote { stream, address, incarnation }),
             Ok((Verdict::NoSuchPort, _)) => Some(Route::Refused(NO_SUCH_PORT)),
+            Ok((Verdict::Busy, _)) => Some(Route::Refused(LEADER_BUSY)),
             Ok((Verdict::NotServing, _)) => None,
             Err(error) => {
                 tracing::debug!(%error, address, "cannot relay a client to the leader");
@@ -182,6 +194,10 @@ impl Shared {
         let Some(port) = self.ports.iter().position(|port| port.name == name && port.admits(client)) else {
             return write_json(&mut stream, &Verdict::NoSuchPort).await;
         };
+        // The stream has its permit from the replication port.
+        if !BUDGET.admits(self.ports[port].kind) {
+            return write_json(&mut stream, &Verdict::Busy).await;
+        }
         let Some(entrance) = timeout(LEADER_TIMEOUT, self.enter(port)).await? else {
             return write_json(&mut stream, &Verdict::NotServing).await;
         };

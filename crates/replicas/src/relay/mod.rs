@@ -28,14 +28,12 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use view::{Local, View};
 
 /// The connections that may wait in a channel.
 const QUEUE_LENGTH: usize = 64;
-/// The open files that relayed clients leave to the logs and to the connections between replicas.
-const RESERVED_FILES: u32 = 512;
 /// How long a new leader waits to learn the ports of a replica that it has never heard.
 const PORTS_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -116,12 +114,9 @@ impl Relay {
             refuse: Box::new(refuse),
             stopped: CancellationToken::new(),
         });
-        // A relayed client needs two files.
-        let files = enroute_node::replication::raise_open_file_limit();
-        let clients = files.saturating_sub(RESERVED_FILES).max(files / 2) / 2;
-        let permits = Arc::new(Semaphore::new((clients as usize).min(Semaphore::MAX_PERMITS)));
+        enroute_node::replication::raise_open_file_limit();
         for (port, listener) in listeners.into_iter().enumerate() {
-            shared.spawn(forward::accept_clients(Arc::clone(&shared), port, listener, Arc::clone(&permits)));
+            shared.spawn(forward::accept_clients(Arc::clone(&shared), port, listener));
         }
         shared.spawn(forward::accept_replicas(Arc::clone(&shared), from_replicas));
         shared.spawn(view::watch_replicas(Arc::clone(&shared)));

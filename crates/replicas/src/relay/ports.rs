@@ -1,6 +1,7 @@
 //! The public ports of a replica, and the addresses at which clients reach those of the others.
 
 use enroute_node::NodeError;
+use enroute_session::descriptors::Kind;
 use enroute_transport::{bind_tcp, is_websocket};
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
@@ -27,6 +28,8 @@ pub(super) struct Port {
     pub(super) address: SocketAddr,
     /// Its index among the gateway's ports, or `None` for a port of the node.
     pub(super) gateway: Option<usize>,
+    /// The share of the file descriptors that its connections may use.
+    pub(super) kind: Kind,
 }
 
 impl Port {
@@ -54,7 +57,8 @@ pub(super) fn bind(listen: &[Multiaddr], gateway: &[GatewayPort]) -> Result<Vec<
             reason: error.to_string(),
         })?;
         let number = wanted[..=place].iter().filter(|(earlier, _)| earlier.scheme == scheme).count();
-        bound.push((Port { name: format!("{scheme} {number}"), address, gateway }, listener));
+        let kind = gateway.map_or(Kind::Link, |_| if scheme.starts_with("http") { Kind::Http } else { Kind::Mqtt });
+        bound.push((Port { name: format!("{scheme} {number}"), address, gateway, kind }, listener));
     }
     Ok(bound)
 }

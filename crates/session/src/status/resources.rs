@@ -18,6 +18,8 @@ pub struct Resources {
     pub memory_bytes: Option<u64>,
     /// The disk space, or `None` if the broker has no data directory or the disk does not respond.
     pub disk: Option<DiskUsage>,
+    /// The connections that were refused or had to wait because of the process's limit of open files.
+    pub connections_turned_away: u64,
 }
 
 /// The size of a broker's log, and the file system that holds it.

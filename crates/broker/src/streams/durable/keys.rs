@@ -119,7 +119,7 @@ impl Streams {
         local.clients.admit_event(client, &event, net)?;
         self.storage.check_retained(&event, &mut net.cx)?;
         self.storage.check_storage(event.as_bytes().len(), &net.cx)?;
-        self.storage.check_retention(&mut net.cx)?;
+        self.storage.check_retention(event.as_bytes().len(), &mut net.cx)?;
         let names = self.storage.add_to_backlog(&event, &net.cx);
         let record = LogRecord::PublishedOnce(KeyRecord { hash, fingerprint, stored: now });
         let action = OnCommit::Publish(client, request, event.unshared(), names);

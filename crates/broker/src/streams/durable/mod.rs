@@ -30,6 +30,7 @@ mod retention;
 mod scan;
 mod sessions;
 mod sources;
+mod space;
 mod status;
 mod subscriptions;
 mod summary;
@@ -116,6 +117,7 @@ pub(crate) struct Storage {
     homes: Homes,
     counting: Counting,
     retention: Retention,
+    space: space::Space,
     backfills: Backfills,
     sessions: sessions::SessionIndex,
     retained: retained::RetainedState,
@@ -300,7 +302,7 @@ impl Storage {
     /// Whether there is room for more events for durable subscriptions. Events that can be fetched again are not
     /// accepted until there is.
     pub(crate) fn may_store(&self, cx: &Context) -> bool {
-        self.unstored_bytes <= cx.config.stream_bytes && !self.retention.holds_back_sources() || self.failed.is_some()
+        self.unstored_bytes <= cx.config.stream_bytes && !self.holds_back_sources() || self.failed.is_some()
     }
 
     /// The position of the last stored entry.
@@ -318,7 +320,7 @@ impl Storage {
 
     /// Whether the disk is falling behind, so that feeds and backfills should pause.
     pub(crate) fn is_disk_behind(&self, cx: &Context) -> bool {
-        4 * self.unstored_bytes > cx.config.stream_bytes || self.retention.holds_back_sources()
+        4 * self.unstored_bytes > cx.config.stream_bytes || self.holds_back_sources()
     }
 
     /// Marks the log as failed, and refuses all requests that wait for it.
@@ -451,7 +453,7 @@ impl Storage {
         }
         excluded.append(&mut sessions.excluded);
         // A durable event is fetched from its source again after a restart, and is not accepted before there is room.
-        let has_room = self.check_storage(event.as_bytes().len(), cx).is_ok() && !self.retention.holds_back_sources();
+        let has_room = self.check_storage(event.as_bytes().len(), cx).is_ok() && !self.holds_back_sources();
         if !has_room && stream != Some(Stream::Durable) {
             cx.counters.lost_overflow += 1;
             self.note_dropped(id, cx);

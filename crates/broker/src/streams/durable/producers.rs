@@ -125,7 +125,7 @@ impl Streams {
                 return Ok(());
             }
         }
-        self.storage.check_retention(&mut net.cx)?;
+        self.storage.check_retention(event.as_bytes().len(), &mut net.cx)?;
         let (event, names) = (event.unshared(), self.storage.add_to_backlog(event, &net.cx));
         let record = LogRecord::Published { publisher };
         self.storage.append(

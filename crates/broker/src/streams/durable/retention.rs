@@ -91,10 +91,10 @@ struct Tally {
 }
 
 impl Storage {
-    /// Refuses a durable event while the log is full of unacknowledged ones.
-    pub(super) fn check_retention(&self, cx: &mut Context) -> Result<(), Refusal> {
+    /// Refuses a durable event of this size while the log is full of unacknowledged ones, or the disk is nearly full.
+    pub(super) fn check_retention(&mut self, bytes: usize, cx: &mut Context) -> Result<(), Refusal> {
         if !self.retention.is_full {
-            return Ok(());
+            return self.check_space(bytes, cx);
         }
         cx.counters_ext.refused_log_full += 1;
         Err(RejectionKind::LogFull.refusal(format_args!(
@@ -293,10 +293,8 @@ impl Streams {
         if is_full && !was_full {
             let blocker = self.storage.retention.describe_blocker();
             net.cx.emit(OutputExt::Warning(format!("the log is full and refuses durable events: {blocker}")));
-        } else if was_full && !self.storage.retention.holds_back_sources() {
-            self.acknowledge_feed(net);
-            self.acknowledge_backfills(net);
-            self.storage.report_dropped(&mut net.cx);
+        } else if was_full {
+            self.resume_sources(net);
         }
     }
 

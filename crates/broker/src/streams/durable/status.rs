@@ -49,7 +49,7 @@ impl Storage {
         subscriptions.extend(self.session_backlogs(MAX_LISTED - subscriptions.len(), cx));
         DurableStatus {
             failed: storage.failed.as_ref().map(ToString::to_string),
-            is_disk_full: false,
+            is_disk_full: storage.space.is_short(),
             unstored_bytes: storage.unstored_bytes as u64,
             subscriptions,
         }

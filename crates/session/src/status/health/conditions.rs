@@ -17,7 +17,7 @@ pub(super) fn find(status: &NodeStatus, full_peers: &[String]) -> Vec<Problem> {
     } else if broker.durable.is_disk_full {
         problems.push(Problem::new(
             "disk_full",
-            "the disk is full, so durable events wait and are not acknowledged",
+            "the disk is full or nearly full, so durable events are refused or wait",
             "free disk space or lower `retention_size`; the broker resumes by itself",
         ));
     }

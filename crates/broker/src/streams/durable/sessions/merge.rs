@@ -87,7 +87,7 @@ impl Storage {
         let cx = &mut net.cx;
         if self.has_log {
             self.check_storage(0, cx)?;
-            self.check_retention(cx)?;
+            self.check_retention(events.iter().map(|it| it.event.as_bytes().len()).sum(), cx)?;
         }
         let Some(inventory) = self.sessions.queues.inventories.get_mut(name) else { return Ok(()) };
         events.retain(|event| !inventory.events.contains_key(&event.id));

@@ -263,7 +263,7 @@ impl Storage {
             }
             if self.has_log {
                 self.check_storage(event.as_bytes().len(), cx)?;
-                self.check_retention(cx)?;
+                self.check_retention(event.as_bytes().len(), cx)?;
             }
             self.check_retained(event, cx)?;
         }

@@ -1,5 +1,7 @@
 //! Administration of durable subscriptions: filter changes, seek, retention, ordering keys, dead letters and producers.
 
+mod space;
+
 use crate::support::{SECOND, World, decode, durable_subscription, int, parse};
 use enroute_broker::*;
 use enroute_filter::{Event, EventBuilder};

@@ -1,0 +1,103 @@
+//! A broker that runs out of file descriptors or disk space.
+
+use crate::support::{Broker, Running, Scratch, lines, until};
+use enroute_testkit::find_program;
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, Command, Stdio};
+
+/// Events of 10 kB that no subscription wants.
+fn noise(count: usize) -> String {
+    format!("{{\"noise\":\"{}\"}}\n", "x".repeat(10_000)).repeat(count)
+}
+
+fn problems(broker: &Broker) -> Vec<String> {
+    let status = broker.status();
+    let problems = status["health"]["problems"].as_array().unwrap();
+    problems.iter().map(|problem| problem["kind"].as_str().unwrap().to_owned()).collect()
+}
+
+#[cfg(feature = "gateway")]
+#[test]
+fn devices_leave_descriptors_for_the_log_and_for_operators() {
+    let scratch = Scratch::new("descriptors");
+    let config = scratch.write("enroute.toml", "data_dir = 'data'\nretention_age = '1s'");
+    let mut command = Command::new("sh");
+    command.args(["-c", "ulimit -n 128 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_enroute"), "run"]);
+    command.args(["--config", &config, "--listen", "127.0.0.1:0", "--mqtt", "127.0.0.1:0"]);
+    let mut broker = Broker::of(Running::of(command).read_all());
+    let address = broker.running.line().rsplit_once("//").unwrap().1.to_owned();
+    let connect = |n: u8| {
+        let mut device = std::net::TcpStream::connect(&address).unwrap();
+        device.write_all(format!("\x10\x0f\0\x04MQTT\x04\x02\0\0\0\x03{n:03}").as_bytes()).unwrap();
+        device
+    };
+    let mut devices: Vec<_> = (0..128).map(connect).collect();
+    until("the limit", || problems(&broker), |problems| problems == &["open_file_limit"]);
+    assert!(broker.status()["resources"]["connections_turned_away"].as_u64() > Some(0));
+    broker.run(&["pub", "--durable"], noise(1)).succeeds();
+    // Retention has to begin a segment before it can delete the first.
+    until("retention", || fs::exists(scratch.path("data/log/00000001.log")).unwrap(), |exists| !exists);
+    let mut last = devices.pop().unwrap();
+    drop(devices);
+    let mut connack = [0; 4];
+    last.set_read_timeout(Some(crate::support::DEADLINE)).unwrap();
+    std::io::Read::read_exact(&mut last, &mut connack).unwrap();
+    assert_eq!(connack, [0x20, 2, 0, 0]);
+}
+
+/// A small file system, in the mount namespace of a process that ends with its standard input.
+struct Volume {
+    holder: Child,
+    path: String,
+}
+
+impl Volume {
+    /// Returns `None` if this system does not allow it.
+    fn mount(scratch: &Scratch, size: &str) -> Option<Volume> {
+        let point = scratch.path("volume");
+        fs::create_dir(&point).unwrap();
+        let script = format!("mount -t tmpfs -o size={size} tmpfs '{point}' && echo mounted && exec cat");
+        let mut command = Command::new(find_program(&["unshare"])?);
+        command.args(["-rm", "sh", "-c", &script]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut holder = command.spawn().unwrap();
+        let is_mounted = BufReader::new(holder.stdout.take().unwrap()).lines().next().is_some();
+        if !is_mounted {
+            let _ = writeln!(std::io::stderr(), "skipped a test: no permission to mount a file system");
+        }
+        Some(Volume { path: format!("/proc/{}/root{point}", holder.id()), holder }).filter(|_| is_mounted)
+    }
+}
+
+impl Drop for Volume {
+    fn drop(&mut self) {
+        // This closes standard input first.
+        let _ = self.holder.wait();
+    }
+}
+
+#[test]
+fn a_nearly_full_disk_refuses_events_and_keeps_everything_else_working() {
+    let scratch = Scratch::new("space");
+    let Some(volume) = Volume::mount(&scratch, "6m") else { return };
+    let (data, other) = (format!("{}/data", volume.path), format!("{}/other", volume.path));
+    fs::write(&other, vec![1; 2 << 20]).unwrap();
+    let broker = Broker::start(&["--data-dir", &data]);
+    broker.run(&["durable", "create", "orders", "n > 0"], "").succeeds();
+    broker.run(&["pub", "--durable"], lines(1..=100)).succeeds();
+    let is_refused = |count| broker.run(&["pub", "--durable"], noise(count)).code == Some(1);
+    until("a full disk", || (is_refused(100), problems(&broker)), |it| it.0 && it.1 == ["disk_full"]);
+
+    let incarnation = || fs::read_to_string(format!("{data}/incarnation")).unwrap();
+    let before = incarnation();
+    broker.running.kill();
+    let broker = Broker::start(&["--data-dir", &data]);
+    assert_ne!(incarnation(), before);
+    broker.run(&["pub", "--durable"], noise(100)).fails("disk is nearly full");
+    let consumed = broker.run(&["sub", "--durable", "orders", "--count", "100"], "").succeeds();
+    assert_eq!(consumed.stdout, lines(1..=100));
+
+    fs::remove_file(other).unwrap();
+    until("free space", || problems(&broker), Vec::is_empty);
+    broker.run(&["pub", "--durable"], noise(100)).succeeds();
+}
