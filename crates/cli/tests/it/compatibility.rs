@@ -29,11 +29,10 @@ fn exit_codes_keep_their_meaning() {
         let output = enroute(arguments).env("ENROUTE_BROKER", &broker.address).output().unwrap();
         (output.status.code(), arguments.join(" "))
     };
-    let expected: [(i32, &[&str]); 11] = [
+    let expected: [(i32, &[&str]); 10] = [
         (0, &["pub", &good]),
         (1, &["pub", &bad]),
         (1, &["pub", &none]),
-        (0, &["sub", "TRUE", "--timeout", "300ms"]),
         (1, &["sub", "TRUE", "--timeout", "300ms", "--count", "1"]),
         (0, &["status"]),
         (0, &["filter", "explain", "a = 1"]),
@@ -45,6 +44,7 @@ fn exit_codes_keep_their_meaning() {
     for (expected, arguments) in expected {
         assert_eq!(code(arguments), (Some(expected), arguments.join(" ")));
     }
+    broker.run_until_timeout(&["sub", "TRUE"]).succeeds();
     let nobody = broker.address.clone();
     broker.running.kill();
     for arguments in [&["status", "--broker", &nobody][..], &["pub", "--broker", &nobody, &good]] {

@@ -103,8 +103,8 @@ fn full_output_names_the_subscriptions() {
 fn timeout_fails_only_with_a_pending_count() {
     let broker = Broker::start(&[]);
     // On a busy machine, the time may be over before the subscription is confirmed.
-    broker.run(&["sub", "a = 1", "--timeout", "100ms"], "").succeeds();
-    broker.run(&["sub", "a = 1", "--timeout", "0.1", "--count", "1"], "").fails("error: timed out after 0 of 1 events");
+    broker.run_until_timeout(&["sub", "a = 1"]).succeeds();
+    broker.run_until_timeout(&["sub", "a = 1", "--count", "1"]).fails("error: timed out after 0 of 1 events");
 }
 
 #[test]

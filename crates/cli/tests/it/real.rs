@@ -119,15 +119,16 @@ impl Chain {
         let mut rounds = interval(Duration::from_millis(50));
         loop {
             rounds.tick().await;
-            if self.all_directions().await {
+            // A lost event should cost little time, but a slow machine needs more for one that arrives.
+            if self.all_directions(Duration::from_millis(500).max(start.elapsed() / 4)).await {
                 return start.elapsed();
             }
             assert!(start.elapsed() < DEADLINE, "{indices:?} killed: some direction stays dead");
         }
     }
 
-    /// Publishes at each broker, and returns whether every client promptly received every event. Panics on a duplicate.
-    async fn all_directions(&mut self) -> bool {
+    /// Publishes at each broker, and returns whether every client received every event in time. Panics on a duplicate.
+    async fn all_directions(&mut self, time_limit: Duration) -> bool {
         self.round += 1;
         let clients: Vec<&Client> = self.clients.iter().flatten().collect();
         for (index, client) in clients.iter().enumerate() {
@@ -135,7 +136,7 @@ impl Chain {
             // The receipt would wait for brokers that are still reconnecting.
             client.publish_nowait(event.build().expect("an event")).await.expect("the broker is there");
         }
-        let until = Instant::now() + Duration::from_millis(500);
+        let until = Instant::now() + time_limit;
         for client in &clients {
             let mut missing: BTreeSet<i64> = (0..clients.len() as i64).collect();
             while !missing.is_empty() {

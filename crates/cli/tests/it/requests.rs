@@ -1,6 +1,6 @@
 //! Requests, and the programs that answer them.
 
-use crate::support::{Broker, until};
+use crate::support::{Broker, Running, until};
 
 #[test]
 fn reply_program_answers_requests() {
@@ -20,8 +20,10 @@ fn reply_program_answers_requests() {
     adder.end().succeeds();
 
     let broken = there.subscriber(&["kind = 'sum'", "--reply", "exit 7", "--count", "1"]);
-    ask(&["--timeout", "1s"]).fails("the request timed out");
+    let _waiting = Running::start(&["request", question, "--timeout", "1h", "--broker", &here.address]);
     broken.end().fails("'exit 7' ended with exit status: 7");
+    let _silent = there.subscriber(&["kind = 'sum'", "--reply", "exit 7"]);
+    here.run_until_timeout(&["request", question]).fails("the request timed out");
 }
 
 #[test]

@@ -109,8 +109,8 @@ async fn a_silent_neighbour_is_disconnected() {
     let node = configured(config).await;
     let mut peer = RawPeer::connect(address(&node)).await;
     let _streams = link_in(&mut peer, BROKER_VERSIONS).await;
-    until(&node, "the link", |status| status.broker.links.len() == 1).await;
-    until(&node, "its end", |status| status.broker.links.is_empty()).await;
+    // The link may come and go between two polls.
+    until(&node, "the link's end", |status| status.past_neighbours.len() == 1 && status.broker.links.is_empty()).await;
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! A broker process, and commands that connect to it.
 
-use super::{Finished, Running, run};
+use super::{Finished, Running, run, until};
 use serde_json::Value;
 
 /// A running broker.
@@ -45,6 +45,16 @@ impl Broker {
     /// Runs a client command against this broker.
     pub(crate) fn run(&self, arguments: &[&str], input: impl AsRef<[u8]>) -> Finished {
         run(&[arguments, &["--broker", &self.address]].concat(), input)
+    }
+
+    /// Runs a client command with the shortest `--timeout` that leaves this machine the time to connect.
+    pub(crate) fn run_until_timeout(&self, arguments: &[&str]) -> Finished {
+        let mut milliseconds = 50;
+        let attempt = || {
+            milliseconds *= 2;
+            self.run(&[arguments, &["--timeout", &format!("{milliseconds}ms")]].concat(), "")
+        };
+        until("a connection", attempt, |finished| !finished.stderr.contains("timed out while connecting"))
     }
 
     pub(crate) fn status(&self) -> Value {
