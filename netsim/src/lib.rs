@@ -56,6 +56,7 @@ pub use experiment::sweep::{Mean, Sweep, Swept, SweptLine};
 pub use oracle::history;
 pub use oracle::history::Verdict;
 pub use report::diff::{Change, Difference, diff};
+pub use report::extended::Extended;
 pub use report::incidents::Incident;
 pub use report::latency::{Delays, Histogram};
 pub use report::metrics::{Count, LinkTally};

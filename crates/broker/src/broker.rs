@@ -106,6 +106,9 @@ impl Broker {
     /// Sets the extension of the configuration, and enables [`OutputExt`]. Call it before the first input.
     pub fn configure(&mut self, config: ConfigExt) {
         self.net.cx.config_ext = config;
+        if self.net.cx.ids.last_event == 0 {
+            self.net.cx.begin_sequence();
+        }
         self.net.cx.out_ext.get_or_insert_default();
     }
 

@@ -3,6 +3,7 @@
 //! All consequences of a change that crosses layers are listed here, in their order.
 
 use crate::broker::Broker;
+use crate::capabilities::Capabilities;
 use crate::common::CleanupBudget;
 use crate::context::Timer;
 use crate::envelope::is_control;
@@ -56,7 +57,10 @@ impl Broker {
                 self.finish_fenced_jump(upto);
             }
             Input::Fetched { read, fetched } => self.streams.on_fetched(read, fetched, &mut self.local, &mut self.net),
-            Input::StorageFailed { reason } => self.streams.storage.on_storage_failed(reason, &mut self.net.cx),
+            Input::StorageFailed { reason } => {
+                self.streams.storage.on_storage_failed(reason, &mut self.net.cx);
+                self.streams.publish_queued(&mut self.local, &mut self.net);
+            }
             Input::PeersTried => {
                 self.net.router.on_peers_tried();
                 self.end_start_if_ready();
@@ -123,6 +127,8 @@ impl Broker {
             Timer::Unreachable(_) => net.interest.check_waits(&net.router, &mut net.cx),
             Timer::Purge(broker) => {
                 self.net.router.purge(broker, &mut self.net.cx);
+                self.net.cx.statements.set(broker, Capabilities::NONE);
+                self.streams.note_purge();
                 self.drop_peer_state(broker);
                 self.net.interest.scopes_changed();
             }
@@ -244,7 +250,7 @@ impl Broker {
                 streams.on_log_gap(after, until, local, net);
                 retained.on_log_gap(streams, local, net);
             }
-            InputExt::LogFormat(format) => streams.storage.on_log_format(format),
+            InputExt::LogFormat(format) => streams.storage.on_log_format(format, &mut net.cx),
             InputExt::DiskRoom { bytes } => streams.on_disk_room(bytes, net),
             InputExt::Stopping => streams.on_stopping(net),
         }
@@ -339,7 +345,6 @@ impl Broker {
     #[cold]
     fn on_link_up(&mut self, link: LinkId, neighbour: Neighbour) {
         self.sessions.on_link_up(&neighbour, &self.net);
-        self.retained.on_link_up(&neighbour, &self.net);
         let Network { cx, interest, router } = &mut self.net;
         let broker = neighbour.broker;
         cx.round_trips.add_link(link, neighbour.role);

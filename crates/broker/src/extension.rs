@@ -24,6 +24,20 @@ pub struct ConfigExt {
     /// The heartbeat interval of a leaf's uplink. If it exceeds half of [`Config::lease`](crate::Config::lease), the
     /// leaf asks for leases of five intervals, and renews them just before every fourth heartbeat.
     pub keep_alive: Duration,
+    /// The circumstances of this start. Without them, the log records no lineage, and the broker states no capabilities.
+    pub run: Option<RunConfig>,
+}
+
+/// The facts about a start that only the driver knows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RunConfig {
+    /// A random number that identifies the run.
+    pub random: u64,
+    /// Whether the wall clock is not set, or is behind an incarnation that the broker has had.
+    pub is_clock_behind: bool,
+    /// Whether the end of the log is known to be lost, as after a restore.
+    pub is_restored: bool,
 }
 
 /// The treatment of unacknowledged events when the log reaches a retention limit.

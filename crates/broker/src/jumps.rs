@@ -39,6 +39,7 @@ impl Broker {
         for broker in net.router.jump_above(incarnation, &mut net.cx) {
             net.interest.on_channel_dropped(broker);
         }
+        streams.storage.begin_run(&mut net.cx);
         net.interest.clear_remote_interest(&net.router, &mut net.cx);
         streams.remove_readers(net);
         net.interest.announce_new_scope_version(&mut net.router, &mut net.cx);

@@ -89,6 +89,7 @@
 //! The files in `tests/transcripts` show these protocols message by message.
 
 mod broker;
+mod capabilities;
 mod commands;
 mod common;
 mod config;
@@ -122,7 +123,7 @@ pub use envelope::{
     Lane, event_of, group_event_of, invites_to, is_about_request, is_control, is_parcel, restore_tests, without_event,
     without_retained,
 };
-pub use extension::{ConfigExt, InputExt, OutputExt, RetainedConfig, RetentionPolicy};
+pub use extension::{ConfigExt, InputExt, OutputExt, RetainedConfig, RetentionPolicy, RunConfig};
 
 pub use interest::{Changes, RemoteFilters, WatchId};
 pub use io::{After, Fetched, Input, Interested, LogEntry, Neighbour, Notice, Output, Recovered};

@@ -1,6 +1,6 @@
 //! Assembles and starts a node.
 
-use crate::clock::unix_milliseconds;
+use crate::clock::{is_clock_behind, unix_milliseconds};
 use crate::context::{Context, ContextParts, Shared};
 use crate::event_loop::{self, EventLoop};
 use crate::links::acceptors::Acceptors;
@@ -18,7 +18,7 @@ use crate::storage::file_writer::FileWriter;
 use crate::storage::replication::{ReplicatedFiles, ReplicatedStorage};
 use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, neighbours, storage};
 use bytes::Bytes;
-use enroute_broker::{Broker, Config, Identity, Time};
+use enroute_broker::{Broker, Config, Identity, RunConfig, Time};
 use enroute_tables::SortedSet;
 use enroute_transport::{Handover, check_port_is_free, lacks_interface};
 use futures::future::BoxFuture;
@@ -254,6 +254,10 @@ impl NodeBuilder {
                 enroute_broker::extended_start_nonce(rand::random()),
             ),
         };
+        let mut run = RunConfig::default();
+        run.random = rand::random();
+        run.is_clock_behind = is_clock_behind(incarnation);
+        run.is_restored = storage.as_ref().is_some_and(storage::Storage::has_lost_tail);
         let (admission, invitation) = admission_of(&config, &settings, own)?;
         let membership = Membership::of(&config, &settings)?;
         let mut swarm = transport::build::<FULL_FEATURED>(&keypair, &transport_options)?;
@@ -307,7 +311,7 @@ impl NodeBuilder {
         if FULL_FEATURED && let (Some(dir), Some(file_writer)) = (&context.config.data_dir, &file_writer) {
             membership.store(dir, context.replicated_files.as_ref(), file_writer);
         }
-        let event_loop = EventLoop::new(context.clone(), broker, started, file_writer.clone(), log);
+        let event_loop = EventLoop::new(context.clone(), broker, started, run, file_writer.clone(), log);
         context.spawn_critical("the core's task", event_loop.run(control_inputs, traffic_items).boxed());
         if FULL_FEATURED {
             acceptors.spawn(&context);

@@ -27,6 +27,12 @@ pub(crate) fn latest_incarnation() -> Option<u64> {
     is_clock_set(now).then(|| milliseconds(now + MAX_CLOCK_SKEW))
 }
 
+/// Whether the clock is not set, or has not reached an incarnation that was chosen to exceed the earlier ones.
+pub(crate) fn is_clock_behind(incarnation: u64) -> bool {
+    let now = SystemTime::now();
+    !is_clock_set(now) || milliseconds(now) < incarnation
+}
+
 /// The broker's downtime: `earlier` up to the moment `stopped`, in milliseconds since 1970, and the time since then.
 pub(crate) fn downtime_since(stopped: u64, earlier: Duration) -> Duration {
     downtime_between(stopped, unix_milliseconds(), earlier)

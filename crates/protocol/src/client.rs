@@ -197,6 +197,10 @@ pub struct Gap {
 }
 
 impl Gap {
+    /// The incarnation of `until` in the gap of a broker that was restored with a clock that was behind. The lost events
+    /// may then have any higher id, and so do the events that follow the gap. No broker starts with this incarnation.
+    pub const OPEN_INCARNATION: u64 = 1 << 48;
+
     /// A gap without a known end, because the broker that has the events after `after` is unreachable.
     pub fn unreachable(after: EventId) -> Gap {
         Gap { after, until: EventId { origin: after.origin, incarnation: u64::MAX, sequence: u64::MAX } }
@@ -210,9 +214,12 @@ impl Gap {
 
 impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let is_open = self.until.incarnation == Gap::OPEN_INCARNATION;
         match (self.after.incarnation, self.is_unreachable()) {
             (0, true) => write!(f, "all events of broker {}, which is unreachable", self.after.origin),
             (_, true) => write!(f, "events after {}, whose broker is unreachable", self.after),
+            (0, false) if is_open => write!(f, "the events of broker {} from before its restore", self.after.origin),
+            (_, false) if is_open => write!(f, "events after {}, up to the restore of their broker", self.after),
             (0, false) => write!(f, "all events up to {}", self.until),
             (_, false) => write!(f, "events after {}, up to {}", self.after, self.until),
         }

@@ -88,6 +88,13 @@ pub struct Subscription {
     pub withdrawn: Option<u64>,
 }
 
+impl Subscription {
+    /// The moment at which it was confirmed to have reached all brokers.
+    pub(crate) fn active_since(&self) -> Option<u64> {
+        self.in_force
+    }
+}
+
 /// The clients that must or may receive an event.
 #[derive(Clone, Debug, Default)]
 pub struct Audience {
@@ -137,6 +144,8 @@ pub struct History {
     /// The missing publications, once for each client that lacks them.
     missing: Vec<usize>,
     complaints: Vec<String>,
+    /// The deliveries that are missing although no surviving process can know it. No verdict counts them.
+    pub(crate) undetectable: u64,
 }
 
 impl History {

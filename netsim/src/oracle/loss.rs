@@ -6,28 +6,22 @@
 //! unless a clone of its source has run at the same time. Under the
 //! retention policy `refuse`, retention excuses nothing for a durable subscription of the same broker.
 //!
-//! # What no broker can know
+//! # What no surviving process can know
 //!
-//! A plain copy of a data directory looks exactly like the directory of a broker that crashed when the copy was made.
-//! After a restore from such a copy, the only evidence of the later events is the position of a reader that received
-//! one of them. The oracle therefore exempts exactly these cases:
+//! The oracle counts these losses separately, as **undetectable**:
 //!
-//! 1. The event was lost by restoring a plain copy, and the subscriber had not received an earlier event that the same
-//!    restore lost. A delivery does not count if the subscriber's own broker has since lost its record of it. This
-//!    includes every subscriber at the restored broker.
-//! 2. A restore or a lost tail took the creation, or the last filter change, of a durable subscription with it. The
-//!    subscription's guarantee then starts again when a client attaches.
-//!
-//! A broker also cannot tell a long downtime from a wall clock that was set forward meanwhile, nor an old data
-//! directory from a clock that was set back:
-//!
-//! 3. A replay by time need not deliver an event that is outside its window after adding the forward steps of its
-//!    source's clock. No wall clock excuses anything for a durable subscription.
-//! 4. A restored broker whose clock is behind picks its incarnation at random. It could pick one that it has used
-//!    before, and then give old ids to new events. The simulator lets it start below its earlier incarnations, but
-//!    never with the same number. Such a broker does not know the higher incarnations either, so their events count as
-//!    lost by a plain restore. Once it hears of one, it must assume a clone, and may report the events that it has
-//!    stored since the restore as a gap.
+//! 1. A plain copy of a data directory looks exactly like the directory of a broker that crashed when the copy was made.
+//!    The only evidence of the later events is a **witness**: a core broker that has read one of them, still has that
+//!    in its memory or its log, and can reach the source. A subscriber that has received one is its own witness.
+//! 2. A clock can be behind and still ahead of the restored log. The broker then starts below lost incarnations that
+//!    it cannot know. The subscriber must get the gap of that restore, but without a witness of those incarnations the
+//!    range of the gap does not include their events.
+//! 3. A restore or a lost tail took the creation, the last filter change or the last seek of a durable subscription. Its
+//!    guarantee starts again when a client attaches.
+//! 4. The subscriber's broker has never heard of a reliable stream, and a fault of the source's disk has cost the marker
+//!    of that stream.
+//! 5. A broker cannot tell a long downtime from a clock that was set forward, so an event can leave the window of a
+//!    replay by time. No wall clock excuses anything for a durable subscription.
 //!
 //! A restore or a lost tail also takes acknowledgements and producers' sequence numbers with it. The oracle accepts a
 //! redelivery only if its acknowledgement was in the lost part of the log, and lets a producer resume after the last
@@ -35,19 +29,23 @@
 
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::world::storage::segments::Segments;
-use enroute_broker::{BrokerId, EventId, Gap, LogEntry, Position};
+use enroute_broker::{BrokerId, Gap, LogEntry, Position};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The reason why a log has lost an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// Retention under the policy `evict`, damage, or a restore from `enroute backup`.
+    /// Retention under the policy `evict`.
+    Evicted,
+    /// Damage, or a restore from `enroute backup`.
     Detectable,
     /// Retention under the policy `refuse`.
     Released,
     /// A restore from a plain copy, at this moment of the oracle.
     PlainRestore(u64),
+    /// A restore from `enroute backup`, after which the broker has started at this position, below the entry.
+    AboveGap(Position),
 }
 
 /// The entries that a broker's log has lost at any time. An entry stays here even if a later restore brings it back.
@@ -71,6 +69,11 @@ impl Losses {
                 *known = cause;
             }
         }
+    }
+
+    /// The positions that are lost after a position.
+    pub(crate) fn after(&self, after: Position) -> impl Iterator<Item = Position> {
+        self.0.keys().copied().filter(move |at| after < *at)
     }
 
     fn cause(&self, at: Position) -> Option<Cause> {
@@ -97,10 +100,10 @@ pub(crate) struct Log<'a> {
     pub(crate) has_clone: bool,
     /// The broker's ended incarnations that were below one which others may know. It cannot tell that from a clone.
     pub(crate) superseded: &'a BTreeSet<u64>,
-    /// The incarnation with which the broker has started, if that was below an earlier one.
-    pub(crate) regressed: Option<u64>,
-    /// The current incarnation, if the broker is a leaf.
-    pub(crate) leaf_incarnation: Option<u64>,
+    /// The lost events that have a witness.
+    pub(crate) witnessed: &'a BTreeSet<usize>,
+    /// Whether its disk has ever hung, failed or gone back.
+    pub(crate) has_disk_fault: bool,
 }
 
 /// Whether a log entry stores an event. The payload makes each simulated event unique.
@@ -118,6 +121,12 @@ fn backfilled_for(entry: &[u8]) -> Option<&[u8]> {
     }
 }
 
+/// Whether an entry records a gap in the events of a broker. The first byte of an entry is its kind.
+fn records_gap_of(entry: &[u8], source: BrokerId) -> bool {
+    const GAP_TAGS: [u8; 3] = [3, 13, 14];
+    entry.first().is_some_and(|tag| GAP_TAGS.contains(tag)) && entry.windows(8).any(|id| id == source.0.to_le_bytes())
+}
+
 /// Whether a gap includes a position in the log of a broker.
 pub(crate) fn covers(gap: &Gap, broker: BrokerId, at: Position) -> bool {
     gap.until.origin == broker && Position::from(gap.after) < at && at <= Position::from(gap.until)
@@ -129,10 +138,36 @@ impl Log<'_> {
         self.losses.cause(event.id.filter(|_| event.is_durable)?.into())
     }
 
-    /// Whether an event belongs to an earlier incarnation of a leaf. Other brokers learn of its end only from the
-    /// leaf's next reliable event.
-    pub(crate) fn has_ended(&self, id: EventId) -> bool {
-        self.leaf_incarnation.is_some_and(|incarnation| incarnation != id.incarnation)
+    /// Whether retention has deleted an event, or the part of the log that reported its loss.
+    pub(crate) fn has_retired(&self, event: &ReliableEvent) -> bool {
+        let (Some(cause), Some(id)) = (self.lost(event), event.id) else { return false };
+        let is_passed = |upto: Position| Position::from(id) <= upto || !self.segments.ascends_past(id.into());
+        matches!(cause, Cause::Evicted | Cause::Released) || self.segments.released_upto().is_some_and(is_passed)
+    }
+
+    /// Whether a fault of the disk may have cost the marker of an incarnation's reliable events.
+    pub(crate) fn may_lack_marker(&self, incarnation: u64) -> bool {
+        const MARKER: [u8; 2] = [30, 0];
+        let is_marker = |entry: &LogEntry| entry.at.incarnation == incarnation && entry.bytes[..] == MARKER;
+        let was_lost = self.losses.0.values().any(|(entry, cause)| is_marker(entry) && *cause != Cause::Evicted);
+        self.has_disk_fault && (was_lost || !self.segments.entries().any(is_marker))
+    }
+
+    /// Whether this log holds an event that it has read from the stream of another broker.
+    pub(crate) fn has_read(&self, event: &Event) -> bool {
+        const RECEIVED_TAGS: [u8; 2] = [1, 10];
+        let is_received = |entry: &[u8]| entry.first().is_some_and(|tag| RECEIVED_TAGS.contains(tag));
+        self.segments.readable().any(|entry| is_received(&entry.bytes) && stores(&entry.bytes, event))
+    }
+
+    /// Whether a restore has removed an event without a trace, and no later one has brought it back.
+    pub(crate) fn has_forgotten(&self, event: &ReliableEvent) -> bool {
+        matches!(self.lost(event), Some(Cause::PlainRestore(_) | Cause::AboveGap(_))) && !self.has_position_of(event)
+    }
+
+    /// Whether an event was published to this copy of the log, even if retention or damage has taken it since.
+    pub(crate) fn has_position_of(&self, event: &ReliableEvent) -> bool {
+        event.id.is_some_and(|id| self.segments.entries().any(|entry| entry.at == id.into()))
     }
 
     /// The excuse for an event that was published at this log's broker. `received` takes a publication's number.
@@ -148,28 +183,29 @@ impl Log<'_> {
         if gaps.iter().any(|gap| event.is_in(gap)) {
             return Some(Excuse::Reported);
         }
+        let at = Position::from(event.id.filter(|_| self.has_forgotten(event))?);
+        let is_told_up_to =
+            |end: Position| gaps.iter().any(|gap| gap.until.origin == self.broker && end <= gap.until.into());
         let is_evidence = |(number, other): (usize, &ReliableEvent)| {
-            let is_earlier = other.id.map(Position::from) < event.id.map(Position::from);
-            let is_same_loss = other.host == event.host && self.lost(other) == Some(cause);
-            is_earlier && is_same_loss && received(number) && !self.has_regressed_between(other, event)
+            let Some(seen) = other.id.map(Position::from).filter(|_| other.host == event.host) else { return false };
+            let has_witness = self.witnessed.contains(&number) || seen < at && received(number);
+            // The gap that the witness reveals ends at the broker's next start (rule 2).
+            let is_beyond = || self.segments.has_started_between(seen, at) && is_told_up_to(seen);
+            has_witness && self.lost(other) == Some(cause) && self.has_forgotten(other) && !is_beyond()
         };
-        let is_undetectable = matches!(cause, Cause::PlainRestore(_)) && !reliable.acknowledged().any(is_evidence);
-        is_undetectable.then_some(Excuse::Undetectable)
-    }
-
-    /// Whether the broker has gone back to an incarnation between those of two lost events. The gap that the earlier
-    /// event reveals ends at that incarnation, so it cannot cover the later one (rule 4).
-    fn has_regressed_between(&self, earlier: &ReliableEvent, later: &ReliableEvent) -> bool {
-        let Some((earlier, later)) = earlier.id.zip(later.id) else { return false };
-        let mut incarnations = self.superseded.iter().chain(&self.regressed);
-        incarnations.any(|&incarnation| earlier.incarnation < incarnation && incarnation < later.incarnation)
+        let has_gap_of_restore = match cause {
+            Cause::AboveGap(start) => is_told_up_to(start) || !self.segments.has_started_at(start),
+            _ => true,
+        };
+        (has_gap_of_restore && !reliable.acknowledged().any(is_evidence)).then_some(Excuse::Undetectable)
     }
 
     /// Whether a gap in this log excuses an event for one of the broker's own durable subscriptions. The gap must cover
-    /// a lost entry with the event. If the source has lost the event, any lost entry may have been the record of that.
+    /// a lost entry with the event or, if the source has lost the event, with the record of that source's gap.
     pub(crate) fn reports(&self, event: &ReliableEvent, is_lost_at_source: bool, gaps: &[Gap]) -> bool {
         self.losses.0.values().any(|(entry, cause)| {
-            let is_relevant = is_lost_at_source || *cause != Cause::Released && stores(&entry.bytes, &event.event);
+            let is_record = is_lost_at_source && event.id.is_some_and(|id| records_gap_of(&entry.bytes, id.origin));
+            let is_relevant = is_record || *cause != Cause::Released && stores(&entry.bytes, &event.event);
             is_relevant && gaps.iter().any(|gap| covers(gap, self.broker, entry.at))
         })
     }

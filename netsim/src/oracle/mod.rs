@@ -223,8 +223,17 @@ impl Oracle {
     ) -> (usize, Event) {
         let (number, event) = self.number_next(event);
         let (asked, answered) = (self.history.moment(), u64::MAX);
-        let promised =
-            ReliableEvent { client, host, is_durable, event: event.clone(), asked, time: now, answered, id: None };
+        let promised = ReliableEvent {
+            client,
+            host,
+            is_durable,
+            event: event.clone(),
+            asked,
+            time: now,
+            answered,
+            is_revived: false,
+            id: None,
+        };
         self.reliable.publications.insert(number, promised);
         (number, event)
     }
@@ -325,8 +334,7 @@ impl Oracle {
     /// Records a broker's crash, which loses its copies and the events that it buffered for its uplink.
     pub(crate) fn crashed(&mut self, host: usize, broker: BrokerId, waiting: &BTreeSet<EventId>, now: Time) {
         self.down.insert(broker, now);
-        self.reliable.crash(broker);
-
+        self.reliable.crash(host, broker);
         self.replays.crash(host);
         for id in self.copies.crashed(host, broker) {
             self.touch(id, now);

@@ -2,18 +2,17 @@
 //! link or an intermediate broker explains a loss.
 //!
 //! A client must receive every event that was published after its subscription was confirmed, even if only partially.
-//! It must receive each once and in its publisher's order, or be notified of a gap that covers it. A loss is
-//! undetectable only if the source crashed or expired the event before the client's broker learnt of its stream, or if
-//! the source is a leaf that has restarted. Clients of leaves may receive less.
+//! It must receive each once and in its publisher's order, or be notified of a gap that covers it. At a leaf,
+//! this holds once the subscription has reached all brokers, and events may be repeated or out of order.
 //!
-//! Even that does not explain the loss of an acknowledged durable event. The module [`loss`](crate::oracle::loss) has
-//! the rule for events that a log has lost. A durable event without a receipt is optional.
+//! The module [`loss`](crate::oracle::loss) has the rule for events that a log has lost, and lists the losses that
+//! cannot be detected. A durable event without a receipt is optional.
 //!
 //! While there is no path between the two brokers, an event is not yet missed, because it may arrive later.
 
 use crate::Bounds;
 use crate::oracle::history::History;
-use crate::oracle::loss::{Log, covers};
+use crate::oracle::loss::{Excuse, Log, covers};
 use crate::world::restrictions::is_permitted;
 use enroute_broker::{BrokerId, EventId, Gap, Time};
 use enroute_filter::Event;
@@ -30,7 +29,7 @@ const LEAF_DEDUP_WINDOW: Duration = Duration::from_secs(60);
 pub(crate) struct ReliableEvent {
     pub(super) client: usize,
     /// The broker at which it was published.
-    pub(super) host: usize,
+    pub(crate) host: usize,
     pub(crate) is_durable: bool,
     pub(crate) event: Event,
     /// The moment and the time of the publication.
@@ -38,6 +37,8 @@ pub(crate) struct ReliableEvent {
     pub(super) time: Time,
     /// The moment of the receipt.
     pub(super) answered: u64,
+    /// Whether a restore has brought it back, so that it can follow the events that were published in its absence.
+    pub(crate) is_revived: bool,
     /// The event id from the receipt. It stays `None` if the broker crashed first.
     pub(crate) id: Option<EventId>,
 }
@@ -79,6 +80,8 @@ pub(crate) struct ReliableOracle {
     gaps: BTreeMap<u64, Vec<Gap>>,
     /// The streams that brokers have learnt of, as the source, its incarnation and the receiving broker.
     known_streams: BTreeSet<(BrokerId, u64, BrokerId)>,
+    /// The durable publications that each broker has delivered from its stream since it started.
+    read: BTreeSet<(usize, usize)>,
     /// The pairs of client and publication whose verdict is final.
     judged: BTreeSet<(usize, usize)>,
 }
@@ -88,6 +91,7 @@ pub(crate) struct ReliableOracle {
 pub(crate) struct Home {
     pub(crate) client: usize,
     pub(crate) host: usize,
+    pub(crate) on_leaf: bool,
     pub(crate) broker: BrokerId,
     pub(crate) connection: u64,
 }
@@ -96,6 +100,7 @@ pub(crate) struct Home {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Recipient {
     pub(crate) client: usize,
+    pub(crate) host: usize,
     pub(crate) connection: u64,
     pub(crate) on_leaf: bool,
 }
@@ -105,7 +110,6 @@ pub(crate) struct Recipient {
 enum Outcome {
     Delivered,
     Reported,
-    /// The client's broker has never heard of the stream.
     Undetectable,
     Missing,
 }
@@ -132,6 +136,13 @@ impl ReliableOracle {
         }
     }
 
+    /// Notes the events that a restore of their broker has brought back.
+    pub(crate) fn revive(&mut self, host: usize, is_back: impl Fn(&Event) -> bool) {
+        for publication in self.publications.values_mut().filter(|it| it.host == host && it.is_durable) {
+            publication.is_revived |= is_back(&publication.event);
+        }
+    }
+
     pub(crate) fn refused(&mut self, number: usize) {
         self.publications.remove(&number);
     }
@@ -151,8 +162,14 @@ impl ReliableOracle {
     }
 
     /// Records a broker's crash, in which it forgets all streams.
-    pub(crate) fn crash(&mut self, broker: BrokerId) {
+    pub(crate) fn crash(&mut self, host: usize, broker: BrokerId) {
+        self.read.retain(|(at, _)| *at != host);
         self.known_streams.retain(|(_, _, at)| *at != broker);
+    }
+
+    /// Whether a broker has delivered a durable publication since it started.
+    pub(crate) fn has_read(&self, host: usize, number: usize) -> bool {
+        self.read.contains(&(host, number))
     }
 
     /// Records a gap notification.
@@ -170,7 +187,10 @@ impl ReliableOracle {
         history: &mut History,
     ) {
         let Some(publication) = self.publications.get(&number) else { return };
-        let Recipient { client, connection, on_leaf } = to;
+        let Recipient { client, host, connection, on_leaf } = to;
+        if publication.is_durable {
+            self.read.insert((host, number));
+        }
         let kind = publication.kind();
         let is_new = !self.deliveries.contains_key(&(connection, number));
         let first = *self.deliveries.entry((connection, number)).or_insert(now);
@@ -180,7 +200,7 @@ impl ReliableOracle {
             history.complain(format!("client {client} received {kind} publication {number} twice"));
         }
         let last = self.last.insert((connection, publication.client, publication.is_durable), number);
-        if let Some(last) = last.filter(|&last| last > number && !on_leaf) {
+        if let Some(last) = last.filter(|&last| last > number && !on_leaf && !publication.is_revived) {
             history.complain(format!("client {client} received {kind} publication {number} after {last}"));
         }
         let current = history.matching(client, &publication.event).filter(|it| it.withdrawn.is_none());
@@ -208,12 +228,15 @@ impl ReliableOracle {
                     continue;
                 }
                 let claims = |it: &crate::oracle::history::Subscription| {
-                    it.withdrawal_asked.is_none() && it.answered.is_some_and(|answered| answered < publication.asked)
+                    let active = if home.on_leaf { it.active_since() } else { it.answered };
+                    it.withdrawal_asked.is_none() && active.is_some_and(|moment| moment < publication.asked)
                 };
 
                 let may_get = is_permitted(bounds, [publication.host, home.host], &publication.event);
                 let must = may_get && history.matching(home.client, &publication.event).any(claims);
                 let outcome = self.outcome(home, number, publication, id, logs);
+                history.undetectable += u64::from(must && outcome == Outcome::Undetectable);
+                let must = must && outcome != Outcome::Undetectable;
                 let verdict = history.verdict_mut(home.client);
                 verdict.expected += u64::from(must);
                 match outcome {
@@ -221,7 +244,8 @@ impl ReliableOracle {
                     Outcome::Delivered if must => verdict.received += 1,
                     Outcome::Delivered => verdict.optional += 1,
                     _ if !must => {}
-                    Outcome::Reported | Outcome::Undetectable => verdict.lost_and_told += 1,
+                    Outcome::Undetectable => {}
+                    Outcome::Reported => verdict.lost_and_told += 1,
                     Outcome::Missing => {
                         verdict.missed += 1;
                         let (client, kind) = (home.client, publication.kind());
@@ -246,11 +270,20 @@ impl ReliableOracle {
             (&logs[publication.host], |number| self.deliveries.contains_key(&(home.connection, number)));
         if received(number) {
             Outcome::Delivered
+        } else if home.on_leaf && gaps.iter().any(|gap| publication.is_in(gap)) {
+            // A leaf reports the events that passed during an outage, although their source still has them.
+            Outcome::Reported
         } else if publication.is_durable {
-            log.excuse(publication, gaps, self, received).map_or(Outcome::Missing, |_| Outcome::Reported)
+            match log.excuse(publication, gaps, self, received) {
+                Some(Excuse::Reported) => Outcome::Reported,
+                Some(Excuse::Undetectable) => Outcome::Undetectable,
+                None => Outcome::Missing,
+            }
         } else if gaps.iter().any(|gap| publication.is_in(gap)) {
             Outcome::Reported
-        } else if log.has_ended(id) || !self.known_streams.contains(&(id.origin, id.incarnation, home.broker)) {
+        } else if !self.known_streams.contains(&(id.origin, id.incarnation, home.broker))
+            && log.may_lack_marker(id.incarnation)
+        {
             Outcome::Undetectable
         } else {
             Outcome::Missing

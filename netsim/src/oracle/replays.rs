@@ -9,7 +9,7 @@
 
 use crate::World;
 use crate::oracle::history::History;
-use crate::oracle::loss::Log;
+use crate::oracle::loss::{Excuse, Log};
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::world::clients::PendingRequest;
 use enroute_broker::{BrokerId, ClientId, Command, Delivery, EventId, Gap, Position, Time};
@@ -20,9 +20,8 @@ use std::time::Duration;
 /// The subscription name of a client's replay. Scenarios cannot mistake it for a durable subscription.
 pub(crate) const REPLAY: &str = "(replay)";
 
-/// Brokers share no clock, so the start of a replay is uncertain by the transit time of its request. An event this
-/// close to the start is optional, unless it was published after the replay was confirmed.
-const START_TOLERANCE: Duration = Duration::from_secs(10);
+/// The log stores times in milliseconds, so an event this close to the start of the window is optional.
+const START_TOLERANCE: Duration = Duration::from_millis(2);
 
 /// The replay of one client, across its connections.
 #[derive(Debug)]
@@ -73,6 +72,8 @@ pub(crate) struct Replays {
     by_client: BTreeMap<usize, Replay>,
     /// For each broker, the sources of durable events that it could reach in a settled network since its start.
     known_sources: BTreeMap<usize, BTreeSet<usize>>,
+    /// The part of those that its log has recorded, which a crash does not take.
+    recorded_sources: BTreeMap<usize, BTreeSet<usize>>,
     pub(crate) clock_jumps: Vec<ClockJump>,
 }
 
@@ -110,7 +111,18 @@ impl Replays {
     }
 
     pub(crate) fn crash(&mut self, host: usize) {
+        self.known_sources.insert(host, self.recorded_sources.get(&host).cloned().unwrap_or_default());
+    }
+
+    /// Notes that a broker's log has gone back.
+    pub(crate) fn roll_back(&mut self, host: usize) {
+        self.recorded_sources.remove(&host);
         self.known_sources.remove(&host);
+    }
+
+    /// Notes that a core broker's log has the sources that it knows.
+    pub(crate) fn record_sources(&mut self, host: usize) {
+        self.recorded_sources.insert(host, self.known_sources(host));
     }
 
     pub(crate) fn gap(&mut self, client: usize, gap: Gap) {
@@ -136,18 +148,23 @@ impl Replays {
         }
         for (&client, replay) in self.by_client.iter_mut().filter(|(_, it)| it.requested.is_some()) {
             for (number, event) in reliable.acknowledged() {
-                if !replay.wants(event, &self.clock_jumps)
-                    || !joins(event.host, replay.host)
-                    || !replay.judged.insert(number)
-                {
+                if !replay.wants(event, &[]) || !joins(event.host, replay.host) || !replay.judged.insert(number) {
                     continue;
                 }
                 let received = |number| replay.received.contains(&number);
+                let has_left_window = !replay.wants(event, &self.clock_jumps);
+                let excuse = logs[event.host].excuse(event, &replay.gaps, reliable, received);
+                if !received(number)
+                    && excuse.or(has_left_window.then_some(Excuse::Undetectable)) == Some(Excuse::Undetectable)
+                {
+                    history.undetectable += 1;
+                    continue;
+                }
                 let verdict = history.verdict_mut(client);
                 verdict.expected += 1;
                 if received(number) {
                     verdict.received += 1;
-                } else if logs[event.host].excuse(event, &replay.gaps, reliable, received).is_some() {
+                } else if excuse.is_some() {
                     verdict.lost_and_told += 1;
                 } else {
                     verdict.missed += 1;
@@ -220,11 +237,13 @@ impl World {
         let Some(event) = self.oracle.reliable.get(number).filter(|event| event.is_durable) else { return };
         let Some(replay) = self.oracle.replays.by_client.get_mut(&client) else { return };
         let previous = replay.last.insert(delivery.id.origin, delivery.id);
-        // The positions of a source that has started below an earlier incarnation are not ordered.
-        let previous = previous.filter(|_| !self.hosts[event.host].has_regressed);
+        // The positions of an abandoned branch have no order among those of the log that replaced it.
+        let in_log = |id: EventId| self.hosts[event.host].disk.log.entries().any(|entry| entry.at == id.into());
+        let is_lower = previous.filter(|previous| Position::from(*previous) > Position::from(delivery.id));
+        let is_disordered = is_lower.is_some_and(|previous| in_log(previous) == in_log(delivery.id));
         let fault = if !replay.received.insert(number) {
             "twice"
-        } else if previous.is_some_and(|previous| Position::from(previous) > Position::from(delivery.id)) {
+        } else if is_disordered {
             "out of order"
         } else if !replay.filter.matches(&event.event) {
             "although it does not match"

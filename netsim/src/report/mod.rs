@@ -2,6 +2,7 @@
 
 pub(crate) mod diff;
 pub mod export;
+pub(crate) mod extended;
 pub mod html;
 pub(crate) mod incidents;
 pub(crate) mod latency;

@@ -46,6 +46,15 @@ impl Run {
         self.run_and_keep().map(|(report, _)| report)
     }
 
+    /// Like [`Run::run`], with the figures that [`Report`] has no field for.
+    ///
+    /// # Errors
+    /// As [`Run::run`].
+    pub fn run_extended(self) -> Result<crate::Extended<Report>, ScenarioError> {
+        let (report, world) = self.run_and_keep()?;
+        Ok(crate::Extended { report, undetectable: world.oracle.history.undetectable })
+    }
+
     /// Like [`Run::run`], but also returns the final world.
     pub(crate) fn run_and_keep(self) -> Result<(Report, World), ScenarioError> {
         let Run { mut scenario, seed, mut world, mut script } = self;

@@ -4,7 +4,7 @@ use super::clients::Client;
 use crate::oracle::GroundTruth;
 use crate::oracle::loss::Log;
 use crate::oracle::paths::Graph;
-use crate::oracle::reliable::Home;
+use crate::oracle::reliable::{Home, ReliableEvent};
 use crate::world::Host;
 use crate::world::network::Network;
 use crate::{Ticket, World};
@@ -47,16 +47,15 @@ fn why(congested: &Option<([String; 2], Duration)>) -> String {
 }
 
 impl Host {
-    fn log(&self, is_leaf: bool) -> Log<'_> {
-        let leaf_incarnation = is_leaf.then_some(self.incarnation);
+    fn log(&self) -> Log<'_> {
         Log {
             broker: self.id,
             segments: &self.disk.log,
             losses: &self.disk.losses,
             has_clone: self.has_clone,
             superseded: &self.superseded,
-            regressed: self.regressed,
-            leaf_incarnation,
+            witnessed: &self.witnessed,
+            has_disk_fault: self.disk.has_had_fault || self.is_replicated || self.has_clone,
         }
     }
 }
@@ -64,7 +63,7 @@ impl Host {
 impl World {
     /// The oracle's view of a broker's log.
     pub(crate) fn log(&self, host: usize) -> Log<'_> {
-        self.hosts[host].log(self.net.is_leaf(host))
+        self.hosts[host].log()
     }
 
     /// Runs until a given time.
@@ -194,19 +193,41 @@ impl World {
         self.check_crossings(&crossed);
     }
 
-    /// Judges the reliable and durable publications. For remote events, leaves guarantee delivery only to durable
-    /// subscriptions.
+    /// Finds the lost events of which a core broker can still tell their source.
+    fn find_witnesses(&mut self, joins: impl Fn(usize, usize) -> bool) {
+        let reliable = &self.oracle.reliable;
+        let is_witnessed = |(number, event): &(usize, &ReliableEvent)| {
+            let can_tell = |host: &usize| *host != event.host && !self.net.is_leaf(*host) && joins(*host, event.host);
+            let remembers = |host| reliable.has_read(host, *number) || self.log(host).has_read(&event.event);
+            self.log(event.host).has_forgotten(event) && (0..self.hosts.len()).filter(can_tell).any(remembers)
+        };
+        let found: Vec<_> =
+            reliable.acknowledged().filter(is_witnessed).map(|(number, it)| (number, it.host)).collect();
+        for host in &mut self.hosts {
+            host.witnessed.clear();
+        }
+        for (number, host) in found {
+            self.hosts[host].witnessed.insert(number);
+        }
+    }
+
+    /// Judges the reliable and durable publications.
     fn judge_reliable(&mut self) {
         let home = |(client, state): (usize, &Client)| {
-            let host = Some(state.host).filter(|&host| !self.net.is_leaf(host))?;
-            Some(Home { client, host, broker: self.hosts[host].id, connection: state.session?.0 })
+            let (host, on_leaf) = (state.host, self.net.is_leaf(state.host));
+            Some(Home { client, host, on_leaf, broker: self.hosts[host].id, connection: state.session?.0 })
         };
         let homes: Vec<Home> = self.clients.iter().enumerate().filter_map(home).collect();
         let parts = self.net.graph_with_leaves().parts();
         let joins = |source: usize, home: usize| parts[source] == parts[home];
-        let logs: Vec<Log<'_>> =
-            self.hosts.iter().enumerate().map(|(number, host)| host.log(self.net.is_leaf(number))).collect();
+        self.find_witnesses(joins);
+        let logs: Vec<Log<'_>> = self.hosts.iter().map(Host::log).collect();
         self.oracle.judge_reliable(&homes, joins, &logs);
+        for (host, log) in logs.iter().enumerate() {
+            if !self.net.is_leaf(host) && !log.has_disk_fault && log.segments.stored() != Default::default() {
+                self.oracle.replays.record_sources(host);
+            }
+        }
         let delay = self.settings.config.stream_age / 2;
         self.oracle.durable.judge(&self.oracle.reliable, joins, &logs, self.now, delay, &mut self.oracle.history);
     }

@@ -9,7 +9,8 @@ use crate::world::network::link::{Channel, Connection, End, EndState, Transmissi
 use crate::world::storage::DiskRequest;
 use crate::{Random, World};
 use enroute_broker::{
-    ClientId, CloseReason, EventFrame, Input, LeafMessage, LinkId, Message, Notice, Output, OutputExt, Time,
+    ClientId, CloseReason, EventFrame, EventId, Gap, Input, LeafMessage, LinkId, Message, Notice, Output, OutputExt,
+    Position, Time,
 };
 use rand::RngExt;
 
@@ -73,7 +74,7 @@ impl World {
                     if let Some(published) = self.metrics.latency.delivered(number, &delivery, at) {
                         self.metrics.incidents.delivered(published, at);
                     }
-                    let to = Recipient { client: number, connection: client.0, on_leaf: self.net.is_leaf(host) };
+                    let to = Recipient { client: number, host, connection: client.0, on_leaf: self.net.is_leaf(host) };
                     self.oracle.delivered(to, &delivery, self.now);
                     if let Some(workload) = &mut self.workload {
                         workload.delivered(delivery.id, host);
@@ -105,11 +106,13 @@ impl World {
             }
             Output::CaughtUp { client, .. } => self.on_caught_up(client),
             Output::Gap { client, gap } => {
-                self.oracle.reliable.gap(client.0, gap);
-                self.oracle.durable.gap(client.0, gap);
                 let replaying = self.clients.of(client).filter(|&it| self.oracle.replays.has(it));
-                if let Some(replaying) = replaying {
-                    self.oracle.replays.gap(replaying, gap);
+                for gap in self.bounded(gap) {
+                    self.oracle.reliable.gap(client.0, gap);
+                    self.oracle.durable.gap(client.0, gap);
+                    if let Some(replaying) = replaying {
+                        self.oracle.replays.gap(replaying, gap);
+                    }
                 }
                 // A replay that finds a source offline is not a loss for the operator.
                 if replaying.is_none() || !gap.is_unreachable() {
@@ -153,6 +156,19 @@ impl World {
             OutputExt::Reply { client, request, reply } => self.on_reply_ext(*client, *request, reply),
             _ => {}
         }
+    }
+
+    /// Limits the open gap of a restore to the ids that exist now, so that it excuses no later loss.
+    fn bounded(&self, gap: Gap) -> Vec<Gap> {
+        if gap.until.incarnation != Gap::OPEN_INCARNATION {
+            return vec![gap];
+        }
+        let id = |at: Position| EventId { incarnation: at.incarnation, sequence: at.number, ..gap.until };
+        let single = |at: Position| Gap { after: id(Position { number: at.number - 1, ..at }), until: id(at) };
+        let copies = self.hosts.iter().filter(|host| host.id == gap.until.origin);
+        let earlier = copies
+            .flat_map(|host| host.disk.losses.after(gap.after.into()).chain(host.disk.log.entries().map(|it| it.at)));
+        earlier.filter(|at| Position::from(gap.after) < *at).map(single).collect()
     }
 
     /// Checks that a broker which reports a gap also counts it. The counters start at 0 after a restart, but a durable

@@ -89,6 +89,9 @@ pub(crate) struct Host {
     /// Whether it has ever started below an earlier incarnation, so that it meets its own records.
     pub(crate) has_regressed: bool,
     pub(crate) start_nonce: u64,
+    pub(crate) run: enroute_broker::RunConfig,
+    /// The publications that a restore has removed from its log, and that another broker still remembers.
+    pub(crate) witnessed: BTreeSet<usize>,
     pub(crate) is_replicated: bool,
     /// The highest incarnation that it has stored before a jump, which may never have happened.
     pub(crate) reserved_incarnation: u64,
@@ -173,6 +176,8 @@ impl Host {
             used_incarnations: BTreeSet::new(),
             has_regressed: false,
             start_nonce: 0,
+            run: Default::default(),
+            witnessed: BTreeSet::new(),
             is_replicated: false,
             reserved_incarnation: 0,
             dials: 0,

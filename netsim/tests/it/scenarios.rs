@@ -69,3 +69,17 @@ fn unknown_names_are_refused() {
         assert!(error.starts_with("line ") && error.ends_with(message), "{error}");
     }
 }
+
+/// Each file is a schedule that once lost or repeated events, or did not converge.
+#[test]
+fn the_schedules_of_past_faults_pass() {
+    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/schedules");
+    let files: Vec<_> = folder.read_dir().unwrap().map(|file| file.unwrap().path()).collect();
+    assert!(!files.is_empty());
+    for file in files {
+        let scenario = enroute_netsim::Scenario::read(&file).unwrap();
+        let seed = scenario.seed;
+        let report = enroute_netsim::Run::new(scenario, seed).unwrap().run().unwrap();
+        assert!(report.is_good(), "{}: {report}", file.display());
+    }
+}

@@ -4,8 +4,8 @@ mod duplicates;
 mod round_trips;
 mod timers;
 
-use crate::envelope::reserved::LAST_CONTROL_SEQUENCE;
-use crate::envelope::{Origin, Stream};
+use crate::capabilities::{Capabilities, Capability, LAST_CONTROL_SEQUENCE, Statements};
+use crate::envelope::{BASE_SHIFT, Origin, Stream};
 use crate::io::put;
 use crate::{
     BrokerId, ClientId, CloseReason, Config, ConfigExt, Counters, CountersExt, EventId, Identity, LinkId, Notice,
@@ -14,6 +14,7 @@ use crate::{
 use duplicates::DuplicateWindow;
 use enroute_matcher::SubscriptionId;
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) use round_trips::{MAX_ROUND_TRIP, RoundTrips, stretch};
 pub(crate) use timers::{Timer, Timers};
@@ -35,6 +36,7 @@ pub(crate) struct Context {
     pub(crate) wall_clock_offset: i64,
     pub(crate) timers: Timers,
     pub(crate) round_trips: RoundTrips,
+    pub(crate) statements: Statements,
     pub(crate) counters: Counters,
     pub(crate) counters_ext: CountersExt,
     /// The outputs of the current input. It is empty between inputs.
@@ -52,6 +54,8 @@ pub(crate) struct Context {
 pub(crate) struct Ids {
     /// The sequence of the last event or log entry in this incarnation.
     pub(crate) last_event: u64,
+    /// The number after which that sequence has begun.
+    pub(crate) base: u64,
     /// The number of frames that carried no new event.
     control_frames: u64,
     /// The last id of a durable subscription, replay, advertisement or filter of a leaf broker.
@@ -71,6 +75,7 @@ impl Context {
             wall_clock_offset: 0,
             timers: Timers::default(),
             round_trips: RoundTrips::default(),
+            statements: Statements::default(),
             counters: Counters::default(),
             counters_ext: CountersExt::default(),
             out: Vec::new(),
@@ -94,6 +99,32 @@ impl Context {
             letter_key: None,
         };
         Context::new(identity, config, Time(0))
+    }
+
+    /// This broker's own capabilities.
+    pub(crate) fn capabilities(&self) -> Capabilities {
+        let own = Capabilities::of_start(self.identity.start_nonce);
+        if self.config_ext.run.is_some() { own.with(Capability::Lineage) } else { own }
+    }
+
+    /// The capabilities that this broker states. It states none if its start nonce shows them all.
+    pub(crate) fn stated_capabilities(&self) -> Capabilities {
+        self.config_ext.run.map_or(Capabilities::NONE, |_| self.capabilities())
+    }
+
+    /// The random id of the current incarnation.
+    pub(crate) fn run_id(&self) -> u64 {
+        let random = self.config_ext.run.map_or(0, |run| run.random);
+        xxh3_64_with_seed(&self.identity.incarnation.to_le_bytes(), random)
+    }
+
+    /// Begins the sequence of the current incarnation. Its base is random if a lost run may have had the same
+    /// incarnation, so that no id is used twice. JavaScript still represents such a sequence exactly.
+    pub(crate) fn begin_sequence(&mut self) {
+        let has_jumped = self.identity.incarnation != self.first_incarnation;
+        let may_repeat = self.config_ext.run.is_some_and(|run| run.is_clock_behind || run.is_restored || has_jumped);
+        self.ids.base = if may_repeat { (1 + self.run_id() % (1 << 20)) << BASE_SHIFT } else { 0 };
+        self.ids.last_event = self.ids.base;
     }
 
     /// Emits an extension output. A driver that has not opted in would never drain it, so it gets none.
@@ -183,7 +214,7 @@ impl Context {
     /// Allocates an id that no event has, for a frame without a new event.
     pub(crate) fn next_control_id(&mut self) -> EventId {
         self.ids.control_frames += 1;
-        let sequence = LAST_CONTROL_SEQUENCE - self.ids.control_frames;
+        let sequence = LAST_CONTROL_SEQUENCE - self.ids.base - self.ids.control_frames;
         EventId { origin: self.identity.id, incarnation: self.identity.incarnation, sequence }
     }
 

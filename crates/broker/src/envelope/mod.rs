@@ -15,6 +15,7 @@ pub(crate) mod session;
 mod signal;
 mod stream;
 mod test_marks;
+mod trail;
 
 pub use group::group_event_of;
 pub(crate) use group::{
@@ -40,6 +41,7 @@ pub use test_marks::restore_tests;
 pub(crate) use test_marks::{
     and_tests, as_written, for_request, has_tests, is_mark, marked_tests, plain_part, with_marks, without_tests,
 };
+pub(crate) use trail::{BASE_SHIFT, LostRange, Trail, Verdict, Witness, is_same_run};
 
 use crate::{EventFrame, MAX_PATH};
 use bytes::Bytes;
@@ -134,12 +136,14 @@ mod tests {
     fn stream_messages_keep_their_released_encodings() {
         let [a, b, c] = [1, 3, 5].map(|incarnation| Position { incarnation, number: incarnation + 1 });
         let (age, event, filter) = (Duration::from_micros(9), Bytes::from_static(b"e"), Filter::always());
-        let part = |status| FetchResponse { fetch_id: a, previous: b, at: c, age, status, event: event.clone() };
+        let part =
+            |status| FetchResponse { fetch_id: a, previous: b, at: c, age, status, event: event.clone(), lost: None };
+        let stated = crate::capabilities::Capabilities::NONE;
         let request = FeedRequest { feed: a, since: age, after: vec![(BrokerId(7), b)], filter: filter.clone() };
         let (seven, all) = ([1, 2, 3, 4, 5, 6, 9], filter.to_bytes());
         let cases: [(StreamMessage, u8, &[u64], &[u8]); _] = [
-            (StreamMessage::Invite { invitation: a }, 16, &[1, 2], b""),
-            (StreamMessage::Fetch { invitation: a, fetch_id: b, after: c, since: age }, 17, &seven, b""),
+            (StreamMessage::Invite { invitation: a, stated }, 16, &[1, 2], b""),
+            (StreamMessage::Fetch { invitation: a, fetch_id: b, after: c, since: age, stated }, 17, &seven, b""),
             (StreamMessage::Live { previous: a, event: event.clone() }, 18, &[1, 2], b"e"),
             (StreamMessage::FetchResponse(part(FetchStatus::Continues)), 19, &seven, b"e"),
             (StreamMessage::FetchResponse(part(FetchStatus::HasMore)), 20, &seven, b"e"),
@@ -156,7 +160,12 @@ mod tests {
             (StreamMessage::ProxyEnded { invitation: a }, 30, &[1, 2], b""),
             (StreamMessage::Feed(request.clone()), 88, &[1, 2, 9, 1, 7, 3, 4], &all),
             (StreamMessage::FeedEvent { feed: a, number: 8, age, event: event.clone() }, 89, &[1, 2, 8, 9], b"e"),
-            (StreamMessage::FeedGap { feed: a, number: 8, after: b, age: Duration::ZERO }, 90, &[1, 2, 3, 4, 8], b""),
+            (
+                StreamMessage::FeedGap { feed: a, number: 8, after: b, age: Duration::ZERO, lost: None },
+                90,
+                &[1, 2, 3, 4, 8],
+                b"",
+            ),
             (StreamMessage::Relay(request), 91, &[1, 2, 9, 1, 7, 3, 4], &all),
             (StreamMessage::RelayAck { feed: a, number: 8 }, 92, &[1, 2, 8], b""),
             (StreamMessage::RelayStatus { feed: a, number: 8, is_caught_up: true }, 93, &[1, 2, 8, 1], b""),

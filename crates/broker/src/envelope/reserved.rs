@@ -22,9 +22,10 @@
 //! | value | meaning |
 //! | --- | --- |
 //! | the sequence of a request's id, plus 1 to 3 | a [reply](reply_kind) to that request |
-//! | sequences counting down from [`LAST_CONTROL_SEQUENCE`] | the id of a frame that carries no new event |
+//! | sequences counting down from [`LAST_CONTROL_SEQUENCE`](crate::capabilities::LAST_CONTROL_SEQUENCE) | the id of a frame that carries no new event |
 //! | sequences above that | the same in release 0.1.1, which knows no [signals](super::signal) |
 //! | invitation 0.0 | a [signal](signal_kind) |
+//! | an echo of probe 0 | a statement of [capabilities](crate::capabilities) |
 //! | invitation numbers with [`PARTIAL_STREAM_BIT`] | a leaf broker that skips unwanted events |
 //! | position 0.0 | downtime, or an unreachable source; see the [stream messages](super::stream) |
 //! | incarnation [`BARRIER_INCARNATION`] | a replay's barrier at a leaf broker |
@@ -43,7 +44,7 @@
 //! Clients and drivers need these too: the capability bits in the [start nonce](crate::start_nonce), the
 //! [ids of requests](crate::EventId::of_request), and the end of a [gap without an end](crate::Gap::unreachable).
 
-use crate::{BrokerId, ClientId, EventId};
+use crate::{BrokerId, ClientId};
 
 /// First byte of a control message. No encoded event starts with it.
 pub(crate) const CONTROL_MARKER: u8 = 0xe5;
@@ -90,6 +91,10 @@ pub(super) mod signal_kind {
     pub(crate) const MISSED: u64 = 9;
     pub(crate) const AUDITED: u64 = 10;
     pub(crate) const STANDBY: u64 = 11;
+    pub(crate) const WITNESS: u64 = 12;
+    pub(crate) const VERDICT: u64 = 13;
+    /// No probe has this number, so release 0.1.2 ignores its echo. That echo states capabilities.
+    pub(crate) const NO_PROBE: u64 = 0;
 }
 
 /// Kinds of group message.
@@ -133,8 +138,6 @@ pub(super) mod reply_kind {
     pub(crate) const GROUP_RESPONDERS: u64 = 3;
 }
 
-/// Control frames count their sequences down from here, while events count up from 1.
-pub(crate) const LAST_CONTROL_SEQUENCE: u64 = u64::MAX - (1 << 60);
 /// Marks the offer of a stream whose unwanted events the leaf broker keeps to itself.
 pub(crate) const PARTIAL_STREAM_BIT: u64 = 1 << 31;
 /// The incarnation of a barrier's position. No stream has it.
@@ -159,11 +162,6 @@ pub(crate) const CLEAN_START_KEY: &str = "\u{1}clean";
 pub(crate) const SESSION_NAME_PREFIX: &str = "\u{1}session\u{1}";
 /// A leaf broker stores the subscriptions of the rest of the network under this id, which no broker has.
 pub(crate) const PARENT: BrokerId = BrokerId(0);
-
-/// Whether the sender of a control frame knows signals. `None` for the id of an event.
-pub(crate) fn is_from_pacing_release(id: EventId) -> Option<bool> {
-    (id.sequence >= 3 << 62).then_some(id.sequence <= LAST_CONTROL_SEQUENCE)
-}
 
 /// Reserved attribute names.
 pub(crate) mod attribute {

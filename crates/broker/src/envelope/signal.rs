@@ -12,9 +12,14 @@
 //! | audit | as in a feed request; then the filter |
 //! | missed | source, after, until, first, microseconds |
 //! | audited | id |
+//! | capabilities | kind and number of an echo that answers no probe; the last hop, the capabilities |
+//! | witness | reader, length of the trail, invitation, the reader's position, the trail |
+//! | verdict | reader, invitation, the reader's position, the position to resume after, the end of the loss |
 
 use super::reserved::signal_kind::*;
 use super::stream::{FeedRequest, Numbers, micros};
+use super::{Verdict, Witness};
+use crate::capabilities::Capabilities;
 use crate::{BrokerId, Position};
 use smallvec::{SmallVec, smallvec};
 use std::time::Duration;
@@ -65,6 +70,13 @@ pub(crate) enum Signal {
     Audited(Position),
     /// A leaf broker has a log but has offered no durable stream, or its core broker asks whether that still holds.
     Standby(u64),
+    /// The capabilities of the path between a leaf broker and its core broker, up to the hop that sent this.
+    Capabilities {
+        hop: BrokerId,
+        capabilities: Capabilities,
+    },
+    Witness(Witness),
+    Verdict(Verdict),
 }
 
 impl Request {
@@ -92,6 +104,9 @@ impl Signal {
         match self {
             Signal::Probe(number) => (PROBE, smallvec![*number]),
             Signal::Echo(number) => (ECHO, smallvec![*number]),
+            Signal::Capabilities { hop, capabilities } => (ECHO, smallvec![NO_PROBE, hop.0, capabilities.bits()]),
+            Signal::Witness(witness) => (WITNESS, witness.numbers().collect()),
+            Signal::Verdict(verdict) => (VERDICT, verdict.numbers().collect()),
             Signal::Standby(number) => (STANDBY, smallvec![*number]),
             Signal::Query(request) => (QUERY, request.numbers().into_iter().collect()),
             Signal::Ended(request) => (ENDED, request.numbers().into_iter().collect()),
@@ -110,7 +125,14 @@ impl Signal {
     pub(super) fn read(kind: u64, mut numbers: Numbers) -> Option<Signal> {
         Some(match kind {
             PROBE => Signal::Probe(numbers.number()?),
-            ECHO => Signal::Echo(numbers.number()?),
+            ECHO => match numbers.number()? {
+                NO_PROBE => {
+                    Signal::Capabilities { hop: BrokerId(numbers.number()?), capabilities: numbers.capabilities() }
+                }
+                number => Signal::Echo(number),
+            },
+            WITNESS => Signal::Witness(Witness::read(&mut numbers)?),
+            VERDICT => Signal::Verdict(Verdict::read(&mut numbers)?),
             STANDBY => Signal::Standby(numbers.number()?),
             QUERY => Signal::Query(Request::read(&mut numbers)?),
             ENDED => Signal::Ended(Request::read(&mut numbers)?),

@@ -20,6 +20,9 @@
 //! | relay ack | feed, number |
 //! | relay status | feed, number, 1 if the relay has caught up |
 //!
+//! An invitation and a fetch may end with the sender's capabilities, which earlier releases ignore. A gap in a response,
+//! a feed or a relay may end with a [`LostRange`], if its receiver has the capability for that.
+//!
 //! These kinds refer to the reliable stream. Adding 16 selects the durable stream. Adding 32 means that a broker id of
 //! eight bytes follows the kind: the leaf broker that owns the stream or, in a message from a leaf, the recipient.
 //!
@@ -41,7 +44,8 @@
 
 use super::reserved::CONTROL_MARKER;
 use super::reserved::stream_kind::*;
-use super::{Signal, for_request};
+use super::{LostRange, Signal, for_request};
+use crate::capabilities::Capabilities;
 use crate::{BrokerId, EventFrame, Position};
 use bytes::{Buf, Bytes};
 use enroute_filter::{Event, Filter, Limit};
@@ -88,7 +92,7 @@ pub fn is_parcel(body: &[u8]) -> bool {
 /// If a frame is an invitation to a reliable stream, returns the stream's source and its incarnation.
 pub fn invites_to(frame: &EventFrame) -> Option<(BrokerId, u64)> {
     match StreamMessage::read(&frame.event)? {
-        StreamEnvelope { stream: Stream::Reliable, named, message: StreamMessage::Invite { invitation } } => {
+        StreamEnvelope { stream: Stream::Reliable, named, message: StreamMessage::Invite { invitation, .. } } => {
             Some((named.unwrap_or(frame.id.origin), invitation.incarnation))
         }
         _ => None,
@@ -208,12 +212,14 @@ pub(crate) struct FetchResponse {
     pub(crate) status: FetchStatus,
     /// The event at this position, or empty if there is none for the reader.
     pub(crate) event: Bytes,
+    /// In a gap, the loss that the source's log has on record.
+    pub(crate) lost: Option<LostRange>,
 }
 
 impl FetchResponse {
     /// A message without an event or an age.
     pub(crate) fn empty(fetch_id: Position, previous: Position, at: Position, status: FetchStatus) -> FetchResponse {
-        FetchResponse { fetch_id, previous, at, age: Duration::ZERO, status, event: Bytes::new() }
+        FetchResponse { fetch_id, previous, at, age: Duration::ZERO, status, event: Bytes::new(), lost: None }
     }
 
     /// A message without a position, which announces the source's downtime since the following events.
@@ -240,6 +246,7 @@ pub(crate) enum StreamMessage {
     /// The source has a stream that the reader has not fetched from yet.
     Invite {
         invitation: Position,
+        stated: Capabilities,
     },
     /// The reader requests its events after a position. A first fetch has no position and reaches back by `since`.
     Fetch {
@@ -247,6 +254,7 @@ pub(crate) enum StreamMessage {
         fetch_id: Position,
         after: Position,
         since: Duration,
+        stated: Capabilities,
     },
     /// A new event. The frame carries its id.
     Live {
@@ -300,6 +308,7 @@ pub(crate) enum StreamMessage {
         after: Position,
         /// The least age of the lost events, or zero if it is unknown.
         age: Duration,
+        lost: Option<LostRange>,
     },
     /// A leaf broker requests a relay, which is served like a feed. A filter that matches nothing ends
     /// it.
@@ -353,9 +362,10 @@ impl StreamMessage {
     pub(crate) fn encode(&self, stream: Stream, named: Option<BrokerId>, is_packed: bool) -> Bytes {
         let head = Header { named, stream, is_packed };
         match self {
-            StreamMessage::Invite { invitation } => head.write(INVITE, &[*invitation], [], &[]),
-            StreamMessage::Fetch { invitation, fetch_id, after, since } => {
-                head.write(FETCH, &[*invitation, *fetch_id, *after], [micros(*since)], &[])
+            StreamMessage::Invite { invitation, stated } => head.write(INVITE, &[*invitation], statement(*stated), &[]),
+            StreamMessage::Fetch { invitation, fetch_id, after, since, stated } => {
+                let more = [micros(*since)].into_iter().chain(statement(*stated));
+                head.write(FETCH, &[*invitation, *fetch_id, *after], more, &[])
             }
             StreamMessage::Live { previous, event } => head.write(LIVE, &[*previous], [], event),
             StreamMessage::FetchResponse(part) => head.write_response(FETCH_RESPONSE, part),
@@ -378,9 +388,10 @@ impl StreamMessage {
             StreamMessage::SharedFeedEvent { feed, number, age, event } => {
                 head.write(SHARED_FEED_EVENT, &[*feed], [*number, micros(*age)], event)
             }
-            StreamMessage::FeedGap { feed, number, after, age } => {
-                let age = (!age.is_zero()).then(|| micros(*age));
-                head.write(FEED_GAP, &[*feed, *after], [*number].into_iter().chain(age), &[])
+            StreamMessage::FeedGap { feed, number, after, age, lost } => {
+                let age = (!age.is_zero() || lost.is_some()).then(|| micros(*age));
+                let more = [*number].into_iter().chain(age).chain(lost.iter().flat_map(|it| it.numbers()));
+                head.write(FEED_GAP, &[*feed, *after], more, &[])
             }
             StreamMessage::Signal(signal) => {
                 let (kind, numbers) = signal.numbers();
@@ -403,7 +414,9 @@ impl StreamMessage {
         let named = if kind & NAMED_FLAG == 0 { None } else { Some(BrokerId(numbers.fixed()?)) };
         let message = match kind & !(DURABLE_FLAG | NAMED_FLAG) {
             INVITE => match numbers.position()? {
-                invitation if invitation != Position::default() => StreamMessage::Invite { invitation },
+                invitation if invitation != Position::default() => {
+                    StreamMessage::Invite { invitation, stated: numbers.capabilities() }
+                }
                 _ => StreamMessage::Signal(Signal::read(numbers.number()?, numbers)?),
             },
             FETCH => StreamMessage::Fetch {
@@ -411,6 +424,7 @@ impl StreamMessage {
                 fetch_id: numbers.position()?,
                 after: numbers.position()?,
                 since: numbers.duration()?,
+                stated: numbers.capabilities(),
             },
             LIVE => StreamMessage::Live { previous: numbers.position()?, event: numbers.rest },
             kind @ FETCH_RESPONSE..ACK => StreamMessage::FetchResponse(numbers.response(kind - FETCH_RESPONSE)?),
@@ -441,7 +455,8 @@ impl StreamMessage {
             FEED_GAP => {
                 let (feed, after) = (numbers.position()?, numbers.position()?);
                 let number = numbers.number()?;
-                StreamMessage::FeedGap { feed, number, after, age: numbers.duration().unwrap_or_default() }
+                let age = numbers.duration().unwrap_or_default();
+                StreamMessage::FeedGap { feed, number, after, age, lost: LostRange::read(&mut numbers) }
             }
             RELAY_ACK => StreamMessage::RelayAck { feed: numbers.position()?, number: numbers.number()? },
             RELAY_STATUS => StreamMessage::RelayStatus {
@@ -484,6 +499,11 @@ impl Numbers {
         self.number().map(Duration::from_micros)
     }
 
+    /// Reads a statement, which the sender may have omitted.
+    pub(super) fn capabilities(&mut self) -> Capabilities {
+        Capabilities::from_bits(self.number().unwrap_or(0))
+    }
+
     fn response(mut self, status: u8) -> Option<FetchResponse> {
         let (fetch_id, previous, mut at, age) =
             (self.position()?, self.position()?, self.position()?, self.duration()?);
@@ -491,14 +511,9 @@ impl Numbers {
             at.incarnation = at.incarnation.wrapping_add(previous.incarnation);
             at.number = at.number.wrapping_add(previous.number);
         }
-        Some(FetchResponse {
-            fetch_id,
-            previous,
-            at,
-            age,
-            status: FetchStatus::ALL[usize::from(status)],
-            event: self.rest,
-        })
+        let status = FetchStatus::ALL[usize::from(status)];
+        let lost = if status == FetchStatus::Gap { LostRange::read(&mut self) } else { None };
+        Some(FetchResponse { fetch_id, previous, at, age, status, event: self.rest, lost })
     }
 }
 
@@ -544,13 +559,18 @@ impl Header {
     }
 
     fn write_response(&self, kind: u8, part: &FetchResponse) -> Bytes {
-        let FetchResponse { fetch_id, previous, mut at, age, status, ref event } = *part;
+        let FetchResponse { fetch_id, previous, mut at, age, status, ref event, lost } = *part;
         if self.is_packed {
             at.incarnation = at.incarnation.wrapping_sub(previous.incarnation);
             at.number = at.number.wrapping_sub(previous.number);
         }
-        self.write(kind + status as u8, &[fetch_id, previous, at], [micros(age)], event)
+        let more = [micros(age)].into_iter().chain(lost.into_iter().flat_map(LostRange::numbers));
+        self.write(kind + status as u8, &[fetch_id, previous, at], more, event)
     }
+}
+
+fn statement(stated: Capabilities) -> Option<u64> {
+    (stated != Capabilities::NONE).then_some(stated.bits())
 }
 
 pub(super) fn micros(span: Duration) -> u64 {
@@ -558,80 +578,4 @@ pub(super) fn micros(span: Duration) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::envelope::{Missed, Request};
-
-    #[test]
-    fn messages_round_trip_and_truncated_ones_are_rejected() {
-        let [a, b, c] = [1, 2, 3].map(|number| Position { incarnation: number << 40, number });
-        let span = Duration::from_micros(77);
-        let part = |status| FetchResponse {
-            fetch_id: a,
-            previous: b,
-            at: c,
-            age: span,
-            status,
-            event: Bytes::from_static(b"event"),
-        };
-        let mut messages = vec![
-            StreamMessage::Invite { invitation: a },
-            StreamMessage::Fetch { invitation: a, fetch_id: b, after: c, since: span },
-            StreamMessage::Live { previous: a, event: Bytes::from_static(b"event") },
-            StreamMessage::Ack { upto: a },
-        ];
-        messages.extend(FetchStatus::ALL.map(|status| StreamMessage::FetchResponse(part(status))));
-        messages.extend(FetchStatus::ALL.map(|status| StreamMessage::ReplayResponse(part(status))));
-        messages.push(StreamMessage::ReplayFetch {
-            fetch_id: a,
-            after: b,
-            since: span,
-            filter: Arc::new(Filter::always()),
-        });
-        messages.push(StreamMessage::Offer { invitation: a, head: b });
-        messages.push(StreamMessage::ProxyEnded { invitation: a });
-        messages.push(StreamMessage::FeedEvent { feed: a, number: 5, age: span, event: Bytes::from_static(b"event") });
-        messages.push(StreamMessage::SharedFeedEvent {
-            feed: a,
-            number: 5,
-            age: span,
-            event: Bytes::from_static(b"event"),
-        });
-        messages.extend([Duration::ZERO, span].map(|age| StreamMessage::FeedGap { feed: a, number: 5, after: b, age }));
-        let after = vec![(BrokerId(1), a), (BrokerId(2), b)];
-        let request = FeedRequest { feed: a, since: span, after, filter: Filter::always() };
-        messages.extend([StreamMessage::Feed(request.clone()), StreamMessage::Relay(request.clone())]);
-        let signals = [
-            Signal::Probe(u64::MAX),
-            Signal::Echo(128),
-            Signal::Query(Request::Fetch(a)),
-            Signal::Ended(Request::Relay(a)),
-            Signal::Cancel(Request::Replay(a)),
-            Signal::Credit(Request::Replay(a), 7),
-            Signal::Hold(true),
-            Signal::Audit(request),
-            Signal::Missed(Missed { source: BrokerId(1), after: a, until: c, first: b, age: span }),
-            Signal::Audited(a),
-            Signal::Standby(3),
-        ];
-        messages.extend(signals.map(StreamMessage::Signal));
-        messages.push(StreamMessage::FetchResponse(FetchResponse::empty(a, c, b, FetchStatus::Gap)));
-        messages.push(StreamMessage::RelayAck { feed: a, number: 5 });
-        messages.push(StreamMessage::RelayStatus { feed: a, number: 5, is_caught_up: true });
-        for (stream, message) in Stream::ALL.into_iter().flat_map(|stream| messages.iter().map(move |it| (stream, it)))
-        {
-            for (named, is_packed) in [None, Some(BrokerId(7))].into_iter().flat_map(|it| [(it, false), (it, true)]) {
-                let bytes = message.encode(stream, named, is_packed);
-                assert!(is_control(&bytes));
-                assert_eq!(
-                    StreamMessage::read(&bytes),
-                    Some(StreamEnvelope { stream, named, message: message.clone() })
-                );
-                for length in 0..if is_packed { 7 } else { 18 } {
-                    assert_eq!(StreamMessage::read(&bytes.slice(..length)), None);
-                }
-            }
-        }
-        assert_eq!(StreamMessage::read(&Bytes::from_static(&[CONTROL_MARKER, 15, 0, 0, 0, 0, 0, 0, 0, 0])), None);
-    }
-}
+mod tests;

@@ -11,15 +11,13 @@
 mod intake;
 mod sync;
 
+use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
 use crate::envelope::RetainedMessage;
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::{RetainedRecord, Streams, Urgency};
-use crate::{
-    BrokerId, ClientId, LinkId, Neighbour, Output, Refusal, RejectionKind, Reply, ReplyExt, RequestId, RetainedQuery,
-    Role, is_extended,
-};
+use crate::{BrokerId, ClientId, LinkId, Output, Refusal, RejectionKind, Reply, ReplyExt, RequestId, RetainedQuery};
 use enroute_filter::{Event, Filter};
 use enroute_tables::SortedMap;
 use intake::{Intake, is_for_intake};
@@ -37,8 +35,6 @@ const LEAF_DELAY: Duration = Duration::from_secs(60);
 pub(crate) struct Retained {
     intake: Intake,
     peers: SortedMap<BrokerId, Peer>,
-    /// Whether the latest parent is of a release without this protocol.
-    has_old_parent: bool,
     /// The read rights of the restricted leaves.
     leaf_rights: SortedMap<LinkId, Vec<Filter>>,
     /// The requests that are answered when the map has caught up.
@@ -168,7 +164,7 @@ impl Retained {
             return;
         }
         let topology = net.router.topology();
-        let record = topology.link_state(broker).filter(|it| is_extended(it.start_nonce));
+        let record = topology.link_state(broker).filter(|_| net.supports(broker, Capability::RetainedMessages));
         let Some(incarnation) = topology.route(broker).and(record).map(|record| record.version.incarnation) else {
             if self.peers.get(&broker).is_some_and(|peer| peer.path == Path::Core) {
                 self.peers.remove(&broker);
@@ -212,19 +208,13 @@ impl Retained {
         }
     }
 
-    /// Notes the release of a new parent, before the link is used.
-    pub(crate) fn on_link_up(&mut self, neighbour: &Neighbour, net: &Network) {
-        let needs_parent = net.interest.uplink.as_ref().is_some_and(|it| it.parent().is_none() && !it.is_attaching());
-        if needs_parent && neighbour.role == Role::Parent {
-            self.has_old_parent = !is_extended(neighbour.start_nonce);
-        }
-    }
-
     /// Starts to synchronise with the parent, if there is one.
     pub(crate) fn on_new_path(&mut self, streams: &Streams, net: &mut Network) {
         let parent = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent());
         let Some(parent) = parent.filter(|_| streams.storage.keeps_retained()) else { return };
-        if !self.has_old_parent && self.peers.get(&parent).is_none_or(|peer| peer.path != Path::Parent) {
+        if net.parent_supports(Capability::RetainedMessages)
+            && self.peers.get(&parent).is_none_or(|peer| peer.path != Path::Parent)
+        {
             let mut peer = Peer::new(parent, Path::Parent, 0, &net.cx);
             peer.announce(streams.storage.retained(), net);
             self.peers.insert(parent, peer);

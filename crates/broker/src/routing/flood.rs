@@ -115,12 +115,15 @@ impl Router {
         }
     }
 
-    /// Handles a link state in this broker's own name. An echo or an older version is harmless. Any other record is an
+    /// Handles a link state in this broker's own name. An echo or an older version of this run is harmless. Any other record is an
     /// impersonation, which this broker must supersede.
     fn on_own_link_state(&self, record: &LinkState, cx: &Context) -> RecordUpdate {
         let Some(own) = self.topology.link_state(cx.identity.id) else { return RecordUpdate::Ignored };
-        let is_foreign =
-            record.version > own.version || (record.version == own.version && !record.has_same_content(own));
+        let is_other_run =
+            record.version.incarnation == own.version.incarnation && record.start_nonce != own.start_nonce;
+        let is_foreign = is_other_run
+            || record.version > own.version
+            || (record.version == own.version && !record.has_same_content(own));
         if is_foreign { RecordUpdate::Impersonated(record.version.incarnation) } else { RecordUpdate::Ignored }
     }
 

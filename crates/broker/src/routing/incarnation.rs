@@ -137,7 +137,7 @@ impl Router {
         self.incarnations.jumps.push_back(cx.now);
         let incarnation = incarnation + 1;
         cx.identity.incarnation = incarnation;
-        cx.ids.last_event = 0;
+        cx.begin_sequence();
         cx.out.push(Output::StoreIncarnation(incarnation));
         cx.out.push(Output::Notice(Notice::Impersonated { incarnation }));
         let peers: Vec<BrokerId> = self.channels.keys().copied().collect();

@@ -319,7 +319,14 @@ impl Router {
         if !last {
             return Ok(());
         }
-        let offered = std::mem::take(&mut link.offered);
+        let (offered, neighbour) = (std::mem::take(&mut link.offered), link.neighbour.clone());
+        // A restored broker can repeat an incarnation. The record of the earlier run makes it start a higher one.
+        let is_other_run = |held: &std::sync::Arc<crate::LinkState>| {
+            held.version.incarnation == neighbour.incarnation && held.start_nonce != neighbour.start_nonce
+        };
+        if self.topology.link_state(neighbour.broker).is_some_and(is_other_run) {
+            self.send_link_state(id, neighbour.broker, cx);
+        }
         self.topology.withhold_unreachable();
         for held in self.topology.offer() {
             let (links, scope) = offered.get(&held.origin).copied().unwrap_or_default();

@@ -2,6 +2,7 @@
 
 use super::{RouteChange, Router, ScopeView};
 use crate::BrokerId;
+use crate::capabilities::{Capabilities, Capability};
 use crate::context::{Context, Timer};
 use enroute_covering::covers;
 use enroute_filter::{Event, Filter};
@@ -78,9 +79,15 @@ impl Router {
         cx.timers.set(Timer::Unreachable(broker), None);
     }
 
-    /// Whether a broker's release supports streams.
+    /// The capabilities with which a core broker has started.
+    pub(crate) fn capabilities(&self, broker: BrokerId) -> Capabilities {
+        self.topology()
+            .link_state(broker)
+            .map_or(Capabilities::NONE, |record| Capabilities::of_start(record.start_nonce))
+    }
+
     pub(crate) fn supports_streams(&self, broker: BrokerId) -> bool {
-        self.topology().link_state(broker).is_some_and(|record| record.is_reliable())
+        self.capabilities(broker).supports(Capability::ControlFrames)
     }
 
     /// The ids on the path to a broker, ending with that broker. It is empty if there is no path.

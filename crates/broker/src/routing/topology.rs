@@ -274,7 +274,7 @@ impl Topology {
     }
 
     /// The known brokers without a route, each with the time since when.
-    pub(super) fn unreachable(&self) -> impl Iterator<Item = (BrokerId, Time)> {
+    pub(crate) fn unreachable(&self) -> impl Iterator<Item = (BrokerId, Time)> {
         self.unreachable.iter().map(|(broker, since)| (*broker, *since))
     }
 

@@ -2,11 +2,12 @@
 
 use super::channel::{Agreement, Channel};
 use super::{Layers, SessionTimer, Sessions};
+use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
 use crate::envelope::session::{Epoch, MERGES_SESSIONS, Packet, SessionMessage};
 use crate::interest::Network;
 use crate::routing::FAILOVER_TIMEOUT;
-use crate::{BrokerId, LinkId, Neighbour, Role, Time, is_extended, is_replicated};
+use crate::{BrokerId, LinkId, Neighbour, Role, Time};
 use enroute_tables::{SortedMap, SortedSet};
 use smallvec::smallvec;
 use std::time::Duration;
@@ -51,9 +52,8 @@ pub(super) struct Peers {
     is_stale: bool,
     /// The highest number of any epoch so far.
     last_epoch: u64,
-    /// Whether the latest parent knows sessions.
-    has_capable_parent: bool,
-    has_replicated_parent: bool,
+    /// The capabilities of the latest parent, which may be gone.
+    latest_parent: Capabilities,
     /// The end of the wait for a new parent, after a replicated one was lost.
     parent_awaited_until: Time,
     /// Brokers that may not read or publish everything. They could otherwise take over any session.
@@ -207,8 +207,7 @@ impl Sessions {
     pub(crate) fn on_link_up(&mut self, neighbour: &Neighbour, net: &Network) {
         // A second uplink is refused.
         if neighbour.role == Role::Parent && net.interest.uplink.as_ref().is_some_and(|it| it.parent().is_none()) {
-            self.peers.has_capable_parent = is_extended(neighbour.start_nonce);
-            self.peers.has_replicated_parent = is_replicated(neighbour.start_nonce);
+            self.peers.latest_parent = Capabilities::of_start(neighbour.start_nonce);
         }
     }
 
@@ -245,10 +244,11 @@ impl Sessions {
             }
         }
         let (net, topology) = (&*lower.net, lower.net.router.topology());
-        let is_capable = |id: &BrokerId| topology.link_state(*id).is_some_and(|record| is_extended(record.start_nonce));
+        let is_capable = |id: &BrokerId| net.supports(*id, Capability::StoredSessions);
         let cores = topology.reachable().filter(is_capable).map(|id| (id, PeerKind::Core));
         let parent = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent());
-        let parent = parent.filter(|_| self.peers.has_capable_parent && net.interest.has_path_to_core());
+        let parent =
+            parent.filter(|_| net.parent_supports(Capability::StoredSessions) && net.interest.has_path_to_core());
         for (id, kind) in cores.chain(parent.map(|id| (id, PeerKind::Parent))) {
             if id != net.cx.identity.id && !self.peers.all.contains_key(&id) {
                 self.peers.add(id, kind, net);
@@ -268,7 +268,7 @@ impl Sessions {
             self.on_message(from, message, lower);
         }
         let is_parent = |peer: &Peer| peer.kind == PeerKind::Parent && peer.is_synced;
-        if self.peers.has_replicated_parent && self.peers.all.get(&id).is_some_and(is_parent) {
+        if self.peers.latest_parent.supports(Capability::Failover) && self.peers.all.get(&id).is_some_and(is_parent) {
             self.peers.parent_awaited_until = lower.net.cx.now + FAILOVER_TIMEOUT;
         }
         if self.peers.all.get(&id).is_some_and(Peer::is_up) {

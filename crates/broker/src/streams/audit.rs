@@ -8,6 +8,7 @@
 
 use super::upstream::core_of;
 use super::{FOREVER, Response, Streams, event_id};
+use crate::capabilities::Capability;
 use crate::common::PeerFilter;
 use crate::context::{Context, Timer};
 use crate::envelope::{
@@ -121,7 +122,7 @@ impl Streams {
                 oldest = oldest.min(net.cx.started_at);
                 wanted.extend(self.storage.durable_filter(&net.cx).conjunctions().iter().cloned());
             }
-            if wanted.is_empty() || !net.interest.has_extended_parent() {
+            if wanted.is_empty() || !net.parent_supports(Capability::Signals) {
                 *slot = None;
                 continue;
             }
@@ -170,7 +171,7 @@ impl Streams {
 fn send_to_leaves(stream: Stream, missed: Missed, net: &mut Network) {
     let (leaves, body) = (&net.interest.leaves, StreamMessage::Signal(Signal::Missed(missed)).to_bytes(stream, None));
     for (link, _, filters) in leaves.interests() {
-        if leaves.is_extended(link) && filters.iter().next().is_some() {
+        if leaves.capabilities(link).supports(Capability::Signals) && filters.iter().next().is_some() {
             leaves.send_to_child(link, net.cx.next_control_id(), body.clone(), &mut net.cx);
         }
     }

@@ -14,10 +14,10 @@
 use super::pacing::Outgoing;
 use super::replay::Target;
 use super::upstream::core_of;
-use super::{FOREVER, Streams, event_id, gap_between};
+use super::{FOREVER, Streams, event_id, gap_of};
+use crate::capabilities::{Capabilities, Capability};
 use crate::context::{Context, Timer};
-use crate::envelope::reserved::is_from_pacing_release;
-use crate::envelope::{FeedRequest, MAX_UPSTREAM_HOPS, Origin, Stream, StreamMessage, is_durable_copy};
+use crate::envelope::{FeedRequest, LostRange, MAX_UPSTREAM_HOPS, Origin, Stream, StreamMessage, is_durable_copy};
 use crate::interest::Network;
 use crate::{BrokerId, ClientId, EventFrame, EventId, Gap, LinkId, Output, Position, Time};
 use bytes::Bytes;
@@ -85,7 +85,7 @@ impl Streams {
     pub(super) fn is_feed_behind(&self, net: &Network) -> bool {
         let core = core_of(net);
         let is_parent = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent() == Some(core));
-        let reports_end = if is_parent { net.interest.has_extended_parent() } else { self.pacer.is_paced(core) };
+        let reports_end = if is_parent { net.parent_supports(Capability::Signals) } else { self.pacer.is_paced(core) };
         reports_end && !self.feed.is_caught_up
     }
 
@@ -207,6 +207,7 @@ impl Streams {
         number: u64,
         after: Position,
         until: EventId,
+        lost: Option<LostRange>,
         net: &mut Network,
     ) {
         if !self.is_next(feed, number, net) {
@@ -221,9 +222,9 @@ impl Streams {
         } else if resume < after {
             self.set_cursor(origin, resume);
             self.storage.note_rewind(origin.0, [after, resume], &mut net.cx);
-            Some(gap_between(origin.0, after, resume))
+            Some(gap_of(origin.0, [after, resume], lost))
         } else {
-            self.advance(origin, resume).then(|| gap_between(origin.0, after, resume))
+            self.advance(origin, resume).then(|| gap_of(origin.0, [after, resume], lost))
         };
         if let Some(gap) = gap {
             net.cx.counters.gaps += 1;
@@ -276,7 +277,11 @@ impl Streams {
                 Output::Forward { link, frame } if frame.id == id && is_durable_copy(&frame.event) => {
                     copies.insert(*link, index);
                 }
-                Output::Forward { frame, .. } if frame.id != id && is_from_pacing_release(frame.id).is_none() => break,
+                Output::Forward { frame, .. }
+                    if frame.id != id && Capabilities::of_control_frame(frame.id).is_none() =>
+                {
+                    break;
+                }
                 _ => {}
             }
         }

@@ -258,7 +258,7 @@ impl Streams {
                 let age = Age { running: age.running + net.cx.now.since(item.arrived_at), ..*age };
                 self.respond_with_event(response, item.at, event, age, net);
             }
-            None => response.at = item.at,
+            None => self.advance_response(response, item.at, net),
         }
     }
 
@@ -313,7 +313,7 @@ impl Streams {
             if !self.may_continue(&response, net) {
                 continue;
             } else if status == FetchStatus::Gap {
-                self.respond_with_gap(&mut response, item.at, age, net);
+                self.respond_with_loss(&mut response, item.at, part.lost, age, net);
                 self.wait_for_leaf(response, key, net);
                 continue;
             }

@@ -17,6 +17,7 @@ use super::relay::{Relayed, is_relay};
 use super::source::Source;
 use super::upstream::core_of;
 use super::{Response, Streams};
+use crate::capabilities::{Capabilities, Capability};
 use crate::common::{INITIAL_RETRY_DELAY, is_expired};
 use crate::context::Timer;
 use crate::envelope::reserved::BARRIER_INCARNATION;
@@ -62,8 +63,8 @@ impl Streams {
         let StreamEnvelope { stream, named, message } = envelope;
         if let Some(leaf) = named.filter(|leaf| *leaf != net.cx.identity.id) {
             let leaves = &net.interest.leaves;
-            let is_readable =
-                !is_packed(&frame.event) || leaves.link_to_source(leaf).is_none_or(|it| leaves.is_extended(it));
+            let is_readable = !is_packed(&frame.event)
+                || leaves.link_to_source(leaf).is_none_or(|it| leaves.capabilities(it).supports(Capability::Signals));
             let body = if is_readable { frame.event } else { message.to_bytes(stream, named) };
             return leaves.send_down(leaf, frame.id, body, &mut net.cx);
         }
@@ -85,8 +86,8 @@ impl Streams {
             StreamMessage::FeedEvent { feed, number, age, event } if is_relay(feed) => {
                 self.on_relayed(feed, number, Relayed::FeedEvent { id: frame.id, age, event }, net);
             }
-            StreamMessage::FeedGap { feed, number, after, age } if is_relay(feed) => {
-                self.on_relayed(feed, number, Relayed::FeedGap { after, until: frame.id, age }, net);
+            StreamMessage::FeedGap { feed, number, after, age, lost } if is_relay(feed) => {
+                self.on_relayed(feed, number, Relayed::FeedGap { after, until: frame.id, age, lost }, net);
             }
             StreamMessage::RelayStatus { feed, number, is_caught_up } => {
                 self.on_relayed(feed, number, Relayed::Status { is_caught_up }, net);
@@ -94,7 +95,9 @@ impl Streams {
             StreamMessage::FeedEvent { feed, number, age, event } => {
                 self.on_feed_event(frame.id, feed, number, age, event, net);
             }
-            StreamMessage::FeedGap { feed, number, after, .. } => self.on_feed_gap(feed, number, after, frame.id, net),
+            StreamMessage::FeedGap { feed, number, after, lost, .. } => {
+                self.on_feed_gap(feed, number, after, frame.id, lost, net)
+            }
             StreamMessage::ReplayFetch { fetch_id, after, since, filter } => {
                 self.on_fetch_from_proxy(Response::new(from, own, fetch_id, Some(filter), after), since, net);
             }
@@ -138,8 +141,11 @@ impl Streams {
             (StreamMessage::ProxyEnded { .. }, _) => return,
             _ => _ = net.interest.leaves.sources.insert(leaf, link),
         }
+        if let StreamMessage::Signal(Signal::Capabilities { hop, capabilities }) = message {
+            return self.on_statement_from_leaf(link, &frame, hop, capabilities, net);
+        }
         if net.interest.uplink.is_some() {
-            if is_packed(&frame.event) && !net.interest.has_extended_parent() {
+            if is_packed(&frame.event) && !net.parent_supports(Capability::Signals) {
                 frame.event = message.to_bytes(stream, named);
             }
             return self.forward_upstream(link, frame, stream, &message, local, net);
@@ -186,7 +192,7 @@ impl Streams {
         let Some(hop_limit) = frame.hop_limit.checked_sub(1) else { return net.cx.counters.strays += 1 };
         if let StreamMessage::Feed(request) = message {
             return self.send_feed_request(frame.id, hop_limit, request.clone(), net);
-        } else if matches!(message, StreamMessage::Relay(_)) && !net.interest.has_extended_parent() {
+        } else if matches!(message, StreamMessage::Relay(_)) && !net.parent_supports(Capability::ReplayRelay) {
             return;
         }
         if let StreamMessage::Live { event, .. } = message
@@ -251,7 +257,7 @@ impl Streams {
         self.advance_idle_readers(origin, net);
     }
 
-    fn make_readers_fetch(&mut self, origin: Origin, net: &Network) {
+    pub(super) fn make_readers_fetch(&mut self, origin: Origin, net: &Network) {
         for (&broker, reader) in &mut self.sources[origin].readers {
             reader.fall_behind();
             self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
@@ -273,6 +279,7 @@ impl Streams {
         net.interest.leaves.sources.remove(&leaf);
         self.held_feed_requests.remove(&leaf);
         self.standby.remove(leaf);
+        net.cx.statements.set(leaf, Capabilities::NONE);
         self.end_replays(ClientId(leaf.0), net);
         self.pacer.forget(leaf);
         for stream in Stream::ALL {

@@ -23,9 +23,11 @@
 //!    events gets a gap.
 //! 7. The source [validates](positions) each reader's position, and reports a gap for one that its log never had or has
 //!    lost. The reader continues where the source says, even at a lower position.
+//!    The log's [lineage] makes that position exact, and makes the loss a gap for all other readers too.
 //! 8. A source that stays [unreachable] is reported as a gap without an end. The reader keeps its position.
 //! 9. No wall clock decides what a durable subscription gets. After a restart, a reader fetches everything from a
 //!    source that it has never read, and a source's downtime counts only towards an event's age.
+//! 10. A source that restarts reports its [unconfirmed] reliable events, even to readers that never heard of them.
 //!
 //! On slow links, [pacing] keeps a backlog at its source, and [signals] ensure that no timeout sends an event twice.
 
@@ -34,6 +36,7 @@ mod durable;
 mod feed;
 mod leaf_fetch;
 mod leaf_proxy;
+mod lineage;
 mod pacing;
 mod positions;
 mod publish;
@@ -44,6 +47,8 @@ mod response;
 mod signals;
 mod source;
 mod standby;
+mod statements;
+mod unconfirmed;
 mod unreachable;
 mod upstream;
 
@@ -51,9 +56,10 @@ pub(crate) use durable::retained::{RetainedMap, RetainedRecord, SourcePositions,
 pub use durable::{BlockFilter, LOG_FORMAT, ReadFilter, SummaryBuilder};
 pub(crate) use response::Response;
 
+use crate::capabilities::Capability;
 use crate::common::PublicationQueue;
 use crate::context::{Context, Timers};
-use crate::envelope::{Origin, Stream, StreamEnvelope, StreamMessage};
+use crate::envelope::{LostRange, Origin, Stream, StreamEnvelope, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::routing::ScopeView;
@@ -73,6 +79,7 @@ use source::Source;
 use standby::Standby;
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
+use unconfirmed::Unconfirmed;
 use upstream::Upstream;
 
 /// A time span that reaches back before every event. Brokers of all releases can add to it without overflow.
@@ -80,6 +87,11 @@ const FOREVER: Duration = Duration::from_secs(1 << 32);
 
 fn event_id(origin: BrokerId, at: Position) -> EventId {
     EventId { origin, incarnation: at.incarnation, sequence: at.number }
+}
+
+/// The gap of a message that moves a reader from `before` to `resume`, and may name the lost range.
+fn gap_of(source: BrokerId, [before, resume]: [Position; 2], lost: Option<LostRange>) -> Gap {
+    lost.map_or_else(|| gap_between(source, before, resume), |lost| lost.to_gap(source))
 }
 
 /// The gap when a reader's position moves from `before` to `resume` without the events in between.
@@ -146,6 +158,7 @@ pub(crate) struct Streams {
     /// Reliable publications that wait until readers have acknowledged enough of the stream.
     publications: PublicationQueue<(ClientId, RequestId)>,
     relays: Relays,
+    unconfirmed: Unconfirmed,
     /// The time of the next reminder for each reader that has not fetched or acknowledged.
     reminders: Timers<(BrokerId, Origin)>,
 }
@@ -194,6 +207,9 @@ impl Streams {
         let from = id.origin;
         if from != net.cx.identity.id && net.router.topology().route(from).is_some() {
             self.note_release_of_sender(id, net);
+            if let StreamMessage::Invite { stated, .. } | StreamMessage::Fetch { stated, .. } = message {
+                net.cx.statements.set(from, stated);
+            }
         }
         let theirs = (named.unwrap_or(from), stream);
         let requested = (named.unwrap_or(net.cx.identity.id), stream);
@@ -212,8 +228,8 @@ impl Streams {
             self.resume_own_stream(net);
         }
         match message {
-            StreamMessage::Invite { invitation } => self.on_invitation(theirs, from, invitation, local, net),
-            StreamMessage::Fetch { invitation, fetch_id, after, since } => {
+            StreamMessage::Invite { invitation, .. } => self.on_invitation(theirs, from, invitation, local, net),
+            StreamMessage::Fetch { invitation, fetch_id, after, since, .. } => {
                 self.on_fetch(Response::new(from, requested, fetch_id, None, after), invitation, since, net);
             }
             StreamMessage::Live { previous, event } => self.on_live_event(id, stream, previous, event, local, net),
@@ -268,7 +284,7 @@ impl Streams {
     ) -> usize {
         let (own, is_paced) = (net.cx.identity.id, self.pacer.is_paced(to));
         if net.interest.uplink.is_some() {
-            let body = message.encode(stream, Some(to), is_paced && net.interest.has_extended_parent());
+            let body = message.encode(stream, Some(to), is_paced && net.parent_supports(Capability::Signals));
             let bytes = body.len();
             net.interest.send_stream_frame_up(id, body, &mut net.cx);
             return bytes;
@@ -276,7 +292,9 @@ impl Streams {
         let (leaves, has_route) = (&net.interest.leaves, net.router.topology().route(to).is_some());
         let link = if has_route { None } else { leaves.link_to_source(to) };
         let body = match link {
-            Some(link) => message.encode(stream, Some(to), is_paced && leaves.is_extended(link)),
+            Some(link) => {
+                message.encode(stream, Some(to), is_paced && leaves.capabilities(link).supports(Capability::Signals))
+            }
             None => message.encode(stream, (source != own && source != to).then_some(source), is_paced),
         };
         let bytes = body.len();

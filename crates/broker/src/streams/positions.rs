@@ -4,20 +4,22 @@
 //! directory, or beside a clone, a reader can hold a position that this log never had. A repaired log also has ranges
 //! that are known to be lost. Both get a response with [`FetchStatus::Gap`], which leads to the position where the log
 //! continues. That position is lower than the reader's if the source's clock has gone back as well.
+//!
+//! A core broker has its position corrected [before it fetches](super::lineage). This module serves the positions that
+//! come without a trail: those of resume tokens, of leaf brokers and of earlier releases.
 
 use super::{Response, Streams};
+use crate::capabilities::Capability;
 use crate::context::Context;
-use crate::envelope::{Age, FetchStatus, Stream};
+use crate::envelope::{Age, FetchStatus, LostRange, Stream};
 use crate::interest::Network;
-use crate::streams::durable::{ReadPurpose, ReadResult};
+use crate::streams::durable::{Loss, ReadPurpose, ReadResult};
 use crate::{After, BrokerId, Position};
-use std::ops::Bound::{Excluded, Unbounded};
 
 /// A check of whether a lost range directly precedes the first entry of a time window, and so may reach into it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Probe {
-    /// The end of the lost range.
-    until: Position,
+    loss: Loss,
     /// The first entry of the window.
     first: Position,
 }
@@ -36,7 +38,7 @@ impl Streams {
     /// Moves the start of the durable events in memory past all lost ranges. Every reader that crosses one is then
     /// served from the log, which reports the gap. The proxy of a leaf forwards such fetches to it.
     pub(super) fn move_past_log_gaps(&mut self, cx: &Context) {
-        let Some(&until) = self.storage.log_history().gaps.values().max() else { return };
+        let Some(until) = self.storage.positions(cx).losses().map(|loss| loss.until).max() else { return };
         // Number 0 would mean that the stream has no past. Entry 1 of an incarnation is never an event.
         let end = Position { number: until.number.max(1), ..until };
         let own = cx.own_stream(Stream::Durable);
@@ -47,19 +49,47 @@ impl Streams {
     /// response past it.
     pub(super) fn skip_lost_positions(&mut self, response: &mut Response, net: &mut Network) {
         let (at, current) = (response.at, net.cx.identity.incarnation);
-        let is_durable = response.origin.1 == Stream::Durable;
-        if at.incarnation > current || (is_durable && self.is_unknown_position(at, &net.cx)) {
-            let later = self.storage.log_history().incarnations.range((Excluded(at.incarnation), Unbounded)).next();
-            let incarnation = later.map_or(current, |(incarnation, _)| *incarnation);
-            if is_durable && let Some(end) = self.end_of_run_beside(at.incarnation, incarnation, &net.cx) {
-                // The reader has followed a clone, and may lack any event that this broker published meanwhile.
-                self.respond_with_gap(response, end, Age::default(), net);
+        if response.origin.1 == Stream::Reliable {
+            let is_foreign = at.number > net.cx.ids.last_event || (1..=net.cx.ids.base).contains(&at.number);
+            if at.incarnation > current || at.incarnation == current && is_foreign {
+                self.respond_with_gap(response, net.cx.own_position(0), Age::default(), net);
             }
-            self.respond_with_gap(response, Position { incarnation, number: 0 }, Age::default(), net);
+            return self.skip_runs_without_events(response, net);
         }
-        while is_durable && let Some(until) = self.end_of_log_gap_at(response.at) {
-            self.respond_with_gap(response, until, age_of_log_gaps(&net.cx), net);
+        if at.incarnation > current || self.is_unknown_position(at, &net.cx) {
+            self.leave_branch(response, net);
         }
+        while let Some(loss) = self.loss_at(response.at, &net.cx) {
+            // A reader inside the range has the events before its position.
+            let after = if loss.range.after == loss.after { response.at } else { loss.range.after };
+            let lost = Some(LostRange { after, ..loss.range });
+            self.respond_with_loss(response, loss.until, lost, age_of_log_gaps(&net.cx), net);
+        }
+    }
+
+    /// Moves a response from a position on an abandoned branch to this log.
+    fn leave_branch(&mut self, response: &mut Response, net: &mut Network) {
+        let (at, positions) = (response.at, self.storage.positions(&net.cx));
+        let known = positions.end_of_fork_run(at);
+        // This process began below the position, so the reader has none of its events.
+        let own_start = Position { incarnation: net.cx.first_incarnation, number: 0 };
+        let likely = || positions.likely_fork(at).or((own_start < at).then_some(own_start));
+        let can_go_back = net.cx.capabilities().supports(Capability::Lineage)
+            && (response.to == net.cx.identity.id || self.pacer.is_paced(response.to));
+        let fork = known.or_else(likely).filter(|fork| can_go_back && positions.has_entries_between(*fork, at));
+        let next = positions.next_start(at).unwrap_or(net.cx.own_position(0));
+        if let Some(fork) = fork {
+            // The reader may have left this log before the fork, so the gap covers the events before it too.
+            let lost = LostRange { after: Position::default(), until: positions.end_of_branch(fork, at) };
+            // A response at position 0.0 would begin at a time.
+            let fork = fork.max(Position { incarnation: 1, number: 0 });
+            return self.respond_with_loss(response, fork, Some(lost), Age::default(), net);
+        }
+        if let Some(end) = self.end_of_run_beside(at.incarnation, next.incarnation, &net.cx) {
+            // The reader has followed a clone, and may lack any event that this broker published meanwhile.
+            self.respond_with_gap(response, end, Age::default(), net);
+        }
+        self.respond_with_gap(response, next, Age::default(), net);
     }
 
     /// The last position of a local incarnation that was still writing when an unknown one started. Incarnations are
@@ -83,12 +113,15 @@ impl Streams {
         let history = self.storage.log_history();
         let has_stream = self.sources[cx.own_stream(Stream::Durable)].evicted.is_some();
         let has_log = has_stream || !history.incarnations.is_empty();
-        at.number > 0 && self.end_of_log_gap_at(at).is_none() && !(has_log && history.may_contain(at))
+        let positions = self.storage.positions(cx);
+        let is_abandoned_start =
+            at.number == 0 && !history.incarnations.contains_key(&at.incarnation) && positions.known_fork(at).is_some();
+        (at.number > 0 && !(has_log && positions.contains(at)) || is_abandoned_start) && self.loss_at(at, cx).is_none()
     }
 
-    /// The end of the lost range that a reader at this position would enter next without another entry in between.
-    fn end_of_log_gap_at(&self, at: Position) -> Option<Position> {
-        self.storage.log_history().next_gap(at).filter(|(after, _)| *after <= at).map(|(_, until)| until)
+    /// The loss that a reader at this position would enter next without another entry in between.
+    fn loss_at(&self, at: Position, cx: &Context) -> Option<Loss> {
+        self.storage.positions(cx).next_loss(at).filter(|loss| loss.after <= at)
     }
 
     /// Ends a response if a lost range lies before `next`, and returns whether it did. The reader's next fetch starts
@@ -97,7 +130,8 @@ impl Streams {
         if response.origin != net.cx.own_stream(Stream::Durable) || response.at == Position::default() {
             return false;
         }
-        let Some((after, _)) = self.storage.log_history().next_gap(response.at).filter(|(after, _)| *after < next)
+        let Some(Loss { after, .. }) =
+            self.storage.positions(&net.cx).next_loss(response.at).filter(|it| it.after < next)
         else {
             return false;
         };
@@ -117,7 +151,8 @@ impl Streams {
         let first = found.entries.first().map(|entry| entry.at).filter(|_| found.lost.is_none());
         let set_cursor = match response.probe.take() {
             Some(probe) if first == Some(probe.first) => {
-                self.respond_with_gap(&mut response, probe.until, age_of_log_gaps(&net.cx), net);
+                let Loss { until, range, .. } = probe.loss;
+                self.respond_with_loss(&mut response, until, Some(range), age_of_log_gaps(&net.cx), net);
                 return Some(response);
             }
             Some(probe) => {
@@ -126,10 +161,10 @@ impl Streams {
             }
             None => {
                 let Some(first) = first.filter(|_| response.at == Position::default()) else { return Some(response) };
-                let ends = self.storage.log_history().gaps.values().copied();
-                let Some(until) = ends.filter(|until| *until < first).max() else { return Some(response) };
-                response.probe = Some(Probe { until, first });
-                until
+                let earlier = self.storage.positions(&net.cx).losses().filter(|loss| loss.until < first);
+                let Some(loss) = earlier.max_by_key(|loss| loss.until) else { return Some(response) };
+                response.probe = Some(Probe { loss, first });
+                loss.until
             }
         };
         self.storage.fetch(ReadPurpose::Response(response), After::Position(set_cursor), &mut net.cx);

@@ -13,7 +13,7 @@ use enroute_filter::Event;
 use std::time::Duration;
 
 impl Streams {
-    /// Publishes a reliable event, or queues it until the stream has room.
+    /// Publishes a reliable event, or queues it until the stream has room and its [marker](super::unconfirmed) is stored.
     pub(crate) fn publish_reliable(
         &mut self,
         publisher: (ClientId, RequestId),
@@ -24,7 +24,8 @@ impl Streams {
         if event.as_bytes().len() > max_event_bytes() {
             return Err(Refusal::Limit { what: "bytes of a reliable event".into(), limit: max_event_bytes() as u64 });
         }
-        if self.publications.is_empty() && self.make_room(event, net) {
+        if self.publications.is_empty() && self.storage.mark_reliable_events(&mut net.cx) && self.make_room(event, net)
+        {
             self.publish_now(publisher, event, local, net);
             return Ok(());
         }
@@ -36,6 +37,12 @@ impl Streams {
     /// Publishes the queued reliable events for which there is room, or whose deadline has passed.
     pub(crate) fn publish_queued(&mut self, local: &mut Recipients, net: &mut Network) {
         while let Some((event, deadline)) = self.publications.front() {
+            if !self.storage.mark_reliable_events(&mut net.cx) {
+                if net.cx.now < deadline {
+                    break;
+                }
+                self.storage.stop_waiting_for_marker();
+            }
             if !self.make_room(&event, net) {
                 if net.cx.now < deadline {
                     break;

@@ -1,14 +1,20 @@
 //! The reader's side: a cursor in each stream of another broker, and the fetches that bring it up to date.
 
+mod trail;
+
 use super::pacing::PACED_ACK_DELAY;
 use super::signals::Incoming;
-use super::{FOREVER, Streams, event_id, gap_between};
+use super::{FOREVER, Streams, event_id, gap_of};
+use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
-use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Request, Signal, Stream, StreamMessage};
+use crate::envelope::{
+    Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, StreamMessage, Trail, is_same_run,
+};
 use crate::interest::Network;
 use crate::recipients::Recipients;
-use crate::{BrokerId, EventId, Notice, Output, Position, Time};
+use crate::routing::ScopeView;
+use crate::{BrokerId, EventId, Gap, Notice, Output, Position, Time};
 use bytes::Bytes;
 use enroute_filter::Event;
 use std::time::Duration;
@@ -31,6 +37,12 @@ pub(super) struct Cursor {
     invited_in: u64,
     /// All events for this broker up to here have arrived. A resync keeps it, which prevents duplicates.
     offset: Position,
+    /// The positions at which the reader has left earlier runs of a durable stream.
+    trail: Trail,
+    /// The incarnation that has last given its verdict on the trail, or that needed none.
+    verified_in: u64,
+    /// The last gap, so that the source's record of the same loss is not reported again.
+    last_gap: Option<Gap>,
     /// Whether events may be missing. Live events are ignored until the reader has caught up.
     needs_catch_up: bool,
     /// The number of the last fetch.
@@ -69,11 +81,11 @@ impl Cursor {
         self.invitation
     }
 
-    /// Forgets the known invitation if a lower incarnation has kept inviting for `timeout`. Such an invitation is not a
+    /// Forgets the known invitation if a lower one has kept arriving for `timeout`. Such an invitation is not a
     /// delayed message: the source has lost its data directory's state and started with an earlier clock.
     fn note_lower_invitation(&mut self, invitation: Position, now: Time, timeout: Duration) {
         match self.lower_invitation.filter(|(known, _)| *known == invitation) {
-            Some((_, first)) if now.since(first) >= timeout => self.invitation = Position::default(),
+            Some((_, first)) if now.since(first) >= timeout => (self.invitation, self.verified_in) = Default::default(),
             Some(_) => {}
             None => self.lower_invitation = Some((invitation, now)),
         }
@@ -98,6 +110,21 @@ impl Cursor {
             && self.proxy.is_some_and(|it| it != source || !has_gone_back())
     }
 
+    /// Whether the source has yet to compare the trail with its log.
+    pub(super) fn awaits_verdict(&self) -> bool {
+        self.invitation.number > 0 && self.verified_in != self.invitation.incarnation
+    }
+
+    /// Moves the cursor, and returns whether it has left a run.
+    fn move_to(&mut self, at: Position) -> bool {
+        let before = std::mem::replace(&mut self.offset, at);
+        let has_left = at < before || !is_same_run(before, at);
+        if has_left {
+            self.trail.push(before);
+        }
+        has_left
+    }
+
     fn resync(&mut self) {
         (self.needs_catch_up, self.incoming) = (true, None);
         self.first_valid_fetch = self.last_fetch + 1;
@@ -119,6 +146,15 @@ impl Streams {
         let present = net.router.topology().incarnation(origin.0);
         // The invitation can arrive before the link state that announces the new incarnation.
         self.end_reliable_stream(origin.0, invitation.incarnation, local, &mut net.cx);
+        let has_lineage =
+            net.cx.capabilities().supports(Capability::Lineage) && net.supports(proxy, Capability::Lineage);
+        if let Some(cursor) =
+            self.cursors.get_mut(&origin).filter(|it| origin.1 == Stream::Reliable && it.invitation.number == 0)
+            && !(has_lineage && proxy == origin.0)
+        {
+            // This source cannot tell whether the runs that never invited this broker had any events.
+            cursor.offset = cursor.offset.max(cursor.invitation);
+        }
         if !self.cursors.contains_key(&origin) && self.cursors.len() >= 2 * net.cx.config.brokers {
             return;
         }
@@ -133,9 +169,11 @@ impl Streams {
         cursor.given_up_at = net.cx.uptime();
         let before = cursor.invited_in;
         cursor.invited_in = before.max(invitation.incarnation);
-        if invitation.incarnation < cursor.invitation.incarnation
-            && present.is_none_or(|it| it == invitation.incarnation)
-        {
+        // A restored source may repeat its incarnation. A former proxy may repeat its invitation, which means nothing.
+        let is_other_run = !is_same_run(invitation, cursor.invitation) && (proxy == origin.0 || cursor.proxy.is_none());
+        let is_lower =
+            invitation.incarnation < cursor.invitation.incarnation || invitation < cursor.invitation && is_other_run;
+        if is_lower && present.is_none_or(|it| it == invitation.incarnation) {
             // No link state confirms the incarnation of a leaf broker.
             let timeout = if present.is_some() { net.cx.config.unreachable } else { net.cx.config.grace };
             cursor.note_lower_invitation(invitation, net.cx.now, timeout);
@@ -147,12 +185,32 @@ impl Streams {
                 self.fetch(origin, net);
             } else if origin.1 == Stream::Reliable && before < invitation.incarnation && invitation < ended {
                 // The first invitation of that incarnation has arrived after a later incarnation became known.
-                self.report_gap(origin, [Position { number: 0, ..invitation }, ended], net.cx.now, local, &mut net.cx);
+                self.report_gap(
+                    origin,
+                    [Position { number: 0, ..invitation }, ended],
+                    None,
+                    net.cx.now,
+                    local,
+                    &mut net.cx,
+                );
             }
             return;
         }
         let known = std::mem::replace(&mut cursor.invitation, invitation);
         cursor.resync();
+        if cursor.trail.is_empty()
+            && origin.1 == Stream::Durable
+            && (has_lineage || cursor.offset != Position::default())
+        {
+            cursor.trail = self.storage.positions(&net.cx).lineage.trails.get(&origin.0).cloned().unwrap_or_default();
+        }
+        let has_read = cursor.offset != Position::default() || !cursor.trail.is_empty();
+        if !(has_lineage && has_read && origin.1 == Stream::Durable) {
+            cursor.verified_in = invitation.incarnation;
+        } else if !is_same_run(known, invitation) && proxy == origin.0 {
+            // A restored source may have repeated its incarnation.
+            cursor.verified_in = 0;
+        }
         let (before, read) = (cursor.proxy.replace(proxy), cursor.offset);
         self.by_proxy.remove(&(before.unwrap_or(proxy), origin));
         if proxy != origin.0 {
@@ -184,12 +242,13 @@ impl Streams {
             let after = cursor.offset;
             cursor.invitation = until;
             cursor.needs_catch_up = true;
-            cursor.offset = after.max(until);
             if had_stream {
-                self.report_gap((source, Stream::Reliable), [after, until], cx.now, local, cx);
+                cursor.offset = after.max(until);
+                self.report_gap((source, Stream::Reliable), [after, until], None, cx.now, local, cx);
             } else if after.number > 0 && after < until {
+                cursor.offset = until;
                 // An earlier incarnation of this broker read the stream, so only durable subscriptions are affected.
-                self.report_gap((source, Stream::Reliable), [after, until], Time(0), local, cx);
+                self.report_gap((source, Stream::Reliable), [after, until], None, Time(0), local, cx);
             }
         }
     }
@@ -274,7 +333,16 @@ impl Streams {
     pub(crate) fn fetch(&mut self, origin: Origin, net: &mut Network) {
         let (source, stream) = origin;
         let proxy = self.cursors.get(&origin).filter(|it| it.needs_fetch(source, net)).and_then(Cursor::proxy);
-        let proxy = proxy.filter(|proxy| net.interest.can_fetch_from(*proxy, &net.router, &net.cx));
+        if let Some(proxy) = proxy.filter(|_| self.cursors[&origin].awaits_verdict()) {
+            return self.present_trail(origin, proxy, net);
+        }
+        // A broker without publishers gets no filters, but its reliable stream may have a gap to report.
+        let topology = net.router.topology();
+        let needs_no_filters = |proxy| {
+            stream == Stream::Reliable && topology.route(proxy).is_some() && *topology.scope(proxy) == ScopeView::Nobody
+        };
+        let proxy =
+            proxy.filter(|proxy| net.interest.can_fetch_from(*proxy, &net.router, &net.cx) || needs_no_filters(*proxy));
         let since = self.first_contact_span(&net.cx);
         let (Some(proxy), Some(cursor)) = (proxy, self.cursors.get_mut(&origin)) else {
             return net.cx.timers.set(Timer::RetryFetch(source, stream), None);
@@ -290,7 +358,8 @@ impl Streams {
         }
         (cursor.last_fetch, cursor.incoming) = (cursor.last_fetch + 1, Some(Incoming::default()));
         let (invitation, fetch_id, after) = (cursor.invitation, net.cx.own_position(cursor.last_fetch), cursor.offset);
-        self.send_message(proxy, origin, &StreamMessage::Fetch { invitation, fetch_id, after, since }, net);
+        let stated = net.cx.stated_capabilities();
+        self.send_message(proxy, origin, &StreamMessage::Fetch { invitation, fetch_id, after, since, stated }, net);
     }
 
     /// Handles the timeout of a fetch, which is postponed while its response progresses.
@@ -330,10 +399,13 @@ impl Streams {
         }
         let at = Position::from(id);
         if at > cursor.offset {
-            cursor.offset = at;
+            let has_left_run = cursor.move_to(at);
             cursor.bytes += event.len();
             let much = cursor.bytes >= ACK_THRESHOLD_BYTES;
             let is_late = at.incarnation < cursor.invitation.incarnation;
+            if has_left_run {
+                self.store_trail(origin, &mut net.cx);
+            }
             self.deliver_fetched(id, stream, event, None, local, net);
             if is_late {
                 // The restarted source did not have this event for its response, so it must validate the new position.
@@ -373,15 +445,22 @@ impl Streams {
         let before = cursor.offset;
         let is_next = part.follows(before);
         if is_next {
-            cursor.offset = part.at;
+            let has_left_run = cursor.move_to(part.at);
+            let is_known_loss =
+                part.lost.zip(cursor.last_gap).is_some_and(|(lost, gap)| before < part.at && lost.repeats(gap));
             cursor.retry = Backoff::INITIAL;
             let downtime = if cursor.downtime.0 == part.fetch_id { cursor.downtime.1 } else { Duration::ZERO };
             let (latest, age) = (net.cx.latest_publish_time(part.age), Age { running: part.age, downtime });
             if part.status == FetchStatus::Gap {
-                self.report_gap(origin, [before, part.at], latest, local, &mut net.cx);
+                if !is_known_loss {
+                    self.report_gap(origin, [before, part.at], part.lost, latest, local, &mut net.cx);
+                }
                 if stream == Stream::Durable {
                     self.resume_live_replays(source, before, net);
                 }
+            }
+            if has_left_run {
+                self.store_trail(origin, &mut net.cx);
             }
             if !part.event.is_empty() {
                 self.deliver_fetched(event_id(source, part.at), stream, part.event, Some(age), local, net);
@@ -527,11 +606,15 @@ impl Streams {
         &mut self,
         (origin, stream): Origin,
         between: [Position; 2],
+        lost: Option<LostRange>,
         latest: Time,
         local: &Recipients,
         cx: &mut Context,
     ) {
-        let gap = gap_between(origin, between[0], between[1]);
+        let gap = gap_of(origin, between, lost);
+        if let Some(cursor) = self.cursors.get_mut(&(origin, stream)) {
+            cursor.last_gap = Some(gap);
+        }
         cx.counters.gaps += 1;
         let concerned = local.clients.subscribed_by(latest);
         cx.out.extend(concerned.into_iter().map(|client| Output::Gap { client, gap }));

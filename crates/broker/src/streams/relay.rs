@@ -10,9 +10,10 @@
 use super::feed::{ACK_BATCH, ACK_BATCH_BYTES};
 use super::replay::{Key, Target};
 use super::upstream::core_of;
-use super::{Streams, event_id, gap_between};
+use super::{Streams, event_id, gap_of};
+use crate::capabilities::Capability;
 use crate::envelope::reserved::FIRST_RELAY_NUMBER;
-use crate::envelope::{Age, FeedRequest, Request, Signal, Stream, StreamMessage, has_reserved_constraint};
+use crate::envelope::{Age, FeedRequest, LostRange, Request, Signal, Stream, StreamMessage, has_reserved_constraint};
 use crate::interest::Network;
 use crate::{BrokerId, ClientId, EventId, Gap, Output, Position, Time};
 use bytes::Bytes;
@@ -83,7 +84,7 @@ pub(super) enum Relayed {
     /// See [`StreamMessage::FeedEvent`].
     FeedEvent { id: EventId, age: Duration, event: Bytes },
     /// See [`StreamMessage::FeedGap`].
-    FeedGap { after: Position, until: EventId, age: Duration },
+    FeedGap { after: Position, until: EventId, age: Duration, lost: Option<LostRange> },
     /// See [`StreamMessage::RelayStatus`].
     Status { is_caught_up: bool },
 }
@@ -111,7 +112,7 @@ fn request_timeout(net: &Network) -> Duration {
 
 /// Sends the request for a relay, unless the parent is too old for it and would log it as unreadable.
 fn send_request(request: FeedRequest, net: &mut Network) {
-    if net.interest.has_extended_parent() {
+    if net.parent_supports(Capability::ReplayRelay) {
         net.interest.send_stream_message_up(StreamMessage::Relay(request).to_bytes(Stream::Durable, None), &mut net.cx);
     }
 }
@@ -210,11 +211,15 @@ impl Streams {
                 let gap = relay.unreachable(until.origin);
                 net.cx.out.push(Output::Gap { client: key.0, gap });
             }
-            Relayed::FeedGap { after, until, age } => {
+            Relayed::FeedGap { after, until, age, lost } => {
                 relay.offset.insert(until.origin, until.into());
                 self.storage.note_age_of_loss(key.0, until, age, &net.cx);
+                let gap = gap_of(until.origin, [after, until.into()], lost);
+                if lost.is_some() {
+                    self.storage.note_loss_of_source(key.0, gap);
+                }
                 net.cx.counters.gaps += 1;
-                net.cx.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
+                net.cx.out.push(Output::Gap { client: key.0, gap });
             }
             Relayed::Status { is_caught_up } => {
                 relay.is_done |= is_caught_up;
@@ -261,7 +266,7 @@ impl Streams {
         let Some(replay) = self.replays.replays.get(key) else { return };
         let Some(relay) = &replay.relay else { return };
         let silence = net.cx.now.since(relay.active_at);
-        let is_unanswered = silence >= request_timeout(net) || !net.interest.has_extended_parent();
+        let is_unanswered = silence >= request_timeout(net) || !net.parent_supports(Capability::ReplayRelay);
         match relay.state {
             State::Unavailable => {}
             // A full window holds the relay up. The client's next acknowledgement resumes the checks.

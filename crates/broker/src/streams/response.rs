@@ -11,10 +11,11 @@ use super::signals::{MAX_RESPONSE_SIZE, size_of_event};
 use super::source::{ReaderState, Retained};
 use super::upstream::is_unwanted;
 use super::{FOREVER, Streams};
+use crate::capabilities::Capability;
 use crate::common::PeerFilter;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, is_expired};
 use crate::context::Timer;
-use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Request, Signal, Stream, StreamMessage};
+use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::durable::{Entry, LogRecord, ReadPurpose, ReadResult};
 use crate::{After, BrokerId, Position, Time};
@@ -177,6 +178,15 @@ impl Streams {
         }
     }
 
+    /// Moves a response to a later position. A reader gets the end of each run, because its trail has to name them all.
+    pub(super) fn advance_response(&mut self, response: &mut Response, at: Position, net: &mut Network) {
+        let ends_run = at.incarnation != response.at.incarnation && response.origin.1 == Stream::Durable;
+        if ends_run && net.supports(response.to, Capability::Lineage) {
+            self.send_progress(response, net);
+        }
+        response.at = at;
+    }
+
     /// Finds the start of a response, by position or, if it has none, by reaching back `since`. Events that are no
     /// longer in memory are read from the log, or reported as a gap if the stream has no log.
     pub(super) fn begin_response(&mut self, mut response: Response, since: Duration, net: &mut Network) {
@@ -231,9 +241,22 @@ impl Streams {
 
     /// Reports that the events up to a position are lost.
     pub(super) fn respond_with_gap(&mut self, response: &mut Response, at: Position, age: Age, net: &mut Network) {
+        self.respond_with_loss(response, at, None, age, net);
+    }
+
+    /// Moves the reader to a position and reports a loss. A reader that cannot read the range gets a gap up to there.
+    pub(super) fn respond_with_loss(
+        &mut self,
+        response: &mut Response,
+        at: Position,
+        lost: Option<LostRange>,
+        age: Age,
+        net: &mut Network,
+    ) {
         self.announce_downtime(response, age.downtime, net);
         let gap = FetchResponse::empty(response.fetch_id, response.previous, at, FetchStatus::Gap);
-        self.send_response_message(response, FetchResponse { age: age.running, ..gap }, net);
+        let lost = lost.filter(|_| net.supports(response.to, Capability::Lineage));
+        self.send_response_message(response, FetchResponse { age: age.running, lost, ..gap }, net);
         (response.previous, response.at) = (at, at);
     }
 
@@ -254,8 +277,8 @@ impl Streams {
         age: Age,
         net: &mut Network,
     ) {
+        self.advance_response(response, at, net);
         let (fetch_id, previous) = (response.fetch_id, response.previous);
-        response.at = at;
         let is_wanted = match &response.filter {
             Some(_) if response.skips_unwanted && is_unwanted(event, net) => false,
             Some(filter) => filter.may_match(event) && net.interest.bounds().may_get(response.to, event),
@@ -267,8 +290,15 @@ impl Streams {
             let event = event.as_bytes().clone();
             response.size += size_of_event(event.len());
             response.previous = at;
-            let part =
-                FetchResponse { fetch_id, previous, at, age: age.running, status: FetchStatus::Continues, event };
+            let part = FetchResponse {
+                fetch_id,
+                previous,
+                at,
+                age: age.running,
+                status: FetchStatus::Continues,
+                event,
+                lost: None,
+            };
             self.send_response_message(response, part, net);
         }
     }
@@ -296,7 +326,8 @@ impl Streams {
         }
         let is_all = next >= last;
         if is_all {
-            response.at = response.at.max(visible_head);
+            let at = response.at.max(visible_head);
+            self.advance_response(&mut response, at, net);
         }
         self.pause_or_end(response, if is_all { FetchStatus::CaughtUp } else { FetchStatus::HasMore }, net);
     }
@@ -434,7 +465,9 @@ impl Streams {
             if responds_to_proxy(&response, net) && response.size > 0 {
                 return self.end_response(&response, FetchStatus::HasMore, net);
             }
-            self.respond_with_gap(&mut response, until, age, net);
+            let is_damage = !self.storage.may_have_evicted(until);
+            let lost = is_damage.then_some(LostRange { after: response.previous, until });
+            self.respond_with_loss(&mut response, until, lost, age, net);
         }
         // Entries without an event never move the position past the last event. A leaf hides the events that it has not
         // sent upstream yet.
@@ -446,7 +479,10 @@ impl Streams {
             }
             match event {
                 Some((event, age)) => self.respond_with_event(&mut response, *at, event, *age, net),
-                None => response.at = response.at.max((*at).min(head)),
+                None => {
+                    let at = response.at.max((*at).min(head));
+                    self.advance_response(&mut response, at, net);
+                }
             }
         }
         let is_all = page.is_end && page.items.is_empty();

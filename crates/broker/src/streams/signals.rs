@@ -109,9 +109,19 @@ impl Streams {
             Signal::Audited(id) if is_leaf => self.on_audited(stream, id, &net.cx),
             Signal::Standby(question) if is_leaf => self.on_standby_question(question, net),
             Signal::Standby(question) if is_from_leaf => self.on_standby(from, question, net),
-            Signal::Hold(_) | Signal::Standby(_) | Signal::Audit(_) | Signal::Missed(_) | Signal::Audited(_) => {
-                net.cx.counters.strays += 1
+            Signal::Capabilities { capabilities, .. } if is_leaf => {
+                self.on_statement_from_core(from, capabilities, net)
             }
+            Signal::Witness(witness) if !is_from_leaf => self.on_witness(from, requested, witness, local, net),
+            Signal::Verdict(verdict) if is_from_leaf => self.send_verdict(verdict.reader, theirs, verdict, net),
+            Signal::Verdict(verdict) => self.on_verdict(from, theirs, verdict, local, net),
+            Signal::Hold(_)
+            | Signal::Standby(_)
+            | Signal::Audit(_)
+            | Signal::Missed(_)
+            | Signal::Audited(_)
+            | Signal::Capabilities { .. }
+            | Signal::Witness(_) => net.cx.counters.strays += 1,
         }
     }
 

@@ -175,6 +175,11 @@ impl Source {
         }
     }
 
+    /// Whether there are readers, and each has fetched. Such a reader reports the end of the stream by itself.
+    pub(super) fn is_known_to_all_readers(&self) -> bool {
+        !self.readers.is_empty() && self.readers.values().all(|reader| reader.state != ReaderState::Invited)
+    }
+
     pub(super) fn head(&self) -> Position {
         self.events.back().map(|kept| kept.at).or(self.evicted.map(|(at, _)| at)).unwrap_or_default()
     }
@@ -357,6 +362,9 @@ impl Streams {
         let own = net.cx.own_stream(stream);
         let beginning = net.cx.own_position(0);
         self.sources[own].evicted = Some((beginning, net.cx.uptime()));
+        if stream == Stream::Reliable {
+            self.unconfirmed.start = beginning;
+        }
         self.invite_all(own, net);
     }
 
@@ -431,7 +439,12 @@ impl Streams {
         let source = &mut self.sources[origin];
         let incarnation = source.leaf_incarnation.unwrap_or(net.cx.identity.incarnation);
         if !source.readers.contains_key(&broker) {
-            source.invited += 1;
+            // A lost run with the same incarnation must not have sent the same invitation.
+            source.invited = 1 + if source.leaf_incarnation.is_some() {
+                source.invited
+            } else {
+                source.invited.max(net.cx.ids.base)
+            };
             source.readers.insert(
                 broker,
                 Reader { invitation: Position { incarnation, number: source.invited }, ..Reader::default() },
@@ -501,7 +514,9 @@ impl Streams {
         let (fetch_id, at) = (reader.fetch_id, reader.sent);
         let part = |status| StreamMessage::FetchResponse(FetchResponse::empty(fetch_id, at, at, status));
         let message = match reader.state {
-            ReaderState::Invited => StreamMessage::Invite { invitation: reader.invitation },
+            ReaderState::Invited => {
+                StreamMessage::Invite { invitation: reader.invitation, stated: net.cx.stated_capabilities() }
+            }
             ReaderState::Behind => part(FetchStatus::HasMore),
             ReaderState::Live => part(FetchStatus::Continues),
         };

@@ -6,6 +6,7 @@
 
 use super::Streams;
 use super::upstream::core_of;
+use crate::capabilities::Capability;
 use crate::envelope::{Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::{BrokerId, Time};
@@ -43,7 +44,7 @@ impl Streams {
     /// Tells the core broker at the end of a new path that this leaf may have durable events.
     pub(super) fn announce_standby(&mut self, net: &mut Network) {
         let is_offered = self.upstreams[Stream::Durable as usize].is_offered();
-        if self.storage.has_log() && !is_offered && net.interest.has_extended_parent() {
+        if self.storage.has_log() && !is_offered && net.parent_supports(Capability::Signals) {
             self.send_standby(core_of(net), UNASKED, net);
         }
     }

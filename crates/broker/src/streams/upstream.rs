@@ -8,6 +8,7 @@
 use super::pacing::Destination;
 use super::source::Retained;
 use super::{Response, Streams};
+use crate::capabilities::Capability;
 use crate::common::is_expired;
 use crate::context::Timer;
 use crate::envelope::reserved::{PARENT, PARTIAL_STREAM_BIT};
@@ -91,6 +92,7 @@ impl Streams {
         self.storage.cancel_responses(|response| response.to != net.cx.identity.id);
         // Lower leaves learn of the new path too, and repeat their requests.
         self.held_feed_requests.clear();
+        self.state_capabilities(net);
         self.send_streams_upstream(net);
         self.announce_standby(net);
         self.restart_feed(net);
@@ -102,6 +104,7 @@ impl Streams {
     pub(crate) fn on_stopping(&mut self, net: &mut Network) {
         self.upstreams[Stream::Reliable as usize].held_until = None;
         self.flush_reliable(net);
+        self.confirm_reliable_stream(net);
         let source = &self.sources[net.cx.own_stream(Stream::Reliable)];
         let unsent = source.events.len() - source.first_unsent();
         if net.interest.uplink.is_some() && unsent > 0 {
@@ -145,7 +148,13 @@ impl Streams {
     pub(super) fn send_stream_upstream(&mut self, stream: Stream, net: &mut Network) -> usize {
         self.move_past_log_gaps(&net.cx);
         let own = net.cx.own_stream(stream);
-        if self.sources[own].evicted.is_none() || !(net.interest.has_old_parent() || is_interest_known(net)) {
+        // A leaf without publishers gets no lease, but its reliable stream may have a gap to report.
+        let scope = net.interest.scope();
+        let needs_no_lease =
+            stream == Stream::Reliable && scope.is_nobody() && !scope.is_pending() && net.interest.has_path_to_core();
+        if self.sources[own].evicted.is_none()
+            || !(net.interest.has_old_parent() || is_interest_known(net) || needs_no_lease)
+        {
             return 0;
         }
         if !self.upstreams[stream as usize].is_offered() {
@@ -170,11 +179,11 @@ impl Streams {
         let upstream = &mut self.upstreams[stream as usize];
         (upstream.offered, upstream.pushed) = (Some(head), (head, net.cx.now));
         let is_parent = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent() == Some(core));
-        if is_first && net.interest.has_path_to_core() && (!is_parent || net.interest.has_extended_parent()) {
+        if is_first && net.interest.has_path_to_core() && (!is_parent || net.parent_supports(Capability::Signals)) {
             self.pacer.assume(core, net.cx.now + ECHO_TIMEOUT + 3 * net.uplink_round_trip());
         }
         self.leaf_proxy.offers += 1;
-        let number = self.leaf_proxy.offers << 32;
+        let number = (self.leaf_proxy.offers << 32) + net.cx.ids.base;
         let invitation = net.cx.own_position(number | if is_partial(stream, net) { PARTIAL_STREAM_BIT } else { 0 });
         net.interest
             .send_stream_message_up(StreamMessage::Offer { invitation, head }.to_bytes(stream, None), &mut net.cx);
@@ -229,7 +238,7 @@ impl Streams {
     fn send_pushed(&mut self, stream: Stream, id: EventId, message: &StreamMessage, net: &mut Network) {
         let core = core_of(net);
         self.measure_base((core, stream), net);
-        let body = message.encode(stream, None, self.pacer.is_paced(core) && net.interest.has_extended_parent());
+        let body = message.encode(stream, None, self.pacer.is_paced(core) && net.parent_supports(Capability::Signals));
         let bytes = body.len();
         net.interest.send_stream_frame_up(id, body, &mut net.cx);
         self.count_sent((core, stream), bytes, net);

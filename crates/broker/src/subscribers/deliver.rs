@@ -1,6 +1,7 @@
 //! Delivers an event at its destination, to the matching clients and leaves.
 
 use super::Clients;
+use crate::capabilities::Capability;
 use crate::envelope::{Stream, encode_copy_for_leaf};
 use crate::interest::Network;
 use crate::routing::SentCopies;
@@ -61,7 +62,7 @@ impl Clients {
             reached.leaves.add(leaf.0);
             // A stream can lag far behind its source's other events, so a leaf must be able to tell them apart.
             let is_understood = |stream: &Stream| match stream {
-                Stream::Reliable => net.interest.leaves.is_extended(link),
+                Stream::Reliable => net.interest.leaves.capabilities(link).supports(Capability::Signals),
                 Stream::Durable => net.interest.leaves.control_capable_leaf(link).is_some(),
             };
             let event = match stream.filter(is_understood) {

@@ -23,7 +23,7 @@ use crate::storage::LogRequest;
 use crate::storage::file_writer::FileWriter;
 use enroute_broker::{
     Broker, BrokerId, ClientId, CloseReason, ConfigExt, Input, InputExt, Interested, LeafMessage, LinkId, LinkState,
-    Message, Output, Recovered, Time, WatchId,
+    Message, Output, Recovered, RunConfig, Time, WatchId,
 };
 use enroute_filter::Filter;
 use enroute_session::NodeStatus;
@@ -109,6 +109,7 @@ impl EventLoop {
         context: Shared,
         mut broker: Broker,
         started: Instant,
+        run: RunConfig,
         file_writer: Option<FileWriter>,
         log: Option<(UnboundedSender<LogRequest>, Recovered)>,
     ) -> EventLoop {
@@ -120,6 +121,7 @@ impl EventLoop {
         config.retained.max_messages = context.settings.max_retained_messages;
         config.retained.max_bytes = context.settings.max_retained_size;
         config.retained.is_kept_from_start = context.settings.expects_mqtt;
+        config.run = Some(run);
         broker.configure(config);
         let mut event_loop = EventLoop {
             signer: Signer::new(context.clone()),

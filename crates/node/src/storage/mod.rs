@@ -122,6 +122,11 @@ impl Storage {
         self.incarnation
     }
 
+    /// Whether a restore or a repair has taken the end of the log.
+    pub(crate) fn has_lost_tail(&self) -> bool {
+        self.gaps.iter().any(|gap| gap.until.is_none())
+    }
+
     /// Starts the log's thread, which closes the log when the returned sender is dropped.
     ///
     /// Call this before the core's task starts, so that the core learns of gaps before it serves anyone.

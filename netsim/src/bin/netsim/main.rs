@@ -6,7 +6,8 @@ use arguments::{Arguments, Command};
 use clap::Parser;
 use enroute_netsim::import::Import;
 use enroute_netsim::{
-    Comparison, Difference, Explore, Explored, Failures, Report, Run, Scenario, ScenarioError, Sweep, Swept, WideArea,
+    Comparison, Difference, Explore, Explored, Extended, Failures, Report, Run, Scenario, ScenarioError, Sweep, Swept,
+    WideArea,
 };
 use serde::Serialize;
 use std::ffi::OsString;
@@ -42,7 +43,7 @@ fn main() -> ExitCode {
             Err(failure) => Err(failure),
         },
         Command::Run { file, seed, json, trace, html, csv } => {
-            run(file, seed, trace, html, csv).map(|it| print(&it, json, it.is_good()))
+            run(file, seed, trace, html, csv).map(|it| print(&it, json, it.report.is_good()))
         }
         Command::Import { file, delay_us, places, unit } => {
             import(&file, &Import { delay_us, places, unit }).map(|()| true)
@@ -65,7 +66,7 @@ fn main() -> ExitCode {
         }
         Command::Explore { seeds, first_seed, brokers, failures, shrink_runs, out, json } => {
             explore(&Explore { seeds, first_seed, brokers, failures, shrink_runs }, &out)
-                .map(|it| print(&it, json, it.is_good()))
+                .map(|it| print(&it, json, it.report.is_good()))
         }
     };
     match done {
@@ -160,13 +161,14 @@ fn write(path: PathBuf, write: impl FnOnce(&Path) -> std::io::Result<()>) -> Res
     write(&path).map_err(|error| Failure::Write { path, error })
 }
 
-fn explore(explore: &Explore, out: &Path) -> Result<Explored, Failure> {
+fn explore(explore: &Explore, out: &Path) -> Result<Extended<Explored>, Failure> {
     // Fail before the exploration rather than after it.
     std::fs::create_dir_all(out).map_err(|error| Failure::Write { path: out.to_owned(), error })?;
-    let explored = explore.run(|done, failed| show_progress(format_args!("{done} schedules, {failed} failed")));
+    let explored =
+        explore.run_extended(|done, failed| show_progress(format_args!("{done} schedules, {failed} failed")));
     show_progress("");
     let explored = explored.map_err(Failure::Explore)?;
-    for failed in &explored.failures {
+    for failed in &explored.report.failures {
         let path = out.join(format!("explore-{}.toml", failed.seed));
         let text = format!("# {}\n{}", failed.shrunk_complaint.replace('\n', " "), failed.shrunk.to_toml());
         std::fs::write(&path, text).map_err(|error| Failure::Write { path: path.clone(), error })?;
@@ -181,7 +183,7 @@ fn run(
     trace: Option<PathBuf>,
     html: Option<PathBuf>,
     csv: Option<PathBuf>,
-) -> Result<Report, Failure> {
+) -> Result<Extended<Report>, Failure> {
     let wrong = |error| Failure::Scenario { path: file.clone(), error };
     let scenario = Scenario::read(&file).map_err(wrong)?;
     let seed = seed.unwrap_or(scenario.seed);
@@ -193,14 +195,14 @@ fn run(
     run.world_mut().set_progress(Box::new(|time, publications| {
         show_progress(format_args!("{:.1} s of virtual time, {publications} publications", time.0 as f64 / 1e6));
     }));
-    let report = run.run();
+    let report = run.run_extended();
     show_progress("");
     let report = report.map_err(wrong)?;
     if let Some(path) = html {
-        write(path, |path| std::fs::write(path, enroute_netsim::html::page(&report)))?;
+        write(path, |path| std::fs::write(path, enroute_netsim::html::page(&report.report)))?;
     }
     if let Some(folder) = csv {
-        write(folder, |folder| enroute_netsim::export::write(&report, folder))?;
+        write(folder, |folder| enroute_netsim::export::write(&report.report, folder))?;
     }
     Ok(report)
 }

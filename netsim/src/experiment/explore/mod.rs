@@ -14,7 +14,7 @@ pub use schedule::schedule;
 pub use slow_links::slow_link_schedule;
 
 use super::in_parallel_while;
-use crate::{Report, Run, Scenario, ScenarioError, Verdict};
+use crate::{Extended, Report, Run, Scenario, ScenarioError, Verdict};
 use serde::Serialize;
 use std::any::Any;
 use std::cell::Cell;
@@ -99,6 +99,7 @@ pub struct Failed {
 struct Outcome {
     publications: u64,
     total: Verdict,
+    undetectable: u64,
     virtual_time_us: u64,
     /// The schedule that failed, and its first violation.
     failure: Option<(Scenario, String)>,
@@ -111,12 +112,22 @@ impl Explore {
     /// # Errors
     /// If the number of brokers is invalid.
     pub fn run(&self, progress: impl Fn(u64, usize) + Sync) -> Result<Explored, ScenarioError> {
+        self.run_extended(progress).map(|extended| extended.report)
+    }
+
+    /// Like [`Explore::run`], with the figures that [`Explored`] has no field for.
+    ///
+    /// # Errors
+    /// As [`Explore::run`].
+    pub fn run_extended(&self, progress: impl Fn(u64, usize) + Sync) -> Result<Extended<Explored>, ScenarioError> {
         schedule(self.first_seed, self.brokers)?;
         silence_reported_panics();
         let outcomes = self.outcomes(progress);
         let mut explored = Explored { brokers: self.brokers, first_seed: self.first_seed, ..Explored::default() };
+        let mut undetectable = 0;
         for outcome in outcomes {
             explored.take(&outcome);
+            undetectable += outcome.undetectable;
             if let Some((scenario, complaint)) = outcome.failure {
                 explored.failures.push(self.shrink_failure(scenario, complaint));
             }
@@ -124,7 +135,7 @@ impl Explore {
                 break;
             }
         }
-        Ok(explored)
+        Ok(Extended { report: explored, undetectable })
     }
 
     /// Runs the seeds, and returns their outcomes in order.
@@ -165,12 +176,12 @@ impl Explored {
 }
 
 /// Runs a scenario, and converts a panic to a violation.
-fn run(scenario: &Scenario) -> Result<Report, String> {
+fn run(scenario: &Scenario) -> Result<Extended<Report>, String> {
     let run = || {
         let mut run = Run::new(scenario.clone(), scenario.seed)?;
         let brokers = run.world_mut().broker_count() as u64;
         run.world_mut().set_max_events(MAX_EVENTS_PER_BROKER * brokers);
-        run.run()
+        run.run_extended()
     };
     IS_PANIC_REPORTED.set(true);
     let result = catch_unwind(AssertUnwindSafe(run));
@@ -188,7 +199,7 @@ fn words(panic: &(dyn Any + Send)) -> String {
 }
 
 fn complaints(scenario: &Scenario) -> Vec<String> {
-    run(scenario).map_or_else(|complaint| vec![complaint], |report| report.complaints)
+    run(scenario).map_or_else(|complaint| vec![complaint], |extended| extended.report.complaints)
 }
 
 fn explore(seed: u64, brokers: usize) -> Outcome {
@@ -201,7 +212,8 @@ fn explore(seed: u64, brokers: usize) -> Outcome {
             }
             Err(error) => (Scenario { seed, ..Scenario::default() }, Err(error.to_string())),
         };
-        let complaint = report.map_or_else(Some, |report| {
+        let complaint = report.map_or_else(Some, |Extended { report, undetectable }| {
+            outcome.undetectable += undetectable;
             outcome.publications += report.publications as u64;
             outcome.total.add(&report.total);
             outcome.virtual_time_us += report.virtual_time_us;

@@ -12,7 +12,7 @@
 pub(crate) mod seek;
 
 use crate::oracle::history::History;
-use crate::oracle::loss::{Cause, Log};
+use crate::oracle::loss::{Cause, Excuse, Log};
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::oracle::shared::SharedDeliveries;
 use enroute_broker::{EventId, Gap, Position, Time};
@@ -192,12 +192,19 @@ impl DurableOracle {
     }
 
     /// Notes that a broker has lost everything that it stored from a moment on. `stored` is the new end of its log.
-    pub(crate) fn roll_back(&mut self, host: usize, moment: u64, stored: Position) {
+    /// Returns the number of events that were owed to the subscriptions whose definitions are lost.
+    pub(crate) fn roll_back(&mut self, host: usize, moment: u64, stored: Position, reliable: &ReliableOracle) -> u64 {
         let survives = |it: &Subscription| it.answered.is_some_and(|answered| answered.max(it.moved) < moment);
-        self.subscriptions.retain(|(home, _), it| *home != host || survives(it));
+        let lost = self.subscriptions.extract_if(.., |(home, _), it| *home == host && !survives(it));
+        let owed = |it: Subscription| {
+            let is_open = |number: &usize| !it.has_done(*number) && !it.judged.contains(number);
+            reliable.acknowledged().filter(|(number, event)| it.is_owed(event) && is_open(number)).count() as u64
+        };
+        let undetectable = lost.map(|(_, it)| owed(it)).sum();
         for (_, subscription) in self.subscriptions.iter_mut().filter(|((home, _), _)| *home == host) {
             subscription.roll_back(moment, stored);
         }
+        undetectable
     }
 
     /// Registers a subscription that a restored broker has, unless it is known.
@@ -386,7 +393,11 @@ impl DurableOracle {
                 complain("precedes the target of a seek but was delivered");
             }
             let last = consumer.last_of.insert(promised.order(), number);
-            if last.is_some_and(|last| last > number) && is_guaranteed && subscription.shared.is_none() {
+            if last.is_some_and(|last| last > number)
+                && is_guaranteed
+                && !promised.is_revived
+                && subscription.shared.is_none()
+            {
                 complain("was delivered out of its publisher's order");
             }
         }
@@ -422,11 +433,14 @@ impl DurableOracle {
                 if subscription.has_done(number) {
                     continue;
                 }
+                let excuse = subscription.excuse(promised, *host, logs, reliable);
+                let is_new = u64::from(excuse.is_some() && subscription.judged.insert(number));
                 let verdict = history.verdict_mut(client);
-                if subscription.is_excused(promised, *host, logs, reliable) {
-                    let is_new = subscription.judged.insert(number);
-                    verdict.expected += u64::from(is_new);
-                    verdict.lost_and_told += u64::from(is_new);
+                if excuse == Some(Excuse::Undetectable) {
+                    history.undetectable += is_new;
+                } else if excuse.is_some() {
+                    verdict.expected += is_new;
+                    verdict.lost_and_told += is_new;
                 } else {
                     verdict.missed += 1;
                     history.complain(format!(
@@ -532,24 +546,30 @@ impl Subscription {
         self.backfill.as_ref().is_some_and(|backfill| backfill.sources.contains(&event.host))
     }
 
-    /// Whether the loss of an event by its source or by the subscription's own broker is reported, or undetectable.
-    fn is_excused(&self, event: &ReliableEvent, home: usize, logs: &[Log<'_>], reliable: &ReliableOracle) -> bool {
+    /// The excuse for the loss of an event by its source or by the subscription's own broker.
+    fn excuse(
+        &self,
+        event: &ReliableEvent,
+        home: usize,
+        logs: &[Log<'_>],
+        reliable: &ReliableOracle,
+    ) -> Option<Excuse> {
         let source = &logs[event.host];
         // A backfill starts with the oldest event that is retained, and does not wait for an unreachable source.
         let is_backfilled = self.backfill.as_ref().is_some_and(|backfill| event.is_older(backfill.moment));
-        if is_backfilled && (source.lost(event).is_some() || self.gaps.iter().any(|gap| event.is_in(gap))) {
-            return true;
+        if is_backfilled && (source.has_retired(event) || self.gaps.iter().any(|gap| event.is_in(gap))) {
+            return Some(Excuse::Reported);
         }
         // A seek to an event needs a backfill too, unless the broker's log has all events since then.
         let is_sought = self.first_event.is_some() && event.is_older(self.moved);
         if is_sought && self.gaps.iter().any(|gap| gap.is_unreachable() && event.is_in(gap)) {
-            return true;
+            return Some(Excuse::Reported);
         }
         if event.host == home {
-            return source.lost(event) != Some(Cause::Released)
-                && source.excuse(event, &self.gaps, reliable, |_| false).is_some();
+            let excuse = source.excuse(event, &self.gaps, reliable, |_| false);
+            return excuse.filter(|_| source.lost(event) != Some(Cause::Released));
         }
-        source.excuse(event, &self.gaps, reliable, |number| self.delivered.contains_key(&number)).is_some()
-            || logs[home].reports(event, source.lost(event).is_some(), &self.gaps)
+        let at_home = logs[home].reports(event, source.lost(event).is_some(), &self.gaps).then_some(Excuse::Reported);
+        at_home.or_else(|| source.excuse(event, &self.gaps, reliable, |number| self.delivered.contains_key(&number)))
     }
 }

@@ -68,17 +68,20 @@ impl World {
         // A node whose clock is behind takes a random step, and a replica takes the next number.
         let step = if broker.is_replicated { 1 } else { 2 + start_nonce % 999 };
         broker.incarnation = if milliseconds > known { milliseconds } else { known + step };
-        while !broker.used_incarnations.insert(broker.incarnation) {
-            broker.incarnation += 1;
-        }
+        broker.run.random = broker.disk.draw_run();
+        broker.run.is_clock_behind = milliseconds < broker.incarnation;
+        broker.run.is_restored = broker.disk.log.has_unreported_tail();
         broker.superseded.extend(broker.regressed.take());
-        if broker.used_incarnations.last() != Some(&broker.incarnation) {
+        if broker.used_incarnations.last() >= Some(&broker.incarnation) {
             broker.has_regressed = true;
             broker.regressed = Some(broker.incarnation);
-            // The gap of a lost tail ends at this start, so it does not cover the higher incarnations.
+            // A broker that cannot see that its clock is behind ends the gap of a lost tail at this start.
             let start = Position { incarnation: broker.incarnation, number: 0 };
-            broker.disk.losses.reassign_after(start, Cause::PlainRestore(self.oracle.history.moment()));
+            if broker.run.is_restored && !broker.run.is_clock_behind {
+                broker.disk.losses.reassign_after(start, Cause::AboveGap(start));
+            }
         }
+        broker.used_incarnations.insert(broker.incarnation);
         broker.start_nonce = start_nonce;
         let identity = Identity {
             id: broker.id,
@@ -94,7 +97,7 @@ impl World {
             Some(shared) => Broker::with_filters(identity, config, self.now, Box::new(shared.place())),
             None => Broker::new(identity, config, self.now),
         };
-        core.configure(broker.disk.retention.config());
+        core.configure(broker.disk.retention.config(broker.run));
         core.set_latest_incarnation(milliseconds + MAX_CLOCK_SKEW_MS, self.now);
         broker.core = Some(core);
         self.recover(host);

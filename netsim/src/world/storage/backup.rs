@@ -2,7 +2,7 @@
 //!
 //! The module [`loss`](crate::oracle::loss) has the oracle's rule for them.
 
-use crate::oracle::loss::Cause;
+use crate::oracle::loss::{Cause, stores};
 use crate::oracle::replays::ClockJump;
 use crate::world::storage::segments::Segments;
 use crate::{Damage, World, read_filter};
@@ -48,6 +48,9 @@ impl World {
             let is_marked = !backup.is_plain && entry.at > stored;
             machine.disk.losses.add([entry.clone()], if is_marked { Cause::Detectable } else { unmarked });
         }
+        let had: BTreeSet<Position> = replaced.entries().map(|entry| entry.at).collect();
+        let returned: Vec<_> = machine.disk.log.entries().filter(|entry| !had.contains(&entry.at)).collect();
+        self.oracle.reliable.revive(host, |event| returned.iter().any(|entry| stores(&entry.bytes, event)));
         if backup.is_plain {
             machine.disk.losses.reassign_after(stored, unmarked);
         }
@@ -101,8 +104,10 @@ impl World {
 
     /// Tells the oracle that a broker has lost everything that it stored from a moment on.
     fn roll_back(&mut self, host: usize, moment: u64) {
-        self.hosts[host].is_rolled_back = true;
-        self.oracle.durable.roll_back(host, moment, self.hosts[host].disk.log.stored());
+        (self.hosts[host].is_rolled_back, self.hosts[host].disk.has_had_fault) = (true, true);
+        self.oracle.replays.roll_back(host);
+        let stored = self.hosts[host].disk.log.stored();
+        self.oracle.history.undetectable += self.oracle.durable.roll_back(host, moment, stored, &self.oracle.reliable);
         for client in self.clients.iter_mut().filter(|client| client.host == host) {
             client.producer.roll_back();
         }

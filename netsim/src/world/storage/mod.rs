@@ -14,7 +14,9 @@ use crate::world::storage::retention::Retention;
 use crate::world::storage::segments::Segments;
 use crate::{Random, World, seeded};
 use bytes::Bytes;
-use enroute_broker::{After, Input, InputExt, LogEntry, Position, ReadFilter, Recovered, SummaryBuilder, Time};
+use enroute_broker::{
+    After, Input, InputExt, LOG_FORMAT, LogEntry, Position, ReadFilter, Recovered, SummaryBuilder, Time,
+};
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -70,6 +72,10 @@ pub(crate) struct Disk {
     full_until: Time,
     /// Whether the disk refuses writes until the broker restarts.
     has_failed: bool,
+    /// Whether it has ever hung, failed or gone back.
+    pub(crate) has_had_fault: bool,
+    /// The source of the random ids of runs.
+    runs: Random,
 }
 
 impl Disk {
@@ -87,7 +93,13 @@ impl Disk {
             waiting: Vec::new(),
             full_until: Time(0),
             has_failed: false,
+            has_had_fault: false,
+            runs: seeded(seed, &format!("runs {host}")),
         }
+    }
+
+    pub(crate) fn draw_run(&mut self) -> u64 {
+        rand::Rng::next_u64(&mut self.runs)
     }
 
     /// The machine's wall clock, in microseconds since the start of the simulation.
@@ -130,7 +142,7 @@ impl Disk {
         let reads =
             begun.chain(&self.waiting).filter(|work| matches!(work, DiskRequest::Fetch { .. })).cloned().collect();
         self.crash();
-        (self.waiting, self.has_failed) = (reads, true);
+        (self.waiting, self.has_failed, self.has_had_fault) = (reads, true, true);
     }
 
     /// Starts the next batch, if there is one, and returns its duration.
@@ -210,6 +222,7 @@ impl World {
         let mut outputs = Vec::new();
         if let Some(core) = &mut machine.core {
             core.handle(Input::Recovered(recovered), self.now, &mut outputs);
+            core.handle_ext(InputExt::LogFormat(LOG_FORMAT), self.now, &mut outputs);
             for [after, until] in gaps {
                 core.handle_ext(InputExt::LogGap { after, until }, self.now, &mut outputs);
             }
@@ -226,6 +239,7 @@ impl World {
     pub fn fill_disk(&mut self, host: usize, span: Duration) {
         self.oracle.disturb();
         let disk = &mut self.hosts[host].disk;
+        disk.has_had_fault = true;
         disk.full_until = disk.full_until.max(self.now + span);
     }
 

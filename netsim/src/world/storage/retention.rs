@@ -4,7 +4,7 @@
 use crate::World;
 use crate::oracle::loss::Cause;
 use crate::world::SimEvent;
-use enroute_broker::{ConfigExt, InputExt, Position, RetentionPolicy};
+use enroute_broker::{ConfigExt, InputExt, Position, RetentionPolicy, RunConfig};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
@@ -25,9 +25,9 @@ impl Retention {
     }
 
     /// The broker's configuration for these settings.
-    pub(crate) fn config(&self) -> ConfigExt {
+    pub(crate) fn config(&self, run: RunConfig) -> ConfigExt {
         let mut config = ConfigExt::default();
-        config.retention = self.policy;
+        (config.retention, config.run) = (self.policy, Some(run));
         config
     }
 }
@@ -43,8 +43,9 @@ impl World {
             self.crash(host);
             return self.start(host);
         }
+        let run = self.hosts[host].run;
         if let Some(core) = &mut self.hosts[host].core {
-            core.configure(retention.config());
+            core.configure(retention.config(run));
         }
         self.watch_retention(host, Duration::ZERO);
     }
@@ -91,7 +92,7 @@ impl World {
 
     /// Deletes the segments that a broker has released.
     pub(crate) fn release(&mut self, host: usize, upto: Position) {
-        let cause = if self.refuses_when_full(host) { Cause::Released } else { Cause::Detectable };
+        let cause = if self.refuses_when_full(host) { Cause::Released } else { Cause::Evicted };
         let disk = &mut self.hosts[host].disk;
         disk.losses.add(disk.log.release(upto), cause);
         self.watch_retention(host, Duration::ZERO);

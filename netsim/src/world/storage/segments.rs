@@ -62,6 +62,33 @@ impl Segments {
         self.entries().next_back().map_or(Position::default(), |entry| entry.at)
     }
 
+    /// The last position that retention has deleted.
+    pub(crate) fn released_upto(&self) -> Option<Position> {
+        let deleted = self.segments.iter().rfind(|segment| segment.state == State::Deleted);
+        deleted.and_then(|segment| segment.entries.last()).map(|entry| entry.at)
+    }
+
+    /// Whether the first entry after a position, which this log may have lost, shows when that happened.
+    pub(crate) fn ascends_past(&self, at: Position) -> bool {
+        at < self.stored()
+    }
+
+    /// Whether this log has a run that began after one position and no later than another.
+    pub(crate) fn has_started_between(&self, after: Position, until: Position) -> bool {
+        self.entries()
+            .any(|entry| after.incarnation < entry.at.incarnation && entry.at.incarnation <= until.incarnation)
+    }
+
+    /// Whether this log has the run that began at a position.
+    pub(crate) fn has_started_at(&self, start: Position) -> bool {
+        self.entries().any(|entry| entry.at.incarnation == start.incarnation)
+    }
+
+    /// Whether the next start finds that the tail is lost.
+    pub(crate) fn has_unreported_tail(&self) -> bool {
+        self.gaps.iter().any(|(_, until)| until.is_none())
+    }
+
     /// The last checkpoint and the entries after it.
     pub(crate) fn recovery(&self) -> (Bytes, Vec<LogEntry>) {
         (self.newest().checkpoint.clone(), self.newest().entries.clone())

@@ -4,11 +4,12 @@
 //! the leaf, here or elsewhere, ends the earlier one.
 
 use super::{Leaf, Leaves};
+use crate::capabilities::Capabilities;
 use crate::context::Context;
 use crate::interest::Interests;
 use crate::interest::sync::receiver::{FilterSet, InterestReceiver};
 use crate::routing::{LinkCounts, Router, ScopeView, accepts_authenticated, implausible_incarnation};
-use crate::{Attach, BrokerId, CloseReason, Detach, LeafMessage, LinkId, MAX_PATH, Neighbour, Payload, is_reliable};
+use crate::{Attach, BrokerId, CloseReason, Detach, LeafMessage, LinkId, MAX_PATH, Neighbour, Payload};
 
 /// No `Detach` is sent to a core broker that has this many unacknowledged messages.
 const MAX_DETACHES: usize = 64;
@@ -30,8 +31,7 @@ impl Leaves {
                 id: neighbour.broker,
                 peer_id: neighbour.peer_id,
                 incarnation: neighbour.incarnation,
-                supports_control: is_reliable(neighbour.start_nonce),
-                is_extended: crate::is_extended(neighbour.start_nonce),
+                capabilities: Capabilities::of_start(neighbour.start_nonce),
                 epoch: None,
                 has_never_moved: false,
                 table: 0,

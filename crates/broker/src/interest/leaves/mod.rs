@@ -8,6 +8,7 @@ pub(crate) use inbound::LeafUpdate;
 pub(crate) use quench::DeferredAck;
 pub(super) use quench::{MAX_LEASE, honoured, requested_lease};
 
+use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
 use crate::interest::sync::receiver::{FilterSet, InterestReceiver};
 use crate::routing::{LinkCounts, ScopeView};
@@ -29,10 +30,7 @@ struct Leaf {
     id: BrokerId,
     peer_id: Arc<str>,
     incarnation: u64,
-    /// Whether its release supports control messages in event frames, such as replies and stream messages.
-    supports_control: bool,
-    /// Whether its release is 0.1.2 or later.
-    is_extended: bool,
+    capabilities: Capabilities,
     /// The number of its attachment, or `None` before it has attached.
     epoch: Option<u64>,
     /// Whether this is its first parent in its current incarnation.
@@ -156,12 +154,12 @@ impl Leaves {
 
     /// The leaf on a link, if it supports control messages.
     pub(crate) fn control_capable_leaf(&self, link: LinkId) -> Option<BrokerId> {
-        self.by_link.get(&link).filter(|leaf| leaf.supports_control).map(|leaf| leaf.id)
+        self.by_link.get(&link).filter(|leaf| leaf.capabilities.supports(Capability::ControlFrames)).map(|leaf| leaf.id)
     }
 
-    /// Whether the leaf on a link is of release 0.1.2 or later.
-    pub(crate) fn is_extended(&self, link: LinkId) -> bool {
-        self.by_link.get(&link).is_some_and(|leaf| leaf.is_extended)
+    /// The capabilities with which the leaf on a link has started.
+    pub(crate) fn capabilities(&self, link: LinkId) -> Capabilities {
+        self.by_link.get(&link).map_or(Capabilities::NONE, |leaf| leaf.capabilities)
     }
 
     /// Whether events are accepted on this link: its leaf is attached or has just moved.

@@ -4,11 +4,12 @@
 //! its path, the leaf waits briefly for a new one. It rejects a path that leads through itself.
 
 use super::Parent;
+use crate::capabilities::Capabilities;
 use crate::context::{Context, Timer};
 use crate::interest::Interests;
 use crate::interest::sync::sender::InterestSender;
 use crate::routing::LinkCounts;
-use crate::{Attach, BrokerId, CloseReason, LeafMessage, LinkId, MAX_PATH, Neighbour, is_reliable};
+use crate::{Attach, BrokerId, CloseReason, LeafMessage, LinkId, MAX_PATH, Neighbour};
 
 /// The result of a path message from the parent.
 #[derive(Debug, Default)]
@@ -36,11 +37,10 @@ impl Interests {
         let table = cx.config.leaf_table;
         uplink.epoch += 1;
         let attach = Attach { epoch: uplink.epoch, previous: uplink.previous.clone(), table };
-        let (id, peer_id, supports_control) = (neighbour.broker, neighbour.peer_id, is_reliable(neighbour.start_nonce));
+        let (id, peer_id, capabilities) =
+            (neighbour.broker, neighbour.peer_id, Capabilities::of_start(neighbour.start_nonce));
         let (path, counts) = (Vec::new(), LinkCounts::default());
-        let is_extended = crate::is_extended(neighbour.start_nonce);
-        uplink.parent =
-            Some(Parent { link, id, peer_id, attached: false, supports_control, is_extended, path, counts });
+        uplink.parent = Some(Parent { link, id, peer_id, attached: false, capabilities, path, counts });
         self.send_up(LeafMessage::Attach(attach), cx);
     }
 

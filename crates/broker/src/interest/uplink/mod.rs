@@ -6,6 +6,7 @@ mod buffer;
 mod lease;
 mod send;
 
+use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
 use crate::interest::Interests;
 use crate::interest::sync::sender::InterestSender;
@@ -23,10 +24,7 @@ struct Parent {
     peer_id: Arc<str>,
     /// Whether it has accepted this leaf.
     attached: bool,
-    /// Whether its release supports control messages in event frames, such as replies and stream messages.
-    supports_control: bool,
-    /// Whether its release is 0.1.2 or later.
-    is_extended: bool,
+    capabilities: Capabilities,
     /// Its path to the core, starting with itself. It is empty while there is none.
     path: Vec<BrokerId>,
     counts: LinkCounts,
@@ -82,12 +80,14 @@ impl Uplink {
 
     /// The parent, if it supports control messages.
     pub(crate) fn control_capable_parent(&self) -> Option<(LinkId, BrokerId)> {
-        self.attached().filter(|parent| parent.supports_control).map(|parent| (parent.link, parent.id))
+        self.attached()
+            .filter(|parent| parent.capabilities.supports(Capability::ControlFrames))
+            .map(|parent| (parent.link, parent.id))
     }
 
     /// Whether the parent's release is too old for control messages.
     fn is_old(&self) -> bool {
-        self.attached().is_some_and(|parent| !parent.supports_control)
+        self.attached().is_some_and(|parent| !parent.capabilities.supports(Capability::ControlFrames))
     }
 
     /// Whether an `Attach` is waiting for its response.

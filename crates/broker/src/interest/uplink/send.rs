@@ -1,6 +1,7 @@
 //! Sends events and control messages to the parent. Events are buffered while there is no uplink.
 
 use super::Uplink;
+use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
 use crate::envelope::MAX_UPSTREAM_HOPS;
 use crate::interest::Interests;
@@ -45,9 +46,9 @@ impl Interests {
         self.uplink.as_ref().is_some_and(Uplink::is_old)
     }
 
-    /// Whether the parent is of release 0.1.2 or later.
-    pub(crate) fn has_extended_parent(&self) -> bool {
-        self.uplink.as_ref().and_then(Uplink::attached).is_some_and(|parent| parent.is_extended)
+    /// The capabilities with which the parent has started, if it has accepted this leaf.
+    pub(crate) fn parent_capabilities(&self) -> Capabilities {
+        self.uplink.as_ref().and_then(Uplink::attached).map_or(Capabilities::NONE, |parent| parent.capabilities)
     }
 
     /// Whether there is a path to the core through a parent that supports streams.
@@ -71,7 +72,9 @@ impl Interests {
     /// Sends a control frame to the parent, if that has a path to the core and supports such frames.
     pub(crate) fn forward_up(&mut self, frame: EventFrame, cx: &mut Context) {
         let parent = self.uplink.as_mut().and_then(|uplink| uplink.parent.as_mut());
-        let Some(parent) = parent.filter(|it| it.attached && it.supports_control && !it.path.is_empty()) else {
+        let Some(parent) = parent
+            .filter(|it| it.attached && it.capabilities.supports(Capability::ControlFrames) && !it.path.is_empty())
+        else {
             return;
         };
         parent.counts.events_sent += 1;

@@ -15,7 +15,7 @@ use crate::envelope::reserved::LAST_BACKFILL_CLIENT;
 use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
 use crate::streams::Streams;
-use crate::{BrokerId, ClientId, EventId, Output, Position, RequestId, Time};
+use crate::{BrokerId, ClientId, EventId, Gap, Output, Position, RequestId, Time};
 use enroute_filter::{Event, Filter};
 use enroute_tables::{SortedMap, SortedSet};
 use std::sync::Arc;
@@ -57,6 +57,8 @@ struct Requested {
     at: Time,
     /// The positions that the sources are known to have reached by then.
     positions: SortedMap<BrokerId, Position>,
+    /// The ends of the gaps that damage or a restore has caused, and not retention.
+    losses: SortedSet<EventId>,
 }
 
 impl Backfill {
@@ -99,6 +101,13 @@ impl Storage {
         }
     }
 
+    /// Learns that a backfill's next gap is a loss of its source, which must be reported however old it is.
+    pub(crate) fn note_loss_of_source(&mut self, client: ClientId, gap: Gap) {
+        if let Some(requested) = self.backfills.running.get_mut(&client).and_then(|it| it.requested.as_mut()) {
+            requested.losses.insert(gap.until);
+        }
+    }
+
     /// Records that a source's cursor has crossed a gap. If that led back, the last events of earlier backfills must
     /// no longer hide the events below them.
     pub(crate) fn note_rewind(&mut self, source: BrokerId, [from, to]: [Position; 2], cx: &mut Context) {
@@ -119,7 +128,11 @@ impl Streams {
     pub(super) fn resume_backfill(&mut self, name: &Arc<str>, is_harmless: bool, net: &mut Network) {
         let sources = self.offsets().filter(|((_, stream), _)| *stream == Stream::Durable);
         let positions = sources.map(|((source, _), at)| (source, at)).collect();
-        self.start_backfill(name, is_harmless.then_some(Requested { at: net.cx.now, positions }), net);
+        self.start_backfill(
+            name,
+            is_harmless.then_some(Requested { at: net.cx.now, positions, losses: SortedSet::new() }),
+            net,
+        );
     }
 
     fn start_backfill(&mut self, name: &Arc<str>, requested: Option<Requested>, net: &mut Network) {
@@ -191,11 +204,12 @@ impl Streams {
                     }
                     let requested_at = backfill.position_at_request(gap.until.origin);
                     let is_old = requested_at.is_some_and(|at| Position::from(gap.until) <= *at);
+                    let is_loss = backfill.requested.as_ref().is_some_and(|it| it.losses.contains(&gap.until));
                     let details = self.storage.ledger.subscriptions.get(&name).map(|it| &it.details);
                     let is_from_start =
                         details.and_then(|it| it.backfill.as_ref()).is_some_and(|it| it.since.is_none());
                     // "The start" is the oldest event that was retained at the request. Nothing before it is missing.
-                    let is_before_start = is_from_start && gap.after.incarnation == 0 && is_old;
+                    let is_before_start = is_from_start && gap.after.incarnation == 0 && is_old && !is_loss;
                     // The subscription reads this broker's own log directly, and finds its gaps there.
                     let is_own = gap.until.origin == net.cx.identity.id && !gap.is_unreachable();
                     if !is_own && !is_before_start {

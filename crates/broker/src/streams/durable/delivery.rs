@@ -5,6 +5,7 @@
 
 use super::acked::before;
 use super::consumer::{KEY_HANDOVER_DELAY, OpenEvent};
+use super::ledger::Subscription;
 use super::redelivery::ScheduledTask;
 use super::{LogRecord, OnCommit, READ_BYTES, ReadPurpose, ReadResult, Storage};
 use crate::common::is_expired;
@@ -200,7 +201,11 @@ impl Storage {
     /// Reports a range that the log does not have, unless the subscription is known to have had nothing in it.
     fn report_unreadable(&mut self, name: &Arc<str>, after: Position, until: Position, cx: &mut Context) {
         let ledger = &self.ledger;
-        if ledger.last_missing > after || ledger.subscriptions.get(name).is_some_and(|it| it.waiting > 0) {
+        // A count after a seek or a change of the filter has not seen the events in a damaged part.
+        let is_uncounted = |it: &Subscription| it.defined_at > after && !self.may_have_evicted(until);
+        if ledger.last_missing > after
+            || ledger.subscriptions.get(name).is_some_and(|it| it.waiting > 0 || is_uncounted(it))
+        {
             self.record_gap(name, Gap { after: cx.own_id(after), until: cx.own_id(until) }, cx);
         }
     }

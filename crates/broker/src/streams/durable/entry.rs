@@ -3,8 +3,9 @@
 //! An entry is a [`LogRecord`] in bincode, followed by the event if it has one. Released variants never change, and new
 //! ones are added at the end. A release that adds one raises [`LOG_FORMAT`], and writes it only to a log of that format.
 
+use super::lineage::{Branch, Run};
 use super::retained::RetainedRecord;
-use crate::envelope::{Origin, Stream};
+use crate::envelope::{Origin, Stream, Trail};
 use crate::{BrokerId, EventId, Gap, Position, Recovered, Time};
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use bytes::Bytes;
@@ -92,6 +93,14 @@ pub(crate) enum LogRecord {
     HomeSeen { home: BrokerId, at: Time },
     /// A source has gone back to an earlier incarnation, so its new events have lower positions than its lost ones.
     Rewound { source: BrokerId, from: Position, to: Position },
+    /// An incarnation has begun to write. This kind and the following ones need format 2.
+    Run(Run),
+    /// A reader has seen entries that this log does not have.
+    Abandoned(Branch),
+    /// This broker has read these runs of a source.
+    Trail { source: BrokerId, trail: Trail },
+    /// This incarnation is about to acknowledge reliable events, or all readers have confirmed them.
+    ReliableEvents { are_confirmed: bool },
 }
 
 /// The delivery options of a subscription. See [`DurableOptions`](crate::DurableOptions).

@@ -8,17 +8,19 @@
 //!    and a refusal such as "unknown name".
 //! 2. The first delivery to a consumer, because the successor may have the acknowledgement.
 //! 3. The answer to a [lookup](super::lookup), and the steps of a claim on a stored session.
-//! 4. The report that a reader's position is unknown, because the successor may have written it.
+//! 4. The report that a reader's position or trail is unknown, because the successor may have written it.
 //! 5. A jump to a higher incarnation, which would displace the successor.
 //!
 //! No rule depends on a clock. A broker that is not replicated appends no fences.
 
 use super::{LogRecord, OnCommit, Storage};
+use crate::capabilities::Capability;
 use crate::context::Context;
+use crate::envelope::Verdict;
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::{Response, Streams};
-use crate::{ClientId, Output, Position, Refusal, Reply, ReplyExt, RequestId};
+use crate::{BrokerId, ClientId, Output, Position, Refusal, Reply, ReplyExt, RequestId};
 use std::sync::Arc;
 
 /// The fence of a failed log, which is never stored.
@@ -38,7 +40,7 @@ pub(super) fn reply_size(reply: &ReplyExt) -> usize {
 impl Storage {
     /// Whether this broker is replicated, so that a successor may have replaced it.
     pub(crate) fn is_fenced(&self, cx: &Context) -> bool {
-        self.has_log && crate::is_replicated(cx.identity.start_nonce)
+        self.has_log && cx.capabilities().supports(Capability::Failover)
     }
 
     /// Returns the position of a fence for the current input, or `None` if the broker needs no fences.
@@ -124,6 +126,16 @@ impl Storage {
 }
 
 impl Streams {
+    pub(crate) fn send_verdict_when_stored(
+        &mut self,
+        to: BrokerId,
+        verdict: Verdict,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        self.when_stored(OnCommit::Verdict(to, Box::new(verdict)), local, net);
+    }
+
     /// Runs an action when all appended entries are stored. That may be immediately, unless the broker needs a fence.
     pub(super) fn when_stored(&mut self, action: OnCommit, local: &mut Recipients, net: &mut Network) {
         let Some(action) = self.storage.defer(action, &mut net.cx) else { return };

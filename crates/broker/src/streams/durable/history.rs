@@ -37,6 +37,11 @@ impl History {
         History { is_complete: true, ..History::default() }
     }
 
+    /// Whether the history reaches back to the first entry of the log.
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
     /// Records an entry. `downtime` is the broker's total downtime so far.
     pub(super) fn note_entry(&mut self, at: Position, downtime: Duration) {
         self.incarnations.entry(at.incarnation).or_insert(Incarnation { last: 0, downtime }).last = at.number;
@@ -76,11 +81,6 @@ impl History {
         let is_written = self.incarnations.get(&at.incarnation).is_some_and(|known| at.number <= known.last);
         // Number 0 is the start of an incarnation, which may have written nothing.
         at.number == 0 || !is_recorded || is_written || self.gaps.values().any(|until| *until == at)
-    }
-
-    /// The first lost range that ends after a position, as the last position before it and the last one in it.
-    pub(crate) fn next_gap(&self, at: Position) -> Option<(Position, Position)> {
-        self.gaps.iter().map(|(after, until)| (*after, *until)).find(|(_, until)| at < *until)
     }
 
     /// The broker's total downtime before it wrote an entry, or a later value if that is not known.

@@ -266,7 +266,15 @@ impl Streams {
                 OnCommit::Reply(client, request, Reply::Stored)
             }
         };
-        if let (StartPosition::Ago(_), Some(lost)) = (locate.start, locate.lost) {
+        // The scan has skipped a damaged part, which may have held events after the target.
+        let may_follow_target = |lost: &Position| match locate.start {
+            StartPosition::Event(id) => {
+                !self.storage.may_have_evicted(*lost)
+                    && (id.origin != net.cx.identity.id || Position::from(id) <= *lost)
+            }
+            start => matches!(start, StartPosition::Ago(_)),
+        };
+        if let Some(lost) = locate.lost.filter(may_follow_target) {
             self.storage.record_gap(
                 &name,
                 Gap {

@@ -7,6 +7,7 @@ use super::acked::{AckedRanges, before};
 use super::entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, decode, encode};
 use super::history::History;
 use super::keys::KeyTable;
+use super::lineage::Lineage;
 use super::retained::RetainedMap;
 use crate::envelope::{Origin, Stream};
 use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
@@ -23,6 +24,8 @@ const RETAINED_SECTION: u8 = 1;
 const SESSIONS_SECTION: u8 = 2;
 const KEYS_SECTION: u8 = 3;
 const HOMES_SECTION: u8 = 4;
+/// Only a log of format 2 has this section.
+const LINEAGE_SECTION: u8 = 5;
 
 /// The most gaps that wait for a subscription's next consumer. Further ones are only counted.
 pub(super) const MAX_PENDING_GAPS: usize = 64;
@@ -199,6 +202,8 @@ pub(crate) struct Ledger {
     pub(crate) downtime: Duration,
     #[serde(skip)]
     pub(crate) history: History,
+    #[serde(skip)]
+    pub(super) lineage: Lineage,
     /// The digest of each producer whose events are all known.
     #[serde(skip)]
     pub(super) digests: SortedMap<Arc<str>, u64>,
@@ -249,6 +254,7 @@ impl Ledger {
                     (ledger.keys, rest) = decode(section).map(|(it, rest)| (KeyTable::from_entries(it), rest))?
                 }
                 HOMES_SECTION => (ledger.homes, rest) = decode(section)?,
+                LINEAGE_SECTION => (ledger.lineage, rest) = decode(section)?,
                 _ => return None,
             }
         }
@@ -273,6 +279,9 @@ impl Ledger {
         }
         if !self.homes.is_empty() {
             encode(&(HOMES_SECTION, &self.homes), &mut bytes);
+        }
+        if self.lineage != Lineage::default() {
+            encode(&(LINEAGE_SECTION, &self.lineage), &mut bytes);
         }
         bytes.into()
     }
@@ -357,11 +366,21 @@ impl Ledger {
             LogRecord::RemoteHome(broker) => _ = self.remote_homes.insert(*broker, at),
             LogRecord::Rewound { source, from, to } => {
                 let backfilled = self.subscriptions.values_mut().filter_map(|it| it.details.backfilled.get_mut(source));
-                for last in
-                    backfilled.filter(|it| to.incarnation < it.incarnation && it.incarnation <= from.incarnation)
-                {
+                for last in backfilled.filter(|it| *to < **it && it.incarnation <= from.incarnation) {
                     *last = *to;
                 }
+            }
+            LogRecord::Run(run) => self.lineage.note_run(at.incarnation, *run),
+            LogRecord::Abandoned(branch) => {
+                if branch.until.is_some() {
+                    self.history.note_gap(before(at), at);
+                }
+                self.lineage.note_branch(at, branch.clone());
+                self.publishes = true;
+            }
+            LogRecord::Trail { source, trail } => _ = self.lineage.trails.insert(*source, trail.clone()),
+            LogRecord::ReliableEvents { are_confirmed } => {
+                self.lineage.unconfirmed_reliable = (!are_confirmed).then_some(at.incarnation);
             }
             LogRecord::HomeSeen { home, at } => _ = self.homes.insert(*home, *at),
             LogRecord::SourceSeen { source, at } => _ = self.sources.insert(*source, *at),

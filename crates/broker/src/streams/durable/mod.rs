@@ -21,7 +21,9 @@ mod homes;
 mod inspect;
 mod keys;
 mod ledger;
+mod lineage;
 mod lookup;
+mod losses;
 mod producers;
 mod read_filter;
 mod redelivery;
@@ -38,13 +40,14 @@ mod summary;
 pub use entry::LOG_FORMAT;
 pub(crate) use entry::{Entry, LogRecord};
 pub(crate) use history::History;
+pub(crate) use lineage::Loss;
 pub use read_filter::ReadFilter;
 pub(crate) use sessions::{Session, Step};
 pub use summary::{BlockFilter, SummaryBuilder};
 
 use crate::common::FilterIndex;
 use crate::context::{Context, Timer};
-use crate::envelope::{Origin, Stream};
+use crate::envelope::{LostRange, Origin, Stream, Verdict};
 use crate::interest::{Network, Requester};
 use crate::recipients::Recipients;
 use crate::streams::{Response, Streams};
@@ -98,6 +101,10 @@ pub(crate) struct Storage {
     last_read: u64,
     /// Whether this incarnation has appended an entry.
     has_begun: bool,
+    /// The last incarnation whose run this process has recorded.
+    recorded_run: u64,
+    /// The entry that must be stored before a reliable event is acknowledged.
+    awaited_marker: Position,
     /// Whether there are durable subscriptions from earlier incarnations.
     has_old_subscriptions: bool,
     /// The creation times of the subscriptions that this incarnation has created.
@@ -166,6 +173,12 @@ enum OnCommit {
     Lookup(BrokerId, u64, String),
     /// Begins the response to a fetch.
     Respond(Box<Response>),
+    /// Sends the verdict on a trail to its reader, or to this leaf's proxy.
+    Verdict(BrokerId, Box<Verdict>),
+    /// Moves the durable stream to the record of a run or a branch, which may report a loss.
+    Milestone(Option<LostRange>),
+    /// Publishes the reliable events that wait for their marker.
+    Marker,
     Nothing,
 }
 
@@ -245,6 +258,7 @@ impl Storage {
         if !std::mem::replace(&mut self.has_begun, true) {
             self.append(&LogRecord::Started { downtime: self.ledger.downtime }, None, OnCommit::Nothing, cx);
         }
+        self.record_run(cx);
         // The map's entry goes first, so that no crash can leave an acknowledged message without it.
         let published = event.filter(|_| {
             matches!(record, LogRecord::Published { .. } | LogRecord::PublishedOnce(_) | LogRecord::Session(_))
@@ -265,10 +279,6 @@ impl Storage {
         if let Some(event) = published {
             self.offer_published(at, event, cx);
         }
-    }
-
-    pub(crate) fn on_log_format(&mut self, format: u32) {
-        self.log_format = self.log_format.max(format);
     }
 
     pub(crate) fn has_log(&self) -> bool {
@@ -353,6 +363,9 @@ impl Storage {
             | OnCommit::Admit(..)
             | OnCommit::Lookup(..)
             | OnCommit::Respond(_)
+            | OnCommit::Verdict(..)
+            | OnCommit::Milestone(_)
+            | OnCommit::Marker
             | OnCommit::Nothing => {}
         }
     }
@@ -528,7 +541,10 @@ impl Streams {
                 Some((record, event)) => {
                     self.storage.recover_entry(entry.at, Time(0) + entry.ran, &record, event.as_ref(), net)
                 }
-                None => report_unreadable_entry(entry.at, &mut net.cx),
+                None => {
+                    report_unreadable_entry(entry.at, &mut net.cx);
+                    self.storage.on_storage_failed("the log has an entry of a newer version".to_owned(), &mut net.cx);
+                }
             }
         }
         self.storage.ledger.downtime += downtime;
@@ -545,6 +561,7 @@ impl Streams {
             // The scope of the stored events is unknown, so other brokers must announce all their filters.
             net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
         }
+        self.report_lost_reliable_events(net);
         self.recount_all(local, net);
         let backfilling = self.storage.ledger.subscriptions.iter().filter(|(_, it)| it.details.backfill.is_some());
         for name in backfilling.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
@@ -598,6 +615,9 @@ impl Streams {
             OnCommit::Admit(client, name) => self.storage.admit_consumer(client, &name, net),
             OnCommit::Lookup(asker, number, name) => self.storage.answer_lookup(asker, number, &name, net),
             OnCommit::Respond(response) => self.resume_response(*response, net),
+            OnCommit::Verdict(to, verdict) => self.send_verdict(to, net.cx.own_stream(Stream::Durable), *verdict, net),
+            OnCommit::Milestone(loss) => self.on_milestone(at, loss, net),
+            OnCommit::Marker => self.publish_queued(local, net),
             OnCommit::Nothing => {}
         }
     }

@@ -297,19 +297,4 @@ impl Streams {
             self.resume_sources(net);
         }
     }
-
-    /// Records a range of the log that is lost through damage or a restore.
-    pub(crate) fn on_log_gap(&mut self, after: Position, until: Position, local: &mut Recipients, net: &mut Network) {
-        if self.storage.ledger.history.gaps.get(&after).is_none_or(|known| *known < until) {
-            net.cx.counters.gaps += 1;
-            net.cx.counters_ext.log_gaps += 1;
-            // The gap comes first: after a crash between the two entries, the driver reports the loss again.
-            self.storage.store_gap(Gap { after: net.cx.own_id(after), until: net.cx.own_id(until) }, &mut net.cx);
-            self.storage.append(&LogRecord::Lost { after, until }, None, OnCommit::Nothing, &mut net.cx);
-            if self.storage.ledger.publishes {
-                self.resume_own_stream(net);
-            }
-            self.recount_all(local, net);
-        }
-    }
 }

@@ -102,8 +102,9 @@ impl Streams {
 
     /// Leaves the retired brokers out of the next checkpoint, unless a cursor would make them look like new sources.
     pub(super) fn drop_retired(&mut self, cx: &Context) {
-        let Ledger { sources, homes, .. } = &mut self.storage.ledger;
+        let Ledger { sources, homes, lineage, .. } = &mut self.storage.ledger;
         sources.retain(|source, seen| !is_retired(*seen, cx) || self.cursors.contains_key(&(*source, Stream::Durable)));
+        lineage.trails.retain(|source, _| sources.contains_key(source));
         homes.retain(|_, seen| !is_retired(*seen, cx));
     }
 }

@@ -293,6 +293,9 @@ impl Streams {
             OnCommit::Nothing,
             &mut net.cx,
         );
+        if is_moved {
+            self.storage.report_unannounced_losses(name, &mut net.cx);
+        }
         if has_new_filter {
             self.update_feed(net);
         }

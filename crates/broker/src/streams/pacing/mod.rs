@@ -10,8 +10,8 @@
 mod window;
 
 use super::{Response, Streams};
+use crate::capabilities::{Capabilities, Capability};
 use crate::context::Timer;
-use crate::envelope::reserved::is_from_pacing_release;
 use crate::envelope::{Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
@@ -180,7 +180,7 @@ impl Pacer {
 impl Streams {
     /// Learns from the id of a control frame whether its sender echoes probes.
     pub(super) fn note_release_of_sender(&mut self, id: EventId, net: &mut Network) {
-        match is_from_pacing_release(id) {
+        match Capabilities::of_control_frame(id).map(|sender| sender.supports(Capability::Signals)) {
             Some(true) => self.pacer.peers.entry(id.origin).or_default().assumed_until = None,
             Some(false) => self.stop_pacing(id.origin, net),
             None => {}

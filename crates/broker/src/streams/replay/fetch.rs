@@ -8,7 +8,7 @@ use crate::interest::Network;
 use crate::streams::leaf_proxy::barrier;
 use crate::streams::reader::Cursor;
 use crate::streams::signals::Incoming;
-use crate::streams::{Response, Streams, event_id};
+use crate::streams::{Response, Streams, event_id, gap_of};
 use crate::{BrokerId, Position};
 use enroute_filter::Event;
 use std::time::Duration;
@@ -84,7 +84,9 @@ impl Streams {
     pub(super) fn fetch_for_replay(&mut self, key: &Key, source: BrokerId, net: &mut Network) {
         let origin = (source, Stream::Durable);
         let proxy = self.proxy_or_source(origin);
-        let can_fetch = self.is_reachable(source, net) && net.interest.can_fetch_from(proxy, &net.router, &net.cx);
+        let can_fetch = self.is_reachable(source, net)
+            && !self.cursors.get(&origin).is_some_and(Cursor::awaits_verdict)
+            && net.interest.can_fetch_from(proxy, &net.router, &net.cx);
         let replays = &mut self.replays;
         let Some(replay) = replays.replays.get_mut(key).filter(|replay| can_fetch && replay.window.has_room()) else {
             return;
@@ -220,12 +222,18 @@ impl Streams {
             let (id, age) = (event_id(source, part.at), Age { running: part.age, downtime: progress.downtime });
             let is_too_old = progress.is_before_window && age.total() > window;
             progress.is_before_window &= is_too_old || part.event.is_empty();
+            let is_known_loss =
+                part.lost.zip(progress.last_gap).is_some_and(|(lost, gap)| before < part.at && lost.repeats(gap));
             let mut delivered = None;
             if is_too_old {
                 // The event or the loss precedes the window.
-            } else if part.status == FetchStatus::Gap {
+            } else if part.status == FetchStatus::Gap && !is_known_loss {
+                let gap = *progress.last_gap.insert(gap_of(source, [before, part.at], part.lost));
+                if part.lost.is_some() {
+                    self.storage.note_loss_of_source(key.0, gap);
+                }
                 self.storage.note_age_of_loss(key.0, id, part.age, &net.cx);
-                self.replays.report_gap(&key, before, id, part.age, net);
+                self.replays.report_gap(&key, before, id, part.lost, part.age, net);
             } else if part.event.is_empty() {
                 self.replays.send_mark(&key, id, Duration::ZERO);
             } else if let Ok(event) = Event::from_bytes(part.event, &net.cx.config.limits)
@@ -286,11 +294,17 @@ impl Streams {
         // The source has gone back to a lower position, and these replays already follow its new log. It cannot tell
         // them of the loss, because it knows their positions.
         for (key, offset) in ahead {
-            self.replays.report_gap(&key, read, event_id(source, until), Duration::ZERO, net);
+            self.replays.report_gap(&key, read, event_id(source, until), None, Duration::ZERO, net);
             self.replays.send_mark(&key, event_id(source, offset.max(until)), Duration::ZERO);
         }
         self.replays.suspend_live_replays(source, read);
         self.fetch_for_replays(source, net);
+    }
+
+    /// Makes the replays read this broker's own log again after `head`, where it has recorded a loss.
+    pub(in crate::streams) fn refetch_own_replays(&mut self, head: Position, net: &mut Network) {
+        self.replays.suspend_live_replays(net.cx.identity.id, head);
+        self.add_replay_source(net.cx.identity.id, net);
     }
 
     /// Makes the replays that are ahead of this broker's position `read` fetch from a restarted source again. The
@@ -308,6 +322,7 @@ impl Streams {
             let replay = self.replays.replays.get_mut(&key);
             let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source)) else { continue };
             progress.is_live &= progress.offset <= read;
+            progress.last_gap = None;
             if let Some(fetch_id) = progress.fetch_id.filter(|_| was_known) {
                 self.replays.close_fetch(fetch_id, &mut net.cx);
             }

@@ -6,8 +6,9 @@
 //!
 //! A replay is complete or says what it lacks. It has caught up when every reachable source is live, and each known
 //! source that is unreachable at that moment is first reported as a gap, unless the replay asks for none of its past.
-//! At a leaf broker, a [relay](super::relay) brings the events of other sources. A source that is a leaf broker must
-//! first answer a [barrier](super::leaf_proxy::barrier).
+//! After a start or a failover, such a source first gets time to return. At a leaf broker, a [relay](super::relay) brings
+//! the events of other sources. A source that is a leaf broker must first answer a
+//! [barrier](super::leaf_proxy::barrier).
 
 mod fetch;
 mod read_ahead;
@@ -16,11 +17,13 @@ mod resume;
 use super::pacing::{Flow, Outgoing};
 use super::relay::Relay;
 use super::signals::Incoming;
-use super::{FOREVER, Streams, event_id, gap_between};
+use super::{FOREVER, Streams, event_id, gap_of};
+use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Timer};
-use crate::envelope::{Age, Stream, StreamMessage};
+use crate::envelope::{Age, LostRange, Stream, StreamMessage};
 use crate::interest::{Network, Requester};
+use crate::routing::FAILOVER_TIMEOUT;
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, OutputExt, Position, RequestId, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
@@ -144,6 +147,8 @@ struct Progress {
     is_before_window: bool,
     /// Whether the source has been reported as unreachable since it was last live.
     is_reported: bool,
+    /// The last gap, so that the source's record of the same loss is not reported again.
+    last_gap: Option<Gap>,
     barrier: Barrier,
 }
 
@@ -297,26 +302,41 @@ impl Replays {
             Target::Feed(..) | Target::Relay(..) => {
                 let id = event_id(source, nowhere);
                 let (after, age) = (nowhere, Duration::ZERO);
-                self.send_to_feed(key, id, 0, |feed, number| StreamMessage::FeedGap { feed, number, after, age });
+                self.send_to_feed(key, id, 0, |feed, number| StreamMessage::FeedGap {
+                    feed,
+                    number,
+                    after,
+                    age,
+                    lost: None,
+                });
             }
         }
         true
     }
 
     /// Reports to a replay that the events between two positions are lost. They have at least this age.
-    fn report_gap(&mut self, key: &Key, after: Position, until: EventId, mut age: Duration, net: &mut Network) {
+    fn report_gap(
+        &mut self,
+        key: &Key,
+        after: Position,
+        until: EventId,
+        lost: Option<LostRange>,
+        mut age: Duration,
+        net: &mut Network,
+    ) {
         let Some(replay) = self.replays.get(key) else { return };
         if let Target::Feed(leaf, _) = replay.target {
             self.read_ahead.forget(leaf, &mut net.cx);
             // A feed may go to a leaf of release 0.1.1, whose gaps have no age.
             age = Duration::ZERO;
         }
-        if replay.target != Target::Client {
-            let gap = |feed, number| StreamMessage::FeedGap { feed, number, after, age };
+        if let Some((leaf, _)) = replay.target.leaf() {
+            let lost = lost.filter(|_| net.supports(leaf, Capability::Lineage));
+            let gap = |feed, number| StreamMessage::FeedGap { feed, number, after, age, lost };
             return self.send_to_feed(key, until, 0, gap);
         }
         net.cx.counters.gaps += 1;
-        net.cx.out.push(Output::Gap { client: key.0, gap: gap_between(until.origin, after, until.into()) });
+        net.cx.out.push(Output::Gap { client: key.0, gap: gap_of(until.origin, [after, until.into()], lost) });
     }
 
     pub(super) fn replays_of(&self, client: ClientId) -> impl Iterator<Item = &Key> {
@@ -420,6 +440,15 @@ impl Streams {
         source == proxy || self.sources[(source, Stream::Durable)].evicted.is_some()
     }
 
+    /// Whether a replay lacks a known source that may only be reconnecting, after this broker's start or a failover.
+    fn awaits_returning_source(&self, replay: &Replay, net: &Network) -> bool {
+        let is_missing = |source| replay.sources.get(&source).is_some_and(|progress| !progress.is_live);
+        let has_just_started = net.cx.now < net.cx.started_at + FAILOVER_TIMEOUT;
+        let is_failing_over =
+            || net.cx.now < replay.created + FAILOVER_TIMEOUT && net.router.failing_over(&net.cx).next().is_some();
+        self.durable_sources(&net.cx).any(is_missing) && (has_just_started || is_failing_over())
+    }
+
     /// Notifies the client when it has received all earlier events, after reporting the unreachable sources.
     pub(super) fn check_caught_up(&mut self, key: &Key, net: &mut Network) {
         let Some(replay) = self.replays.replays.get(key).filter(|replay| !replay.is_caught_up) else { return };
@@ -433,6 +462,9 @@ impl Streams {
             return self.replays.check_replay_soon(key, &mut net.cx);
         }
         let target = replay.target;
+        if !target.is_feed() && self.awaits_returning_source(replay, net) {
+            return self.replays.check_replay_soon(key, &mut net.cx);
+        }
         let is_other = |(leaf, _): &(BrokerId, Time)| target.leaf().is_none_or(|(own, _)| own != *leaf);
         let silent: Vec<_> = self.standby.silent(replay.question, replay.created, net).filter(is_other).collect();
         if silent.iter().any(|(_, until)| net.cx.now < *until) {

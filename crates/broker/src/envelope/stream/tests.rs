@@ -1,0 +1,85 @@
+use super::*;
+use crate::envelope::{Missed, Request, Verdict, Witness};
+
+#[test]
+fn messages_round_trip_and_truncated_ones_are_rejected() {
+    let [a, b, c] = [1, 2, 3].map(|number| Position { incarnation: number << 40, number });
+    let span = Duration::from_micros(77);
+    let (lost, stated) = (Some(LostRange { after: a, until: c }), Capabilities::from_bits(0xff));
+    let part = |status| FetchResponse {
+        fetch_id: a,
+        previous: b,
+        at: c,
+        age: span,
+        status,
+        event: if status == FetchStatus::Gap { Bytes::new() } else { Bytes::from_static(b"event") },
+        lost: lost.filter(|_| status == FetchStatus::Gap),
+    };
+    let mut messages = vec![
+        StreamMessage::Invite { invitation: a, stated: Capabilities::NONE },
+        StreamMessage::Invite { invitation: a, stated },
+        StreamMessage::Fetch { invitation: a, fetch_id: b, after: c, since: span, stated },
+        StreamMessage::Live { previous: a, event: Bytes::from_static(b"event") },
+        StreamMessage::Ack { upto: a },
+    ];
+    messages.extend(FetchStatus::ALL.map(|status| StreamMessage::FetchResponse(part(status))));
+    messages.extend(FetchStatus::ALL.map(|status| StreamMessage::ReplayResponse(part(status))));
+    messages.push(StreamMessage::ReplayFetch {
+        fetch_id: a,
+        after: b,
+        since: span,
+        filter: Arc::new(Filter::always()),
+    });
+    messages.push(StreamMessage::Offer { invitation: a, head: b });
+    messages.push(StreamMessage::ProxyEnded { invitation: a });
+    messages.push(StreamMessage::FeedEvent { feed: a, number: 5, age: span, event: Bytes::from_static(b"event") });
+    messages.push(StreamMessage::SharedFeedEvent {
+        feed: a,
+        number: 5,
+        age: span,
+        event: Bytes::from_static(b"event"),
+    });
+    messages.extend(
+        [(Duration::ZERO, None), (span, None), (Duration::ZERO, lost)].map(|(age, lost)| StreamMessage::FeedGap {
+            feed: a,
+            number: 5,
+            after: b,
+            age,
+            lost,
+        }),
+    );
+    let after = vec![(BrokerId(1), a), (BrokerId(2), b)];
+    let request = FeedRequest { feed: a, since: span, after, filter: Filter::always() };
+    messages.extend([StreamMessage::Feed(request.clone()), StreamMessage::Relay(request.clone())]);
+    let signals = [
+        Signal::Probe(u64::MAX),
+        Signal::Echo(128),
+        Signal::Query(Request::Fetch(a)),
+        Signal::Ended(Request::Relay(a)),
+        Signal::Cancel(Request::Replay(a)),
+        Signal::Credit(Request::Replay(a), 7),
+        Signal::Hold(true),
+        Signal::Audit(request),
+        Signal::Missed(Missed { source: BrokerId(1), after: a, until: c, first: b, age: span }),
+        Signal::Audited(a),
+        Signal::Standby(3),
+        Signal::Capabilities { hop: BrokerId(1), capabilities: stated },
+        Signal::Witness(Witness { reader: BrokerId(1), invitation: a, at: b, trail: [c, a].into_iter().collect() }),
+        Signal::Verdict(Verdict { reader: BrokerId(1), invitation: a, at: b, resume: Some(c), lost_until: None }),
+    ];
+    messages.extend(signals.map(StreamMessage::Signal));
+    messages.push(StreamMessage::FetchResponse(FetchResponse::empty(a, c, b, FetchStatus::Gap)));
+    messages.push(StreamMessage::RelayAck { feed: a, number: 5 });
+    messages.push(StreamMessage::RelayStatus { feed: a, number: 5, is_caught_up: true });
+    for (stream, message) in Stream::ALL.into_iter().flat_map(|stream| messages.iter().map(move |it| (stream, it))) {
+        for (named, is_packed) in [None, Some(BrokerId(7))].into_iter().flat_map(|it| [(it, false), (it, true)]) {
+            let bytes = message.encode(stream, named, is_packed);
+            assert!(is_control(&bytes));
+            assert_eq!(StreamMessage::read(&bytes), Some(StreamEnvelope { stream, named, message: message.clone() }));
+            for length in 0..if is_packed { 7 } else { 18 } {
+                assert_eq!(StreamMessage::read(&bytes.slice(..length)), None);
+            }
+        }
+    }
+    assert_eq!(StreamMessage::read(&Bytes::from_static(&[CONTROL_MARKER, 15, 0, 0, 0, 0, 0, 0, 0, 0])), None);
+}

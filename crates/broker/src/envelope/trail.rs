@@ -1,0 +1,132 @@
+//! The values with which a reader and a source compare their views of the source's log.
+
+use super::stream::Numbers;
+use crate::{BrokerId, EventId, Gap, Position};
+use serde::{Deserialize, Serialize};
+
+/// The most runs in a trail.
+const MAX_TRAIL_RUNS: usize = 16;
+/// The base of a run's sequence numbers is a multiple of two to this power.
+pub(crate) const BASE_SHIFT: u32 = 32;
+
+/// Whether two positions seem to belong to one run. Runs with the same incarnation have distant bases.
+pub(crate) fn is_same_run(one: Position, other: Position) -> bool {
+    one.incarnation == other.incarnation && one.number.abs_diff(other.number) < 1 << (BASE_SHIFT - 1)
+}
+
+/// The last position that a reader has reached in each run that it has left, in the order in which it left them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Trail(Vec<Position>);
+
+impl Trail {
+    /// Adds a position that the reader leaves.
+    pub(crate) fn push(&mut self, at: Position) {
+        if at == Position::default() {
+            return;
+        }
+        let reached = self.0.extract_if(.., |known| is_same_run(*known, at)).fold(at, Position::max);
+        self.0.push(reached);
+        if self.0.len() > MAX_TRAIL_RUNS {
+            self.0.remove(0);
+        }
+    }
+
+    pub(crate) fn positions(&self) -> impl Iterator<Item = Position> {
+        self.0.iter().copied()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl FromIterator<Position> for Trail {
+    fn from_iter<I: IntoIterator<Item = Position>>(positions: I) -> Trail {
+        let mut trail = Trail::default();
+        for at in positions {
+            trail.push(at);
+        }
+        trail
+    }
+}
+
+/// The events that a gap reports, where they are not those between the positions of its message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LostRange {
+    pub(crate) after: Position,
+    pub(crate) until: Position,
+}
+
+impl LostRange {
+    pub(crate) fn to_gap(self, origin: BrokerId) -> Gap {
+        let id = |at: Position| EventId { origin, incarnation: at.incarnation, sequence: at.number };
+        Gap { after: id(self.after), until: id(self.until) }
+    }
+
+    /// Whether this is the loss of an earlier gap, seen from the same position or from an earlier one.
+    pub(crate) fn repeats(self, earlier: Gap) -> bool {
+        self.until == earlier.until.into() && self.after <= earlier.after.into()
+    }
+
+    pub(super) fn numbers(self) -> [u64; 4] {
+        [self.after.incarnation, self.after.number, self.until.incarnation, self.until.number]
+    }
+
+    pub(super) fn read(numbers: &mut Numbers) -> Option<LostRange> {
+        Some(LostRange { after: numbers.position()?, until: numbers.position()? })
+    }
+}
+
+/// A reader presents what it has read to the incarnation that sent an invitation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Witness {
+    pub(crate) reader: BrokerId,
+    pub(crate) invitation: Position,
+    /// The reader's position.
+    pub(crate) at: Position,
+    pub(crate) trail: Trail,
+}
+
+impl Witness {
+    pub(super) fn numbers(&self) -> impl Iterator<Item = u64> {
+        let positions = [self.invitation, self.at].into_iter().chain(self.trail.positions());
+        [self.reader.0, self.trail.0.len() as u64]
+            .into_iter()
+            .chain(positions.flat_map(|at| [at.incarnation, at.number]))
+    }
+
+    pub(super) fn read(numbers: &mut Numbers) -> Option<Witness> {
+        let (reader, count) = (BrokerId(numbers.number()?), numbers.number()?);
+        let (invitation, at) = (numbers.position()?, numbers.position()?);
+        let trail = (0..count).map(|_| numbers.position()).collect::<Option<_>>()?;
+        Some(Witness { reader, invitation, at, trail })
+    }
+}
+
+/// The answer to a [`Witness`], whose first three fields it repeats.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Verdict {
+    pub(crate) reader: BrokerId,
+    pub(crate) invitation: Position,
+    pub(crate) at: Position,
+    /// The position after which the reader continues, if that is not its own.
+    pub(crate) resume: Option<Position>,
+    /// The end of the lost range after the reader's position, if that is on an abandoned branch.
+    pub(crate) lost_until: Option<Position>,
+}
+
+impl Verdict {
+    /// An absent position is written as 0.0.
+    pub(super) fn numbers(&self) -> impl Iterator<Item = u64> {
+        let positions =
+            [self.invitation, self.at, self.resume.unwrap_or_default(), self.lost_until.unwrap_or_default()];
+        [self.reader.0].into_iter().chain(positions.into_iter().flat_map(|at| [at.incarnation, at.number]))
+    }
+
+    pub(super) fn read(numbers: &mut Numbers) -> Option<Verdict> {
+        let (reader, invitation, at) = (BrokerId(numbers.number()?), numbers.position()?, numbers.position()?);
+        let [resume, lost_until] =
+            [numbers.position()?, numbers.position()?].map(|at| Some(at).filter(|at| *at != Position::default()));
+        Some(Verdict { reader, invitation, at, resume, lost_until })
+    }
+}

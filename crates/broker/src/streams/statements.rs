@@ -1,0 +1,63 @@
+//! The exchange of [capabilities](crate::capabilities) along the path between a leaf broker and its core broker.
+//!
+//! A leaf of an earlier release forwards a statement unchanged. Each statement therefore names the hop that last
+//! handled it, and counts as empty unless that is the neighbour from which it came.
+
+use super::Streams;
+use super::upstream::core_of;
+use crate::capabilities::Capabilities;
+use crate::envelope::{Signal, Stream, StreamMessage};
+use crate::interest::Network;
+use crate::{BrokerId, EventFrame, LinkId};
+use smallvec::SmallVec;
+
+/// The statement that a broker passes on for a path.
+fn statement(path: Capabilities, net: &Network) -> StreamMessage {
+    let capabilities = path.intersection(net.cx.stated_capabilities());
+    StreamMessage::Signal(Signal::Capabilities { hop: net.cx.identity.id, capabilities })
+}
+
+fn if_from(neighbour: Option<BrokerId>, hop: BrokerId, capabilities: Capabilities) -> Capabilities {
+    if neighbour == Some(hop) { capabilities } else { Capabilities::NONE }
+}
+
+impl Streams {
+    /// States this leaf's capabilities on a new path. It precedes the offer of the durable stream in the same lane.
+    pub(super) fn state_capabilities(&mut self, net: &mut Network) {
+        net.cx.statements = Default::default();
+        let own = net.cx.stated_capabilities();
+        if own != Capabilities::NONE {
+            net.interest.send_stream_message_up(statement(own, net).to_bytes(Stream::Durable, None), &mut net.cx);
+        }
+    }
+
+    /// Passes the statement of a leaf below upstream, or records and answers it at the core broker.
+    pub(super) fn on_statement_from_leaf(
+        &mut self,
+        link: LinkId,
+        frame: &EventFrame,
+        hop: BrokerId,
+        capabilities: Capabilities,
+        net: &mut Network,
+    ) {
+        let (leaf, path) =
+            (frame.id.origin, if_from(net.interest.leaves.control_capable_leaf(link), hop, capabilities));
+        if net.interest.uplink.is_none() {
+            net.cx.statements.set(leaf, path);
+            if path != Capabilities::NONE {
+                let (id, body) = (net.cx.next_control_id(), statement(path, net).to_bytes(Stream::Durable, Some(leaf)));
+                net.interest.leaves.send_to_child(link, id, body, &mut net.cx);
+            }
+        } else if let Some(hop_limit) = frame.hop_limit.checked_sub(1) {
+            let (id, event) = (frame.id, statement(path, net).to_bytes(Stream::Durable, None));
+            net.interest.forward_up(EventFrame { hop_limit, destinations: SmallVec::new(), id, event }, &mut net.cx);
+        }
+    }
+
+    /// Records the core broker's answer, which has the capabilities that the whole path showed on the way up.
+    pub(super) fn on_statement_from_core(&mut self, core: BrokerId, path: Capabilities, net: &mut Network) {
+        if core == core_of(net) {
+            net.cx.statements.set(core, path);
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! The figures for which the released, exhaustive reports have no field.
+
+use serde::Serialize;
+use std::fmt;
+
+/// A [`Report`](crate::Report) or an [`Explored`](crate::Explored), with further figures.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Extended<R> {
+    /// The released report.
+    #[serde(flatten)]
+    pub report: R,
+    /// The acknowledged events that a subscriber lacks without a gap, because no surviving process can know of the
+    /// loss. No other figure counts these deliveries.
+    pub undetectable: u64,
+}
+
+impl<R: fmt::Display> fmt::Display for Extended<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.report.fmt(f)?;
+        match self.undetectable {
+            0 => Ok(()),
+            count => writeln!(f, "undetectable: {count} deliveries were lost where no surviving process could know it"),
+        }
+    }
+}
