@@ -24,6 +24,7 @@
 //! | `store` | the data directory: the Raft log, snapshots, detection of damage, conversion |
 //! | `machine` | the state machine, which is the broker's ordinary log, and the leader's proposals |
 //! | `net` | the connections between replicas |
+//! | `wire` | the encoding of Raft's values, which does not depend on the release of openraft |
 //! | `relay` | passes the connections of clients and brokers to the leader |
 //! | `set` | formation, membership, tenures and status |
 //!
@@ -63,6 +64,7 @@ mod relay;
 mod set;
 mod store;
 mod types;
+mod wire;
 
 pub use error::Error;
 pub use relay::{Bytestream, GatewayPort, Incoming, Relay, RelayLink, Serving};

@@ -17,6 +17,7 @@
 mod dialer;
 #[cfg(test)]
 mod memory;
+mod messages;
 mod network;
 mod pipeline;
 pub(crate) mod protocol;

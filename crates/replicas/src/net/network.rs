@@ -1,7 +1,7 @@
 //! openraft's network traits.
 
+use super::messages::{Request, Response};
 use super::pipeline::Pipeline;
-use super::protocol::{Request, Response};
 use super::{Dialer, Purpose, snapshot};
 use crate::types::{Member, ReplicaId, Snapshot, SnapshotData, Types, Vote};
 use futures::future::BoxFuture;
@@ -75,7 +75,7 @@ impl Client {
 
     async fn ask_for_vote(&self, request: Request, option: &RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
         match self.ask(request, option).await? {
-            Response::Vote(response) => Ok(response),
+            Response::Vote(response) => Ok(response.into()),
             _ => Err(wrong_response()),
         }
     }
@@ -84,8 +84,8 @@ impl Client {
         &self,
         request: AppendEntriesRequest<Types>,
     ) -> impl Future<Output = Result<AppendEntriesResponse<Types>, RPCError<Types>>> + use<> {
-        self.appends.send(Request::Append(request)).map(|response| match response.map_err(unreachable)? {
-            Response::Append(response) => Ok(response),
+        self.appends.send(Request::Append(request.into())).map(|response| match response.map_err(unreachable)? {
+            Response::Append(response) => Ok(response.into()),
             _ => Err(wrong_response()),
         })
     }
@@ -132,7 +132,7 @@ impl openraft::network::v2::RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_for_vote(Request::Vote(request), &option).await
+        self.ask_for_vote(Request::Vote(request.into()), &option).await
     }
 
     async fn pre_vote(
@@ -140,7 +140,7 @@ impl openraft::network::v2::RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_for_vote(Request::PreVote(request), &option).await
+        self.ask_for_vote(Request::PreVote(request.into()), &option).await
     }
 
     async fn transfer_leader(
@@ -148,8 +148,8 @@ impl openraft::network::v2::RaftNetworkV2<Types> for Client {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        match self.ask(Request::TransferLeader(request), &option).await? {
-            Response::TransferLeader(response) => Ok(response),
+        match self.ask(Request::TransferLeader(request.into()), &option).await? {
+            Response::TransferLeader(response) => Ok(response.map_err(Into::into)),
             _ => Err(wrong_response()),
         }
     }

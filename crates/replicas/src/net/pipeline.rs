@@ -3,7 +3,8 @@
 //! A task owns the connection. openraft cancels a heartbeat after one interval, and a cancelled request must neither
 //! leave half a frame behind nor abort a slower TLS handshake.
 
-use super::protocol::{Request, Response, decode, encode, frame_header, read_frame};
+use super::messages::{Request, Response};
+use super::protocol::{decode, encode, frame_header, read_frame};
 use super::{Dialer, Purpose, Stream};
 use crate::types::ReplicaId;
 use parking_lot::Mutex;

@@ -1,8 +1,7 @@
 //! Frames, and the hello that starts each connection.
 //!
 //! A frame is its length in four little-endian bytes, followed by that many bytes. The hello and its answer are JSON,
-//! so that a later version can add fields and purposes. Raft's messages are bincode, so changing one needs a new
-//! protocol version.
+//! so that a later version can add fields and purposes. Raft's [messages](super::messages) are bincode.
 //!
 //! For a rolling upgrade, the answer to a hello has the range of entry formats that the replica reads, and the hello of
 //! a Raft connection has the format that the dialler writes. A release that adds a format must go on writing the old
@@ -10,11 +9,7 @@
 
 use super::Stream;
 use crate::machine::ENTRY_FORMAT;
-use crate::types::{ReplicaId, Types};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-    VoteResponse,
-};
+use crate::types::ReplicaId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -56,21 +51,6 @@ struct Hello {
 enum Answer {
     Accepted { protocol: u32, entry_formats: RangeInclusive<u32> },
     Refused(String),
-}
-
-#[derive(Serialize, Deserialize)]
-pub(super) enum Request {
-    Append(AppendEntriesRequest<Types>),
-    Vote(VoteRequest<Types>),
-    PreVote(VoteRequest<Types>),
-    TransferLeader(TransferLeaderRequest<Types>),
-}
-
-#[derive(Serialize, Deserialize)]
-pub(super) enum Response {
-    Append(AppendEntriesResponse<Types>),
-    Vote(VoteResponse<Types>),
-    TransferLeader(TransferLeaderResponse<Types>),
 }
 
 impl Hello {

@@ -1,7 +1,8 @@
 //! Serves the connections that other replicas open.
 
+use super::messages::{Request, Response};
 use super::network::APPEND_WINDOW;
-use super::protocol::{IDLE_TIMEOUT, Request, Response, answer_hello, decode, encode, read_frame, write_frame};
+use super::protocol::{IDLE_TIMEOUT, answer_hello, decode, encode, read_frame, write_frame};
 use super::{Dialer, Endpoint, Purpose, Stream, snapshot};
 use crate::machine::Machine;
 use crate::store::StateFiles;
@@ -144,12 +145,14 @@ async fn serve_raft(stream: Stream, raft: &Raft<Types, Machine>) -> io::Result<(
 }
 
 async fn respond(raft: &Raft<Types, Machine>, request: Request) -> io::Result<Response> {
-    match request {
-        Request::Append(request) => raft.append_entries(request).await.map(Response::Append).map_err(io::Error::other),
-        Request::Vote(request) => raft.vote(request).await.map(Response::Vote).map_err(io::Error::other),
-        Request::PreVote(request) => raft.pre_vote(request).await.map(Response::Vote).map_err(io::Error::other),
+    let response = match request {
+        Request::Append(request) => raft.append_entries(request.into()).await.map(|it| Response::Append(it.into())),
+        Request::Vote(request) => raft.vote(request.into()).await.map(|it| Response::Vote(it.into())),
+        Request::PreVote(request) => raft.pre_vote(request.into()).await.map(|it| Response::Vote(it.into())),
         Request::TransferLeader(request) => {
-            raft.handle_transfer_leader(request).await.map(Response::TransferLeader).map_err(io::Error::other)
+            let response = raft.handle_transfer_leader(request.into()).await.map_err(io::Error::other)?;
+            Ok(Response::TransferLeader(response.map_err(Into::into)))
         }
-    }
+    };
+    response.map_err(io::Error::other)
 }

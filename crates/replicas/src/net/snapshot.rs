@@ -2,13 +2,14 @@
 //! chunks, and the receiver installs the whole.
 
 use super::Stream;
+use super::messages::Progress;
 use super::protocol::{decode, encode, read_frame, write_frame};
 use crate::machine::Machine;
 use crate::store::{Offer, SnapshotFiles, StateFiles};
 use crate::types::{Types, Vote};
+use crate::wire;
 use openraft::Raft;
 use openraft::raft::SnapshotResponse;
-use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,20 +27,10 @@ const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 const MIN_VERIFIED_BYTES_PER_SECOND: u64 = 10 << 20;
 
-/// A message of the receiver.
-#[derive(Serialize, Deserialize)]
-enum Progress {
-    Busy,
-    /// The number and length of each segment to send.
-    Missing(Vec<(u64, u64)>),
-    Installed(SnapshotResponse<Types>),
-    Failed(String),
-}
-
 pub(super) async fn send(mut stream: Stream, vote: Vote, files: SnapshotFiles) -> io::Result<SnapshotResponse<Types>> {
     let disk = files.disk().clone();
     let outgoing = Arc::new(disk.run(move || files.send()).await?);
-    timeout(OFFER_TIMEOUT, write_frame(&mut stream, &encode(&(vote, outgoing.offer()))?)).await??;
+    timeout(OFFER_TIMEOUT, write_frame(&mut stream, &encode(&(wire::Vote::from(vote), outgoing.offer()))?)).await??;
     let busy_limit = MIN_BUSY_TIMEOUT + Duration::from_secs(outgoing.offer().bytes() / MIN_VERIFIED_BYTES_PER_SECOND);
     let mut waiting_since = Instant::now();
     loop {
@@ -47,7 +38,7 @@ pub(super) async fn send(mut stream: Stream, vote: Vote, files: SnapshotFiles) -
             Progress::Busy if waiting_since.elapsed() < busy_limit => continue,
             Progress::Busy => return Err(io::Error::other("the receiver's disk is full or does not respond")),
             Progress::Missing(missing) => missing,
-            Progress::Installed(response) => return Ok(response),
+            Progress::Installed(vote) => return Ok(SnapshotResponse::new(vote.into())),
             Progress::Failed(reason) => return Err(io::Error::other(reason)),
         };
         for (segment, length) in missing {
@@ -67,7 +58,7 @@ pub(super) async fn receive(mut stream: Stream, raft: Raft<Types, Machine>, file
 }
 
 async fn install(stream: &mut Stream, raft: Raft<Types, Machine>, files: StateFiles) -> io::Result<Progress> {
-    let (vote, offer): (Vote, Offer) = decode(&read_frame(stream, STEP_TIMEOUT).await?)?;
+    let (vote, offer): (wire::Vote, Offer) = decode(&read_frame(stream, STEP_TIMEOUT).await?)?;
     let disk = files.disk().clone();
     let mut staging = while_busy(stream, disk.run(move || files.receive(offer))).await??;
     let missing = staging.missing();
@@ -79,8 +70,8 @@ async fn install(stream: &mut Stream, raft: Raft<Types, Machine>, files: StateFi
         }
     }
     let snapshot = while_busy(stream, disk.run(move || staging.finish())).await??;
-    let response = while_busy(stream, raft.install_full_snapshot(vote, snapshot)).await?;
-    Ok(Progress::Installed(response.map_err(io::Error::other)?))
+    let response = while_busy(stream, raft.install_full_snapshot(vote.into(), snapshot)).await?;
+    Ok(Progress::Installed(response.map_err(io::Error::other)?.vote.into()))
 }
 
 /// Waits for `work`, and keeps the sender from timing out meanwhile.

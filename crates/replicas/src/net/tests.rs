@@ -1,7 +1,8 @@
 //! Tests of authentication, the hello, deadlines and cancellation. The tests of the set exercise Raft's traffic.
 
+use super::messages::{Request, Response};
 use super::pipeline::Pipeline;
-use super::protocol::{self, Request, Response, answer_hello, read_frame, read_json, write_frame, write_json};
+use super::protocol::{self, answer_hello, read_frame, read_json, write_frame, write_json};
 use super::*;
 use crate::types::{ReplicaId, Vote};
 use bytes::Bytes;
@@ -29,7 +30,7 @@ fn listen(key: &Keypair) -> (Server, u16) {
 }
 
 fn vote(term: u64) -> Request {
-    Request::Vote(VoteRequest::new(Vote::new(term, ReplicaId(1)), None))
+    Request::Vote(VoteRequest::new(Vote::new(term, ReplicaId(1)), None).into())
 }
 
 #[tokio::test]
@@ -129,10 +130,11 @@ async fn a_pipeline_matches_responses_despite_cancellation_and_fails_when_it_sta
     drop(cancelled);
     for frame in frames {
         let Ok(Request::Vote(request)) = protocol::decode(&frame) else { panic!("not a vote") };
-        let response = Response::Vote(VoteResponse::new(request.vote, None, true));
+        let response = Response::Vote(VoteResponse::new(VoteRequest::from(request).vote, None, true).into());
         write_frame(&mut stream, &protocol::encode(&response).unwrap()).await.unwrap();
     }
-    assert!(matches!(wanted.await, Ok(Response::Vote(response)) if response.vote == Vote::new(2, ReplicaId(1))));
+    let Ok(Response::Vote(response)) = wanted.await else { panic!("not a vote") };
+    assert_eq!(VoteResponse::from(response).vote, Vote::new(2, ReplicaId(1)));
 
     let stalled = timeout(Duration::from_secs(5), pipeline.send(vote(3))).await.unwrap();
     assert_eq!(stalled.err().unwrap().kind(), ErrorKind::TimedOut);

@@ -38,6 +38,7 @@ pub(crate) struct Contents {
 /// The description of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
+    #[serde(with = "crate::wire::snapshot_meta")]
     pub(crate) meta: SnapshotMeta,
     pub(crate) contents: Contents,
     /// The last segment of the event log, as far as the snapshot includes it.
