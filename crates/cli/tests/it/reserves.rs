@@ -1,6 +1,6 @@
 //! A broker that runs out of file descriptors or disk space.
 
-use crate::support::{Broker, Running, Scratch, lines, until};
+use crate::support::{Broker, Scratch, lines, until};
 use enroute_testkit::find_program;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -25,7 +25,7 @@ fn devices_leave_descriptors_for_the_log_and_for_operators() {
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -n 128 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_enroute"), "run"]);
     command.args(["--config", &config, "--listen", "127.0.0.1:0", "--mqtt", "127.0.0.1:0"]);
-    let mut broker = Broker::of(Running::of(command).read_all());
+    let mut broker = Broker::of(crate::support::Running::of(command).read_all());
     let address = broker.running.line().rsplit_once("//").unwrap().1.to_owned();
     let connect = |n: u8| {
         let mut device = std::net::TcpStream::connect(&address).unwrap();
