@@ -304,6 +304,15 @@ impl Log {
         self.reader.table().last().index[0].offset
     }
 
+    /// Reads the last checkpoint from the disk.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`], [`Error::Io`].
+    pub fn read_checkpoint(&self) -> Result<Vec<u8>, Error> {
+        let path = segment::path(&self.dir, self.reader.table().last().number);
+        recovery::read_checkpoint(&path, &mut File::open(&path).map_err(Error::io("open", &path))?)
+    }
+
     /// Sets the downtime that no entry records yet. The state file keeps it until the next commit or checkpoint.
     pub fn set_downtime(&mut self, downtime: Duration) {
         self.downtime = downtime.as_millis() as u64;

@@ -157,12 +157,16 @@ pub(crate) fn create(
         checkpoint_checksum: crc32c(checkpoint),
     };
     let (mut bytes, seed) = header.encode();
-    bytes.extend(checkpoint);
-    let reserve_bytes = reserve_bytes.max(bytes.len() as u64);
+    let reserve_bytes = reserve_bytes.max((bytes.len() + checkpoint.len()) as u64);
+    // A large checkpoint is not copied.
+    let mut pieces = checkpoint.chunks(1 << 20);
+    bytes.extend(pieces.next().unwrap_or_default());
     let new = dir.join(NEW_FILE);
     let trimmed = if file.metadata()?.len() > reserve_bytes { file.set_len(reserve_bytes) } else { Ok(()) };
     let reserved = trimmed.and_then(|()| disk.reserve(&file, reserve_bytes));
-    let created = reserved.and_then(|()| disk.write(&file, 0, &bytes)).and_then(|()| disk.sync(&file));
+    let write = |offset, piece: &[u8]| disk.write(&file, offset, piece).map(|()| offset + piece.len() as u64);
+    let written = reserved.and_then(|()| std::iter::once(&bytes[..]).chain(pieces).try_fold(0, write));
+    let created = written.and_then(|_| disk.sync(&file));
     if let Err(error) = created.and_then(|()| fs::rename(&new, path(dir, number))) {
         // Free the space that the incomplete segment has taken.
         let _ = fs::remove_file(&new);

@@ -6,7 +6,7 @@
 //!
 //! | header, 33 bytes | |
 //! | --- | --- |
-//! | 0 | format, 1 byte: 1 |
+//! | 0 | format, 1 byte: 2 if the batch has a part of a checkpoint, otherwise 1 |
 //! | 1 | tenure: the index of the Raft entry that began it |
 //! | 9 | number of the batch within its tenure, from 1 |
 //! | 17 | clock, since 1970 |
@@ -19,6 +19,9 @@
 //! | release | 3 | last position that retention may delete |
 //! | incarnation | 4 | incarnation in 8 bytes |
 //! | file | 5 | name, content |
+//! | part of a checkpoint | 6 | position and segment size as above, the size of all later parts in 8 bytes, the part |
+//!
+//! A checkpoint in parts begins a segment of log format 2. Each part has a batch of its own.
 
 use bytes::{Buf, BufMut, Bytes};
 use enroute_log::Position;
@@ -26,8 +29,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
 use std::time::Duration;
 
-/// The version of the encoding. Replicas compare it when they connect.
-pub(crate) const ENTRY_FORMAT: u32 = 1;
+/// The newest format of batches and of the event log that this release reads.
+pub(crate) const ENTRY_FORMAT: u32 = 2;
+/// The format that every release reads.
+pub(crate) const FIRST_FORMAT: u32 = 1;
 
 const HEADER_BYTES: usize = 33;
 const APPEND: u8 = 1;
@@ -35,6 +40,7 @@ const CHECKPOINT: u8 = 2;
 const RELEASE: u8 = 3;
 const INCARNATION: u8 = 4;
 const FILE: u8 = 5;
+const CHECKPOINT_PART: u8 = 6;
 
 /// The payload of a Raft entry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -93,6 +99,7 @@ pub(super) enum Record<'a> {
     Release { upto: Position },
     Incarnation(u64),
     File { name: &'a str, content: &'a [u8] },
+    CheckpointPart { after: Position, segment_bytes: u64, remaining: u64, content: &'a [u8] },
 }
 
 /// Records that are applied together.
@@ -107,14 +114,19 @@ impl Batch {
     fn decode(encoded: Bytes) -> Result<Batch, String> {
         let mut rest = &encoded[..];
         let format = rest.try_get_u8().unwrap_or_default();
-        if u32::from(format) != ENTRY_FORMAT {
-            return Err(format!("a batch has format {format}, but this release reads format {ENTRY_FORMAT}"));
+        if !(FIRST_FORMAT..=ENTRY_FORMAT).contains(&format.into()) {
+            return Err(format!("a batch has format {format}, but this release reads formats up to {ENTRY_FORMAT}"));
         }
         let header = take_header(&mut rest).ok_or("a batch is truncated")?;
         while !rest.is_empty() {
             take_record(&mut rest).ok_or("a batch has an invalid record")?;
         }
         Ok(Batch { header, encoded })
+    }
+
+    /// Whether this is a part of a checkpoint, and more parts follow.
+    pub(super) fn is_continued(&self) -> bool {
+        matches!(self.records().next(), Some(Record::CheckpointPart { remaining: 1.., .. }))
     }
 
     pub(super) fn records(&self) -> impl Iterator<Item = Record<'_>> {
@@ -193,13 +205,21 @@ impl BatchBuilder {
                 put_bytes(out, name.as_bytes());
                 put_bytes(out, content);
             }
+            Record::CheckpointPart { after, segment_bytes, remaining, content } => {
+                out.put_u8(CHECKPOINT_PART);
+                put_position(out, after);
+                out.put_u64_le(segment_bytes);
+                out.put_u64_le(remaining);
+                put_bytes(out, content);
+            }
         }
     }
 
     /// Returns the batch in a buffer of its exact size, because the Raft log's cache counts only that size.
     pub(super) fn finish(&mut self, header: Header) -> Batch {
         let mut encoded = Vec::with_capacity(HEADER_BYTES + self.records.len());
-        encoded.put_u8(ENTRY_FORMAT as u8);
+        let format = if self.records.first() == Some(&CHECKPOINT_PART) { ENTRY_FORMAT } else { FIRST_FORMAT };
+        encoded.put_u8(format as u8);
         for number in [header.tenure, header.number, header.clock, header.running.as_millis() as u64] {
             encoded.put_u64_le(number);
         }
@@ -250,6 +270,10 @@ fn take_record<'a>(rest: &mut &'a [u8]) -> Option<Record<'a>> {
         RELEASE => Record::Release { upto: take_position(rest)? },
         INCARNATION => Record::Incarnation(take_number(rest)?),
         FILE => Record::File { name: str::from_utf8(take_bytes(rest)?).ok()?, content: take_bytes(rest)? },
+        CHECKPOINT_PART => {
+            let (after, segment_bytes, remaining) = (take_position(rest)?, take_number(rest)?, take_number(rest)?);
+            Record::CheckpointPart { after, segment_bytes, remaining, content: take_bytes(rest)? }
+        }
         _ => return None,
     })
 }
@@ -286,6 +310,18 @@ mod tests {
         assert_eq!(encoded(), stored);
         let batch = Batch::decode(stored.into()).unwrap();
         assert_eq!((batch.header, batch.records().collect::<Vec<_>>()), (HEADER, RECORDS.to_vec()));
+    }
+
+    #[test]
+    fn format_2_never_changes() {
+        let stored = "02 0200000000000000 0300000000000000 0400000000000000 0500000000000000 \
+            06 0600000000000000 0700000000000000 0800000000000000 0900000000000000 01000000 63";
+        let stored = data_encoding::HEXLOWER.decode(stored.replace(' ', "").as_bytes()).unwrap();
+        let part = Record::CheckpointPart { after: AT, segment_bytes: 8, remaining: 9, content: b"c" };
+        let mut builder = BatchBuilder::default();
+        builder.push(part);
+        assert_eq!(builder.finish(HEADER).encoded, stored);
+        assert_eq!(Batch::decode(stored.into()).unwrap().records().collect::<Vec<_>>(), [part]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Only the log is written between snapshots. After a restart, the other state is that of the last snapshot, and the
 //! log may be ahead of it. Applying an entry again therefore skips the positions and the segments that the log has.
 
-use super::entry::{Batch, Command, Record};
+use super::entry::{Batch, Command, ENTRY_FORMAT, FIRST_FORMAT, Record};
 use super::sequencer::{Progress, Sequencer};
 use crate::Error;
 use crate::store::{Contents, SnapshotFiles, StateFiles};
@@ -43,8 +43,10 @@ pub(super) struct EventLog {
     pub(super) released: Position,
     /// The last position in the log, committed or not.
     appended: Position,
-    /// The last segment's checkpoint, and the position after which its entries begin.
-    checkpoint: (Bytes, Position),
+    /// The position after which the entries of the last segment begin.
+    segment_start: Position,
+    /// The parts of an incomplete checkpoint.
+    parts: Vec<u8>,
     segment_bytes: u64,
 }
 
@@ -70,11 +72,10 @@ impl EventLog {
             Some(first) => Position { number: first.position.number.saturating_sub(1), ..first.position },
             None => log.newest(),
         };
-        let (appended, checkpoint) = (log.newest(), (found.checkpoint.into(), segment_start));
-        let segment_bytes = INITIAL_SEGMENT_BYTES;
+        let (appended, parts, segment_bytes) = (log.newest(), Vec::new(), INITIAL_SEGMENT_BYTES);
         let event_log =
-            EventLog { store, log, times, incarnation, files, released, appended, checkpoint, segment_bytes };
-        Ok((event_log, Sequencer { meta: manifest.meta, progress }))
+            EventLog { store, log, times, incarnation, files, released, appended, segment_start, parts, segment_bytes };
+        Ok((event_log, Sequencer::new(manifest.meta, progress)))
     }
 
     /// Applies a command that the [`Sequencer`] has admitted. After [`LogError::Full`], the call can be repeated.
@@ -86,6 +87,7 @@ impl EventLog {
                 self.times.clock = stopped.max(*clock);
                 self.times.downtime = downtime_between(stopped, self.times.clock, downtime);
                 self.incarnation = self.incarnation.saturating_add(1).max(*clock);
+                self.parts = Vec::new();
                 Ok(false)
             }
             Command::Batch(batch) => self.apply_batch(batch),
@@ -107,7 +109,17 @@ impl EventLog {
                 }
                 Record::Checkpoint { after, segment_bytes, content } => {
                     self.set_segment_bytes(segment_bytes);
-                    self.begin_segment(after, content)?;
+                    self.begin_segment(after, content, FIRST_FORMAT)?;
+                    (self.times.downtime, is_checkpoint) = (Duration::ZERO, true);
+                }
+                Record::CheckpointPart { remaining: remaining @ 1.., content, .. } => {
+                    self.parts.reserve_exact(content.len() + remaining as usize);
+                    self.parts.extend_from_slice(content);
+                    return Ok(false);
+                }
+                Record::CheckpointPart { after, segment_bytes, remaining: 0, content } => {
+                    self.set_segment_bytes(segment_bytes);
+                    self.complete_checkpoint(after, content)?;
                     (self.times.downtime, is_checkpoint) = (Duration::ZERO, true);
                 }
                 Record::Release { upto } => self.released = self.released.max(upto),
@@ -125,20 +137,31 @@ impl EventLog {
         Ok(is_checkpoint)
     }
 
-    fn begin_segment(&mut self, after: Position, checkpoint: &[u8]) -> Result<(), LogError> {
+    /// Begins a segment with all parts of a checkpoint. After an error, the call can be repeated.
+    fn complete_checkpoint(&mut self, after: Position, last_part: &[u8]) -> Result<(), LogError> {
+        let mut checkpoint = std::mem::take(&mut self.parts);
+        checkpoint.extend_from_slice(last_part);
+        self.begin_segment(after, &checkpoint, ENTRY_FORMAT).inspect_err(|_| {
+            checkpoint.truncate(checkpoint.len() - last_part.len());
+            self.parts = checkpoint;
+        })
+    }
+
+    fn begin_segment(&mut self, after: Position, checkpoint: &[u8], format: u32) -> Result<(), LogError> {
         self.commit()?;
-        if self.appended > after || self.log.active_since().is_none() {
+        if self.appended > after || (self.log.active_since().is_none() && self.log.format() >= format) {
             return Ok(());
         }
         if self.appended < after {
             let cure = "entries before a checkpoint are missing".to_owned();
             return Err(LogError::Damaged { file: self.store.dir(), offset: 0, cure });
         }
+        self.log.raise_format(format);
         match self.log.begin_segment(checkpoint) {
             Err(LogError::Full { .. }) => self.log.begin_small_segment(checkpoint)?,
             begun => begun?,
         }
-        self.checkpoint = (Bytes::copy_from_slice(checkpoint), after);
+        self.segment_start = after;
         Ok(())
     }
 
@@ -165,10 +188,9 @@ impl EventLog {
 
     /// The state from which a node starts. Commit first.
     pub(super) fn recover(&self) -> Result<Recovered, LogError> {
-        let (checkpoint, segment_start) = self.checkpoint.clone();
-        let entries = self.log.reader().entries(After::Position(segment_start));
+        let entries = self.log.reader().entries(After::Position(self.segment_start));
         Ok(Recovered {
-            checkpoint,
+            checkpoint: self.log.read_checkpoint()?.into(),
             entries: entries.map(|entry| entry.map(entry_of)).collect::<Result<_, _>>()?,
             stored: from_log(self.log.newest()),
             ran: self.times.running,

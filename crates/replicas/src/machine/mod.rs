@@ -14,6 +14,7 @@
 //! An entry counts as applied when the sequencer has queued it for the worker. It is then synced in the Raft logs of a
 //! majority, and a restart applies it again from there.
 
+mod checkpoints;
 mod entry;
 mod event_log;
 mod proposer;
@@ -22,7 +23,7 @@ mod sequencer;
 mod tests;
 mod worker;
 
-pub(crate) use entry::{Command, ENTRY_FORMAT, Outcome};
+pub(crate) use entry::{Command, ENTRY_FORMAT, FIRST_FORMAT, Outcome};
 
 use crate::Error;
 use crate::store::{SnapshotFiles, StateFiles};
@@ -39,12 +40,19 @@ use sequencer::Sequencer;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use worker::{Job, TenureStart, Worker};
 
 /// The most bytes of applied commands that wait for the worker. Beyond that, a slow disk delays the receipts.
 const MAX_QUEUED_BYTES: usize = 32 << 20;
+
+/// The limits that the other members of the set put on a leader's proposals.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Members {
+    /// The newest format that all of them are known to read.
+    pub(crate) format: u32,
+}
 
 /// A handle to the state machine.
 #[derive(Clone)]
@@ -60,6 +68,7 @@ struct Inner {
     queued_bytes: Arc<Semaphore>,
     snapshot_due: Arc<Notify>,
     closing: CancellationToken,
+    members: watch::Sender<Members>,
 }
 
 impl Machine {
@@ -71,8 +80,21 @@ impl Machine {
         let worker = Worker::new(store.clone(), events, snapshot_due.clone(), closing.clone());
         store.disk().spawn("event log", worker.run(received))?;
         let (sequencer, queued_bytes) = (Mutex::new(sequencer), Arc::new(Semaphore::new(MAX_QUEUED_BYTES)));
-        let snapshot_lock = tokio::sync::Mutex::default();
-        Ok(Machine(Arc::new(Inner { store, sequencer, snapshot_lock, jobs, queued_bytes, snapshot_due, closing })))
+        let (snapshot_lock, members) = Default::default();
+        Ok(Machine(Arc::new(Inner {
+            store,
+            sequencer,
+            snapshot_lock,
+            jobs,
+            queued_bytes,
+            snapshot_due,
+            closing,
+            members,
+        })))
+    }
+
+    pub(crate) fn set_members(&self, members: Members) {
+        self.0.members.send_if_modified(|known| std::mem::replace(known, members) != members);
     }
 
     /// Whether any tenure has ever begun.
@@ -124,14 +146,16 @@ impl Machine {
             }
             self.0.jobs.send(Job::Lead { tenure, reports: reporter, started }).ok()?;
         }
-        let TenureStart { incarnation, clock, recovered, files } = start.await.ok()?;
+        let TenureStart { incarnation, clock, recovered, log_format, files } = start.await.ok()?;
         let (base, stored) = (Header { tenure, number: 0, clock, running: recovered.ran }, recovered.stored);
         let (mut storage, node) = ReplicatedStorage::new(incarnation, recovered, halt.clone());
         (storage.files, storage.dir) = (files, self.0.store.dir());
-        let channels = Channels { propose, node, jobs: self.0.jobs.clone(), reports };
+        node.send_log_format(log_format).await;
+        let (jobs, members) = (self.0.jobs.clone(), self.0.members.subscribe());
+        let channels = Channels { propose, node, jobs, reports, members };
         tokio::spawn(async move {
             let _halt_at_the_end = halt.drop_guard_ref();
-            halt.run_until_cancelled(Proposer::new(channels, base, stored).run()).await;
+            halt.run_until_cancelled(Proposer::new(channels, base, stored, log_format).run()).await;
         });
         Some(storage)
     }
@@ -214,8 +238,9 @@ impl RaftSnapshotBuilder<Types> for Machine {
         let (saved, files) = oneshot::channel();
         let meta = {
             let sequencer = self.0.sequencer.lock();
-            self.0.jobs.send(Job::Snapshot(sequencer.clone(), saved)).map_err(worker_ended)?;
-            sequencer.meta.clone()
+            let state = sequencer.for_snapshot();
+            self.0.jobs.send(Job::Snapshot(state.clone(), saved)).map_err(worker_ended)?;
+            state.meta
         };
         Ok(Snapshot { meta, snapshot: files.await.map_err(worker_ended)? })
     }

@@ -5,7 +5,10 @@
 //!    ignores those, and the proposer repeats all pending batches in order.
 //! 3. The core takes the end of a fetch for the end of all that is stored. So while a fetch is under way, only its
 //!    answer advances the stored position.
+//! 4. A checkpoint travels in parts of the size of a batch, and later requests wait for its last part.
 
+use super::Members;
+use super::checkpoints::Checkpoints;
 use super::entry::{Batch, BatchBuilder, Command, Header, Outcome, Record};
 use super::worker::{Job, Report, TICK_INTERVAL};
 use enroute_broker::{Input, Position};
@@ -18,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
 
 /// The size at which a batch takes no more records.
@@ -52,13 +55,14 @@ pub(super) struct Channels {
     pub(super) jobs: UnboundedSender<Job>,
     /// Closes when another tenure begins or the worker fails.
     pub(super) reports: UnboundedReceiver<Report>,
+    pub(super) members: watch::Receiver<Members>,
 }
 
 pub(super) struct Proposer {
     channels: Channels,
     /// The number of the last batch, and the times at which the tenure began.
     base: Header,
-    segment_bytes: u64,
+    checkpoints: Checkpoints,
     /// The records that are not in a batch yet, and the callers that wait for them.
     open: BatchBuilder,
     waiting: Vec<oneshot::Sender<()>>,
@@ -71,7 +75,6 @@ pub(super) struct Proposer {
     appended: Position,
     applied: Position,
     reported: Position,
-    is_segment_due: bool,
     /// The number of fetches that the worker has not answered.
     fetching: usize,
     deferred_fetches: Vec<Fetch>,
@@ -80,11 +83,11 @@ pub(super) struct Proposer {
 
 impl Proposer {
     /// `base` has the tenure, its first times and the number 0. `stored` is the last position of earlier tenures.
-    pub(super) fn new(channels: Channels, base: Header, stored: Position) -> Proposer {
+    pub(super) fn new(channels: Channels, base: Header, stored: Position, log_format: u32) -> Proposer {
         Proposer {
             channels,
             base,
-            segment_bytes: enroute_log::Settings::default().segment_bytes,
+            checkpoints: Checkpoints::new(log_format),
             open: BatchBuilder::default(),
             waiting: Vec::new(),
             pending: VecDeque::new(),
@@ -94,7 +97,6 @@ impl Proposer {
             appended: stored,
             applied: stored,
             reported: stored,
-            is_segment_due: false,
             fetching: 0,
             deferred_fetches: Vec::new(),
             has_node_stopped: false,
@@ -105,6 +107,7 @@ impl Proposer {
     pub(super) async fn run(mut self) {
         let mut ticks = interval_at(Instant::now() + TICK_INTERVAL, TICK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        self.channels.members.mark_changed();
         while !(self.has_node_stopped && self.pending.is_empty()) {
             // While the pipeline is busy, requests do not wake this task. It collects them with the next answer.
             let takes_requests = !self.has_node_stopped && self.pending.len() < MAX_PENDING_PARTIAL;
@@ -119,6 +122,9 @@ impl Proposer {
                     Some(Outcome::Superseded) => return,
                     outcome => self.on_outcome(number, outcome),
                 },
+                Ok(()) = self.channels.members.changed() => {
+                    self.checkpoints.allow_format(self.channels.members.borrow().format);
+                }
                 _ = ticks.tick() => self.tick(),
                 // sleep: retry delay
                 () = async { sleep_until(retry_at.unwrap_or_else(Instant::now)).await }, if retry_at.is_some() => {
@@ -136,11 +142,20 @@ impl Proposer {
                 self.report_stored(self.applied).await;
             }
             self.take_requests();
+            if let Some(format) = self.checkpoints.take_begun_format() {
+                self.channels.node.send_log_format(format).await;
+            }
         }
     }
 
+    /// Afterwards the pipeline is full, or no checkpoint is incomplete.
     fn take_requests(&mut self) {
         while !self.has_node_stopped && self.pending.len() < MAX_PENDING {
+            if self.checkpoints.is_incomplete() {
+                self.checkpoints.push_next(to_log(self.appended), |record| self.open.push(record));
+                self.close_batch();
+                continue;
+            }
             match self.channels.node.requests.try_recv() {
                 Ok(request) => self.on_request(request),
                 Err(TryRecvError::Disconnected) => self.on_node_stopped(),
@@ -162,9 +177,7 @@ impl Proposer {
                 if self.open.len() > 0 {
                     self.close_batch();
                 }
-                let (after, segment_bytes) = (to_log(self.appended), self.segment_bytes);
-                self.open.push(Record::Checkpoint { after, segment_bytes, content: &content });
-                self.close_batch();
+                self.checkpoints.begin(content);
             }
             LogRequest::Release { upto } => self.open.push(Record::Release { upto: to_log(upto) }),
             LogRequest::Incarnation(incarnation) => self.open.push(Record::Incarnation(incarnation)),
@@ -174,7 +187,7 @@ impl Proposer {
             }
             LogRequest::Fetch(fetch) => self.fetch(fetch),
             LogRequest::Limits(limits) => {
-                self.segment_bytes = limits.log_settings().segment_bytes;
+                self.checkpoints.segment_bytes = limits.log_settings().segment_bytes;
                 let _ = self.channels.jobs.send(Job::Limits(limits));
             }
             LogRequest::GapsAppended | LogRequest::Tick => {}
@@ -252,15 +265,15 @@ impl Proposer {
                 self.fetching -= 1;
                 self.deferred_fetches.push(fetch);
             }
-            Report::SegmentDue => self.is_segment_due = true,
+            Report::SegmentDue => self.checkpoints.request(),
             Report::RetentionDue(due) => self.channels.node.send_retention_due(due).await,
         }
     }
 
     async fn report_stored(&mut self, upto: Position) {
-        if upto > self.reported || self.is_segment_due {
+        let is_full = self.checkpoints.take_request();
+        if upto > self.reported || is_full {
             self.reported = self.reported.max(upto);
-            let is_full = std::mem::take(&mut self.is_segment_due);
             self.channels.node.send(Input::Stored { upto: self.reported, is_full }).await;
         }
     }

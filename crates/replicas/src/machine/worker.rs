@@ -56,6 +56,7 @@ pub(super) struct TenureStart {
     pub(super) incarnation: u64,
     pub(super) clock: u64,
     pub(super) recovered: Recovered,
+    pub(super) log_format: u32,
     pub(super) files: BTreeMap<String, Bytes>,
 }
 
@@ -166,9 +167,10 @@ impl Worker {
             Job::Apply(command, _memory) => self.apply(&command).await?,
             Job::Lead { tenure, reports, started } => {
                 self.commit().await?;
-                let EventLog { incarnation, times, files, .. } = &self.events;
-                let (recovered, files) = (self.events.recover()?, files.clone());
-                let _ = started.send(TenureStart { incarnation: *incarnation, clock: times.clock, recovered, files });
+                let recovered = self.with_room(|events| Ok(events.recover()?)).await?;
+                let EventLog { incarnation, times, files, log, .. } = &self.events;
+                let (incarnation, files, log_format) = (*incarnation, files.clone(), log.format());
+                let _ = started.send(TenureStart { incarnation, clock: times.clock, recovered, log_format, files });
                 self.leading =
                     Some(Leading { tenure, reports, limits: None, has_asked_for_checkpoint: false, due: None });
             }

@@ -3,12 +3,12 @@
 //! A frame is its length in four little-endian bytes, followed by that many bytes. The hello and its answer are JSON,
 //! so that a later version can add fields and purposes. Raft's [messages](super::messages) are bincode.
 //!
-//! For a rolling upgrade, the answer to a hello has the range of entry formats that the replica reads, and the hello of
-//! a Raft connection has the format that the dialler writes. A release that adds a format must go on writing the old
-//! one until all voters have announced the new one. A replica refuses a leader whose entries it could not read.
+//! The hello names the oldest entry format that the dialler can write, and the answer has those that the replica reads.
+//! A leader writes a newer format only when all members have stated it in their reports. A replica that is downgraded
+//! after that refuses the batches and snapshots that it cannot read.
 
 use super::Stream;
-use crate::machine::ENTRY_FORMAT;
+use crate::machine::{ENTRY_FORMAT, FIRST_FORMAT};
 use crate::types::ReplicaId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -19,8 +19,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
 const PROTOCOL_VERSIONS: RangeInclusive<u32> = 1..=1;
-const READABLE_FORMATS: RangeInclusive<u32> = 1..=ENTRY_FORMAT;
-/// The largest frame. A checkpoint is one entry, which grows with the broker's durable state.
+const READABLE_FORMATS: RangeInclusive<u32> = FIRST_FORMAT..=ENTRY_FORMAT;
+/// The largest frame. In format 1 a checkpoint is one entry, which grows with the broker's durable state.
 const MAX_FRAME_BYTES: usize = 1 << 30;
 /// The most memory that a frame gets before its bytes have arrived.
 const INITIAL_FRAME_CAPACITY: usize = 4 << 20;
@@ -73,7 +73,7 @@ impl Hello {
 
 /// Sends a hello, and waits until it is accepted.
 pub(super) async fn send_hello(stream: &mut Stream, purpose: Purpose) -> io::Result<()> {
-    write_json(stream, &Hello { protocols: PROTOCOL_VERSIONS, entry_format: ENTRY_FORMAT, purpose }).await?;
+    write_json(stream, &Hello { protocols: PROTOCOL_VERSIONS, entry_format: FIRST_FORMAT, purpose }).await?;
     match read_json(stream, HELLO_TIMEOUT).await? {
         Answer::Accepted { .. } => Ok(()),
         Answer::Refused(reason) => Err(io::Error::other(format!("the replica refused the connection: {reason}"))),

@@ -4,7 +4,7 @@ use super::leader::Leading;
 use super::plan;
 use super::report::{self, Stage};
 use super::supervisor::{Opened, Supervisor, TICK};
-use crate::machine::Machine;
+use crate::machine::{Machine, Members};
 use crate::store::{Fault, Store};
 use crate::types::{Member, Types};
 use crate::{Error, ReplicaId};
@@ -183,6 +183,7 @@ impl Participant<'_> {
         let leadership = leading.describe(metrics);
 
         let reports = view.reports();
+        self.machine.set_members(Members { format: plan::common_format(membership, &reports) });
         let reported = report::leader(&reports).filter(|(_, leader)| leader.id != Some(id));
         let followed = metrics.current_leader.filter(|leader| *leader != id && hears_leader);
         let is_voter = voters.values().any(|voter| *voter == id);

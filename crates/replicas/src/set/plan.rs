@@ -3,6 +3,7 @@
 use super::file::REPLICAS;
 use super::report::{Move, Report, Reports, Stage};
 use crate::ReplicaId;
+use crate::machine::{ENTRY_FORMAT, FIRST_FORMAT};
 use crate::types::{Member, StoredMembership, Types};
 use openraft::RaftMetrics;
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,6 +86,12 @@ pub(super) fn can_spare_a_replica(converted: bool, reports: &Reports) -> bool {
     }
     let ready: BTreeSet<_> = reports.values().filter(|report| report.ready).map(|report| report.id).collect();
     ready.len() > REPLICAS / 2 || reports.values().any(is_founding)
+}
+
+/// Returns the newest format that all voters and learners read. A member that does not answer may be of any release.
+pub(super) fn common_format(membership: &StoredMembership, reports: &Reports) -> u32 {
+    let stated = membership.nodes().map(|(_, member)| reports.get(&member.address)?.entry_format);
+    stated.min().flatten().map_or(FIRST_FORMAT, |format| format.min(ENTRY_FORMAT))
 }
 
 /// One change of the membership.

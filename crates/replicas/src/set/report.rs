@@ -54,6 +54,8 @@ pub(super) struct Report {
     /// `None` while its directory is closed.
     pub(super) id: Option<ReplicaId>,
     pub(super) version: String,
+    /// The newest format of entries that it reads. Release 0.1.2 states none, and reads format 1.
+    pub(super) entry_format: Option<u32>,
     /// Its wall clock, in Unix milliseconds.
     pub(super) clock: u64,
     /// When the report arrived here.

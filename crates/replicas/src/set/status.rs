@@ -83,6 +83,9 @@ fn problem_of(address: &str, report: Option<&Report>, leader: Option<&Report>) -
     }
     let leader = leader.filter(|_| !report.ready)?;
     let (cause, remedy) = match leader.voters.contains_key(address) {
+        true if report.entry_format < leader.entry_format => {
+            ("is catching up, and has an older release", "Upgrade it if this lasts; the set may use a newer format")
+        }
         true => ("is catching up or verifying its data", "Wait until it is ready before you stop another replica"),
         false => ("is not a member of the set", "Stop it, or add it with `enroute replicas move`"),
     };

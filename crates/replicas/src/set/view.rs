@@ -3,6 +3,7 @@
 use super::file::SetFile;
 use super::report::{self, Move, Report, Reports, Request};
 use super::status;
+use crate::machine::ENTRY_FORMAT;
 use crate::net::Dialer;
 use bytes::Bytes;
 use enroute_session::{ReplicaRole, ReplicaSetStatus, ReplicaStatus};
@@ -52,7 +53,7 @@ impl View {
     }
 
     pub(super) fn own(&self) -> Report {
-        Report { clock: (self.clock)(), ..self.state.lock().own.clone() }
+        Report { clock: (self.clock)(), entry_format: Some(ENTRY_FORMAT), ..self.state.lock().own.clone() }
     }
 
     pub(super) fn update(&self, change: impl FnOnce(&mut Report)) {

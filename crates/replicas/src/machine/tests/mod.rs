@@ -1,5 +1,6 @@
 //! Tests of the state machine on a test disk, with a list in place of Raft.
 
+mod checkpoints;
 mod node;
 mod proposals;
 mod recovery;

@@ -1,0 +1,68 @@
+//! Decides when a leader asks its core for a checkpoint, and in which format the checkpoint travels.
+
+use super::entry::{ENTRY_FORMAT, Record};
+use super::proposer::BATCH_BYTES;
+use bytes::Bytes;
+use enroute_log::Position;
+
+pub(super) struct Checkpoints {
+    pub(super) segment_bytes: u64,
+    /// The format of the next checkpoint.
+    format: u32,
+    /// The format of the segment that the last checkpoint begins, until the core is told.
+    begun_format: Option<u32>,
+    is_due: bool,
+    /// The rest of the checkpoint that is being proposed.
+    rest: Option<Bytes>,
+}
+
+impl Checkpoints {
+    /// `format` is that of the last segment.
+    pub(super) fn new(format: u32) -> Checkpoints {
+        let segment_bytes = enroute_log::Settings::default().segment_bytes;
+        Checkpoints { segment_bytes, format, begun_format: None, is_due: false, rest: None }
+    }
+
+    /// Notes that all members read a format. A newer one begins with a segment.
+    pub(super) fn allow_format(&mut self, format: u32) {
+        if format > self.format {
+            (self.format, self.is_due) = (format, true);
+        }
+    }
+
+    pub(super) fn request(&mut self) {
+        self.is_due = true;
+    }
+
+    /// Whether the core has to be asked for a checkpoint now.
+    pub(super) fn take_request(&mut self) -> bool {
+        std::mem::take(&mut self.is_due)
+    }
+
+    pub(super) fn take_begun_format(&mut self) -> Option<u32> {
+        self.begun_format.take()
+    }
+
+    pub(super) fn begin(&mut self, checkpoint: Bytes) {
+        self.rest = Some(checkpoint);
+    }
+
+    /// Whether a checkpoint has further records, which no other record may overtake.
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.rest.is_some()
+    }
+
+    /// Passes the next record of the checkpoint to `push`. `after` is the last position before the checkpoint.
+    pub(super) fn push_next(&mut self, after: Position, push: impl FnOnce(Record<'_>)) {
+        let (Some(mut rest), segment_bytes) = (self.rest.take(), self.segment_bytes) else { return };
+        if self.format < ENTRY_FORMAT {
+            return push(Record::Checkpoint { after, segment_bytes, content: &rest });
+        }
+        let content = &rest.split_to(rest.len().min(BATCH_BYTES));
+        push(Record::CheckpointPart { after, segment_bytes, remaining: rest.len() as u64, content });
+        match rest.is_empty() {
+            true => self.begun_format = Some(self.format),
+            false => self.rest = Some(rest),
+        }
+    }
+}
