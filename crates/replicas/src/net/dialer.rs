@@ -2,6 +2,7 @@
 
 use super::protocol::{IDLE_TIMEOUT, read_frame, send_hello, write_frame};
 use super::{Network, Purpose, Stream};
+use crate::ReplicaId;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -24,13 +25,15 @@ pub(crate) struct Dialer {
     connect: Arc<Connect>,
     /// For each address, the connection of the last successful call, and when that call ended.
     idle: Arc<Mutex<BTreeMap<String, (Stream, Instant)>>>,
+    /// The address at which each voter is found now. Raft may still know an earlier one.
+    voters: Arc<Mutex<BTreeMap<ReplicaId, String>>>,
 }
 
 impl Dialer {
     pub(super) fn new(
         connect: impl Fn(String) -> BoxFuture<'static, io::Result<Stream>> + Send + Sync + 'static,
     ) -> Dialer {
-        Dialer { connect: Arc::new(connect), idle: Arc::default() }
+        Dialer { connect: Arc::new(connect), idle: Arc::default(), voters: Arc::default() }
     }
 
     /// The network for one Raft instance.
@@ -38,9 +41,15 @@ impl Dialer {
         Network::new(self.clone())
     }
 
-    /// Opens a connection whose hello has been accepted.
+    pub(crate) fn set_voters(&self, voters: BTreeMap<ReplicaId, String>) {
+        *self.voters.lock() = voters;
+    }
+
+    /// Opens a connection whose hello has been accepted. A connection for a voter follows it to its current address.
     pub(crate) async fn open(&self, address: &str, purpose: Purpose) -> io::Result<Stream> {
-        let mut stream = timeout(CONNECT_TIMEOUT, (self.connect)(address.to_owned())).await??;
+        let current = purpose.target().and_then(|target| self.voters.lock().get(&target).cloned());
+        let address = current.unwrap_or_else(|| address.to_owned());
+        let mut stream = timeout(CONNECT_TIMEOUT, (self.connect)(address)).await??;
         send_hello(&mut stream, purpose).await?;
         Ok(stream)
     }

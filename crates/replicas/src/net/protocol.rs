@@ -39,6 +39,16 @@ pub(crate) enum Purpose {
     Relay,
 }
 
+impl Purpose {
+    /// The replica for which the connection carries entries.
+    pub(super) fn target(&self) -> Option<ReplicaId> {
+        match self {
+            Purpose::Raft { target } | Purpose::Snapshot { target } => Some(*target),
+            Purpose::Calls | Purpose::Relay => None,
+        }
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 struct Hello {
     protocols: RangeInclusive<u32>,
@@ -63,8 +73,7 @@ impl Hello {
                 self.protocols
             ));
         }
-        let has_entries = matches!(self.purpose, Purpose::Raft { .. } | Purpose::Snapshot { .. });
-        if has_entries && !READABLE_FORMATS.contains(&self.entry_format) {
+        if self.purpose.target().is_some() && !READABLE_FORMATS.contains(&self.entry_format) {
             return Err(format!("it cannot read entries of format {}; upgrade it", self.entry_format));
         }
         Ok(version)

@@ -7,7 +7,7 @@ use super::report::Leadership;
 use super::supervisor::TICK;
 use super::tenure::Tenure;
 use crate::ReplicaId;
-use crate::types::Types;
+use crate::types::{Member, Types};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{ChangeMembers, Instant as _, LogIdOptionExt, Precondition, RaftMetrics, ServerState};
 use parking_lot::Mutex;
@@ -30,21 +30,13 @@ pub(super) struct Leading<'a> {
     commits: Mutex<VecDeque<(Instant, u64)>>,
     /// Halts the node of the latest tenure.
     halt: Mutex<CancellationToken>,
-    /// The term in which this leader has changed a member's address. openraft keeps dialling the old one in that term.
-    readdressed_in: Mutex<Option<u64>>,
     /// Held during a transfer of leadership, in which no tenure begins.
     handover: tokio::sync::Mutex<()>,
 }
 
 impl<'a> Leading<'a> {
     pub(super) fn new(replica: &'a Participant<'a>) -> Leading<'a> {
-        Leading {
-            replica,
-            commits: Mutex::default(),
-            halt: Mutex::default(),
-            readdressed_in: Mutex::default(),
-            handover: Default::default(),
-        }
+        Leading { replica, commits: Mutex::default(), halt: Mutex::default(), handover: Default::default() }
     }
 
     /// Does a leader's work whenever this replica leads. Dropping the future halts the node.
@@ -69,8 +61,7 @@ impl<'a> Leading<'a> {
         }
         let required = commits.front().map_or(0, |(_, committed)| *committed).max(1);
         let length = metrics.last_log_index.map_or(0, |index| index + 1);
-        let settled = is_settled(metrics) && !self.dials_old_address(metrics);
-        let mut state = Leadership { settled, ..Leadership::default() };
+        let mut state = Leadership { settled: is_settled(metrics), ..Leadership::default() };
         for (id, matched) in metrics.replication.iter().flatten() {
             let answered = metrics.heartbeat.as_ref().and_then(|answers| *answers.get(id)?);
             let responds = answered.is_some_and(|answered| answered.elapsed() < MAJORITY_TIMEOUT);
@@ -80,10 +71,6 @@ impl<'a> Leading<'a> {
             state.lag.push((*id, if *id == metrics.id { 0 } else { length.saturating_sub(matched.next_index()) }));
         }
         Some(state)
-    }
-
-    fn dials_old_address(&self, metrics: &RaftMetrics<Types>) -> bool {
-        *self.readdressed_in.lock() == Some(metrics.current_term)
     }
 
     async fn run_tenures(&self) -> Infallible {
@@ -147,10 +134,6 @@ impl<'a> Leading<'a> {
             if membership.log_id() != metrics.committed_membership_config.log_id() {
                 continue;
             }
-            if self.dials_old_address(&metrics) {
-                self.hand_over().await;
-                continue;
-            }
             if membership.voter_ids().count() == 1 && metrics.purged.is_none() {
                 // A converted log is not in the Raft log. Purging makes the learners fetch it as a snapshot.
                 let _ = match metrics.snapshot {
@@ -187,10 +170,10 @@ impl<'a> Leading<'a> {
                 ChangeMembers::RemoveNodes(BTreeSet::from([id])),
                 format!("replica {id} has left before it could vote"),
             ),
-            Step::Readdress(id, member) => {
-                *self.readdressed_in.lock() = Some(metrics.current_term);
-                let outcome = format!("replica {id} has moved to {}", member.address);
-                (ChangeMembers::SetNodes(BTreeMap::from([(id, member)])), outcome)
+            Step::Readdress(moved) => {
+                let outcome = format!("replicas have moved to new addresses: {moved:?}");
+                let members = moved.into_iter().map(|(address, id)| (id, Member { address }));
+                (ChangeMembers::SetNodes(members.collect()), outcome)
             }
             Step::SetVoters(voters) => {
                 let outcome = match membership.voter_ids().find(|id| !voters.contains(id)) {

@@ -94,13 +94,26 @@ pub(super) fn common_format(membership: &StoredMembership, reports: &Reports) ->
     stated.min().flatten().map_or(FIRST_FORMAT, |format| format.min(ENTRY_FORMAT))
 }
 
+/// Returns the address at which each voter runs, given the stored ones.
+///
+/// A voter has moved if it answers only at another address. It cannot take the address of a voter that has not moved,
+/// because stale DNS or a copy of its directory would look the same.
+pub(super) fn locate(stored: &BTreeMap<String, ReplicaId>, reports: &Reports) -> BTreeMap<String, ReplicaId> {
+    let located = stored.iter().map(|(address, id)| {
+        let answers = |at: &&String| reports.get(*at).is_some_and(|report| report.id == Some(*id));
+        (std::iter::once(address).chain(reports.keys()).find(answers).unwrap_or(address).clone(), *id)
+    });
+    let located: BTreeMap<_, _> = located.collect();
+    if located.len() == stored.len() { located } else { stored.clone() }
+}
+
 /// One change of the membership.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
     AddLearner(ReplicaId, Member),
     RemoveLearner(ReplicaId),
-    /// Records that a voter has taken its data to another address.
-    Readdress(ReplicaId, Member),
+    /// Records that voters have taken their data to other addresses.
+    Readdress(BTreeMap<String, ReplicaId>),
     SetVoters(BTreeSet<ReplicaId>),
     /// The leader itself is to be moved, which its successor will do.
     HandOver,
@@ -127,9 +140,14 @@ impl Situation<'_> {
             configs => return configs.last().cloned().map(Step::SetVoters),
         };
         let address_of = |id: &ReplicaId| self.membership.get_node(id).map(|member| member.address.clone());
+        let stored: BTreeMap<_, _> = voters.iter().filter_map(|id| Some((address_of(id)?, *id))).collect();
+        let mut moved = locate(&stored, self.reports);
+        moved.retain(|address, id| stored.get(address) != Some(id));
+        if !moved.is_empty() {
+            return Some(Step::Readdress(moved));
+        }
         // Each place is an address that should have a voter, with the voter that fills it so far.
-        let mut places: BTreeMap<String, Option<ReplicaId>> =
-            voters.iter().filter_map(|id| Some((address_of(id)?, Some(*id)))).collect();
+        let mut places: BTreeMap<_, _> = stored.into_iter().map(|(address, id)| (address, Some(id))).collect();
         if voters.len() < REPLICAS {
             for address in self.file {
                 places.entry(address.clone()).or_default();
@@ -142,7 +160,7 @@ impl Situation<'_> {
             if voter == Some(self.own) {
                 return Some(Step::HandOver);
             } else if voter == Some(arrived) {
-                return Some(Step::Readdress(arrived, Member { address: new.clone() }));
+                return Some(Step::Readdress(BTreeMap::from([(new.clone(), arrived)])));
             }
             places.insert(new.clone(), voter);
         }

@@ -99,7 +99,8 @@ fn without_leader(set: &SetFile, addresses: &[String], reports: &Reports) -> Pro
         return Problem::new("replica_no_leader", "no replica of this set answers", remedy);
     }
     if has_formed {
-        let remedy = "Start the other replicas. If two lost their data, run `enroute replicas detach` on the third";
+        let remedy = "Start the other replicas, with their current addresses in the set file. If two lost their data, \
+                      run `enroute replicas detach` on the third";
         return Problem::new("replica_no_leader", "the set has no leader, so the broker is unavailable", remedy);
     }
     let cause = match plan::founder(addresses, set.converted, reports) {

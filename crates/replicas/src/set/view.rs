@@ -2,7 +2,7 @@
 
 use super::file::SetFile;
 use super::report::{self, Move, Report, Reports, Request};
-use super::status;
+use super::{plan, status};
 use crate::machine::ENTRY_FORMAT;
 use crate::net::Dialer;
 use bytes::Bytes;
@@ -84,8 +84,10 @@ impl View {
             *report = own.clone();
         }
         // Behind NAT, a replica may be unable to reach its own address.
-        if let Some(address) = own.voter_address().or(state.dialled.as_ref()) {
-            reports.entry(address.clone()).or_insert(own);
+        if reports.values().all(|report| report.process != own.process)
+            && let Some(address) = state.dialled.iter().chain(own.voter_address()).find(|at| !reports.contains_key(*at))
+        {
+            reports.insert(address.clone(), own);
         }
         reports
     }
@@ -135,10 +137,15 @@ impl View {
     pub(super) async fn probe(&self, dialer: &Dialer) -> Infallible {
         loop {
             let (own, generation) = (self.own(), self.state.lock().generation);
-            let current = report::current_addresses(&self.set.addresses, self.reports().values().chain([&own]));
+            let reports = self.reports();
+            let current = report::current_addresses(&self.set.addresses, reports.values().chain([&own]));
             let mut addresses = BTreeSet::from_iter(current.clone());
             self.addresses.send_if_modified(|known| std::mem::replace(known, current) != *known);
             addresses.extend(self.requested_move().map(|wanted| wanted.new));
+            // A missing voter may have moved to an address that only the set file has.
+            if own.voters.iter().any(|(address, id)| reports.get(address).is_none_or(|report| report.id != Some(*id))) {
+                addresses.extend(self.set.addresses.iter().cloned());
+            }
             // Its own address may be unreachable. It is worth asking only if this replica is reached by another.
             let dialled = self.state.lock().dialled.clone();
             addresses.retain(|address| Some(address) != own.voter_address() || Some(address) != dialled.as_ref());
@@ -150,6 +157,8 @@ impl View {
                     state.answers = answers;
                 }
             }
+            let voters = plan::locate(&self.own().voters, &self.reports());
+            dialer.set_voters(voters.into_iter().map(|(address, id)| (id, address)).collect());
             tokio::time::sleep(PROBE_INTERVAL).await; // sleep: the others do not announce changes
         }
     }

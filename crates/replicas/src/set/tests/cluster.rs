@@ -29,6 +29,8 @@ pub(super) struct Cluster {
     pub(super) network: MemoryNetwork,
     pub(super) disks: Vec<TestDisk>,
     pub(super) clocks: [u64; 4],
+    /// The address at which each machine listens from its next start on.
+    pub(super) addresses: [&'static str; 4],
     pub(super) history: Arc<Mutex<History>>,
     pub(super) random: Random,
     seed: u64,
@@ -63,6 +65,7 @@ impl Cluster {
             network,
             disks: (0..4).map(|machine| TestDisk::new(seed * 4 + machine)).collect(),
             clocks: [EPOCH; 4],
+            addresses: ADDRESSES,
             history: Arc::default(),
             random: Random(seed),
             seed,
@@ -84,7 +87,7 @@ impl Cluster {
         let (clock, started) = (self.clocks[machine], self.started);
         let clock = Box::new(move || clock + started.elapsed().as_millis() as u64);
         let view = Arc::new(View::new(self.set.clone(), clock));
-        let endpoint = self.network.endpoint(ADDRESSES[machine]);
+        let endpoint = self.network.endpoint(self.addresses[machine]);
         let (disk, path) = (self.disks[machine].disk(), self.disks[machine].path());
         let (stop, (tenures, received)) = (CancellationToken::new(), mpsc::unbounded_channel());
         let supervisor = tokio::spawn({

@@ -284,3 +284,35 @@ async fn settings_that_differ_are_reported_by_name() {
     cluster.view(2).set_settings(&settings("1h"));
     assert_eq!(cluster.problems().await, [""; 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_set_finds_itself_after_its_addresses_have_changed() {
+    let [a, b, c, d] = ADDRESSES;
+    for addresses in [["x:1", "y:1", "z:1", d], [b, c, a, d], [a, "y:1", b, d]] {
+        let mut cluster = Cluster::formed(1).await;
+        let voters = BTreeMap::from_iter((0..3).map(|machine| (addresses[machine].to_owned(), cluster.id(machine))));
+        for machine in 0..3 {
+            cluster.stop(machine).await;
+        }
+        (cluster.addresses, cluster.set.addresses) = (addresses, voters.keys().cloned().collect());
+        cluster.start_all();
+        cluster.until("the new addresses", |cluster| (0..3).all(|it| cluster.report(it).voters == voters)).await;
+        cluster.healthy().await;
+        assert_eq!(cluster.problems().await, [""; 0]);
+        cluster.check().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_old_or_silent_keeps_the_set_at_format_1() {
+    let cluster = Cluster::formed(1).await;
+    let members = (0..3).map(|it| (cluster.id(it), crate::types::Member { address: ADDRESSES[it].into() }));
+    let members = BTreeMap::from_iter(members);
+    let membership = openraft::Membership::new(vec![members.keys().copied().collect()], members).unwrap();
+    let (membership, mut reports) = (crate::types::StoredMembership::new(None, membership), cluster.view(0).reports());
+    assert_eq!(crate::set::plan::common_format(&membership, &reports), 2);
+    reports.get_mut(ADDRESSES[2]).unwrap().entry_format = None;
+    assert_eq!(crate::set::plan::common_format(&membership, &reports), 1);
+    reports.remove(ADDRESSES[2]);
+    assert_eq!(crate::set::plan::common_format(&membership, &reports), 1);
+}
