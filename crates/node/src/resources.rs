@@ -73,7 +73,7 @@ fn disk_usage(data_dir: &Path) -> Option<DiskUsage> {
 
 /// The size and the free space of the log's file system.
 #[cfg(unix)]
-pub(crate) fn file_system(data_dir: &Path) -> Option<DiskUsage> {
+pub fn file_system(data_dir: &Path) -> Option<DiskUsage> {
     use rustix::fs::statvfs;
     // The log's directory can be on another file system. It does not exist until the broker stores something.
     let file_system = statvfs(data_dir.join(LOG_DIRECTORY)).or_else(|_| statvfs(data_dir)).ok()?;
@@ -83,7 +83,8 @@ pub(crate) fn file_system(data_dir: &Path) -> Option<DiskUsage> {
     Some(usage)
 }
 
+/// This system does not tell.
 #[cfg(not(unix))]
-pub(crate) fn file_system(_: &Path) -> Option<DiskUsage> {
+pub fn file_system(_: &Path) -> Option<DiskUsage> {
     None
 }

@@ -94,3 +94,11 @@ impl From<Error> for io::Error {
         io::Error::other(error)
     }
 }
+
+/// Whether an operation has failed for lack of memory or file descriptors, and can be repeated.
+pub(crate) fn is_transient(error: &io::Error) -> bool {
+    /// `ENFILE` and `EMFILE`, which have these numbers on Linux, macOS and the BSDs.
+    const OUT_OF_DESCRIPTORS: [i32; 2] = [23, 24];
+    error.kind() == io::ErrorKind::OutOfMemory
+        || error.raw_os_error().is_some_and(|code| OUT_OF_DESCRIPTORS.contains(&code))
+}

@@ -58,6 +58,7 @@
 //! The core has rules of its own for a deposed leader and for failovers, which `netsim/mutations` breaks.
 
 mod error;
+mod latency;
 mod machine;
 mod net;
 mod relay;

@@ -104,6 +104,11 @@ pub(crate) fn replica_metrics(replica: &ReplicaStatus, headers: &HeaderMap) -> R
     let gauge = |name, help, value: Option<u64>| {
         Family::new(name, help, false, SortedMap::from_iter(value.map(|value| (String::new(), value as f64))))
     };
+    let seconds = |name, help, value: Option<std::time::Duration>| {
+        Family::new(name, help, false, SortedMap::from_iter(value.map(|value| (String::new(), value.as_secs_f64()))))
+    };
+    let sync = replica.sync_us.map(std::time::Duration::from_micros);
+    let election_timeout = replica.election_timeout_ms.map(std::time::Duration::from_millis);
     let is_leader = replica.role == ReplicaRole::Leader;
     let labels = [("role", &replica.role.to_string()), ("version", &replica.version.clone().unwrap_or_default())];
     let labels = labels.map(|(name, value)| label(name, value)).join(",");
@@ -113,6 +118,8 @@ pub(crate) fn replica_metrics(replica: &ReplicaStatus, headers: &HeaderMap) -> R
         gauge("replica_term", "The Raft term, which grows with each election.", Some(replica.term)),
         gauge("replica_applied_index", "The last Raft entry that this replica has applied.", Some(replica.applied)),
         gauge("replica_lag_entries", "Raft entries that the leader has and this replica lacks.", replica.lag),
+        seconds("replica_sync_seconds", "The median duration of this replica's last five syncs.", sync),
+        seconds("replica_election_timeout_seconds", "This replica's current election timeout.", election_timeout),
         Family::new("replica_info", "This replica's role and version.", false, [(labels, 1.0)]),
     ];
     respond(&families, headers)

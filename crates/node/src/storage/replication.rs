@@ -9,9 +9,11 @@
 
 pub use super::fetch::Fetch;
 pub use super::retention::{Due, Limits};
+pub use super::space::AMPLE_BYTES;
 pub use super::summaries::settings as summary_settings;
 pub use super::{LogRequest, entry_of, from_log, to_log};
 pub use crate::clock::downtime_between;
+pub use crate::resources::file_system;
 
 use super::file_writer::FileWriter;
 use crate::context::Shared;
@@ -64,6 +66,11 @@ impl NodePort {
     /// Tells the core that the log's last segment has this format from now on.
     pub async fn send_log_format(&self, format: u32) {
         let _ = self.control.send(ControlInput::StorageExt(InputExt::LogFormat(format))).await;
+    }
+
+    /// Tells the core how many bytes of events it may accept.
+    pub async fn send_disk_room(&self, bytes: u64) {
+        let _ = self.control.send(ControlInput::StorageExt(InputExt::DiskRoom { bytes })).await;
     }
 
     /// Asks the core to release the oldest segment.

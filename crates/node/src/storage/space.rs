@@ -11,7 +11,7 @@ use std::path::Path;
 const RESERVES_PER_DISK: u64 = 8;
 const MIN_RESERVE_BYTES: u64 = 256 << 10;
 /// More room than all unstored events can take. The core is not told about changes above it.
-pub(super) const AMPLE_BYTES: u64 = 1 << 30;
+pub const AMPLE_BYTES: u64 = 1 << 30;
 
 /// One measurement of the log's file system.
 #[derive(Clone, Copy, Debug)]

@@ -4,6 +4,11 @@ use super::entry::{ENTRY_FORMAT, Record};
 use super::proposer::BATCH_BYTES;
 use bytes::Bytes;
 use enroute_log::Position;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The delay before the core is asked again for a checkpoint that did not fit on the disk.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 pub(super) struct Checkpoints {
     pub(super) segment_bytes: u64,
@@ -11,7 +16,8 @@ pub(super) struct Checkpoints {
     format: u32,
     /// The format of the segment that the last checkpoint begins, until the core is told.
     begun_format: Option<u32>,
-    is_due: bool,
+    /// The time at which the core has to be asked.
+    due_at: Option<Instant>,
     /// The rest of the checkpoint that is being proposed.
     rest: Option<Bytes>,
 }
@@ -20,23 +26,29 @@ impl Checkpoints {
     /// `format` is that of the last segment.
     pub(super) fn new(format: u32) -> Checkpoints {
         let segment_bytes = enroute_log::Settings::default().segment_bytes;
-        Checkpoints { segment_bytes, format, begun_format: None, is_due: false, rest: None }
+        Checkpoints { segment_bytes, format, begun_format: None, due_at: None, rest: None }
     }
 
     /// Notes that all members read a format. A newer one begins with a segment.
     pub(super) fn allow_format(&mut self, format: u32) {
         if format > self.format {
-            (self.format, self.is_due) = (format, true);
+            self.format = format;
+            self.request();
         }
     }
 
     pub(super) fn request(&mut self) {
-        self.is_due = true;
+        self.due_at = Some(Instant::now());
+    }
+
+    /// Gives up a checkpoint. The last segment grows meanwhile.
+    pub(super) fn postpone(&mut self) {
+        self.due_at = Some(Instant::now() + RETRY_DELAY);
     }
 
     /// Whether the core has to be asked for a checkpoint now.
     pub(super) fn take_request(&mut self) -> bool {
-        std::mem::take(&mut self.is_due)
+        self.due_at.take_if(|at| *at <= Instant::now()).is_some()
     }
 
     pub(super) fn take_begun_format(&mut self) -> Option<u32> {

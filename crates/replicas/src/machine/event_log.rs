@@ -157,10 +157,7 @@ impl EventLog {
             return Err(LogError::Damaged { file: self.store.dir(), offset: 0, cure });
         }
         self.log.raise_format(format);
-        match self.log.begin_segment(checkpoint) {
-            Err(LogError::Full { .. }) => self.log.begin_small_segment(checkpoint)?,
-            begun => begun?,
-        }
+        self.store.disk().begin_segment(&mut self.log, checkpoint)?;
         self.segment_start = after;
         Ok(())
     }
@@ -173,7 +170,12 @@ impl EventLog {
     pub(super) fn commit(&mut self) -> Result<(), LogError> {
         self.log.commit(self.times.clock, self.times.running)?;
         self.log.summarise();
+        self.measure_space();
         Ok(())
+    }
+
+    pub(super) fn measure_space(&self) {
+        self.store.disk().measure_space(&self.store.dir(), &self.log);
     }
 
     /// Deletes the segments that retention has released, unless a snapshot needs them. Returns whether any are gone.

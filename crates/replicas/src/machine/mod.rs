@@ -18,6 +18,7 @@ mod checkpoints;
 mod entry;
 mod event_log;
 mod proposer;
+mod room;
 mod sequencer;
 #[cfg(test)]
 mod tests;
@@ -36,6 +37,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{Raft, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use proposer::{Channels, Propose, Proposer};
+use room::Room;
 use sequencer::Sequencer;
 use std::io;
 use std::sync::Arc;
@@ -52,6 +54,8 @@ const MAX_QUEUED_BYTES: usize = 32 << 20;
 pub(crate) struct Members {
     /// The newest format that all of them are known to read.
     pub(crate) format: u32,
+    /// The most room for events that one of the other voters has, if that is known and not ample.
+    pub(crate) room: Option<u64>,
 }
 
 /// A handle to the state machine.
@@ -152,7 +156,8 @@ impl Machine {
         (storage.files, storage.dir) = (files, self.0.store.dir());
         node.send_log_format(log_format).await;
         let (jobs, members) = (self.0.jobs.clone(), self.0.members.subscribe());
-        let channels = Channels { propose, node, jobs, reports, members };
+        let room = Room::new(self.0.store.disk().monitor.clone(), self.0.queued_bytes.clone());
+        let channels = Channels { propose, node, jobs, reports, members, room };
         tokio::spawn(async move {
             let _halt_at_the_end = halt.drop_guard_ref();
             halt.run_until_cancelled(Proposer::new(channels, base, stored, log_format).run()).await;

@@ -10,6 +10,7 @@
 use super::Members;
 use super::checkpoints::Checkpoints;
 use super::entry::{Batch, BatchBuilder, Command, Header, Outcome, Record};
+use super::room::Room;
 use super::worker::{Job, Report, TICK_INTERVAL};
 use enroute_broker::{Input, Position};
 use enroute_node::replication::{Fetch, LogRequest, NodePort, to_log};
@@ -35,6 +36,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// An idle leader proposes an empty batch after this time, because retention ages the log by the batches' running time.
 /// After a crash, at most this much running time counts as downtime.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+/// The tenure of a stopped node ends if no batch could be proposed for this long. Its last requests have no receipts.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Proposes a command to Raft. The result is its outcome, or `None` if it was refused or its fate is unknown.
 pub(super) type Propose = Arc<dyn Fn(Command) -> BoxFuture<'static, Option<Outcome>> + Send + Sync>;
@@ -56,6 +59,7 @@ pub(super) struct Channels {
     /// Closes when another tenure begins or the worker fails.
     pub(super) reports: UnboundedReceiver<Report>,
     pub(super) members: watch::Receiver<Members>,
+    pub(super) room: Room,
 }
 
 pub(super) struct Proposer {
@@ -124,8 +128,15 @@ impl Proposer {
                 },
                 Ok(()) = self.channels.members.changed() => {
                     self.checkpoints.allow_format(self.channels.members.borrow().format);
+                    self.report_room().await;
                 }
-                _ = ticks.tick() => self.tick(),
+                _ = ticks.tick() => {
+                    if self.channels.node.requests.is_closed() && self.last_batch_at.elapsed() > DRAIN_TIMEOUT {
+                        return;
+                    }
+                    self.tick();
+                    self.report_room().await;
+                }
                 // sleep: retry delay
                 () = async { sleep_until(retry_at.unwrap_or_else(Instant::now)).await }, if retry_at.is_some() => {
                     self.retry_at = None;
@@ -172,6 +183,9 @@ impl Proposer {
             LogRequest::Append { at, entry } => {
                 self.open.push(Record::Append { at: to_log(at), entry: &entry });
                 self.appended = at;
+            }
+            LogRequest::Checkpoint(content) if !self.channels.room.fits_checkpoint(content.len()) => {
+                self.checkpoints.postpone()
             }
             LogRequest::Checkpoint(content) => {
                 if self.open.len() > 0 {
@@ -270,10 +284,18 @@ impl Proposer {
         }
     }
 
+    async fn report_room(&mut self) {
+        let members = *self.channels.members.borrow();
+        if let Some(bytes) = self.channels.room.update(members) {
+            self.channels.node.send_disk_room(bytes).await;
+        }
+    }
+
     async fn report_stored(&mut self, upto: Position) {
         let is_full = self.checkpoints.take_request();
         if upto > self.reported || is_full {
             self.reported = self.reported.max(upto);
+            self.report_room().await;
             self.channels.node.send(Input::Stored { upto: self.reported, is_full }).await;
         }
     }

@@ -4,14 +4,14 @@
 use super::entry::Command;
 use super::event_log::EventLog;
 use super::sequencer::Sequencer;
-use crate::Error;
-use crate::store::{SnapshotFiles, StateFiles};
+use crate::error::{Error, is_transient};
+use crate::store::{LogKind, SnapshotFiles, StateFiles};
 use bytes::Bytes;
 use enroute_broker::{Fetched, Position, Recovered};
 use enroute_log::Error as LogError;
 use enroute_node::replication::{Due, Fetch, Limits, from_log};
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
@@ -26,9 +26,11 @@ pub(super) const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// A snapshot is due after this many commands without a checkpoint, which bounds the Raft log of a quiet set.
 const COMMANDS_PER_SNAPSHOT: u64 = 65_536;
 /// A snapshot is due after this many bytes of commands, which need not all go into the event log.
-const BYTES_PER_SNAPSHOT: usize = 128 << 20;
-/// `ENFILE` and `EMFILE`, which have these numbers on Linux, macOS and the BSDs.
-const OUT_OF_DESCRIPTORS: [i32; 2] = [23, 24];
+const BYTES_PER_SNAPSHOT: u64 = 128 << 20;
+/// While space is scarce, a snapshot is due after this fraction of the reserve, so that the Raft log stays short.
+const SNAPSHOTS_PER_RESERVE: u64 = 4;
+/// An estimate of the bytes that the Raft log adds to each command.
+const COMMAND_OVERHEAD_BYTES: u64 = 96;
 
 /// A request to the worker. If the worker fails, it drops the job's sender.
 pub(super) enum Job {
@@ -91,7 +93,7 @@ pub(super) struct Worker {
     events: EventLog,
     leading: Option<Leading>,
     /// The number and the size of the commands since the last snapshot.
-    since_snapshot: (u64, usize),
+    since_snapshot: (u64, u64),
     is_snapshot_due: bool,
     snapshot_due: Arc<Notify>,
     closing: CancellationToken,
@@ -123,6 +125,7 @@ impl Worker {
 
     async fn serve(mut self, jobs: &mut UnboundedReceiver<Job>) -> Result<(), Error> {
         let (closing, mut next_tick, mut next_commit) = (self.closing.clone(), Instant::now() + TICK_INTERVAL, None);
+        self.events.measure_space();
         loop {
             let wake_at = next_commit.unwrap_or(next_tick).min(next_tick);
             while jobs.is_empty() && Instant::now() < wake_at && self.events.log.rebuild_summaries() {}
@@ -188,6 +191,7 @@ impl Worker {
                     return Ok(());
                 };
                 let newest = from_log(self.events.log.newest());
+                let _operation = self.store.disk().monitor.begin(LogKind::Events);
                 let _ = reports.send(match fetch.read_from(&mut self.events.log) {
                     Ok(fetched) => Report::Fetched { read: fetch.read, fetched, newest },
                     Err(LogError::Io { source, .. }) if is_transient(&source) => Report::FetchDeferred(fetch),
@@ -226,8 +230,11 @@ impl Worker {
             leading.has_asked_for_checkpoint = false;
         }
         let (commands, bytes) = &mut self.since_snapshot;
-        (*commands, *bytes) = (*commands + 1, *bytes + command.size());
-        if is_checkpoint || *commands >= COMMANDS_PER_SNAPSHOT || *bytes >= BYTES_PER_SNAPSHOT {
+        (*commands, *bytes) = (*commands + 1, *bytes + command.size() as u64 + COMMAND_OVERHEAD_BYTES);
+        let monitor = &self.store.disk().monitor;
+        let scarce = monitor.space().filter(|_| monitor.is_space_scarce());
+        let max_bytes = scarce.map_or(BYTES_PER_SNAPSHOT, |space| space.reserve / SNAPSHOTS_PER_RESERVE);
+        if is_checkpoint || *commands >= COMMANDS_PER_SNAPSHOT || *bytes >= max_bytes {
             if !self.is_snapshot_due {
                 self.snapshot_due.notify_one();
             }
@@ -247,12 +254,18 @@ impl Worker {
         self.with_room(EventLog::delete_released).await
     }
 
-    /// Repeats a step until the disk has room for it. Committed entries must not be skipped, so all other jobs wait.
+    /// Repeats a step until there is disk space and a file descriptor for it. Committed entries must not be skipped,
+    /// so all other jobs wait.
     async fn with_room<T>(&mut self, mut step: impl FnMut(&mut EventLog) -> Result<T, Error>) -> Result<T, Error> {
+        let _operation = self.store.disk().monitor.begin(LogKind::Events);
         let mut was_full = false;
         loop {
             match step(&mut self.events) {
-                Err(error) if is_full(&error) && !self.closing.is_cancelled() => {}
+                Err(error) if is_full(&error) && !self.closing.is_cancelled() => {
+                    was_full = true;
+                    self.store.set_full(true);
+                }
+                Err(Error::Io { source, .. }) if is_transient(&source) && !self.closing.is_cancelled() => {}
                 result => {
                     if was_full {
                         self.store.set_full(false);
@@ -260,11 +273,10 @@ impl Worker {
                     return result;
                 }
             }
-            was_full = true;
-            self.store.set_full(true);
             // If this fails too, the attempt after the disk has room again reports why.
             let _ = self.events.delete_released();
             self.events.log.remove_spare();
+            self.events.measure_space();
             self.closing.run_until_cancelled(sleep(TICK_INTERVAL)).await; // sleep: retry delay
         }
     }
@@ -273,6 +285,7 @@ impl Worker {
         self.delete_released().await?;
         // The spare file would keep expired events on the disk.
         self.events.log.remove_spare();
+        self.events.measure_space();
         if let Some(error) = self.events.log.take_summary_error() {
             tracing::warn!(%error, "a segment has no summaries, so filtered replays of it are slower");
         }
@@ -309,9 +322,4 @@ impl Worker {
 fn is_full(error: &Error) -> bool {
     let Error::Io { source, .. } = error else { return false };
     matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
-}
-
-fn is_transient(error: &io::Error) -> bool {
-    error.kind() == ErrorKind::OutOfMemory
-        || error.raw_os_error().is_some_and(|code| OUT_OF_DESCRIPTORS.contains(&code))
 }

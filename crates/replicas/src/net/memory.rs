@@ -25,6 +25,7 @@ struct State {
     listeners: BTreeMap<String, mpsc::UnboundedSender<Stream>>,
     random: StdRng,
     max_delay: Duration,
+    latency: Duration,
 }
 
 /// The directed links that are cut.
@@ -33,7 +34,7 @@ type Cuts = BTreeSet<(String, String)>;
 impl MemoryNetwork {
     pub(crate) fn new(seed: u64) -> MemoryNetwork {
         let random = StdRng::seed_from_u64(seed);
-        let state = State { listeners: BTreeMap::new(), random, max_delay: Duration::ZERO };
+        let state = State { listeners: BTreeMap::new(), random, max_delay: Duration::ZERO, latency: Duration::ZERO };
         MemoryNetwork { state: Arc::new(Mutex::new(state)), cuts: watch::Sender::default() }
     }
 
@@ -61,6 +62,11 @@ impl MemoryNetwork {
     /// Delays each write by a random time up to this.
     pub(crate) fn set_max_delay(&self, delay: Duration) {
         self.state.lock().max_delay = delay;
+    }
+
+    /// Delays each write by this much more.
+    pub(crate) fn set_latency(&self, latency: Duration) {
+        self.state.lock().latency = latency;
     }
 
     async fn connect(self, from: String, to: String) -> io::Result<Stream> {
@@ -92,8 +98,8 @@ impl MemoryNetwork {
             bytes.clear();
             reader.read_buf(&mut bytes).await?;
             let delay = {
-                let State { random, max_delay, .. } = &mut *self.state.lock();
-                max_delay.mul_f64(random.random())
+                let State { random, max_delay, latency, .. } = &mut *self.state.lock();
+                *latency + max_delay.mul_f64(random.random())
             };
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await; // sleep: the link's latency

@@ -69,7 +69,7 @@ pub(crate) struct Client {
 
 impl Client {
     async fn ask(&self, request: Request, option: &RPCOption) -> Result<Response, RPCError<Types>> {
-        let response = timeout(option.soft_ttl(), self.control.send(request)).await;
+        let response = timeout(option.hard_ttl(), self.control.send(request)).await;
         response.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(unreachable)
     }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a move waits for a leader, or for the replica at the new address.
 const ABSENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -80,8 +81,8 @@ pub(super) async fn relocate(dialer: &Dialer, set: &SetFile, old: &str, new: &st
 pub(super) async fn survey(dialer: &Dialer, set: &SetFile, relocate: Option<&Move>) -> Reports {
     let request = |_: &str| Request { set: set.id, dialled: None, relocate: relocate.cloned() };
     let listed: BTreeSet<String> = set.addresses.iter().chain(relocate.map(|wanted| &wanted.new)).cloned().collect();
-    let mut reports = ask_all(dialer, &listed, request).await;
+    let mut reports = ask_all(dialer, &listed, ANSWER_TIMEOUT, request).await;
     let current = BTreeSet::from_iter(report::current_addresses(&set.addresses, reports.values()));
-    reports.extend(ask_all(dialer, &(&current - &listed), request).await);
+    reports.extend(ask_all(dialer, &(&current - &listed), ANSWER_TIMEOUT, request).await);
     reports
 }

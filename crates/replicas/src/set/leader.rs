@@ -1,9 +1,9 @@
 //! The duties of a leader: it runs the broker, keeps three voters in the set, and hands over when it cannot go on.
 
 use super::file::REPLICAS;
-use super::participant::{MAJORITY_TIMEOUT, Participant, has_majority};
+use super::participant::Participant;
 use super::plan::{self, Situation, Step};
-use super::report::Leadership;
+use super::report::{Leadership, Report};
 use super::supervisor::TICK;
 use super::tenure::Tenure;
 use crate::ReplicaId;
@@ -17,16 +17,12 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// A member has caught up if it has the entries that were committed this long ago.
-const MAX_LAG: Duration = Duration::from_secs(1);
-/// How long a leader waits for its successor to take over.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a leader waits for a change of membership before it decides again.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Leading<'a> {
     replica: &'a Participant<'a>,
-    /// The number of committed entries at each tick of the last [`MAX_LAG`], oldest first.
+    /// The number of committed entries at each tick within the maximum lag, oldest first.
     commits: Mutex<VecDeque<(Instant, u64)>>,
     /// Halts the node of the latest tenure.
     halt: Mutex<CancellationToken>,
@@ -45,7 +41,7 @@ impl<'a> Leading<'a> {
             biased;
             never = self.run_tenures() => never,
             never = self.manage_members() => never,
-            never = self.avoid_full_disk() => never,
+            never = self.avoid_bad_disk() => never,
         }
     }
 
@@ -53,10 +49,10 @@ impl<'a> Leading<'a> {
     pub(super) fn describe(&self, metrics: &RaftMetrics<Types>) -> Option<Leadership> {
         let mut commits = self.commits.lock();
         commits.push_back((Instant::now(), metrics.local_committed.next_index()));
-        while commits.front().is_some_and(|(sampled, _)| sampled.elapsed() > MAX_LAG) {
+        while commits.front().is_some_and(|(sampled, _)| sampled.elapsed() > self.replica.timers.max_lag()) {
             commits.pop_front();
         }
-        if !has_majority(metrics) {
+        if !self.replica.has_majority(metrics) {
             return None;
         }
         let required = commits.front().map_or(0, |(_, committed)| *committed).max(1);
@@ -64,7 +60,7 @@ impl<'a> Leading<'a> {
         let mut state = Leadership { settled: is_settled(metrics), ..Leadership::default() };
         for (id, matched) in metrics.replication.iter().flatten() {
             let answered = metrics.heartbeat.as_ref().and_then(|answers| *answers.get(id)?);
-            let responds = answered.is_some_and(|answered| answered.elapsed() < MAJORITY_TIMEOUT);
+            let responds = answered.is_some_and(|answered| answered.elapsed() < self.replica.timers.majority());
             if *id == metrics.id || (responds && matched.next_index() >= required) {
                 state.in_sync.insert(*id);
             }
@@ -73,16 +69,25 @@ impl<'a> Leading<'a> {
         Some(state)
     }
 
+    /// The last index that all members which are in sync have. It has no limit if this replica does not lead.
+    pub(super) fn replicated_upto(&self) -> u64 {
+        let metrics = self.replica.metrics();
+        let in_sync = self.describe(&metrics).map(|state| state.in_sync).unwrap_or_default();
+        let members = metrics.replication.iter().flatten().filter(|(id, _)| in_sync.contains(id));
+        members.filter_map(|(_, matched)| matched.index()).min().unwrap_or(u64::MAX)
+    }
+
     async fn run_tenures(&self) -> Infallible {
         let Participant { supervisor, machine, raft, .. } = self.replica;
         loop {
-            self.wait_until(|metrics| has_majority(metrics) && self.may_begin(metrics)).await;
+            self.wait_until(|metrics| self.replica.has_majority(metrics) && self.may_begin(metrics)).await;
             let term = self.replica.metrics().current_term;
             let view = &supervisor.view;
             let (halt, released) = (CancellationToken::new(), CancellationToken::new());
             *self.halt.lock() = halt.clone();
             let halt_on_drop = halt.clone().drop_guard();
-            let deposed = self.wait_until(|metrics| metrics.current_term != term || !has_majority(metrics));
+            let deposed =
+                self.wait_until(|metrics| metrics.current_term != term || !self.replica.has_majority(metrics));
             let live = async {
                 let released = released.clone().drop_guard();
                 let clock = plan::agreed_clock(self.replica.id(), (view.clock)(), &view.reports())?;
@@ -111,6 +116,7 @@ impl<'a> Leading<'a> {
         let configs = metrics.committed_membership_config.get_joint_config();
         configs.first().is_some_and(|voters| voters.len() >= REPLICAS)
             && !self.replica.supervisor.stop.is_cancelled()
+            && !self.replica.supervisor.view.own().disk_stalled
             && self.handover.try_lock().is_ok()
     }
 
@@ -191,12 +197,17 @@ impl<'a> Leading<'a> {
         }
     }
 
-    /// A leader with a full disk hands over if another replica has room. Otherwise it goes on serving what it can.
-    async fn avoid_full_disk(&self) -> Infallible {
+    /// A leader whose disk is full or has stalled hands over if another can lead. Otherwise it goes on serving what it can.
+    async fn avoid_bad_disk(&self) -> Infallible {
         loop {
-            self.wait_until(|metrics| self.replica.is_disk_full() && self.successor(metrics).is_some()).await;
-            tracing::warn!("the disk is full; handing over to another replica");
-            self.hand_over().await;
+            tokio::time::sleep(TICK).await; // sleep: a disk stalls by the passing of time
+            let view = &self.replica.supervisor.view;
+            if self.successor(&self.replica.metrics()).is_some()
+                && let Some(trouble) = plan::disk_trouble(&view.own(), &view.other_voters())
+            {
+                tracing::warn!("{trouble}; handing over to another replica");
+                self.hand_over().await;
+            }
         }
     }
 
@@ -211,18 +222,20 @@ impl<'a> Leading<'a> {
                 self.wait_until(|metrics| metrics.current_leader.is_some_and(|leader| leader != metrics.id)).await;
             }
         };
-        let _ = timeout(HANDOVER_TIMEOUT, transfer).await;
+        let _ = timeout(self.replica.timers.majority(), transfer).await;
     }
 
     /// Returns the healthy voter that lacks the fewest entries.
     fn successor(&self, metrics: &RaftMetrics<Types>) -> Option<ReplicaId> {
         let Leadership { in_sync, lag, .. } = self.describe(metrics)?;
         let reports = self.replica.supervisor.view.reports();
+        // A large checkpoint keeps all disks busy at once, and a handover would not help.
+        let is_able = |report: &Report| report.is_working() && report.disk_wait < self.replica.timers.max_lag();
         let is_fit = |id: ReplicaId| {
             id != metrics.id
                 && in_sync.contains(&id)
                 && metrics.membership_config.voter_ids().any(|voter| voter == id)
-                && reports.values().any(|report| report.id == Some(id) && !report.disk_full && !report.stopping)
+                && reports.values().any(|report| report.id == Some(id) && is_able(report))
         };
         lag.into_iter().filter(|(id, _)| is_fit(*id)).min_by_key(|(_, lag)| *lag).map(|(id, _)| id)
     }

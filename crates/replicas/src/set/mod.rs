@@ -5,7 +5,9 @@
 //! | `file.rs` | the set file |
 //! | `replica.rs`, `tenure.rs`, `admin.rs` | the public handles, and the operator's commands |
 //! | `supervisor.rs` | opens the directory, and sets it aside if it is damaged |
-//! | `participant.rs` | runs Raft under one id: formation, snapshots, scrubs, and this replica's report |
+//! | `participant.rs` | runs Raft under one id: formation, heartbeats, snapshots and scrubs |
+//! | `observer.rs` | keeps this replica's report current, and decides when it has to leave Raft |
+//! | `timers.rs` | the election timeout, and the timers that depend on it |
 //! | `leader.rs` | the leader's duties: tenures, changes of membership, and the transfer of leadership |
 //! | `view.rs`, `report.rs` | what the replicas know about each other |
 //! | `plan.rs`, `status.rs` | decisions and status, as functions of that knowledge |
@@ -13,6 +15,7 @@
 mod admin;
 mod file;
 mod leader;
+mod observer;
 mod participant;
 mod plan;
 mod replica;
@@ -22,6 +25,7 @@ mod supervisor;
 mod tenure;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod view;
 
 pub use admin::{move_replica, query_status};

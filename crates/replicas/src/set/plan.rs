@@ -94,6 +94,27 @@ pub(super) fn common_format(membership: &StoredMembership, reports: &Reports) ->
     stated.min().flatten().map_or(FIRST_FORMAT, |format| format.min(ENTRY_FORMAT))
 }
 
+/// Returns the most room for events that one of these replicas has, unless that is ample or unknown.
+pub(super) fn most_room(replicas: &[Report]) -> Option<u64> {
+    let rooms = replicas.iter().filter(|report| report.is_working()).map(|report| report.room);
+    rooms.max_by_key(|room| room.unwrap_or(u64::MAX))?
+}
+
+/// Returns the reason why a leader's disk should make it hand over to one of the other voters.
+pub(super) fn disk_trouble(own: &Report, others: &[Report]) -> Option<&'static str> {
+    /// A leader with less room than this hands over if the other two have twice as much.
+    const MIN_ROOM_BYTES: u64 = 32 << 20;
+    let has_room = |report: &&Report| report.room.is_none_or(|room| room >= 2 * MIN_ROOM_BYTES);
+    if own.disk_full {
+        Some("the disk is full")
+    } else if own.disk_stalled {
+        Some("the disk does not respond")
+    } else {
+        (own.room? < MIN_ROOM_BYTES && others.iter().filter(has_room).count() == REPLICAS - 1)
+            .then_some("the disk is nearly full")
+    }
+}
+
 /// Returns the address at which each voter runs, given the stored ones.
 ///
 /// A voter has moved if it answers only at another address. It cannot take the address of a voter that has not moved,

@@ -3,6 +3,7 @@
 use super::file::{SetFile, split_address};
 use super::supervisor::Supervisor;
 use super::tenure::Tenure;
+use super::timers::{ELECTION_TIMEOUTS, Timers};
 use super::view::View;
 use crate::net::Endpoint;
 use crate::store::Disk;
@@ -13,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fmt, thread};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -31,12 +32,16 @@ pub struct ReplicaConfig {
     pub bind: Option<SocketAddr>,
     /// The settings that should be equal on all replicas, by name. The status names those that differ.
     pub settings: BTreeMap<String, String>,
+    /// The shortest election timeout, from 300 ms, which is the default, to 10 s. A replica lengthens it by itself
+    /// while disks or links are too slow for it.
+    pub election_timeout: Duration,
 }
 
 impl ReplicaConfig {
     /// Returns the default configuration.
     pub fn new(set: SetFile, data_dir: impl Into<PathBuf>) -> ReplicaConfig {
-        ReplicaConfig { set, data_dir: data_dir.into(), bind: None, settings: BTreeMap::new() }
+        let election_timeout = Timers::default().election;
+        ReplicaConfig { set, data_dir: data_dir.into(), bind: None, settings: BTreeMap::new(), election_timeout }
     }
 }
 
@@ -69,11 +74,15 @@ impl Replica {
     }
 
     async fn spawn(config: ReplicaConfig) -> Result<Replica, Error> {
-        let view = Arc::new(View::new(config.set.clone(), Box::new(unix_milliseconds)));
+        let (timers, disk) = (Timers { election: config.election_timeout }, Disk::real());
+        if !ELECTION_TIMEOUTS.contains(&timers.election) {
+            return Err(Error::Set(format!("the election timeout must be within {ELECTION_TIMEOUTS:?}")));
+        }
+        let view = Arc::new(View::new(config.set.clone(), Box::new(unix_milliseconds), timers, disk.monitor.clone()));
         view.set_settings(&config.settings);
         let (stop, finished) = (CancellationToken::new(), CancellationToken::new());
         let ((tenures, received), (report_start, started)) = (mpsc::unbounded_channel(), oneshot::channel());
-        let run = run(config, view.clone(), tenures.clone(), stop.clone(), report_start);
+        let run = run(config, disk, view.clone(), tenures.clone(), stop.clone(), report_start);
         let finish_on_drop = finished.clone().drop_guard();
         let span = tracing::Span::current();
         let thread = move || {
@@ -138,7 +147,7 @@ impl Replica {
     }
 
     /// Transfers the leadership if this replica has it, and closes the directory and the port. Shut the node down
-    /// first, or it is halted.
+    /// first, or it is halted. If the disk hangs, this returns after about 7 s with the directory still open.
     pub async fn shutdown(&self) {
         self.stop.cancel();
         self.finished.cancelled().await;
@@ -160,6 +169,7 @@ impl fmt::Debug for Replica {
 /// The work of Raft's thread.
 async fn run(
     config: ReplicaConfig,
+    disk: Disk,
     view: Arc<View>,
     tenures: mpsc::UnboundedSender<Result<Tenure, Error>>,
     stop: CancellationToken,
@@ -170,7 +180,7 @@ async fn run(
     let (endpoint, local_addr) = Endpoint::bind(bind, key).map_err(|error| {
         Error::Set(format!("cannot listen for replicas on {bind}: {error}; `--replica-listen` chooses the address"))
     })?;
-    let supervisor = Supervisor::new(view.clone(), endpoint, Disk::real(), config.data_dir, tenures, stop).await?;
+    let supervisor = Supervisor::new(view.clone(), endpoint, disk, config.data_dir, tenures, stop).await?;
     let opened = match supervisor.open().await {
         Err(error) if !matches!(error, Error::Damaged { .. }) => return Err(error),
         opened => opened,

@@ -6,6 +6,7 @@ use crate::ReplicaId;
 use enroute_session::ReplicaRole;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// A request to a replica. The answer is always its [`Report`].
@@ -61,6 +62,9 @@ pub(super) struct Report {
     /// When the report arrived here.
     #[serde(skip)]
     pub(super) received: Option<Instant>,
+    /// The time that the request and this answer took.
+    #[serde(skip)]
+    pub(super) round_trip: Duration,
     pub(super) stage: Stage,
     pub(super) role: ReplicaRole,
     pub(super) ready: bool,
@@ -74,6 +78,15 @@ pub(super) struct Report {
     pub(super) leadership: Option<Leadership>,
     pub(super) damage: Option<String>,
     pub(super) disk_full: bool,
+    /// Whether an operation on its disk has exceeded the time limit, and is still unfinished.
+    pub(super) disk_stalled: bool,
+    /// The age of the oldest unfinished operation on its disk.
+    pub(super) disk_wait: Duration,
+    /// The typical duration of a sync.
+    pub(super) sync_latency: Option<Duration>,
+    /// The bytes of events that its disk can take above the reserve, if that is known and not ample.
+    pub(super) room: Option<u64>,
+    pub(super) election_timeout: Option<Duration>,
     /// Whether it is shutting down, and so should not be made the leader.
     pub(super) stopping: bool,
     /// A checksum of each setting that must be equal on all replicas.
@@ -96,6 +109,11 @@ pub(super) struct Leadership {
 pub(super) type Reports = BTreeMap<String, Report>;
 
 impl Report {
+    /// Whether it can store entries, and will go on doing so.
+    pub(super) fn is_working(&self) -> bool {
+        self.id.is_some() && !self.disk_full && !self.disk_stalled && !self.stopping
+    }
+
     /// The address under which this replica votes.
     pub(super) fn voter_address(&self) -> Option<&String> {
         self.voters.iter().find(|(_, id)| Some(**id) == self.id).map(|(address, _)| address)

@@ -8,15 +8,19 @@ use enroute_session::{ReplicaRole, ReplicaSetStatus, ReplicaStatus};
 use std::collections::BTreeSet;
 
 /// Every kind of problem that [`of_set`] reports.
-pub(super) const PROBLEM_KINDS: [&str; 7] = [
+pub(super) const PROBLEM_KINDS: [&str; 8] = [
     "replica_not_formed",
     "replica_no_leader",
     "replica_unreachable",
     "replica_damaged",
     "replica_disk_full",
+    "replica_disk_stalled",
     "replica_catching_up",
     "replica_settings_differ",
 ];
+
+/// A disk with less room for events than this is reported as nearly full.
+const MIN_ROOM_BYTES: u64 = 1 << 20;
 
 /// Describes a set, given the replicas that have answered.
 pub(super) fn of_set(set: &SetFile, reports: &Reports) -> ReplicaSetStatus {
@@ -57,6 +61,8 @@ pub(super) fn of_replica(address: &str, report: Option<&Report>, leader: Option<
         status.term = report.term;
         status.applied = report.applied;
         status.version = Some(report.version.clone());
+        status.sync_us = report.sync_latency.map(|latency| latency.as_micros() as u64);
+        status.election_timeout_ms = report.election_timeout.map(|timeout| timeout.as_millis() as u64);
     }
     status
 }
@@ -77,8 +83,18 @@ fn problem_of(address: &str, report: Option<&Report>, leader: Option<&Report>) -
     }
     if report.disk_full {
         let cause = format!("the disk of the replica at {address} is full");
-        let remedy = "Free space on it, or lower the retention limits. If the other two are ready, you can also stop \
-                      it and start it with an empty directory";
+        let remedy = "Free space on it, or enlarge it. If the other two are ready, you can also stop it \
+                      and start it with an empty directory";
+        return Some(Problem::new("replica_disk_full", cause, remedy));
+    }
+    if report.disk_stalled {
+        let cause = format!("the disk of the replica at {address} does not complete its operations");
+        let remedy = "Check its disk. The replica resumes when the disk does. To replace it, start an empty one";
+        return Some(Problem::new("replica_disk_stalled", cause, remedy));
+    }
+    if report.room.is_some_and(|room| room < MIN_ROOM_BYTES) {
+        let cause = format!("the disk of the replica at {address} is nearly full");
+        let remedy = "Free space on it, or lower `retention_size` on all replicas and restart them";
         return Some(Problem::new("replica_disk_full", cause, remedy));
     }
     let leader = leader.filter(|_| !report.ready)?;

@@ -4,11 +4,12 @@ use super::participant::{End, Participant};
 use super::plan;
 use super::tenure::Tenure;
 use super::view::View;
-use crate::Error;
 use crate::machine::Machine;
 use crate::net::{Endpoint, Server};
 use crate::store::{Directory, Disk, Store};
+use crate::{Error, ReplicaId};
 use futures::FutureExt;
+use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The interval at which a replica compares its state with its duties.
 pub(super) const TICK: Duration = Duration::from_millis(50);
+/// How long a stop waits for the disk, after the time for a handover. To leave files open is as safe as a crash.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Everything that outlives a replica's id.
 pub(super) struct Supervisor {
@@ -26,6 +29,8 @@ pub(super) struct Supervisor {
     directory: Arc<Directory>,
     pub(super) tenures: mpsc::UnboundedSender<Result<Tenure, Error>>,
     pub(super) stop: CancellationToken,
+    /// The id whose whole directory a scrub has verified since the start.
+    pub(super) verified: Mutex<Option<ReplicaId>>,
 }
 
 /// An open data directory.
@@ -44,7 +49,7 @@ impl Supervisor {
         let directory = Arc::new(Directory::lock(disk.clone(), &data_dir)?);
         let answering = view.clone();
         let server = Server::start(endpoint, move |request| std::future::ready(answering.answer(&request)).boxed());
-        Ok(Supervisor { view, server, disk, directory, tenures, stop })
+        Ok(Supervisor { view, server, disk, directory, tenures, stop, verified: Mutex::default() })
     }
 
     pub(super) async fn open(&self) -> Result<Opened, Error> {
@@ -63,9 +68,15 @@ impl Supervisor {
     /// Runs the replica. `opened` is the first result of [`Supervisor::open`].
     pub(super) async fn run(&self, opened: Result<Opened, Error>) -> Result<(), Error> {
         let dialer = self.server.dialer();
+        let overdue = async {
+            self.stop.cancelled().await;
+            tokio::time::sleep(self.view.timers().majority() + CLOSE_TIMEOUT).await; // sleep: the time limit of a stop
+            tracing::warn!("the disk does not respond; stopping without closing the replica's files");
+        };
         tokio::select! {
             biased;
             result = self.participate(opened) => result,
+            () = overdue => Ok(()),
             never = self.view.probe(&dialer) => match never {},
         }
     }
@@ -80,6 +91,11 @@ impl Supervisor {
             match end {
                 End::Stopped => return Ok(()),
                 End::Failed(error) => return Err(error),
+                End::Retimed(timers) => {
+                    self.view.set_timers(timers);
+                    opened = self.open().await;
+                    continue;
+                }
                 End::Abandoned => tracing::warn!("the founder lost its data before the set had formed; starting again"),
                 End::Damaged(damage) => {
                     self.view.close(Some(damage));

@@ -2,10 +2,14 @@
 
 use super::file::SetFile;
 use super::report::{self, Move, Report, Reports, Request};
+use super::timers::Timers;
 use super::{plan, status};
+use crate::latency::Latency;
 use crate::machine::ENTRY_FORMAT;
 use crate::net::Dialer;
+use crate::store::Monitor;
 use bytes::Bytes;
+use enroute_node::replication::AMPLE_BYTES;
 use enroute_session::{ReplicaRole, ReplicaSetStatus, ReplicaStatus};
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -16,7 +20,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
-const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// A move is abandoned if the operator's command has not repeated its request for this long.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -27,6 +30,9 @@ pub(super) type Clock = Box<dyn Fn() -> u64 + Send + Sync>;
 pub(super) struct View {
     pub(super) set: SetFile,
     pub(super) clock: Clock,
+    /// The shortest timers that the operator allows.
+    pub(super) configured_timers: Timers,
+    disk: Monitor,
     state: Mutex<State>,
     addresses: watch::Sender<Vec<String>>,
 }
@@ -41,19 +47,55 @@ struct State {
     /// The address by which a replica has last reached this one.
     dialled: Option<String>,
     relocate: Option<(Move, Instant)>,
+    timers: Timers,
+    /// The slowest answer of each round of probes.
+    round_trips: Latency,
 }
 
 impl View {
-    pub(super) fn new(set: SetFile, clock: Clock) -> View {
+    pub(super) fn new(set: SetFile, clock: Clock, timers: Timers, disk: Monitor) -> View {
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let (listed, process) = (set.addresses.iter().cloned().collect(), rand::random());
         let own = Report { set: set.id, listed, process, version, role: ReplicaRole::Joining, ..Report::default() };
         let addresses = watch::Sender::new(set.addresses.clone());
-        View { set, clock, addresses, state: Mutex::new(State { own, ..State::default() }) }
+        let state = Mutex::new(State { own, timers, ..State::default() });
+        View { set, clock, configured_timers: timers, disk, addresses, state }
     }
 
     pub(super) fn own(&self) -> Report {
-        Report { clock: (self.clock)(), entry_format: Some(ENTRY_FORMAT), ..self.state.lock().own.clone() }
+        let (State { own, timers, .. }, disk_wait) = (&*self.state.lock(), self.disk.wait());
+        let disk_stalled = disk_wait > timers.stall();
+        Report {
+            clock: (self.clock)(),
+            entry_format: Some(ENTRY_FORMAT),
+            ready: own.ready && !disk_stalled,
+            disk_stalled,
+            disk_wait,
+            sync_latency: Some(self.disk.sync_latency()),
+            room: self.disk.space().map(|space| space.room()).filter(|room| *room < AMPLE_BYTES),
+            election_timeout: Some(timers.election),
+            ..own.clone()
+        }
+    }
+
+    pub(super) fn timers(&self) -> Timers {
+        self.state.lock().timers
+    }
+
+    pub(super) fn set_timers(&self, timers: Timers) {
+        self.state.lock().timers = timers;
+    }
+
+    /// The typical round trip to the most distant replica.
+    pub(super) fn round_trip(&self) -> Duration {
+        self.state.lock().round_trips.median()
+    }
+
+    /// The latest reports of the other voters, one for each that answers.
+    pub(super) fn other_voters(&self) -> Vec<Report> {
+        let State { own, answers, .. } = &*self.state.lock();
+        let others = own.voters.values().filter(|id| Some(**id) != own.id);
+        others.filter_map(|id| answers.values().find(|report| report.id == Some(*id)).cloned()).collect()
     }
 
     pub(super) fn update(&self, change: impl FnOnce(&mut Report)) {
@@ -150,9 +192,10 @@ impl View {
             let dialled = self.state.lock().dialled.clone();
             addresses.retain(|address| Some(address) != own.voter_address() || Some(address) != dialled.as_ref());
             let request = |address: &str| Request { set: self.set.id, dialled: Some(address.into()), relocate: None };
-            let answers = ask_all(dialer, &addresses, request).await;
+            let answers = ask_all(dialer, &addresses, self.timers().probe(), request).await;
             {
                 let mut state = self.state.lock();
+                state.round_trips.record(answers.values().map(|answer| answer.round_trip).max().unwrap_or_default());
                 if state.generation == generation {
                     state.answers = answers;
                 }
@@ -168,20 +211,26 @@ impl View {
 pub(super) async fn ask_all(
     dialer: &Dialer,
     addresses: &BTreeSet<String>,
+    limit: Duration,
     request: impl Fn(&str) -> Request,
 ) -> Reports {
     let requests: Vec<(&String, Request)> = addresses.iter().map(|address| (address, request(address))).collect();
     let mut asking = Vec::new();
     for (address, request) in &requests {
-        asking.push(ask(dialer, address, request));
+        asking.push(ask(dialer, address, request, limit));
     }
     let answers = addresses.iter().zip(join_all(asking).await);
     answers.filter_map(|(address, report)| Some((address.clone(), report?))).collect()
 }
 
-async fn ask(dialer: &Dialer, address: &str, request: &Request) -> Option<Report> {
-    let answer = dialer.call(address, serde_json::to_vec(request).ok()?.into(), PROBE_TIMEOUT).await;
+async fn ask(dialer: &Dialer, address: &str, request: &Request, limit: Duration) -> Option<Report> {
+    let asked = Instant::now();
+    let answer = dialer.call(address, serde_json::to_vec(request).ok()?.into(), limit).await;
     let answer = answer.inspect_err(|error| tracing::trace!(address, %error, "a replica does not answer")).ok()?;
     let report: Report = serde_json::from_slice(&answer).ok()?;
-    (report.set == request.set).then(|| Report { received: Some(Instant::now()), ..report })
+    (report.set == request.set).then(|| Report {
+        received: Some(Instant::now()),
+        round_trip: asked.elapsed(),
+        ..report
+    })
 }

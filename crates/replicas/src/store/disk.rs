@@ -1,11 +1,12 @@
 //! The file operations and threads of a replica, which tests replace with a simulation.
 
+use super::Monitor;
 #[cfg(test)]
 use super::test_disk::Simulation;
 use crate::Error;
-use enroute_log::Disk as _;
 #[cfg(test)]
 use enroute_log::RealDisk;
+use enroute_log::{Disk as _, Log};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -28,6 +29,7 @@ pub(super) struct Limits {
 #[derive(Clone)]
 pub(crate) struct Disk {
     pub(super) limits: Limits,
+    pub(crate) monitor: Monitor,
     #[cfg(test)]
     pub(super) simulation: Option<std::sync::Arc<Simulation>>,
 }
@@ -42,6 +44,7 @@ impl Disk {
                 backlog_bytes: 64 << 20,
                 read_bytes: 1 << 20,
             },
+            monitor: Monitor::default(),
             #[cfg(test)]
             simulation: None,
         }
@@ -71,6 +74,23 @@ impl Disk {
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
             // The runtime is shutting down, and is about to drop this task too.
             Err(Err(_)) => std::future::pending().await,
+        }
+    }
+
+    /// Updates the free space in the monitor. A test sets that of a simulated disk.
+    pub(crate) fn measure_space(&self, dir: &Path, log: &Log) {
+        #[cfg(test)]
+        if self.simulation.is_some() {
+            return;
+        }
+        self.monitor.measure_space(dir, log.checkpoint_bytes());
+    }
+
+    /// Begins a segment of a log, and allocates its space in advance unless that is scarce.
+    pub(crate) fn begin_segment(&self, log: &mut Log, checkpoint: &[u8]) -> Result<(), enroute_log::Error> {
+        match (!self.monitor.is_space_scarce()).then(|| log.begin_segment(checkpoint)) {
+            None | Some(Err(enroute_log::Error::Full { .. })) => log.begin_small_segment(checkpoint),
+            Some(begun) => begun,
         }
     }
 

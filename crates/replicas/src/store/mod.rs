@@ -12,6 +12,7 @@ mod directory;
 mod disk;
 mod encoding;
 mod faults;
+mod monitor;
 mod raft_log;
 mod state;
 #[cfg(test)]
@@ -28,6 +29,9 @@ pub(crate) use convert::convert;
 pub(crate) use directory::Directory;
 pub(crate) use disk::Disk;
 pub(crate) use faults::Fault;
+#[cfg(test)]
+pub(crate) use monitor::Space;
+pub(crate) use monitor::{LogKind, Monitor};
 pub(crate) use raft_log::RaftLog;
 pub(crate) use state::{Contents, Manifest, StateFiles};
 #[cfg(test)]
@@ -79,9 +83,11 @@ impl Store {
     /// The index up to which the Raft log should be purged now, if it has not been yet.
     ///
     /// Entries stay behind the snapshot so that a follower can catch up without one, but no longer than their events.
-    pub(crate) fn purge_index(&self) -> Option<u64> {
+    /// While space is scarce, only those after `needed_after` stay.
+    pub(crate) fn purge_index(&self, needed_after: u64) -> Option<u64> {
         let (snapshot, expired) = self.files.purge_bounds()?;
-        let index = self.raft.surplus(snapshot).max(expired)?;
+        let dispensable = self.files.disk().monitor.is_space_scarce().then_some(snapshot.min(needed_after));
+        let index = self.raft.surplus(snapshot).max(expired).max(dispensable)?;
         (Some(index) > self.raft.purged().map(|id| id.index)).then_some(index)
     }
 

@@ -3,8 +3,8 @@
 //! The files are real. A failure copies them to a new directory and undoes unsynced sectors there at random, so
 //! whatever still runs on the old directory has no effect. Changes to directories count as durable at once.
 
-use super::Disk;
 use super::disk::Limits;
+use super::{Disk, Monitor};
 use enroute_testkit::Random;
 use parking_lot::Mutex;
 use std::fs::{self, File};
@@ -31,6 +31,7 @@ pub(crate) struct TestDisk(Mutex<Arc<Simulation>>);
 pub(super) struct Simulation {
     dir: PathBuf,
     state: Mutex<State>,
+    monitor: Monitor,
 }
 
 struct State {
@@ -39,6 +40,8 @@ struct State {
     unsynced: Vec<Sector>,
     is_off: bool,
     is_full: bool,
+    /// The time that each commit of the Raft log takes, beyond a few milliseconds.
+    delay: Duration,
     /// The number of steps that complete before the power fails.
     steps_left: Option<u64>,
     /// The disk as the next start finds it, once this one is off.
@@ -59,7 +62,8 @@ impl TestDisk {
 
     /// The disk, until the next failure.
     pub(crate) fn disk(&self) -> Disk {
-        Disk { limits: LIMITS, simulation: Some(self.0.lock().clone()) }
+        let simulation = self.0.lock().clone();
+        Disk { limits: LIMITS, monitor: simulation.monitor.clone(), simulation: Some(simulation) }
     }
 
     /// The data directory, until the next failure.
@@ -69,6 +73,11 @@ impl TestDisk {
 
     pub(crate) fn set_full(&self, is_full: bool) {
         self.0.lock().state.lock().is_full = is_full;
+    }
+
+    /// Slows the Raft log down. The delay also applies to the commit that is waiting.
+    pub(crate) fn set_delay(&self, delay: Duration) {
+        self.0.lock().state.lock().delay = delay;
     }
 
     /// Cuts the power, unless [`TestDisk::fail_after`] has done so, and turns it on again.
@@ -141,11 +150,12 @@ impl Simulation {
             unsynced: Vec::new(),
             is_off: false,
             is_full: false,
+            delay: Duration::ZERO,
             steps_left: None,
             successor: None,
             syncs: 0,
         };
-        Arc::new(Simulation { dir, state: Mutex::new(state) })
+        Arc::new(Simulation { dir, state: Mutex::new(state), monitor: Monitor::default() })
     }
 
     fn turn_off(&self, state: &mut State) -> Arc<Simulation> {
@@ -195,6 +205,10 @@ impl Simulation {
     pub(super) async fn delay(&self) {
         let delay = Duration::from_millis(self.state.lock().random.below(5));
         tokio::time::sleep(delay).await; // sleep: the simulated duration of a sync, in paused time
+        let started = tokio::time::Instant::now();
+        while started.elapsed() < self.state.lock().delay {
+            tokio::time::sleep(Duration::from_millis(10)).await; // sleep: as above
+        }
     }
 }
 

@@ -40,6 +40,10 @@ pub struct ReplicaStatus {
     pub version: Option<String>,
     /// The cause of its first problem, if it has one.
     pub problem: Option<String>,
+    /// The median duration of its last five syncs, in microseconds.
+    pub sync_us: Option<u64>,
+    /// Its current election timeout, in milliseconds.
+    pub election_timeout_ms: Option<u64>,
 }
 
 /// The part that a replica plays in its set.

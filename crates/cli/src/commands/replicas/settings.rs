@@ -2,12 +2,14 @@
 
 use crate::failure::Failure;
 use clap::Args;
+use enroute_session::units;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// The names of the settings in a configuration file.
-pub(crate) const SETTINGS: &[&str] = &["replicas", "replica_listen", "replica_http"];
+pub(crate) const SETTINGS: &[&str] = &["replicas", "replica_listen", "replica_http", "replica_election_timeout"];
 
 #[derive(Args, Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
@@ -25,6 +27,10 @@ pub(crate) struct Config {
     #[arg(long, value_name = "ADDRESS", num_args = 0..=1, default_missing_value = "7442", value_parser = parse_address)]
     #[serde(deserialize_with = "address")]
     pub(crate) replica_http: Option<SocketAddr>,
+    /// Use at least this election timeout, from 300ms to 10s. A failover takes about four times as long [default: 300ms]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| check_timeout(crate::arguments::duration(text)?))]
+    #[serde(deserialize_with = "timeout", serialize_with = "units::write_optional_duration")]
+    pub(crate) replica_election_timeout: Option<Duration>,
 }
 
 impl Config {
@@ -34,13 +40,15 @@ impl Config {
             file: self.file.or(fallback.file),
             replica_listen: self.replica_listen.or(fallback.replica_listen),
             replica_http: self.replica_http.or(fallback.replica_http),
+            replica_election_timeout: self.replica_election_timeout.or(fallback.replica_election_timeout),
         }
     }
 
     /// Returns whether the broker is replicated. It fails if it is not, but has a replica's settings.
     pub(crate) fn is_replicated(&self) -> Result<bool, Failure> {
-        match (&self.file, self.listen_addresses().next()) {
-            (None, Some((name, _))) => Err(Failure::new(format!("`{name}` applies only to a replica"))
+        let timeout = self.replica_election_timeout.map(|_| "replica_election_timeout");
+        match (&self.file, self.listen_addresses().map(|(name, _)| name).next().or(timeout)) {
+            (None, Some(name)) => Err(Failure::new(format!("`{name}` applies only to a replica"))
                 .hint("pass --replicas FILE or set `replicas`, or remove it")),
             (file, _) => Ok(file.is_some()),
         }
@@ -63,4 +71,15 @@ fn parse_address(text: &str) -> Result<SocketAddr, String> {
 
 fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<SocketAddr>, D::Error> {
     parse_address(&String::deserialize(deserializer)?).map(Some).map_err(serde::de::Error::custom)
+}
+
+fn check_timeout(timeout: Duration) -> Result<Duration, String> {
+    let is_valid = (Duration::from_millis(300)..=Duration::from_secs(10)).contains(&timeout);
+    is_valid
+        .then_some(timeout)
+        .ok_or_else(|| format!("the election timeout must be from 300ms to 10s, not {timeout:?}"))
+}
+
+fn timeout<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    units::optional_duration(deserializer)?.map(check_timeout).transpose().map_err(serde::de::Error::custom)
 }

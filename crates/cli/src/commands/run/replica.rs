@@ -31,6 +31,7 @@ pub(super) async fn run(
     let fixed = fixed_settings(&configuration);
     let mut config = ReplicaConfig::new(set, node.data_dir.clone().unwrap_or_default());
     config.bind = configuration.replicas.replica_listen;
+    config.election_timeout = configuration.replicas.replica_election_timeout.unwrap_or(config.election_timeout);
     config.settings = with_reloadable_settings(&fixed, &configuration);
 
     let mut interrupts = Interrupts::new()?;

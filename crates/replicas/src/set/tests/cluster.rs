@@ -86,9 +86,9 @@ impl Cluster {
         assert!(self.processes[machine].is_none());
         let (clock, started) = (self.clocks[machine], self.started);
         let clock = Box::new(move || clock + started.elapsed().as_millis() as u64);
-        let view = Arc::new(View::new(self.set.clone(), clock));
         let endpoint = self.network.endpoint(self.addresses[machine]);
         let (disk, path) = (self.disks[machine].disk(), self.disks[machine].path());
+        let view = Arc::new(View::new(self.set.clone(), clock, Default::default(), disk.monitor.clone()));
         let (stop, (tenures, received)) = (CancellationToken::new(), mpsc::unbounded_channel());
         let supervisor = tokio::spawn({
             let (view, stop) = (view.clone(), stop.clone());

@@ -7,3 +7,4 @@ mod cluster;
 mod membership;
 mod publisher;
 mod schedules;
+mod sickness;

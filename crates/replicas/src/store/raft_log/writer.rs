@@ -2,9 +2,9 @@
 
 use super::index::{Change, Index};
 use super::{Progress, position};
-use crate::Error;
+use crate::error::{Error, is_transient};
 use crate::store::faults::{Faults, Source};
-use crate::store::{Disk, encoding};
+use crate::store::{Disk, LogKind, encoding};
 use enroute_log::Log;
 use std::io;
 use std::sync::Arc;
@@ -72,6 +72,7 @@ impl Writer {
         while closing.is_none()
             && let Some(first) = self.requests.recv().await
         {
+            let operation = self.disk.monitor.begin(LogKind::Raft);
             self.disk.delay().await;
             let (mut next, mut wants_segment) = (Some(first), false);
             while let Some(request) = next.take() {
@@ -89,6 +90,7 @@ impl Writer {
                 }
             }
             self.commit().await?;
+            drop(operation);
             for callback in callbacks.drain(..) {
                 callback(Ok(()));
             }
@@ -102,12 +104,16 @@ impl Writer {
 
     /// Commits, and waits for space if the disk is full.
     async fn commit(&mut self) -> Result<(), enroute_log::Error> {
+        let has_records = self.log.uncommitted_bytes() > 0;
         loop {
             let committed = self.log.commit(0, Duration::ZERO);
             let is_full = matches!(committed, Err(enroute_log::Error::Full { .. }));
             self.faults.set_full(Source::RaftLog, is_full);
             if !is_full || self.progress.is_closing.load(Ordering::Relaxed) {
                 self.progress.durable.store(committed?.number, Ordering::Release);
+                if has_records {
+                    self.disk.monitor.record_sync(self.disk.monitor.wait_of(LogKind::Raft));
+                }
                 return Ok(());
             }
             tokio::time::sleep(FULL_DISK_RETRY_DELAY).await; // sleep: the system does not announce free space
@@ -117,13 +123,11 @@ impl Writer {
     fn begin_segment(&mut self) -> Result<(), enroute_log::Error> {
         let mut checkpoint = Vec::new();
         encoding::put(&mut checkpoint, &self.index);
-        let begun = match self.log.begin_segment(&checkpoint) {
-            Err(enroute_log::Error::Full { .. }) => self.log.begin_small_segment(&checkpoint),
-            begun => begun,
-        };
-        match begun {
+        let _operation = self.disk.monitor.begin(LogKind::Raft);
+        match self.disk.begin_segment(&mut self.log, &checkpoint) {
             // The log continues in the old segment.
             Err(enroute_log::Error::Full { .. }) => Ok(()),
+            Err(enroute_log::Error::Io { source, .. }) if is_transient(&source) => Ok(()),
             begun => begun,
         }
     }
@@ -132,9 +136,13 @@ impl Writer {
     fn delete_purged(&mut self) -> Result<(), enroute_log::Error> {
         let needed = position(self.index.first_record().unwrap_or(u64::MAX));
         while let Some(oldest) = self.log.oldest_segment().filter(|oldest| oldest.before <= needed) {
-            self.log.delete_before(oldest.before)?;
+            let _operation = self.disk.monitor.begin(LogKind::Raft);
+            match self.log.delete_before(oldest.before) {
+                Err(enroute_log::Error::Io { source, .. }) if is_transient(&source) => break,
+                deleted => deleted?,
+            }
             // A busy log reuses the file soon. A quiet one would keep expired events on the disk.
-            if oldest.bytes < self.disk.limits.segment_bytes / 2 {
+            if oldest.bytes < self.disk.limits.segment_bytes / 2 || self.disk.monitor.is_space_scarce() {
                 self.log.remove_spare();
             }
         }

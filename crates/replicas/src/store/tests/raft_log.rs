@@ -172,23 +172,23 @@ async fn purging_keeps_entries_behind_the_snapshot_until_their_events_are_delete
     for index in 0..200 {
         append(&store, [entry(1, index, 1_000)]).await.unwrap();
     }
-    assert_eq!(store.purge_index(), None, "there is no snapshot");
+    assert_eq!(store.purge_index(u64::MAX), None, "there is no snapshot");
     add_events(&mut log, 10, 1).unwrap();
     let outgoing = snapshot(&store, &log, 150).unwrap().send().unwrap();
-    assert_eq!(store.purge_index(), None, "the receiver needs the entries after its snapshot");
+    assert_eq!(store.purge_index(u64::MAX), None, "the receiver needs the entries after its snapshot");
     drop(outgoing);
     // 64 KiB are kept, in whole segments of 16 KiB.
-    let index = store.purge_index().unwrap();
+    let index = store.purge_index(u64::MAX).unwrap();
     assert!((150 - 96..=150 - 56).contains(&index), "{index}");
     store.raft.clone().purge(id(1, index)).await.unwrap();
-    assert_eq!(store.purge_index(), None);
+    assert_eq!(store.purge_index(u64::MAX), None);
 
     add_events(&mut log, 20, 1).unwrap();
     snapshot(&store, &log, 199).unwrap();
     store.files.delete_before(&mut log, at(11)).unwrap();
-    assert_eq!(store.purge_index(), Some(150));
+    assert_eq!(store.purge_index(u64::MAX), Some(150));
     store.files.delete_before(&mut log, at(21)).unwrap();
-    assert_eq!(store.purge_index(), Some(199));
+    assert_eq!(store.purge_index(u64::MAX), Some(199));
     store.raft.clone().purge(id(1, 199)).await.unwrap();
     store.close().await;
     let left = files(&disk.path().join("replica/raft"));

@@ -67,6 +67,7 @@ impl Health {
         "replica_catching_up",
         "replica_damaged",
         "replica_disk_full",
+        "replica_disk_stalled",
         "replica_no_leader",
         "replica_not_formed",
         "replica_settings_differ",

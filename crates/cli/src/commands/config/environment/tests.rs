@@ -41,11 +41,19 @@ fn as_variable(value: &Value) -> String {
 
 #[test]
 fn every_setting_has_a_variable() {
-    let paths: SortedSet<String> =
-        ["", "gateway.", "access.", "access_file.", "replicas.", "replica_listen.", "replica_http."]
-            .into_iter()
-            .flat_map(settings_of_parser)
-            .collect();
+    let paths: SortedSet<String> = [
+        "",
+        "gateway.",
+        "access.",
+        "access_file.",
+        "replicas.",
+        "replica_listen.",
+        "replica_http.",
+        "replica_election_timeout.",
+    ]
+    .into_iter()
+    .flat_map(settings_of_parser)
+    .collect();
     assert!(paths.contains("gateway.limits.sys_interval") && paths.contains("retention_size"), "{paths:?}");
     for path in &paths {
         let Some(value) = example_value(path) else {
