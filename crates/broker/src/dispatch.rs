@@ -251,6 +251,7 @@ impl Broker {
                 retained.on_log_gap(streams, local, net);
             }
             InputExt::LogFormat(format) => streams.storage.on_log_format(format, &mut net.cx),
+            InputExt::LogCopy(ends) => streams.storage.on_log_copy(ends, &mut net.cx),
             InputExt::DiskRoom { bytes } => streams.on_disk_room(bytes, net),
             InputExt::Stopping => streams.on_stopping(net),
         }

@@ -133,6 +133,10 @@ pub enum InputExt {
         /// The room, in bytes.
         bytes: u64,
     },
+    /// Another copy of the log, such as a replica's, has runs that end at these positions, oldest first. The broker treats
+    /// them as a reader's trail: it records a gap for whatever its own log lacks, and ignores repetitions. This needs
+    /// [`LOG_FORMAT`](crate::LOG_FORMAT).
+    LogCopy(Vec<Position>),
 }
 
 /// An output that [`Output`](crate::Output) has no variant for.

@@ -23,6 +23,7 @@
 //! | --- | --- |
 //! | `store` | the data directory: the Raft log, snapshots, detection of damage, conversion |
 //! | `machine` | the state machine, which is the broker's ordinary log, and the leader's proposals |
+//! | `lineage` | the comparison of two replicas' logs |
 //! | `net` | the connections between replicas |
 //! | `wire` | the encoding of Raft's values, which does not depend on the release of openraft |
 //! | `relay` | passes the connections of clients and brokers to the leader |
@@ -54,11 +55,17 @@
 //! 16. `last-copy`: A damaged replica keeps its directory in place until two other replicas are ready, or show that the
 //!     set has not formed yet.
 //! 17. `copy`: A replica counts as damaged if another process answers with its id at the address of that id.
+//! 18. `stalled-disk`: A leader whose disk has stalled hands over.
+//! 19. `timers`: A replica without a leader lengthens an election timeout that is too short for the disks or links.
+//! 20. `locate`: Raft's connections follow a voter to the address at which it answers.
+//! 21. `longest-log`: A replica that has just started helps to elect only the replica with the longest log.
+//! 22. `diverged`: A replica whose log diverges from those of the other two is replaced, once the leader has stored a gap.
 //!
 //! The core has rules of its own for a deposed leader and for failovers, which `netsim/mutations` breaks.
 
 mod error;
 mod latency;
+mod lineage;
 mod machine;
 mod net;
 mod relay;

@@ -45,6 +45,20 @@ impl fmt::Debug for ReplicaId {
     }
 }
 
+/// The id of a log's last entry, in the order in which elections prefer logs. Unlike a [`LogId`], it has a fixed encoding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct LogEnd {
+    term: u64,
+    leader: ReplicaId,
+    index: u64,
+}
+
+impl From<LogId> for LogEnd {
+    fn from(id: LogId) -> LogEnd {
+        LogEnd { term: id.leader_id.term, leader: id.leader_id.node_id, index: id.index }
+    }
+}
+
 /// A replica's entry in the membership. It is stored in the Raft log, so a change needs a new format version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Member {

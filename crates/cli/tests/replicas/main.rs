@@ -8,6 +8,7 @@ mod commands;
 mod conversion;
 mod failover;
 mod gateway;
+mod recovery;
 mod retention;
 mod set;
 mod successor;

@@ -5,7 +5,8 @@
 //!
 //! 1. Requests are stored in order. [`Input::Stored`] therefore also confirms all earlier incarnations and files.
 //! 2. A fetch sees all entries that were reported as stored before its answer.
-//! 3. A storage that can no longer store halts the node. It never reports a failure or a gap to the core.
+//! 3. A storage that can no longer store halts the node. It never reports a failure to the core, and a gap only
+//!    through [`Losses`].
 
 pub use super::fetch::Fetch;
 pub use super::retention::{Due, Limits};
@@ -20,12 +21,12 @@ use crate::context::Shared;
 use crate::event_loop::{CONTROL_CAPACITY, ControlInput};
 pub use crate::links::connection_limit::raise_open_file_limit;
 use bytes::Bytes;
-use enroute_broker::{Input, InputExt, Recovered};
+use enroute_broker::{Input, InputExt, LOG_FORMAT, Position, Recovered};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender, WeakUnboundedSender};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -45,6 +46,7 @@ pub struct ReplicatedStorage {
     control: mpsc::Sender<ControlInput>,
     inputs: mpsc::Receiver<ControlInput>,
     halt: CancellationToken,
+    log_format: watch::Receiver<u32>,
 }
 
 /// The storage's end of the connection to a node.
@@ -55,6 +57,7 @@ pub struct NodePort {
     /// The moment from which the node counts this run's running time.
     pub started: Instant,
     control: mpsc::Sender<ControlInput>,
+    log_format: watch::Sender<u32>,
 }
 
 impl NodePort {
@@ -66,6 +69,7 @@ impl NodePort {
     /// Tells the core that the log's last segment has this format from now on.
     pub async fn send_log_format(&self, format: u32) {
         let _ = self.control.send(ControlInput::StorageExt(InputExt::LogFormat(format))).await;
+        self.log_format.send_replace(format);
     }
 
     /// Tells the core how many bytes of events it may accept.
@@ -86,8 +90,28 @@ impl ReplicatedStorage {
         let (requests, received) = mpsc::unbounded_channel();
         let (control, inputs) = mpsc::channel(CONTROL_CAPACITY);
         let (started, files, dir) = (Instant::now(), BTreeMap::new(), PathBuf::new());
-        let port = NodePort { requests: received, started, control: control.clone() };
-        (ReplicatedStorage { incarnation, recovered, files, dir, started, requests, control, inputs, halt }, port)
+        let port = NodePort { requests: received, started, control: control.clone(), log_format: Default::default() };
+        let log_format = port.log_format.subscribe();
+        (
+            ReplicatedStorage {
+                incarnation,
+                recovered,
+                files,
+                dir,
+                started,
+                requests,
+                control,
+                inputs,
+                halt,
+                log_format,
+            },
+            port,
+        )
+    }
+
+    /// Returns a handle that outlives the start of the node.
+    pub fn losses(&self) -> Losses {
+        Losses { control: self.control.clone(), files: self.files(), log_format: self.log_format.clone() }
     }
 
     /// Sends a request in place of a node, for tests of the storage.
@@ -98,8 +122,10 @@ impl ReplicatedStorage {
     /// Receives an input in place of a node, for tests of the storage. Returns `None` after the halt.
     pub async fn next_input(&mut self) -> Option<Input> {
         loop {
-            if let ControlInput::Storage(input) = self.halt.run_until_cancelled(self.inputs.recv()).await?? {
-                return Some(input);
+            match self.halt.run_until_cancelled(self.inputs.recv()).await?? {
+                ControlInput::Storage(input) => return Some(input),
+                ControlInput::FilterCount(barrier) => _ = barrier.send(0),
+                _ => {}
             }
         }
     }
@@ -134,6 +160,26 @@ impl ReplicatedStorage {
 impl fmt::Debug for ReplicatedStorage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ReplicatedStorage").field("incarnation", &self.incarnation).finish_non_exhaustive()
+    }
+}
+
+/// Tells a node of entries that its replicated log has lost.
+pub struct Losses {
+    control: mpsc::Sender<ControlInput>,
+    files: ReplicatedFiles,
+    log_format: watch::Receiver<u32>,
+}
+
+impl Losses {
+    /// Passes [`InputExt::LogCopy`] to the core, and waits until the gap is stored. Returns `None` if the node stops.
+    pub async fn report_copy(&mut self, ends: Vec<Position>) -> Option<()> {
+        self.log_format.wait_for(|format| *format >= LOG_FORMAT).await.ok()?;
+        self.control.send(ControlInput::StorageExt(InputExt::LogCopy(ends))).await.ok()?;
+        // The core handles inputs in order, and the storage stores requests in order.
+        let (question, answer) = oneshot::channel();
+        self.control.send(ControlInput::FilterCount(question)).await.ok()?;
+        answer.await.ok()?;
+        self.files.write("barrier", String::new()).await.ok()
     }
 }
 

@@ -6,7 +6,8 @@
 use super::entry::{Batch, Command, ENTRY_FORMAT, FIRST_FORMAT, Record};
 use super::sequencer::{Progress, Sequencer};
 use crate::Error;
-use crate::store::{Contents, SnapshotFiles, StateFiles};
+use crate::lineage::Lineage;
+use crate::store::{self, Contents, LineageNote, SnapshotFiles, StateFiles};
 use bytes::{Buf, BufMut, Bytes};
 use enroute_broker::Recovered;
 use enroute_log::{After, Error as LogError, Log, Position, Settings};
@@ -20,6 +21,8 @@ const INITIAL_SEGMENT_BYTES: u64 = 1 << 20;
 const MAX_UNCOMMITTED_BYTES: u64 = 4 << 20;
 /// The version of the state in a snapshot's manifest; see [`EventLog::encode_state`].
 const STATE_FORMAT: u8 = 1;
+/// The size of that state without the lineage, which release 0.1.2 neither writes nor reads.
+const FIXED_STATE_BYTES: usize = 1 + 7 * 8;
 
 /// The times of the last applied entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +51,9 @@ pub(super) struct EventLog {
     /// The parts of an incomplete checkpoint.
     parts: Vec<u8>,
     segment_bytes: u64,
+    /// All entries that this replica knows to be committed. After a restart, the log may not have the last ones yet.
+    pub(super) lineage: Lineage,
+    note: LineageNote,
 }
 
 impl EventLog {
@@ -56,6 +62,15 @@ impl EventLog {
         let (mut log, mut found, opening) = store.open_log(Settings { segment_bytes: INITIAL_SEGMENT_BYTES })?;
         log.keep_summaries(summary_settings(&store.dir()));
         let manifest = store.manifest();
+        let mut lineage = match manifest.contents.machine.get(FIXED_STATE_BYTES..) {
+            None | Some([]) => Lineage::ending_at(manifest.last_position()),
+            Some(mut encoded) => store::take(&mut encoded, &store.dir())?,
+        };
+        for entry in log.reader().entries(After::Position(manifest.last_position())) {
+            lineage.note(entry?.position);
+        }
+        let (note, noted) = LineageNote::open(&store.dir());
+        lineage.keep_longer(noted);
         let Contents { incarnation, files, machine } = manifest.contents;
         let (progress, times, released) = if machine.is_empty() {
             // A new or converted directory continues from its log.
@@ -73,8 +88,20 @@ impl EventLog {
             None => log.newest(),
         };
         let (appended, parts, segment_bytes) = (log.newest(), Vec::new(), INITIAL_SEGMENT_BYTES);
-        let event_log =
-            EventLog { store, log, times, incarnation, files, released, appended, segment_start, parts, segment_bytes };
+        let event_log = EventLog {
+            store,
+            log,
+            times,
+            incarnation,
+            files,
+            released,
+            appended,
+            segment_start,
+            parts,
+            segment_bytes,
+            lineage,
+            note,
+        };
         Ok((event_log, Sequencer::new(manifest.meta, progress)))
     }
 
@@ -100,6 +127,7 @@ impl EventLog {
         for record in batch.records() {
             match record {
                 Record::Append { at, entry } => {
+                    self.lineage.note(at);
                     if at > self.appended {
                         self.log.append(at, entry)?;
                         self.appended = at;
@@ -128,6 +156,9 @@ impl EventLog {
                     self.files.insert(name.to_owned(), Bytes::copy_from_slice(content));
                 }
             }
+        }
+        if self.log.uncommitted_bytes() > 0 {
+            self.note.write(&self.lineage);
         }
         self.log.end_batch(self.times.clock, self.times.running);
         // A leader notices a full segment only after a commit.
@@ -209,6 +240,7 @@ impl EventLog {
 
     /// Encodes [`STATE_FORMAT`] and seven little-endian numbers of 8 bytes: the tenure plus 1 (or 0), the number of its
     /// last batch, the clock, the running time, the downtime and the released position. Times are milliseconds.
+    /// The lineage follows in bincode.
     fn encode_state(&self, Progress { tenure, number }: Progress) -> Bytes {
         let Times { clock, running, downtime } = self.times;
         let (running, downtime) = (running.as_millis() as u64, downtime.as_millis() as u64);
@@ -217,6 +249,7 @@ impl EventLog {
         for number in [tenure, number, clock, running, downtime, self.released.life, self.released.number] {
             state.put_u64_le(number);
         }
+        store::put(&mut state, &self.lineage);
         state.into()
     }
 

@@ -27,6 +27,7 @@ mod worker;
 pub(crate) use entry::{Command, ENTRY_FORMAT, FIRST_FORMAT, Outcome};
 
 use crate::Error;
+use crate::lineage::Lineage;
 use crate::store::{SnapshotFiles, StateFiles};
 use crate::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
 use enroute_node::replication::ReplicatedStorage;
@@ -73,6 +74,7 @@ struct Inner {
     snapshot_due: Arc<Notify>,
     closing: CancellationToken,
     members: watch::Sender<Members>,
+    lineage: Arc<Mutex<Lineage>>,
 }
 
 impl Machine {
@@ -82,6 +84,7 @@ impl Machine {
         let (jobs, received) = unbounded_channel();
         let (snapshot_due, closing) = (Arc::new(Notify::new()), CancellationToken::new());
         let worker = Worker::new(store.clone(), events, snapshot_due.clone(), closing.clone());
+        let lineage = worker.lineage();
         store.disk().spawn("event log", worker.run(received))?;
         let (sequencer, queued_bytes) = (Mutex::new(sequencer), Arc::new(Semaphore::new(MAX_QUEUED_BYTES)));
         let (snapshot_lock, members) = Default::default();
@@ -94,11 +97,16 @@ impl Machine {
             snapshot_due,
             closing,
             members,
+            lineage,
         })))
     }
 
     pub(crate) fn set_members(&self, members: Members) {
         self.0.members.send_if_modified(|known| std::mem::replace(known, members) != members);
+    }
+
+    pub(crate) fn lineage(&self) -> Lineage {
+        self.0.lineage.lock().clone()
     }
 
     /// Whether any tenure has ever begun.

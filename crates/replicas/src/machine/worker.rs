@@ -5,11 +5,13 @@ use super::entry::Command;
 use super::event_log::EventLog;
 use super::sequencer::Sequencer;
 use crate::error::{Error, is_transient};
+use crate::lineage::Lineage;
 use crate::store::{LogKind, SnapshotFiles, StateFiles};
 use bytes::Bytes;
 use enroute_broker::{Fetched, Position, Recovered};
 use enroute_log::Error as LogError;
 use enroute_node::replication::{Due, Fetch, Limits, from_log};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -97,11 +99,14 @@ pub(super) struct Worker {
     is_snapshot_due: bool,
     snapshot_due: Arc<Notify>,
     closing: CancellationToken,
+    /// A copy of the log's lineage for other threads.
+    lineage: Arc<Mutex<Lineage>>,
 }
 
 impl Worker {
     pub(super) fn new(store: StateFiles, events: EventLog, due: Arc<Notify>, closing: CancellationToken) -> Worker {
         Worker {
+            lineage: Arc::new(Mutex::new(events.lineage.clone())),
             store,
             events,
             leading: None,
@@ -110,6 +115,10 @@ impl Worker {
             snapshot_due: due,
             closing,
         }
+    }
+
+    pub(super) fn lineage(&self) -> Arc<Mutex<Lineage>> {
+        self.lineage.clone()
     }
 
     /// Runs until the machine is closed or dropped, or until the log fails. A failure is reported to the store.
@@ -143,13 +152,18 @@ impl Worker {
                     // The store replaces the files of the log, which must not be open meanwhile.
                     drop(self.events);
                     self.store.install(snapshot)?;
-                    let (events, sequencer) = EventLog::open(self.store.clone())?;
-                    self = Worker::new(self.store, events, self.snapshot_due, self.closing);
+                    let (mut events, sequencer) = EventLog::open(self.store.clone())?;
+                    events.lineage.keep_longer(self.lineage.lock().clone());
+                    self = Worker {
+                        lineage: self.lineage,
+                        ..Worker::new(self.store, events, self.snapshot_due, self.closing)
+                    };
                     let _ = installed.send(sequencer);
                 }
                 Some(job) => self.handle(job).await?,
                 None => {}
             }
+            self.lineage.lock().clone_from(&self.events.lineage);
             let now = Instant::now();
             if next_commit.is_some_and(|at| at <= now) {
                 self.commit().await?;

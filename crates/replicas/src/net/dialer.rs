@@ -3,6 +3,7 @@
 use super::protocol::{IDLE_TIMEOUT, read_frame, send_hello, write_frame};
 use super::{Network, Purpose, Stream};
 use crate::ReplicaId;
+use crate::lineage::Lineage;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -27,13 +28,15 @@ pub(crate) struct Dialer {
     idle: Arc<Mutex<BTreeMap<String, (Stream, Instant)>>>,
     /// The address at which each voter is found now. Raft may still know an earlier one.
     voters: Arc<Mutex<BTreeMap<ReplicaId, String>>>,
+    /// The lineage of this replica's log.
+    pub(super) lineage: Arc<Mutex<Lineage>>,
 }
 
 impl Dialer {
     pub(super) fn new(
         connect: impl Fn(String) -> BoxFuture<'static, io::Result<Stream>> + Send + Sync + 'static,
     ) -> Dialer {
-        Dialer { connect: Arc::new(connect), idle: Arc::default(), voters: Arc::default() }
+        Dialer { connect: Arc::new(connect), idle: Arc::default(), voters: Arc::default(), lineage: Arc::default() }
     }
 
     /// The network for one Raft instance.
@@ -50,7 +53,8 @@ impl Dialer {
         let current = purpose.target().and_then(|target| self.voters.lock().get(&target).cloned());
         let address = current.unwrap_or_else(|| address.to_owned());
         let mut stream = timeout(CONNECT_TIMEOUT, (self.connect)(address)).await??;
-        send_hello(&mut stream, purpose).await?;
+        let lineage = purpose.target().map(|_| self.lineage.lock().clone()).unwrap_or_default();
+        send_hello(&mut stream, purpose, lineage).await?;
         Ok(stream)
     }
 

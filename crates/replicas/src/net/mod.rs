@@ -12,7 +12,7 @@
 //!
 //! The hello of a Raft or snapshot connection names its target's id. A replica with another id refuses it, and a
 //! replica closes these connections when its id ends. A machine that has lost its data therefore never answers for its
-//! predecessor.
+//! predecessor. That hello also has the dialler's lineage, so that Raft never joins logs that have diverged.
 
 mod dialer;
 #[cfg(test)]

@@ -8,6 +8,7 @@
 //! after that refuses the batches and snapshots that it cannot read.
 
 use super::Stream;
+use crate::lineage::Lineage;
 use crate::machine::{ENTRY_FORMAT, FIRST_FORMAT};
 use crate::types::ReplicaId;
 use serde::de::DeserializeOwned;
@@ -50,10 +51,12 @@ impl Purpose {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Hello {
+pub(super) struct Hello {
     protocols: RangeInclusive<u32>,
     entry_format: u32,
-    purpose: Purpose,
+    pub(super) purpose: Purpose,
+    #[serde(default)]
+    pub(super) lineage: Lineage,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -81,8 +84,8 @@ impl Hello {
 }
 
 /// Sends a hello, and waits until it is accepted.
-pub(super) async fn send_hello(stream: &mut Stream, purpose: Purpose) -> io::Result<()> {
-    write_json(stream, &Hello { protocols: PROTOCOL_VERSIONS, entry_format: FIRST_FORMAT, purpose }).await?;
+pub(super) async fn send_hello(stream: &mut Stream, purpose: Purpose, lineage: Lineage) -> io::Result<()> {
+    write_json(stream, &Hello { protocols: PROTOCOL_VERSIONS, entry_format: FIRST_FORMAT, purpose, lineage }).await?;
     match read_json(stream, HELLO_TIMEOUT).await? {
         Answer::Accepted { .. } => Ok(()),
         Answer::Refused(reason) => Err(io::Error::other(format!("the replica refused the connection: {reason}"))),
@@ -92,12 +95,12 @@ pub(super) async fn send_hello(stream: &mut Stream, purpose: Purpose) -> io::Res
 /// Reads a hello and answers it. `admit` decides on its purpose, once the versions are known to agree.
 pub(super) async fn answer_hello<T>(
     stream: &mut Stream,
-    admit: impl FnOnce(Purpose) -> Result<T, String>,
+    admit: impl FnOnce(Hello) -> Result<T, String>,
 ) -> io::Result<T> {
     let hello = serde_json::from_slice::<Hello>(&read_frame(stream, HELLO_TIMEOUT).await?);
     let hello = hello.map_err(|error| format!("it cannot read the hello ({error}); upgrade it"));
-    let agreed = hello.and_then(|hello| Ok((hello.negotiate()?, hello.purpose)));
-    match agreed.and_then(|(protocol, purpose)| Ok((protocol, admit(purpose)?))) {
+    let agreed = hello.and_then(|hello| Ok((hello.negotiate()?, hello)));
+    match agreed.and_then(|(protocol, hello)| Ok((protocol, admit(hello)?))) {
         Ok((protocol, admitted)) => {
             write_json(stream, &Answer::Accepted { protocol, entry_formats: READABLE_FORMATS }).await?;
             Ok(admitted)

@@ -2,15 +2,18 @@
 
 use super::messages::{Request, Response};
 use super::network::APPEND_WINDOW;
-use super::protocol::{IDLE_TIMEOUT, answer_hello, decode, encode, read_frame, write_frame};
+use super::protocol::{Hello, IDLE_TIMEOUT, answer_hello, decode, encode, read_frame, write_frame};
 use super::{Dialer, Endpoint, Purpose, Stream, snapshot};
+use crate::lineage::Lineage;
 use crate::machine::Machine;
 use crate::store::StateFiles;
-use crate::types::{ReplicaId, Types};
+use crate::types::{LogEnd, ReplicaId, Types};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use openraft::Raft;
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::{VoteRequest, VoteResponse};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
@@ -33,6 +36,8 @@ struct Shared {
     handler: Box<dyn Fn(Bytes) -> BoxFuture<'static, Bytes> + Send + Sync>,
     attached: Mutex<Option<Attached>>,
     relay: RelaySlot,
+    lineage: Arc<Mutex<Lineage>>,
+    required_log: Mutex<Option<LogEnd>>,
 }
 
 /// The Raft instance behind the port.
@@ -58,7 +63,13 @@ impl Server {
         Endpoint { dialer, mut incoming }: Endpoint,
         handler: impl Fn(Bytes) -> BoxFuture<'static, Bytes> + Send + Sync + 'static,
     ) -> Server {
-        let shared = Arc::new(Shared { handler: Box::new(handler), attached: Mutex::default(), relay: Arc::default() });
+        let shared = Arc::new(Shared {
+            handler: Box::new(handler),
+            attached: Mutex::default(),
+            relay: Arc::default(),
+            lineage: dialer.lineage.clone(),
+            required_log: Mutex::default(),
+        });
         let served = Arc::clone(&shared);
         let task = tokio::spawn(async move {
             let mut connections = JoinSet::new();
@@ -88,6 +99,16 @@ impl Server {
         }
     }
 
+    /// Sets the lineage that new connections present, in both directions.
+    pub(crate) fn set_lineage(&self, lineage: Lineage) {
+        *self.shared.lineage.lock() = lineage;
+    }
+
+    /// Refuses to vote for candidates whose logs end earlier than this.
+    pub(crate) fn require_log(&self, end: Option<LogEnd>) {
+        *self.shared.required_log.lock() = end;
+    }
+
     pub(crate) fn dialer(&self) -> Dialer {
         self.dialer.clone()
     }
@@ -99,9 +120,9 @@ impl Server {
 
 impl Shared {
     async fn serve(&self, mut stream: Stream) -> io::Result<()> {
-        match answer_hello(&mut stream, |purpose| self.admit(purpose)).await? {
+        match answer_hello(&mut stream, |hello| self.admit(hello)).await? {
             Service::Raft(Attached { raft, detached, .. }) => {
-                detached.run_until_cancelled(serve_raft(stream, &raft)).await.unwrap_or(Ok(()))
+                detached.run_until_cancelled(serve_raft(stream, &raft, self)).await.unwrap_or(Ok(()))
             }
             Service::Snapshot(Attached { raft, files, detached, .. }) => {
                 detached.run_until_cancelled(snapshot::receive(stream, raft, files)).await.unwrap_or(Ok(()))
@@ -114,7 +135,10 @@ impl Shared {
         }
     }
 
-    fn admit(&self, purpose: Purpose) -> Result<Service, String> {
+    fn admit(&self, Hello { purpose, lineage, .. }: Hello) -> Result<Service, String> {
+        if lineage.diverges_from(&self.lineage.lock()) {
+            return Err("the two logs have diverged".to_owned());
+        }
         let attached = |target: ReplicaId| {
             let attached = self.attached.lock().clone().filter(|attached| attached.id == target);
             attached.ok_or_else(|| format!("replica {target} does not run at this address"))
@@ -129,14 +153,15 @@ impl Shared {
 }
 
 /// Passes requests on without waiting for earlier responses, so that several appends can share one sync.
-async fn serve_raft(stream: Stream, raft: &Raft<Types, Machine>) -> io::Result<()> {
+async fn serve_raft(stream: Stream, raft: &Raft<Types, Machine>, shared: &Shared) -> io::Result<()> {
     let (reader, mut writer) = tokio::io::split(stream);
     let requests = futures::stream::try_unfold(reader, |mut reader| async {
         let request: Request = decode(&read_frame(&mut reader, IDLE_TIMEOUT).await?)?;
         Ok::<_, io::Error>(Some((request, reader)))
     });
     // A forced yield could let an append overtake its predecessor, which Raft would answer with a needless conflict.
-    let responses = requests.map_ok(|request| tokio::task::unconstrained(respond(raft, request)));
+    let responses =
+        requests.map_ok(|request| tokio::task::unconstrained(respond(raft, request, *shared.required_log.lock())));
     let mut responses = responses.try_buffered(APPEND_WINDOW).boxed();
     while let Some(response) = responses.try_next().await? {
         write_frame(&mut writer, &encode(&response)?).await?;
@@ -144,11 +169,18 @@ async fn serve_raft(stream: Stream, raft: &Raft<Types, Machine>) -> io::Result<(
     Ok(())
 }
 
-async fn respond(raft: &Raft<Types, Machine>, request: Request) -> io::Result<Response> {
+async fn respond(raft: &Raft<Types, Machine>, request: Request, required_log: Option<LogEnd>) -> io::Result<Response> {
+    let vote = async |request: VoteRequest<Types>, is_pre_vote: bool| match is_pre_vote {
+        _ if request.last_log_id.map(LogEnd::from) < required_log && !request.leadership_transfer => {
+            Ok(VoteResponse::new(raft.metrics().borrow_watched().vote, None, false))
+        }
+        true => raft.pre_vote(request).await,
+        false => raft.vote(request).await,
+    };
     let response = match request {
         Request::Append(request) => raft.append_entries(request.into()).await.map(|it| Response::Append(it.into())),
-        Request::Vote(request) => raft.vote(request.into()).await.map(|it| Response::Vote(it.into())),
-        Request::PreVote(request) => raft.pre_vote(request.into()).await.map(|it| Response::Vote(it.into())),
+        Request::Vote(request) => vote(request.into(), false).await.map(|it| Response::Vote(it.into())),
+        Request::PreVote(request) => vote(request.into(), true).await.map(|it| Response::Vote(it.into())),
         Request::TransferLeader(request) => {
             let response = raft.handle_transfer_leader(request.into()).await.map_err(io::Error::other)?;
             Ok(Response::TransferLeader(response.map_err(Into::into)))

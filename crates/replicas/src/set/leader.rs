@@ -4,6 +4,7 @@ use super::file::REPLICAS;
 use super::participant::Participant;
 use super::plan::{self, Situation, Step};
 use super::report::{Leadership, Report};
+use super::rollback;
 use super::supervisor::TICK;
 use super::tenure::Tenure;
 use crate::ReplicaId;
@@ -91,9 +92,11 @@ impl<'a> Leading<'a> {
             let live = async {
                 let released = released.clone().drop_guard();
                 let clock = plan::agreed_clock(self.replica.id(), (view.clock)(), &view.reports())?;
-                let storage = Some(machine.begin_tenure(raft, clock, halt.clone()).await?);
+                let storage = machine.begin_tenure(raft, clock, halt.clone()).await?;
+                let (losses, storage) = (storage.losses(), Some(storage));
                 let tenure = Tenure { view: view.clone(), storage, halt: halt.clone(), _released: released };
                 supervisor.tenures.send(Ok(tenure)).ok()?;
+                rollback::record_losses(view, losses).await;
                 std::future::pending::<Option<()>>().await
             };
             tokio::select! {

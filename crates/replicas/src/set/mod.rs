@@ -7,6 +7,7 @@
 //! | `supervisor.rs` | opens the directory, and sets it aside if it is damaged |
 //! | `participant.rs` | runs Raft under one id: formation, heartbeats, snapshots and scrubs |
 //! | `observer.rs` | keeps this replica's report current, and decides when it has to leave Raft |
+//! | `rollback.rs` | the precautions against a replica that was rolled back, and the report of its losses |
 //! | `timers.rs` | the election timeout, and the timers that depend on it |
 //! | `leader.rs` | the leader's duties: tenures, changes of membership, and the transfer of leadership |
 //! | `view.rs`, `report.rs` | what the replicas know about each other |
@@ -20,6 +21,7 @@ mod participant;
 mod plan;
 mod replica;
 mod report;
+mod rollback;
 mod status;
 mod supervisor;
 mod tenure;

@@ -3,10 +3,10 @@
 use super::file::REPLICAS;
 use super::leader::Leading;
 use super::participant::{End, Participant, end_of, fault_of};
-use super::plan;
 use super::report::{self, Report, Stage};
 use super::supervisor::{Supervisor, TICK};
 use super::timers::{Occasion, Timers, Tuner};
+use super::{plan, rollback};
 use crate::ReplicaId;
 use crate::machine::Members;
 use crate::store::Fault;
@@ -34,13 +34,14 @@ pub(super) struct Observer<'a> {
     leader: Leader,
     waiting: Waiting,
     tuner: Tuner,
+    started: Instant,
 }
 
 impl<'a> Observer<'a> {
     pub(super) fn new(replica: &'a Participant<'a>, leading: &'a Leading<'a>) -> Observer<'a> {
         let waiting = Waiting { since: Instant::now(), logged: None };
         let tuner = Tuner::new(replica.timers, replica.supervisor.view.configured_timers);
-        Observer { replica, leading, leader: Leader::Unknown, waiting, tuner }
+        Observer { replica, leading, leader: Leader::Unknown, waiting, tuner, started: Instant::now() }
     }
 
     pub(super) async fn run(mut self) -> End {
@@ -54,6 +55,9 @@ impl<'a> Observer<'a> {
             self.note_leader(self.publish(&metrics, hears_leader), metrics.current_term);
             let format = plan::common_format(&metrics.membership_config, &supervisor.view.reports());
             machine.set_members(Members { format, room: plan::most_room(&others) });
+            if let Some(end) = self.compare_logs(&others) {
+                return end;
+            }
             if let Some(timers) = self.new_timers(&others) {
                 return End::Retimed(timers);
             }
@@ -91,6 +95,19 @@ impl<'a> Observer<'a> {
         }
         self.waiting.update(self.replica.supervisor, leader == Leader::Unknown);
         self.leader = leader;
+    }
+
+    /// Applies the rules of [`rollback`].
+    fn compare_logs(&self, others: &[Report]) -> Option<End> {
+        let Participant { supervisor, store, machine, raft, .. } = self.replica;
+        let (lineage, log_end) = (machine.lineage(), store.raft.last().map(Into::into));
+        let is_cautious = self.started.elapsed() < rollback::CAUTION_TIME;
+        let required = rollback::longest_log(&lineage, others).filter(|_| is_cautious);
+        raft.runtime_config().elect(log_end >= required);
+        supervisor.server.require_log(required);
+        supervisor.server.set_lineage(lineage.clone());
+        supervisor.view.update(|own| (own.lineage, own.log_end) = (lineage.clone(), log_end));
+        rollback::is_outvoted(&lineage, others).then_some(End::Outvoted(lineage))
     }
 
     fn new_timers(&mut self, others: &[Report]) -> Option<Timers> {

@@ -6,6 +6,7 @@ use super::plan;
 use super::report::Stage;
 use super::supervisor::{Opened, Supervisor, TICK};
 use super::timers::{HEARTBEAT_INTERVAL, Timers};
+use crate::lineage::Lineage;
 use crate::machine::Machine;
 use crate::store::{Fault, LogKind, Store};
 use crate::types::{Member, Types};
@@ -32,6 +33,8 @@ pub(super) enum End {
     Damaged(String),
     /// See [`plan::is_abandoned`].
     Abandoned,
+    /// Its log, which has this lineage, diverges from those of the other two.
+    Outvoted(Lineage),
     /// It returns at once, with these timers.
     Retimed(Timers),
     Failed(Error),
@@ -49,6 +52,7 @@ impl Participant<'_> {
     /// Takes part in Raft until there is a reason to stop, and then closes the directory.
     pub(super) async fn run(supervisor: &Supervisor, (store, machine): Opened) -> End {
         let Supervisor { server, view, .. } = supervisor;
+        server.set_lineage(machine.lineage());
         let timers = view.timers();
         let config = Arc::new(timers.raft_config());
         let end =

@@ -2,7 +2,8 @@
 //!
 //! They are JSON, and unknown fields are ignored, so that replicas of different releases understand each other.
 
-use crate::ReplicaId;
+use crate::lineage::Lineage;
+use crate::types::{LogEnd, ReplicaId};
 use enroute_session::ReplicaRole;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +71,14 @@ pub(super) struct Report {
     pub(super) ready: bool,
     pub(super) term: u64,
     pub(super) applied: u64,
+    /// The end of its Raft log.
+    pub(super) log_end: Option<LogEnd>,
+    /// The lineage of its event log, while its directory is open.
+    pub(super) lineage: Lineage,
+    /// The lineage of a log that it has closed because the others' logs diverge from it.
+    pub(super) outvoted: Option<Lineage>,
+    /// Another replica's outvoted log, for which this one has stored a gap.
+    pub(super) recorded: Option<Lineage>,
     /// The voters of its latest membership, by address. During a change, these are the voters that will remain.
     pub(super) voters: BTreeMap<String, ReplicaId>,
     /// The index of the entry that holds that membership.

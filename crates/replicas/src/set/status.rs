@@ -8,11 +8,12 @@ use enroute_session::{ReplicaRole, ReplicaSetStatus, ReplicaStatus};
 use std::collections::BTreeSet;
 
 /// Every kind of problem that [`of_set`] reports.
-pub(super) const PROBLEM_KINDS: [&str; 8] = [
+pub(super) const PROBLEM_KINDS: [&str; 9] = [
     "replica_not_formed",
     "replica_no_leader",
     "replica_unreachable",
     "replica_damaged",
+    "replica_diverged",
     "replica_disk_full",
     "replica_disk_stalled",
     "replica_catching_up",
@@ -42,6 +43,7 @@ pub(super) fn of_set(set: &SetFile, reports: &Reports) -> ReplicaSetStatus {
             None => status.problems.push(problem),
         }
     }
+    status.problems.extend(divergence(reports));
     status.problems.extend(differing_settings(addresses.iter().filter_map(|address| reports.get(address))));
     status
 }
@@ -130,6 +132,15 @@ fn without_leader(set: &SetFile, addresses: &[String], reports: &Reports) -> Pro
         false => "Start all three replicas with the same set file",
     };
     Problem::new("replica_not_formed", cause, remedy)
+}
+
+fn divergence(reports: &Reports) -> Option<Problem> {
+    let mut pairs = reports.iter().flat_map(|one| reports.iter().map(move |other| (one, other)));
+    let ((one, _), (other, _)) = pairs.find(|((_, one), (_, other))| one.lineage.diverges_from(&other.lineage))?;
+    let cause = format!("the logs of the replicas at {one} and {other} have diverged, as after the rollback of a disk");
+    let remedy = "Run all three replicas with this release, and the majority's log prevails. If no two agree, back up \
+                  each, and run `enroute replicas detach` on the one to keep";
+    Some(Problem::new("replica_diverged", cause, remedy))
 }
 
 fn differing_settings<'a>(reports: impl Iterator<Item = &'a Report>) -> Option<Problem> {

@@ -1,9 +1,10 @@
 //! Runs a replica under one id after another, until it is shut down or fails.
 
 use super::participant::{End, Participant};
-use super::plan;
 use super::tenure::Tenure;
 use super::view::View;
+use super::{plan, rollback};
+use crate::lineage::Lineage;
 use crate::machine::Machine;
 use crate::net::{Endpoint, Server};
 use crate::store::{Directory, Disk, Store};
@@ -98,9 +99,14 @@ impl Supervisor {
                 }
                 End::Abandoned => tracing::warn!("the founder lost its data before the set had formed; starting again"),
                 End::Damaged(damage) => {
-                    self.view.close(Some(damage));
-                    tracing::warn!("this replica does not vote; it rejoins as soon as the other two are ready");
-                    if self.stop.run_until_cancelled(self.wait_until_spare()).await.is_none() {
+                    if self.stop.run_until_cancelled(self.withdraw(damage, None)).await.is_none() {
+                        return Ok(());
+                    }
+                }
+                End::Outvoted(lineage) => {
+                    let damage = "its log has entries that the other two have lost, as after the rollback of a disk";
+                    tracing::error!("this replica has diverged: {damage}; subscribers are notified of the gap");
+                    if self.stop.run_until_cancelled(self.withdraw(damage.into(), Some(lineage))).await.is_none() {
                         return Ok(());
                     }
                 }
@@ -113,9 +119,16 @@ impl Supervisor {
         }
     }
 
-    /// Waits until the set does not need this replica's files.
-    async fn wait_until_spare(&self) {
-        while !plan::can_spare_a_replica(self.view.set.converted, &self.view.reports()) {
+    /// Reports damage, and waits until the set does not need this replica's files.
+    async fn withdraw(&self, damage: String, outvoted: Option<Lineage>) {
+        self.view.close(Some(damage));
+        self.view.update(|own| own.outvoted.clone_from(&outvoted));
+        tracing::warn!("this replica does not vote; it rejoins as soon as the other two are ready");
+        let is_spare = |reports| {
+            plan::can_spare_a_replica(self.view.set.converted, &reports)
+                && outvoted.as_ref().is_none_or(|lineage| rollback::is_recorded(lineage, &reports))
+        };
+        while !is_spare(self.view.reports()) {
             tokio::time::sleep(TICK).await; // sleep: polls the answers to the probes
         }
     }

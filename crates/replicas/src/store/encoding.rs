@@ -16,12 +16,12 @@ const MAGIC: [u8; 8] = *b"ENRT-REP";
 /// The magic, the version and their checksum, which are the same in all formats.
 const HEADER_BYTES: usize = 16;
 
-pub(super) fn put(bytes: &mut Vec<u8>, value: &impl Serialize) {
+pub(crate) fn put(bytes: &mut Vec<u8>, value: &impl Serialize) {
     bincode::serde::encode_into_std_write(value, bytes, standard()).expect("stored types can be encoded");
 }
 
 /// Decodes a value from the start of `bytes`, which came from `path`, and advances them.
-pub(super) fn take<T: DeserializeOwned>(bytes: &mut &[u8], path: &Path) -> Result<T, Error> {
+pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8], path: &Path) -> Result<T, Error> {
     let decoded = bincode::serde::decode_from_slice(bytes, standard());
     let (value, length) = decoded.map_err(|error| Error::damaged(path, format!("cannot decode a record: {error}")))?;
     bytes.advance(length);

@@ -12,6 +12,7 @@ mod directory;
 mod disk;
 mod encoding;
 mod faults;
+mod lineage_note;
 mod monitor;
 mod raft_log;
 mod state;
@@ -28,7 +29,9 @@ pub use directory::is_replica;
 pub(crate) use convert::convert;
 pub(crate) use directory::Directory;
 pub(crate) use disk::Disk;
+pub(crate) use encoding::{put, take};
 pub(crate) use faults::Fault;
+pub(crate) use lineage_note::LineageNote;
 #[cfg(test)]
 pub(crate) use monitor::Space;
 pub(crate) use monitor::{LogKind, Monitor};

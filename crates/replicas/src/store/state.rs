@@ -47,6 +47,13 @@ pub(crate) struct Manifest {
     first_snapshots: BTreeMap<u64, u64>,
 }
 
+impl Manifest {
+    /// The last position of the event log that the snapshot includes.
+    pub(crate) fn last_position(&self) -> Position {
+        self.end.extent().last
+    }
+}
+
 /// An [`Extent`] that can be stored and sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Segment {

@@ -48,6 +48,13 @@ impl Storage {
         self.append(&LogRecord::Run(run), None, OnCommit::Milestone(None), cx);
     }
 
+    /// Records the branch that another copy of this log has taken, if there is one.
+    pub(crate) fn on_log_copy(&mut self, ends: Vec<Position>, cx: &mut Context) {
+        if let Some(branch) = self.positions(cx).examine(&Trail::from_iter(ends), Position::default()).branch {
+            self.record_branch(branch, cx);
+        }
+    }
+
     /// Records a branch that a reader has revealed.
     pub(crate) fn record_branch(&mut self, branch: Branch, cx: &mut Context) {
         if !self.records_lineage(cx) {
@@ -56,7 +63,7 @@ impl Storage {
         let range = branch.until.map(|until| LostRange { after: branch.fork, until });
         if let Some(range) = range {
             let gap = range.to_gap(cx.identity.id);
-            let cause = "another broker has read events that this log no longer has, as after a restore from a copy";
+            let cause = "another broker or a replica has seen events that this log no longer has, as after a restore";
             cx.emit(OutputExt::Warning(format!("{cause}; subscribers are notified of the gap: {gap}")));
             self.report_own_loss(range, cx);
         }

@@ -6,5 +6,6 @@
 mod cluster;
 mod membership;
 mod publisher;
+mod rollbacks;
 mod schedules;
 mod sickness;

@@ -122,7 +122,7 @@ impl RaftLog {
         self.0.memory.lock().index.purged
     }
 
-    pub(super) fn last(&self) -> Option<LogId> {
+    pub(crate) fn last(&self) -> Option<LogId> {
         self.0.memory.lock().index.last
     }
 

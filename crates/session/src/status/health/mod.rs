@@ -68,6 +68,7 @@ impl Health {
         "replica_damaged",
         "replica_disk_full",
         "replica_disk_stalled",
+        "replica_diverged",
         "replica_no_leader",
         "replica_not_formed",
         "replica_settings_differ",
