@@ -1,7 +1,7 @@
 //! Sets that lose entries, or run out of space.
 
 use crate::set::{Set, eventually};
-use crate::support::lines;
+use crate::support::{lines, run};
 use serde_json::Value;
 use std::fs;
 use std::process::Command;
@@ -50,4 +50,25 @@ fn events_that_a_rolled_back_replica_has_forgotten_are_a_gap() {
     set.start_all();
     set.kill_leader();
     assert_eq!((backlog(&set), gaps(&set)), (lines((1..=10).chain(21..=30)), 1));
+}
+
+#[test]
+fn a_new_set_reports_the_gap_of_a_detached_survivor_once() {
+    let mut set = with_backlog(Set::prepare("survivor"));
+    set.take(2).kill();
+    publish(&set, "second", lines(11..=20));
+    set.take(0).kill();
+    set.start_replica(2);
+    publish(&set, "lost", lines(21..=30));
+    for index in [1, 2] {
+        set.take(index).kill();
+        fs::remove_dir_all(set.data_dir(index)).unwrap();
+    }
+    assert!(run(&["replicas", "detach", &set.data_dir(0)], "").succeeds().stderr.contains("gap"));
+
+    set.create(&["--from", &set.data_dir(0)]);
+    set.start_all();
+    publish(&set, "last", lines(31..=40));
+    set.kill_leader();
+    assert_eq!((backlog(&set), gaps(&set)), (lines((1..=20).chain(31..=40)), 1));
 }

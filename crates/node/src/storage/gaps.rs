@@ -1,4 +1,4 @@
-//! Losses that a repair or a backup has left for the next start to report.
+//! Losses that a repair, a backup or a detached replica has left for the next start to report.
 //!
 //! The file has one line for each: the cause, the last position before the loss, and the last lost position or `end`.
 //! The broker deletes it when the log records them.
@@ -9,7 +9,8 @@ use enroute_broker::Position;
 use std::fs;
 use std::path::Path;
 
-pub(super) const FILE: &str = "log.gaps";
+/// The name of the file.
+pub const FILE: &str = "log.gaps";
 /// More gaps are merged into one, so that all fit into the core's input queue.
 const MAX_GAPS: usize = 64;
 
@@ -17,6 +18,7 @@ const MAX_GAPS: usize = 64;
 pub(super) enum Cause {
     Repair,
     Restore,
+    Detach,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +35,21 @@ pub(super) fn read(data_dir: &Path) -> Result<Vec<PendingGap>, NodeError> {
 }
 
 pub(super) fn write(data_dir: &Path, gaps: &[PendingGap]) -> Result<(), NodeError> {
-    replace(data_dir, FILE, gaps.iter().map(to_line).collect::<String>().as_bytes())
+    replace(data_dir, FILE, to_text(gaps).as_bytes())
+}
+
+/// Notes that a detached replica's log, which ends at `after`, may lack later entries.
+///
+/// # Errors
+/// [`NodeError::DataDir`].
+pub fn note_detached_tail(data_dir: &Path, after: Position) -> Result<(), NodeError> {
+    let mut gaps = read(data_dir)?;
+    gaps.push(PendingGap { cause: Cause::Detach, after, until: None });
+    write(data_dir, &gaps)
+}
+
+pub(super) fn to_text(gaps: &[PendingGap]) -> String {
+    gaps.iter().map(to_line).collect()
 }
 
 pub(super) fn clear(data_dir: &Path) -> Result<(), NodeError> {
@@ -43,12 +59,16 @@ pub(super) fn clear(data_dir: &Path) -> Result<(), NodeError> {
 
 fn to_line(gap: &PendingGap) -> String {
     let text = |position: Position| format!("{}.{}", position.incarnation, position.number);
-    let cause = if gap.cause == Cause::Repair { "repair" } else { "restore" };
+    let cause = match gap.cause {
+        Cause::Repair => "repair",
+        Cause::Restore => "restore",
+        Cause::Detach => "detach",
+    };
     format!("{cause} {} {}\n", text(gap.after), gap.until.map_or("end".to_owned(), text))
 }
 
 /// A damaged file still proves a loss, and is treated as a gap over the whole log.
-fn parse(text: &str) -> Vec<PendingGap> {
+pub(super) fn parse(text: &str) -> Vec<PendingGap> {
     let gaps: Option<Vec<PendingGap>> = text.lines().map(parse_line).collect();
     let Some(mut gaps) = gaps.filter(|gaps| !gaps.is_empty()) else {
         return vec![PendingGap { cause: Cause::Repair, after: Position::default(), until: None }];
@@ -69,7 +89,11 @@ fn parse_line(line: &str) -> Option<PendingGap> {
     };
     let (cause, range) = line.split_once(' ')?;
     let (after, until) = range.split_once(' ')?;
-    let cause = if cause == "restore" { Cause::Restore } else { Cause::Repair };
+    let cause = match cause {
+        "restore" => Cause::Restore,
+        "detach" => Cause::Detach,
+        _ => Cause::Repair,
+    };
     let until = if until == "end" { None } else { Some(position(until)?) };
     Some(PendingGap { cause, after: position(after)?, until })
 }

@@ -134,7 +134,7 @@ impl Storage {
         let format = InputExt::LogFormat(self.log.as_ref().map_or(LOG_FORMAT, Log::format));
         // The channel is still empty.
         let _ = context.control.try_send(ControlInput::StorageExt(format));
-        let gaps_handled = self.report_gaps(context);
+        let gaps_handled = report_gaps(&self.gaps, self.incarnation, context);
         let Storage { data_dir, log, limits, recovered, .. } = self;
         let writer = Writer::new(context.clone(), data_dir, log, limits, recovered.ran, started);
         let (sender, work) = unbounded_channel();
@@ -151,26 +151,27 @@ impl Storage {
         });
         (sender, recovered)
     }
+}
 
-    /// Queues the pending gaps for the core. The receiver is answered when the core has handled them.
-    fn report_gaps(&self, context: &Shared) -> Option<oneshot::Receiver<u64>> {
-        let cause = match self.gaps.last()?.cause {
-            Cause::Repair => "the log was repaired, and the durable events in its damaged parts are lost",
-            Cause::Restore => "the data directory was restored, and durable events stored after the backup are lost",
-        };
-        tracing::warn!("{cause}; subscribers are notified of the gap");
-        let remedy = "publish the lost events again if you have them; the next restart clears this condition";
-        context.problems.report(Problem::new(LOG_DAMAGED, cause, remedy));
-        let now = Position { incarnation: self.incarnation, number: 0 };
-        for gap in &self.gaps {
-            let input = InputExt::LogGap { after: gap.after, until: gap.until.unwrap_or(now) };
-            context.control.try_send(ControlInput::StorageExt(input)).ok()?;
-        }
-        // The core handles inputs in order, so any question serves as a barrier.
-        let (question, answer) = oneshot::channel();
-        context.control.try_send(ControlInput::FilterCount(question)).ok()?;
-        Some(answer)
+/// Queues the pending gaps for the core. The receiver is answered when the core has handled them.
+fn report_gaps(gaps: &[PendingGap], incarnation: u64, context: &Shared) -> Option<oneshot::Receiver<u64>> {
+    let cause = match gaps.last()?.cause {
+        Cause::Repair => "the log was repaired, and the durable events in its damaged parts are lost",
+        Cause::Restore => "the data directory was restored, and durable events stored after the backup are lost",
+        Cause::Detach => "the log comes from a replica that may have lacked the last durable events of its set",
+    };
+    tracing::warn!("{cause}; subscribers are notified of the gap");
+    let remedy = "publish the lost events again if you have them; the next restart clears this condition";
+    context.problems.report(Problem::new(LOG_DAMAGED, cause, remedy));
+    let now = Position { incarnation, number: 0 };
+    for gap in gaps {
+        let input = InputExt::LogGap { after: gap.after, until: gap.until.unwrap_or(now) };
+        context.control.try_send(ControlInput::StorageExt(input)).ok()?;
     }
+    // The core handles inputs in order, so any question serves as a barrier.
+    let (question, answer) = oneshot::channel();
+    context.control.try_send(ControlInput::FilterCount(question)).ok()?;
+    Some(answer)
 }
 
 /// Wakes the log's thread regularly, without keeping it alive.

@@ -9,6 +9,7 @@
 //!    through [`Losses`].
 
 pub use super::fetch::Fetch;
+pub use super::gaps::{FILE as GAPS_FILE, note_detached_tail};
 pub use super::retention::{Due, Limits};
 pub use super::space::AMPLE_BYTES;
 pub use super::summaries::settings as summary_settings;
@@ -17,6 +18,7 @@ pub use crate::clock::downtime_between;
 pub use crate::resources::file_system;
 
 use super::file_writer::FileWriter;
+use super::gaps::{self, PendingGap};
 use crate::context::Shared;
 use crate::event_loop::{CONTROL_CAPACITY, ControlInput};
 pub use crate::links::connection_limit::raise_open_file_limit;
@@ -144,9 +146,35 @@ impl ReplicatedStorage {
         ReplicatedFiles { at_start: self.files.clone(), requests: self.requests.downgrade() }
     }
 
+    /// The gaps that a converted directory has brought along. A replicated file is cleared by emptying it.
+    fn pending_gaps(&self) -> Vec<PendingGap> {
+        let file = self.files.get(GAPS_FILE).filter(|content| !content.is_empty());
+        file.map_or_else(Vec::new, |content| gaps::parse(&String::from_utf8_lossy(content)))
+    }
+
+    pub(crate) fn has_lost_tail(&self) -> bool {
+        self.pending_gaps().iter().any(|gap| gap.until.is_none())
+    }
+
+    fn report_gaps(&self, context: &Shared) {
+        let (mut pending, files) = (self.pending_gaps(), self.files());
+        let Some(handled) = super::report_gaps(&pending, self.incarnation, context) else { return };
+        // A successor may have to report the gaps again, and must not extend them over the entries of this run.
+        for gap in &mut pending {
+            gap.until.get_or_insert(Position { incarnation: self.incarnation, number: 0 });
+        }
+        drop(files.write(GAPS_FILE, gaps::to_text(&pending)));
+        tokio::spawn(async move {
+            if handled.await.is_ok() {
+                drop(files.write(GAPS_FILE, String::new()));
+            }
+        });
+    }
+
     /// Connects the storage to a node that is about to run.
     pub(crate) fn start(self, context: &Shared) -> (UnboundedSender<LogRequest>, Recovered, FileWriter) {
         self.send(LogRequest::Limits(Limits::new(&context.settings)));
+        self.report_gaps(context);
         let (halt, halt_tasks, stopping) = (self.halt, context.halt.clone(), context.stopping.clone());
         context.spawn(async move {
             halt.cancelled().await;
@@ -164,6 +192,7 @@ impl fmt::Debug for ReplicatedStorage {
 }
 
 /// Tells a node of entries that its replicated log has lost.
+#[derive(Debug)]
 pub struct Losses {
     control: mpsc::Sender<ControlInput>,
     files: ReplicatedFiles,
@@ -184,6 +213,7 @@ impl Losses {
 }
 
 /// The small files of a replicated node.
+#[derive(Debug)]
 pub(crate) struct ReplicatedFiles {
     at_start: BTreeMap<String, Bytes>,
     /// Weak, because the storage waits for the channel to close, and a stopped node's handle may live on.

@@ -79,7 +79,7 @@ pub(super) async fn relocate(dialer: &Dialer, set: &SetFile, old: &str, new: &st
 
 /// Asks the addresses of the file, and then those to which replicas have moved since it was written.
 pub(super) async fn survey(dialer: &Dialer, set: &SetFile, relocate: Option<&Move>) -> Reports {
-    let request = |_: &str| Request { set: set.id, dialled: None, relocate: relocate.cloned() };
+    let request = |_: &str| Request { set: set.id, relocate: relocate.cloned(), ..Request::default() };
     let listed: BTreeSet<String> = set.addresses.iter().chain(relocate.map(|wanted| &wanted.new)).cloned().collect();
     let mut reports = ask_all(dialer, &listed, ANSWER_TIMEOUT, request).await;
     let current = BTreeSet::from_iter(report::current_addresses(&set.addresses, reports.values()));

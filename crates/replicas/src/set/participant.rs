@@ -70,6 +70,13 @@ impl Participant<'_> {
             };
         machine.close().await;
         store.close().await;
+        if matches!(end, End::Stopped)
+            && view.announce_stop(&server.dialer(), store.id, store.raft.last().map(Into::into)).await
+            && store.faults().borrow().is_none()
+            && let Err(error) = supervisor.disk.run(move || store.mark_complete()).await
+        {
+            tracing::warn!(%error, "if this replica is detached, it will report a gap although it lacks nothing");
+        }
         end
     }
 

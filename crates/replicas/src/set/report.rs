@@ -20,6 +20,15 @@ pub(super) struct Request {
     pub(super) dialled: Option<String>,
     /// Asks a leader to move a replica. The request lapses unless it is repeated.
     pub(super) relocate: Option<Move>,
+    pub(super) stopped: Option<Stopped>,
+}
+
+/// A replica's notice that it has shut down. It lets the last replica know that its own log is complete.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Stopped {
+    pub(super) id: ReplicaId,
+    pub(super) process: u64,
+    pub(super) log_end: Option<LogEnd>,
 }
 
 /// The replacement of the voter at one address by the replica at another.

@@ -1,13 +1,14 @@
 //! A replica's view of itself and the others, and the probes that refresh it.
 
 use super::file::SetFile;
-use super::report::{self, Move, Report, Reports, Request};
+use super::report::{self, Move, Report, Reports, Request, Stopped};
 use super::timers::Timers;
 use super::{plan, status};
 use crate::latency::Latency;
 use crate::machine::ENTRY_FORMAT;
 use crate::net::Dialer;
 use crate::store::Monitor;
+use crate::types::{LogEnd, ReplicaId};
 use bytes::Bytes;
 use enroute_node::replication::AMPLE_BYTES;
 use enroute_session::{ReplicaRole, ReplicaSetStatus, ReplicaStatus};
@@ -50,6 +51,8 @@ struct State {
     timers: Timers,
     /// The slowest answer of each round of probes.
     round_trips: Latency,
+    /// The replicas that have shut down, and have not answered since.
+    stopped: BTreeMap<ReplicaId, Stopped>,
 }
 
 impl View {
@@ -171,8 +174,21 @@ impl View {
             let mut state = self.state.lock();
             state.dialled = request.dialled.or(state.dialled.take());
             state.relocate = request.relocate.map(|wanted| (wanted, Instant::now())).or(state.relocate.take());
+            state.stopped.extend(request.stopped.map(|stopped| (stopped.id, stopped)));
         }
         serde_json::to_vec(&self.own()).unwrap_or_default().into()
+    }
+
+    /// Tells the other voters that this replica has shut down. Returns whether they all did so before, with logs that
+    /// are no longer than this one.
+    pub(super) async fn announce_stop(&self, dialer: &Dialer, id: ReplicaId, log_end: Option<LogEnd>) -> bool {
+        let Report { process, mut voters, .. } = self.own();
+        voters.retain(|_, voter| *voter != id);
+        let stopped = Some(Stopped { id, process, log_end });
+        let request = |_: &str| Request { set: self.set.id, stopped, ..Request::default() };
+        ask_all(dialer, &voters.keys().cloned().collect(), self.timers().probe(), request).await;
+        let stopped = &self.state.lock().stopped;
+        !voters.is_empty() && voters.values().all(|id| stopped.get(id).is_some_and(|other| other.log_end <= log_end))
     }
 
     /// Asks all replicas for their reports, for ever.
@@ -191,11 +207,15 @@ impl View {
             // Its own address may be unreachable. It is worth asking only if this replica is reached by another.
             let dialled = self.state.lock().dialled.clone();
             addresses.retain(|address| Some(address) != own.voter_address() || Some(address) != dialled.as_ref());
-            let request = |address: &str| Request { set: self.set.id, dialled: Some(address.into()), relocate: None };
+            let request =
+                |address: &str| Request { set: self.set.id, dialled: Some(address.into()), ..Request::default() };
             let answers = ask_all(dialer, &addresses, self.timers().probe(), request).await;
             {
                 let mut state = self.state.lock();
                 state.round_trips.record(answers.values().map(|answer| answer.round_trip).max().unwrap_or_default());
+                state.stopped.retain(|id, stopped| {
+                    answers.values().all(|answer| answer.id != Some(*id) || answer.process == stopped.process)
+                });
                 if state.generation == generation {
                     state.answers = answers;
                 }

@@ -3,11 +3,12 @@
 //! Both directions move the log and copy nothing. Each records its [`Phase`], so that it can be repeated after an
 //! interruption. While the log is not in its usual place, neither is the key, so no release starts an empty broker.
 
-use super::directory::{Identity, KEY, Phase, ROOT, read_key, write_key};
+use super::directory::{Identity, KEY, MAY_LAG, Phase, ROOT, read_key, write_key};
 use super::state::{MANIFEST, STATE, log_files};
 use super::{Contents, Directory, Disk, Manifest, RaftLog, StateFiles, Store, encoding, is_replica};
 use crate::{Error, machine};
 use enroute_log::Settings;
+use enroute_node::replication::{GAPS_FILE, from_log, note_detached_tail};
 use enroute_node::{Keypair, PeerId};
 use std::io::ErrorKind;
 use std::path::Path;
@@ -15,7 +16,7 @@ use std::sync::atomic::AtomicBool;
 
 const LOG_FILES: [&str; 3] = ["log", "log.state", "log.summaries"];
 /// The files of a single broker that a replica keeps in its manifest.
-const SMALL_FILES: [&str; 3] = ["members", "membership", "revocations"];
+const SMALL_FILES: [&str; 4] = ["members", "membership", "revocations", GAPS_FILE];
 const INCARNATION: &str = "incarnation";
 /// A broker ignores a stored incarnation from this one on. As a time, it is thousands of years away.
 const MAX_INCARNATION: u64 = 1 << 48;
@@ -30,6 +31,8 @@ pub struct Detached {
     pub applied_index: Option<u64>,
     /// False if the directory was already that of a single broker.
     pub was_replica: bool,
+    /// Whether the broker will report a gap at its next start, because its log may lack acknowledged events.
+    pub has_gap: bool,
 }
 
 /// Makes a stopped broker the founder of a set, and returns its key. Until that set forms, a repeated call hands the
@@ -41,7 +44,8 @@ pub(crate) fn convert(data_dir: &Path, set: u64) -> Result<Keypair, Error> {
 /// Turns the directory of a stopped replica into that of a single broker with the same identity. It blocks.
 ///
 /// All entries of the replica's Raft log are applied, including those that it does not know to be committed, because
-/// another replica may have acknowledged them. The call can be repeated after an interruption.
+/// another replica may have acknowledged them. The log ends with a gap, unless this replica saw the other two stop
+/// before it. The call can be repeated after an interruption.
 ///
 /// # Errors
 /// [`Error::Damaged`] or [`Error::Directory`] if this replica cannot be used, [`Error::Node`] while it runs,
@@ -101,10 +105,6 @@ impl Directory {
             let reason = format!("{} is damaged: {}", damage.file.display(), damage.reason);
             return refused(&reason, "restore a backup, or run `enroute log repair` first");
         }
-        if self.path.join("log.gaps").exists() {
-            let hint = "start it once as a single broker with `enroute run`, stop it, and convert it then";
-            return refused("it was restored or repaired, and has not recorded the gap in its log yet", hint);
-        }
         Ok(())
     }
 
@@ -118,6 +118,10 @@ impl Directory {
         let mut contents = Contents { incarnation, ..Contents::default() };
         for name in SMALL_FILES {
             contents.files.extend(read(name)?.map(|bytes| (name.to_owned(), bytes.into())));
+        }
+        // An empty file of gaps is damaged, and still proves a loss. Among a set's files it would count as cleared.
+        if let Some(gaps) = contents.files.get_mut(GAPS_FILE).filter(|gaps| gaps.is_empty()) {
+            *gaps = "\n".into();
         }
         Ok(contents)
     }
@@ -139,6 +143,10 @@ impl Directory {
                 let manifest: Manifest = encoding::read_file(&root.join(STATE).join(MANIFEST))?;
                 applied_index = manifest.meta.last_log_id.map(|id| id.index);
                 self.write_contents(&manifest.contents)?;
+                let is_lone_founder = manifest.meta.last_membership.voter_ids().all(|voter| voter == identity.id);
+                if root.join(MAY_LAG).exists() && !is_lone_founder {
+                    note_detached_tail(path, from_log(manifest.last_position()))?;
+                }
             }
             self.move_log(&root.join(STATE), path)?;
             Identity { phase: Phase::Moved, ..identity }.write(disk, root)?;
@@ -146,7 +154,12 @@ impl Directory {
             disk.rename(root, &old)?;
             disk.remove(&old)?;
         }
-        Ok(Detached { peer: key.public().to_peer_id(), applied_index, was_replica })
+        Ok(Detached {
+            peer: key.public().to_peer_id(),
+            applied_index,
+            was_replica,
+            has_gap: path.join(GAPS_FILE).exists(),
+        })
     }
 
     fn apply_all(&self, identity: &Identity) -> Result<(), Error> {
@@ -166,7 +179,7 @@ impl Directory {
 
     fn write_contents(&self, contents: &Contents) -> Result<(), Error> {
         for name in SMALL_FILES {
-            if let Some(bytes) = contents.files.get(name) {
+            if let Some(bytes) = contents.files.get(name).filter(|bytes| name != GAPS_FILE || !bytes.is_empty()) {
                 self.disk.replace(&self.path.join(name), bytes)?;
             }
         }

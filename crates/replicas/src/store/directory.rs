@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 pub(super) const ROOT: &str = "replica";
 pub(super) const KEY: &str = "identity.key";
 pub(super) const IDENTITY: &str = "identity";
+/// Marks a replica whose set may have entries that it lacks. Release 0.1.2 does not write it.
+pub(super) const MAY_LAG: &str = "may-lag";
 const DAMAGED_PREFIX: &str = "replica.damaged-";
 /// Replaces the key of a single broker. Releases without replicas refuse to start with it.
 const PLACEHOLDER: &str = "This directory belongs to a replica. Start it with `enroute run --replicas FILE`.\n\
@@ -126,6 +128,9 @@ impl Directory {
             self.write_placeholder()?;
         }
         let (store, writer) = Store::open(&self.disk, &self.root, &identity)?;
+        if !self.root.join(MAY_LAG).exists() {
+            self.disk.replace(&self.root.join(MAY_LAG), &[])?;
+        }
         self.disk.spawn("raft-log", writer.run())?;
         Ok(store)
     }

@@ -43,7 +43,7 @@ pub(crate) use transfer::{Offer, SnapshotFiles};
 
 use crate::Error;
 use crate::types::ReplicaId;
-use directory::{Identity, Phase};
+use directory::{Identity, MAY_LAG, Phase};
 use faults::Faults;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -92,6 +92,11 @@ impl Store {
         let dispensable = self.files.disk().monitor.is_space_scarce().then_some(snapshot.min(needed_after));
         let index = self.raft.surplus(snapshot).max(expired).max(dispensable)?;
         (Some(index) > self.raft.purged().map(|id| id.index)).then_some(index)
+    }
+
+    /// Notes that the whole set has stopped, and that this closed store has all its entries. It blocks.
+    pub(crate) fn mark_complete(&self) -> Result<(), Error> {
+        self.files.disk().remove(&self.root.join(MAY_LAG))
     }
 
     /// Flushes and closes the Raft log.

@@ -9,9 +9,10 @@
 //! 4. An exclusive consumer receives each producer's events without a hole or a step back.
 //! 5. An event whose acknowledgement was confirmed before a consumer connected is not delivered to that consumer. A
 //!    consumer that was already connected may still have had it in its buffer.
-//! 6. In the end, every subscription has delivered every acknowledged event, and has reported no gap.
+//! 6. In the end, every subscription has delivered every acknowledged event, and has reported no gap. The
+//!    copy of a killed replica cannot know that it is complete, so it may report one after all known events.
 
-use enroute_client::EventId;
+use enroute_client::{EventId, Gap};
 use std::collections::{BTreeMap, HashMap};
 
 /// The number of ordering keys of each producer. Its events use them in turn.
@@ -73,6 +74,8 @@ pub(super) struct History {
     delivered: HashMap<(Subscription, Numbered), Option<u64>>,
     /// The number that an exclusive consumer last received from each producer.
     positions: HashMap<(Session, u64), u64>,
+    /// Whether a detached replica serves the rest of the history.
+    pub(super) is_detached: bool,
     pub(super) deliveries: u64,
     pub(super) anomalies: Vec<(Anomaly, String)>,
 }
@@ -145,6 +148,13 @@ impl History {
     pub(super) fn confirmed(&mut self, subscription: Subscription, event: Numbered) {
         self.clock += 1;
         self.delivered.entry((subscription, event)).or_default().get_or_insert(self.clock);
+    }
+
+    /// A consumer has been told of a gap.
+    pub(super) fn gap(&mut self, gap: Gap) {
+        if !self.is_detached || self.events.values().any(|record| record.id > Some(gap.after)) {
+            self.report(Anomaly::Gap, format!("{gap:?}"));
+        }
     }
 
     pub(super) fn report(&mut self, anomaly: Anomaly, details: String) {

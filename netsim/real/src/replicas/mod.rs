@@ -333,6 +333,7 @@ impl Run {
             self.hosts.start_detached(index).await?;
             let mut history = self.workload.history(|history| history.clone());
             history.anomalies.clear();
+            history.is_detached = true;
             let copy = Workload::new(vec![broker], history);
             let result = retry(&format!("reading the copy of replica {index}"), || copy.check_final_state()).await;
             for (anomaly, details) in copy.history(|history| std::mem::take(&mut history.anomalies)) {

@@ -221,7 +221,7 @@ impl Workload {
 
     fn record_gaps(&self, gaps: Vec<Gap>) {
         for gap in gaps {
-            self.history(|history| history.report(Anomaly::Gap, format!("{gap:?}")));
+            self.history(|history| history.gap(gap));
         }
     }
 }

@@ -103,9 +103,13 @@ pub(super) fn detach(data_dir: &Path) -> Result<(), Failure> {
         tell(format_args!("{dir} is already the data directory of the ordinary broker {peer}"));
         return Ok(());
     }
+    let caveat = match detached.has_gap {
+        true => "This replica may lack the last acknowledged events, so subscribers will be notified of a gap",
+        false => "Unless this replica was the last one to run, it may lack the last acknowledged events",
+    };
     tell(format_args!(
         "{dir} is now the data directory of the ordinary broker {peer}. Start it without --replicas, and never start \
-         the other replicas again. If this replica was a follower, it may lack the last acknowledged events"
+         the other replicas again. {caveat}"
     ));
     Ok(())
 }

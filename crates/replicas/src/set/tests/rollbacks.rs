@@ -1,4 +1,4 @@
-//! A replica that returns from a disk snapshot.
+//! A replica that returns from a disk snapshot, or continues alone.
 
 use super::cluster::{Cluster, pass, seeds};
 
@@ -60,4 +60,27 @@ async fn two_diverged_replicas_elect_no_leader() {
     assert_eq!(cluster.problems().await, ["replica_no_leader", "replica_unreachable", "replica_diverged"]);
     cluster.start(restored);
     cluster.check().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_detached_replica_has_a_gap_unless_it_saw_the_others_stop() {
+    for is_cut_off in [false, true] {
+        let mut cluster = Cluster::formed(1).await;
+        // The notice of an earlier stop must not count.
+        for follower in cluster.followers() {
+            cluster.stop(follower).await;
+            cluster.start(follower);
+            cluster.healthy().await;
+            pass(500).await;
+        }
+        let (leader, [first, second]) = (cluster.leader(), cluster.followers());
+        if is_cut_off {
+            cluster.isolate(leader);
+        }
+        for machine in [first, second, leader] {
+            cluster.stop(machine).await;
+        }
+        let has_gap = |machine: usize| crate::detach(&cluster.disks[machine].path()).unwrap().has_gap;
+        assert_eq!([first, second, leader].map(has_gap), [true, true, is_cut_off]);
+    }
 }

@@ -50,8 +50,11 @@ async fn each_flip_truncation_and_deletion_is_detected_or_harmless() {
             flipped[at] ^= 1 << (at % 8);
             changes.extend([Some(flipped), Some(bytes[..at].to_vec())]);
         }
-        // A state file has two copies of its record, and the key comes from the set's file.
-        let is_redundant = name.extension().is_some_and(|it| it == "state" || it == "key") || name.ends_with("lock");
+        // A state file has two copies of its record, the key comes from the set's file, and each start creates the
+        // two empty files.
+        let is_redundant = name.extension().is_some_and(|it| it == "state" || it == "key")
+            || name.ends_with("lock")
+            || name.ends_with("may-lag");
         for change in changes {
             let mut changed = original.clone();
             changed.remove(name);

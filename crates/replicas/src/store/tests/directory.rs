@@ -145,7 +145,10 @@ async fn a_backup_of_a_running_replica_is_that_of_a_single_broker() {
     assert!(enroute_node::check_log(&target).unwrap().is_intact());
     assert_eq!(broker_events(&target), Vec::from_iter(1..=26));
     assert_eq!(read_key(&target).unwrap().public(), key().public());
-    assert!(refusal(convert(&target, SET)).contains("start it once"));
+    let gaps = std::fs::read(target.join("log.gaps")).unwrap();
+    convert(&target, SET).unwrap();
+    assert!(detach(&target).unwrap().has_gap);
+    assert_eq!(std::fs::read(target.join("log.gaps")).unwrap(), gaps, "a conversion keeps the gap of a backup");
     assert!(matches!(detach(&disk.path()), Err(Error::Node(_))), "the replica is running");
 }
 
