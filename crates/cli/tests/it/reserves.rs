@@ -1,10 +1,7 @@
 //! A broker that runs out of file descriptors or disk space.
 
-use crate::support::{Broker, Scratch, lines, until};
-use enroute_testkit::find_program;
+use crate::support::{Broker, Scratch, Volume, lines, until};
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, Command, Stdio};
 
 /// Events of 10 kB that no subscription wants.
 fn noise(count: usize) -> String {
@@ -20,6 +17,9 @@ fn problems(broker: &Broker) -> Vec<String> {
 #[cfg(feature = "gateway")]
 #[test]
 fn devices_leave_descriptors_for_the_log_and_for_operators() {
+    use std::io::Write;
+    use std::process::Command;
+
     let scratch = Scratch::new("descriptors");
     let config = scratch.write("enroute.toml", "data_dir = 'data'\nretention_age = '1s'");
     let mut command = Command::new("sh");
@@ -44,36 +44,6 @@ fn devices_leave_descriptors_for_the_log_and_for_operators() {
     last.set_read_timeout(Some(crate::support::DEADLINE)).unwrap();
     std::io::Read::read_exact(&mut last, &mut connack).unwrap();
     assert_eq!(connack, [0x20, 2, 0, 0]);
-}
-
-/// A small file system, in the mount namespace of a process that ends with its standard input.
-struct Volume {
-    holder: Child,
-    path: String,
-}
-
-impl Volume {
-    /// Returns `None` if this system does not allow it.
-    fn mount(scratch: &Scratch, size: &str) -> Option<Volume> {
-        let point = scratch.path("volume");
-        fs::create_dir(&point).unwrap();
-        let script = format!("mount -t tmpfs -o size={size} tmpfs '{point}' && echo mounted && exec cat");
-        let mut command = Command::new(find_program(&["unshare"])?);
-        command.args(["-rm", "sh", "-c", &script]).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut holder = command.spawn().unwrap();
-        let is_mounted = BufReader::new(holder.stdout.take().unwrap()).lines().next().is_some();
-        if !is_mounted {
-            let _ = writeln!(std::io::stderr(), "skipped a test: no permission to mount a file system");
-        }
-        Some(Volume { path: format!("/proc/{}/root{point}", holder.id()), holder }).filter(|_| is_mounted)
-    }
-}
-
-impl Drop for Volume {
-    fn drop(&mut self) {
-        // This closes standard input first.
-        let _ = self.holder.wait();
-    }
 }
 
 #[test]

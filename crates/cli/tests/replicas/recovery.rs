@@ -72,3 +72,30 @@ fn a_new_set_reports_the_gap_of_a_detached_survivor_once() {
     set.kill_leader();
     assert_eq!((backlog(&set), gaps(&set)), (lines((1..=20).chain(31..=40)), 1));
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn equal_disks_refuse_events_before_they_are_full() {
+    let set = Set::prepare("space");
+    let volumes: Option<Vec<_>> = (0..3).map(|_| crate::support::Volume::mount(&set.scratch, "48m")).collect();
+    let Some(volumes) = volumes else { return };
+    for (index, volume) in volumes.iter().enumerate() {
+        std::os::unix::fs::symlink(&volume.path, set.data_dir(index)).unwrap();
+    }
+    let mut set = with_backlog(set);
+    let noise = format!("{{\"noise\":\"{}\"}}\n", "x".repeat(50_000)).repeat(80);
+    eventually("a refusal", || {
+        let messages = set.run(0, &["pub", "--durable"], &noise).stderr;
+        if messages.contains("nearly full") { Ok(()) } else { Err(messages) }
+    });
+    set.kill_leader();
+    assert_eq!(backlog(&set), lines(1..=10));
+
+    set.start_all();
+    set.options = vec!["--config".into(), set.scratch.write("short.toml", "retention_age = '1s'")];
+    for index in 0..3 {
+        set.take(index).kill();
+    }
+    set.start_all();
+    publish(&set, "last", noise.repeat(2));
+}
