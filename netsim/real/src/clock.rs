@@ -2,10 +2,10 @@
 //!
 //! `clock.c` intercepts the process's calls to the C library. It is compiled when a run needs it.
 
+use crate::preload;
 use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const SOURCE: &str = include_str!("clock.c");
@@ -21,18 +21,7 @@ pub(crate) struct Clock {
 impl Clock {
     /// Compiles the shared library that all clocks of a run use.
     pub(crate) fn library(folder: &Path) -> io::Result<PathBuf> {
-        std::fs::create_dir_all(folder)?;
-        let (source, library) = (folder.join("clock.c"), folder.join("clock.so"));
-        std::fs::write(&source, SOURCE)?;
-        let failed =
-            |why: String| io::Error::other(format!("the `clock` step needs a C compiler, and cc failed: {why}"));
-        let mut compiler = Command::new("cc");
-        compiler.args(["-O1", "-shared", "-fPIC", "-o"]).args([&library, &source]).arg("-ldl");
-        let output = compiler.output().map_err(|error| failed(error.to_string()))?;
-        match output.status.success() {
-            true => Ok(library),
-            false => Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
-        }
+        preload::compile(folder, "clock", SOURCE)
     }
 
     /// Creates a clock without an offset.
@@ -46,9 +35,7 @@ impl Clock {
     /// Sets the offset in seconds. A negative offset sets the clock back, at most to January 1970.
     pub(crate) fn set(&self, ahead_s: i64) -> io::Result<()> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs() as i64);
-        // Write in place, because the process has mapped the file.
-        let file = std::fs::File::options().create(true).truncate(false).write(true).open(&self.shift)?;
-        std::os::unix::fs::FileExt::write_all_at(&file, &ahead_s.max(-now).to_ne_bytes(), 0)
+        preload::set(&self.shift, ahead_s.max(-now))
     }
 
     /// The environment variables that make a process use this clock.
@@ -60,6 +47,7 @@ impl Clock {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::process::Command;
 
     #[test]
     fn a_process_uses_its_own_clock() {

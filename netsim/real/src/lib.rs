@@ -24,6 +24,7 @@ mod log;
 mod namespace;
 mod network;
 mod oracle;
+mod preload;
 mod process;
 mod proxy;
 mod random;

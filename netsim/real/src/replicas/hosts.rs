@@ -4,6 +4,7 @@
 //! can leave the machine. A partition is a set of routing rules that drop packets silently.
 
 use crate::namespace::{Namespace, ip};
+use crate::preload;
 use crate::process::{multiaddress, signal};
 use enroute_client::Multiaddr;
 use rustix::process::Signal;
@@ -56,6 +57,8 @@ pub(super) struct Host {
     namespace: Namespace,
     pub(super) data_dir: PathBuf,
     pub(super) log: PathBuf,
+    /// The file that controls `disk.c`.
+    sync_delay: PathBuf,
 }
 
 /// The hosts of a replica set.
@@ -63,6 +66,7 @@ pub(super) struct Hosts {
     pub(super) hosts: Vec<Host>,
     program: PathBuf,
     folder: PathBuf,
+    disk_library: PathBuf,
     /// The `ip` commands that end the current partition.
     repairs: Vec<Vec<String>>,
 }
@@ -85,9 +89,13 @@ impl Hosts {
             let namespace = Namespace::create(index)?;
             ip(&["-n", namespace.name(), "route", "add", "default", "via", &namespace.outside.to_string()])?;
             let (data_dir, log) = (folder.join(format!("{index}.data")), folder.join(format!("{index}.log")));
-            hosts.push(Host { child: None, namespace, data_dir, log });
+            let sync_delay = folder.join(format!("{index}.delay"));
+            preload::set(&sync_delay, 0)?;
+            hosts.push(Host { child: None, namespace, data_dir, log, sync_delay });
         }
-        let hosts = Hosts { hosts, program: program.to_owned(), folder: folder.to_owned(), repairs: Vec::new() };
+        let disk_library = preload::compile(folder, "disk", include_str!("disk.c"))?;
+        let hosts =
+            Hosts { hosts, program: program.to_owned(), folder: folder.to_owned(), disk_library, repairs: Vec::new() };
         let addresses = hosts.hosts.iter().map(|host| host.address(REPLICA_PORT).to_string());
         let set_file = output(hosts.command().args(["replicas", "new"]).args(addresses)).await?;
         fs::write(folder.join("replicas.set"), set_file)?;
@@ -110,6 +118,7 @@ impl Hosts {
         command.arg("--config").arg(self.folder.join("enroute.toml"));
         command.arg("--replicas").arg(self.folder.join("replicas.set"));
         command.arg("--replica-http").arg(self.hosts[index].address(PROBE_PORT).to_string());
+        command.env("LD_PRELOAD", &self.disk_library).env("ENROUTE_SYNC_DELAY", &self.hosts[index].sync_delay);
         self.hosts[index].child = Some(command.spawn()?);
         Ok(())
     }
@@ -171,6 +180,19 @@ impl Host {
         command.args(["--listen", &format!("0.0.0.0:{BROKER_PORT}")]);
         command.stdin(Stdio::null()).stdout(self.open_log()?).stderr(self.open_log()?).kill_on_drop(true);
         Ok(command)
+    }
+
+    /// Makes each sync take this much longer.
+    pub(super) fn delay_syncs(&self, delay: Duration) -> io::Result<()> {
+        preload::set(&self.sync_delay, delay.as_millis().try_into().unwrap_or(i64::MAX))
+    }
+
+    /// Copies the data directory of the running replica, as a disk snapshot would.
+    pub(super) async fn take_snapshot(&self) -> io::Result<PathBuf> {
+        let snapshot = self.data_dir.with_extension("snapshot");
+        self.signal(Signal::STOP)?;
+        let copied = output(Command::new("cp").arg("-a").args([&self.data_dir, &snapshot])).await;
+        self.signal(Signal::CONT).and(copied).map(|_| snapshot)
     }
 
     pub(super) fn signal(&self, which: Signal) -> io::Result<()> {

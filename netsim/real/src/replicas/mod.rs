@@ -8,6 +8,7 @@
 //! alone must complete the history. That finds a replica whose data is wrong although it has never served it.
 
 mod damage;
+mod disks;
 mod history;
 mod hosts;
 mod report;
@@ -72,14 +73,25 @@ pub enum FaultKind {
     FlipBit,
     /// It is killed, and restarts with one of its files cut short.
     Truncate,
+    /// Its disk completes no sync.
+    HangDisk,
+    /// The syncs of all three replicas are slow, and it is killed meanwhile.
+    SlowDisks,
+    /// It is killed, and restarts from an earlier snapshot of its disk.
+    RollBack,
 }
 
 impl FaultKind {
-    /// All kinds.
+    /// The kinds of release 0.1.2. [`FaultKind::all`] also has the later ones.
     pub const ALL: [FaultKind; 11] = {
         use FaultKind::*;
         [Kill, Terminate, Freeze, Isolate, Partition, CutLink, BlockOutbound, BlockInbound, Wipe, FlipBit, Truncate]
     };
+
+    /// All kinds.
+    pub fn all() -> Vec<FaultKind> {
+        [&FaultKind::ALL[..], &[FaultKind::HangDisk, FaultKind::SlowDisks, FaultKind::RollBack]].concat()
+    }
 
     fn name(self) -> &'static str {
         match self {
@@ -94,6 +106,9 @@ impl FaultKind {
             FaultKind::Wipe => "wipe",
             FaultKind::FlipBit => "flip a bit",
             FaultKind::Truncate => "truncate a file",
+            FaultKind::HangDisk => "hang the disk",
+            FaultKind::SlowDisks => "kill on slow disks",
+            FaultKind::RollBack => "roll back",
         }
     }
 
@@ -174,10 +189,10 @@ impl Run {
         let (mut producers, mut consumers) = (workload.start_producers_and_auditor(), workload.start_consumers());
         let mut healthy = self.wait_until_healthy(Some(Instant::now())).await?;
 
-        let (mut random, mut deck) = (seeded(chaos.seed, "replica-faults"), FaultKind::ALL.to_vec());
+        let (mut random, mut deck) = (seeded(chaos.seed, "replica-faults"), FaultKind::all());
         deck.shuffle(&mut random);
         while let Some(kind) = deck.pop() {
-            let is_first_round = self.report.outcomes.len() < FaultKind::ALL.len();
+            let is_first_round = self.report.outcomes.len() < FaultKind::all().len();
             if !is_first_round && self.started.elapsed() >= chaos.duration {
                 break;
             }
@@ -186,7 +201,7 @@ impl Run {
             healthy = self.suffer(kind, if is_outage { OUTAGE } else { ordinary }, &healthy, &mut random).await?;
             if deck.is_empty() {
                 // Damage has more cases than the other faults: one for each kind of file.
-                deck = [&FaultKind::ALL[..], &[FaultKind::Kill, FaultKind::FlipBit, FaultKind::Truncate]].concat();
+                deck = [&FaultKind::all()[..], &[FaultKind::Kill, FaultKind::FlipBit, FaultKind::Truncate]].concat();
                 deck.shuffle(&mut random);
             }
         }
@@ -234,6 +249,12 @@ impl Run {
             self.hosts.hosts[victim].signal(Signal::STOP)?;
             sleep(duration).await; // sleep: the duration of the fault
             self.hosts.hosts[victim].signal(Signal::CONT)?;
+        } else if kind == FaultKind::HangDisk {
+            self.hang_disk(victim, duration).await?;
+        } else if kind == FaultKind::SlowDisks {
+            self.slow_disks(victim, duration, &mut random).await?;
+        } else if kind == FaultKind::RollBack {
+            self.roll_back(victim, duration).await?;
         } else {
             self.stop(victim, kind, &mut random).await?;
             // A quick return lets the damaged replica take part in the election.
