@@ -34,6 +34,10 @@ pub(crate) struct State {
 impl State {
     /// The newest valid record. `None` if the file is missing or holds none.
     pub(crate) fn read(path: &Path) -> io::Result<Option<State>> {
+        Ok(State::read_numbered(path)?.map(|(_, state)| state))
+    }
+
+    fn read_numbered(path: &Path) -> io::Result<Option<(u64, State)>> {
         let mut bytes = Vec::new();
         match File::open(path) {
             Ok(file) => file.take(2 * SLOT_BYTES as u64).read_to_end(&mut bytes)?,
@@ -41,7 +45,7 @@ impl State {
             Err(error) => return Err(error),
         };
         let records = bytes.chunks_exact(SLOT_BYTES).filter_map(State::decode);
-        Ok(records.max_by_key(|(sequence, _)| *sequence).map(|(_, state)| state))
+        Ok(records.max_by_key(|(sequence, _)| *sequence))
     }
 
     /// Whether `first_segment` still holds for a log that ends with this segment. A release without state files may
@@ -117,7 +121,9 @@ impl StateFile {
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         let file = options.write(true).create(true).truncate(false).open(&self.path)?;
-        disk.write(&file, 0, &state.encode(0).repeat(2))?;
+        // If this write is torn, the older of the earlier records may remain, and must not count as the newest.
+        self.sequence = State::read_numbered(&self.path).ok().flatten().map_or(0, |(sequence, _)| sequence + 1);
+        disk.write(&file, 0, &state.encode(self.sequence).repeat(2))?;
         disk.sync(&file)?;
         sync_directory(self.path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")))?;
         self.file = Some(file);
