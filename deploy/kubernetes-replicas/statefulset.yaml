@@ -116,7 +116,7 @@ spec:
             capabilities: {drop: [ALL]}
           resources:
             requests: {cpu: 250m, memory: 256Mi}
-            limits: {memory: 1Gi}
+            limits: {memory: 2Gi}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: invitations, mountPath: /run/enroute, readOnly: true}

@@ -53,6 +53,11 @@ pub(crate) struct LogEnd {
     index: u64,
 }
 
+impl LogEnd {
+    /// The end of a log that may be longer than any other.
+    pub(crate) const UNKNOWN: LogEnd = LogEnd { term: u64::MAX, leader: ReplicaId(0), index: 0 };
+}
+
 impl From<LogId> for LogEnd {
     fn from(id: LogId) -> LogEnd {
         LogEnd { term: id.leader_id.term, leader: id.leader_id.node_id, index: id.index }

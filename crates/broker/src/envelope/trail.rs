@@ -19,6 +19,11 @@ pub(crate) fn is_same_run(one: Position, other: Position) -> bool {
 pub(crate) struct Trail(Vec<Position>);
 
 impl Trail {
+    /// A trail of any length, which is only examined and never sent.
+    pub(crate) fn unlimited(ends: Vec<Position>) -> Trail {
+        Trail(ends)
+    }
+
     /// Adds a position that the reader leaves.
     pub(crate) fn push(&mut self, at: Position) {
         if at == Position::default() {

@@ -7,7 +7,7 @@ use super::entry::{Batch, Command, ENTRY_FORMAT, FIRST_FORMAT, Record};
 use super::sequencer::{Progress, Sequencer};
 use crate::Error;
 use crate::lineage::Lineage;
-use crate::store::{self, Contents, LineageNote, SnapshotFiles, StateFiles};
+use crate::store::{self, Contents, LineageNote, Manifest, SnapshotFiles, StateFiles};
 use bytes::{Buf, BufMut, Bytes};
 use enroute_broker::Recovered;
 use enroute_log::{After, Error as LogError, Log, Position, Settings};
@@ -46,6 +46,8 @@ pub(super) struct EventLog {
     pub(super) released: Position,
     /// The last position in the log, committed or not.
     appended: Position,
+    /// The last position of the snapshot or of a later entry. It is behind `appended` while a restart repeats entries.
+    applied: Position,
     /// The position after which the entries of the last segment begin.
     segment_start: Position,
     /// The parts of an incomplete checkpoint.
@@ -62,11 +64,8 @@ impl EventLog {
         let (mut log, mut found, opening) = store.open_log(Settings { segment_bytes: INITIAL_SEGMENT_BYTES })?;
         log.keep_summaries(summary_settings(&store.dir()));
         let manifest = store.manifest();
-        let mut lineage = match manifest.contents.machine.get(FIXED_STATE_BYTES..) {
-            None | Some([]) => Lineage::ending_at(manifest.last_position()),
-            Some(mut encoded) => store::take(&mut encoded, &store.dir())?,
-        };
-        for entry in log.reader().entries(After::Position(manifest.last_position())) {
+        let (mut lineage, applied) = (lineage_of(&manifest, &store)?, manifest.last_position());
+        for entry in log.reader().entries(After::Position(applied)) {
             lineage.note(entry?.position);
         }
         let (note, noted) = LineageNote::open(&store.dir());
@@ -96,6 +95,7 @@ impl EventLog {
             files,
             released,
             appended,
+            applied,
             segment_start,
             parts,
             segment_bytes,
@@ -127,6 +127,10 @@ impl EventLog {
         for record in batch.records() {
             match record {
                 Record::Append { at, entry } => {
+                    if self.applied < self.appended && self.appended < at {
+                        return Err(self.store.report_divergence());
+                    }
+                    self.applied = self.applied.max(at);
                     self.lineage.note(at);
                     if at > self.appended {
                         self.log.append(at, entry)?;
@@ -258,6 +262,13 @@ impl EventLog {
         self.commit()?;
         self.log.set_downtime(self.times.downtime);
         self.log.close(self.times.clock, self.times.running)
+    }
+}
+
+pub(super) fn lineage_of(snapshot: &Manifest, store: &StateFiles) -> Result<Lineage, Error> {
+    match snapshot.contents.machine.get(FIXED_STATE_BYTES..) {
+        None | Some([]) => Ok(Lineage::ending_at(snapshot.last_position())),
+        Some(mut encoded) => store::take(&mut encoded, &store.dir()),
     }
 }
 

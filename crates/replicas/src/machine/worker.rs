@@ -2,7 +2,7 @@
 //! before it.
 
 use super::entry::Command;
-use super::event_log::EventLog;
+use super::event_log::{EventLog, lineage_of};
 use super::sequencer::Sequencer;
 use crate::error::{Error, is_transient};
 use crate::lineage::Lineage;
@@ -149,6 +149,9 @@ impl Worker {
             };
             match job {
                 Some(Job::Install(snapshot, installed)) => {
+                    if lineage_of(&snapshot.manifest, &self.store)?.diverges_from(&self.events.lineage) {
+                        return Err(self.store.report_divergence().into());
+                    }
                     // The store replaces the files of the log, which must not be open meanwhile.
                     drop(self.events);
                     self.store.install(snapshot)?;

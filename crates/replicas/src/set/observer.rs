@@ -32,6 +32,7 @@ pub(super) struct Observer<'a> {
     replica: &'a Participant<'a>,
     leading: &'a Leading<'a>,
     leader: Leader,
+    leader_changed: Instant,
     waiting: Waiting,
     tuner: Tuner,
     started: Instant,
@@ -41,7 +42,15 @@ impl<'a> Observer<'a> {
     pub(super) fn new(replica: &'a Participant<'a>, leading: &'a Leading<'a>) -> Observer<'a> {
         let waiting = Waiting { since: Instant::now(), logged: None };
         let tuner = Tuner::new(replica.timers, replica.supervisor.view.configured_timers);
-        Observer { replica, leading, leader: Leader::Unknown, waiting, tuner, started: Instant::now() }
+        Observer {
+            replica,
+            leading,
+            leader: Leader::Unknown,
+            leader_changed: Instant::now(),
+            waiting,
+            tuner,
+            started: Instant::now(),
+        }
     }
 
     pub(super) async fn run(mut self) -> End {
@@ -94,7 +103,9 @@ impl<'a> Observer<'a> {
             Leader::Unknown => tracing::info!("this replica has no leader"),
         }
         self.waiting.update(self.replica.supervisor, leader == Leader::Unknown);
-        self.leader = leader;
+        if leader != self.leader {
+            (self.leader, self.leader_changed) = (leader, Instant::now());
+        }
     }
 
     /// Applies the rules of [`rollback`].
@@ -102,12 +113,12 @@ impl<'a> Observer<'a> {
         let Participant { supervisor, store, machine, raft, .. } = self.replica;
         let (lineage, log_end) = (machine.lineage(), store.raft.last().map(Into::into));
         let is_cautious = self.started.elapsed() < rollback::CAUTION_TIME;
-        let required = rollback::longest_log(&lineage, others).filter(|_| is_cautious);
+        let required = rollback::longest_log(&supervisor.view, &lineage, others).filter(|_| is_cautious);
         raft.runtime_config().elect(log_end >= required);
         supervisor.server.require_log(required);
         supervisor.server.set_lineage(lineage.clone());
         supervisor.view.update(|own| (own.lineage, own.log_end) = (lineage.clone(), log_end));
-        rollback::is_outvoted(&lineage, others).then_some(End::Outvoted(lineage))
+        rollback::is_outvoted(&lineage, others).then_some(End::Outvoted)
     }
 
     fn new_timers(&mut self, others: &[Report]) -> Option<Timers> {
@@ -115,11 +126,15 @@ impl<'a> Observer<'a> {
         let own = view.own();
         let all = || others.iter().chain([&own]).filter(|report| report.is_working());
         let occasion = match self.leader {
-            Leader::Unknown if own.is_working() => Occasion::NoLeader,
+            _ if !own.is_working() => Occasion::None,
+            Leader::Unknown if self.leader_changed.elapsed() < 3 * self.replica.timers.election => Occasion::Electing,
+            Leader::Unknown => Occasion::NoLeader,
             Leader::Remote(_) if all().filter(|report| report.ready).count() == REPLICAS => Occasion::Dispensable,
             _ => Occasion::None,
         };
-        let sync = all().filter_map(|report| report.sync_latency).max().unwrap_or_default();
+        // An election needs only the faster of the other two disks.
+        let partners = others.iter().filter(|report| report.is_working()).map(|report| report.sync_latency);
+        let sync = partners.min().flatten().max(own.sync_latency).unwrap_or_default();
         let round_trip = view.round_trip();
         let timers = self.tuner.review(sync, round_trip, occasion)?;
         tracing::info!(?sync, ?round_trip, "changing the election timeout to {} ms", timers.election.as_millis());

@@ -6,10 +6,9 @@ use super::plan;
 use super::report::Stage;
 use super::supervisor::{Opened, Supervisor, TICK};
 use super::timers::{HEARTBEAT_INTERVAL, Timers};
-use crate::lineage::Lineage;
 use crate::machine::Machine;
 use crate::store::{Fault, LogKind, Store};
-use crate::types::{Member, Types};
+use crate::types::{LogEnd, Member, Types};
 use crate::{Error, ReplicaId};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics, ServerState};
@@ -33,8 +32,8 @@ pub(super) enum End {
     Damaged(String),
     /// See [`plan::is_abandoned`].
     Abandoned,
-    /// Its log, which has this lineage, diverges from those of the other two.
-    Outvoted(Lineage),
+    /// Its log diverges from that of the majority.
+    Outvoted,
     /// It returns at once, with these timers.
     Retimed(Timers),
     Failed(Error),
@@ -53,6 +52,7 @@ impl Participant<'_> {
     pub(super) async fn run(supervisor: &Supervisor, (store, machine): Opened) -> End {
         let Supervisor { server, view, .. } = supervisor;
         server.set_lineage(machine.lineage());
+        server.require_log(Some(LogEnd::UNKNOWN));
         let timers = view.timers();
         let config = Arc::new(timers.raft_config());
         let end =
@@ -123,7 +123,7 @@ impl Participant<'_> {
     async fn accept_messages(&self) -> Infallible {
         let Supervisor { server, disk, .. } = self.supervisor;
         let wait_for = async |is_stalled: bool| {
-            while (disk.monitor.wait_of(LogKind::Raft) > self.timers.stall()) != is_stalled {
+            while (disk.monitor.wait_of(LogKind::Raft) > disk.monitor.stall_limit()) != is_stalled {
                 tokio::time::sleep(TICK).await; // sleep: a disk stalls by the passing of time
             }
         };
@@ -220,6 +220,7 @@ pub(super) fn fault_of(store: &Store) -> Option<End> {
     match store.faults().borrow().clone()? {
         Fault::DiskFull => None,
         Fault::Damaged(damage) => Some(End::Damaged(damage)),
+        Fault::Diverged => Some(End::Outvoted),
         Fault::Failed(failure) => Some(End::Failed(Error::Set(format!("the replica's storage has failed: {failure}")))),
     }
 }

@@ -108,20 +108,30 @@ pub(super) fn disk_trouble(own: &Report, others: &[Report]) -> Option<&'static s
     if own.disk_full {
         Some("the disk is full")
     } else if own.disk_stalled {
-        Some("the disk does not respond")
+        // This replica cannot store its vote, so the election needs both others.
+        (others.iter().filter(|report| report.is_working()).count() == REPLICAS - 1)
+            .then_some("the disk does not respond")
     } else {
         (own.room? < MIN_ROOM_BYTES && others.iter().filter(has_room).count() == REPLICAS - 1)
             .then_some("the disk is nearly full")
     }
 }
 
-/// Returns the address at which each voter runs, given the stored ones.
+/// Returns the address at which each voter runs, given those of the membership at an index.
 ///
 /// A voter has moved if it answers only at another address. It cannot take the address of a voter that has not moved,
 /// because stale DNS or a copy of its directory would look the same.
-pub(super) fn locate(stored: &BTreeMap<String, ReplicaId>, reports: &Reports) -> BTreeMap<String, ReplicaId> {
+/// Nor does it return to an address that it has left, unless it knows of leaving: an old copy may still run there.
+pub(super) fn locate(
+    stored: &BTreeMap<String, ReplicaId>,
+    index: u64,
+    reports: &Reports,
+) -> BTreeMap<String, ReplicaId> {
     let located = stored.iter().map(|(address, id)| {
-        let answers = |at: &&String| reports.get(*at).is_some_and(|report| report.id == Some(*id));
+        let is_left_behind = |at: &String, report: &Report| {
+            at != address && report.voter_address() == Some(at) && report.membership_index < index
+        };
+        let answers = |at: &&String| reports.get(*at).is_some_and(|it| it.id == Some(*id) && !is_left_behind(at, it));
         (std::iter::once(address).chain(reports.keys()).find(answers).unwrap_or(address).clone(), *id)
     });
     let located: BTreeMap<_, _> = located.collect();
@@ -162,7 +172,7 @@ impl Situation<'_> {
         };
         let address_of = |id: &ReplicaId| self.membership.get_node(id).map(|member| member.address.clone());
         let stored: BTreeMap<_, _> = voters.iter().filter_map(|id| Some((address_of(id)?, *id))).collect();
-        let mut moved = locate(&stored, self.reports);
+        let mut moved = locate(&stored, self.membership.log_id().map_or(0, |entry| entry.index), self.reports);
         moved.retain(|address, id| stored.get(address) != Some(id));
         if !moved.is_empty() {
             return Some(Step::Readdress(moved));

@@ -147,7 +147,8 @@ impl Replica {
     }
 
     /// Transfers the leadership if this replica has it, and closes the directory and the port. Shut the node down
-    /// first, or it is halted. If the disk hangs, this returns after about 7 s with the directory still open.
+    /// first, or it is halted. If the disk hangs, this returns with the directory still open, after 7 s
+    /// at the default election timeout.
     pub async fn shutdown(&self) {
         self.stop.cancel();
         self.finished.cancelled().await;

@@ -3,7 +3,7 @@
 //! Such a replica has forgotten entries that a majority counted on, and cannot know that.
 //!
 //! 1. After each start, a replica helps to elect only the replica with the longest log. Nothing is then lost if the
-//!    others answer.
+//!    others answer within [`CAUTION_TIME`].
 //! 2. Otherwise it may elect one that lacks those entries too. The replica that has them returns with a log that
 //!    [diverges](crate::lineage), and the others refuse its connections.
 //! 3. That replica gives way, because the majority has acknowledged new events meanwhile. It presents its lineage, the
@@ -21,7 +21,10 @@ use std::time::Duration;
 pub(super) const CAUTION_TIME: Duration = Duration::from_secs(5);
 
 /// Returns the longest log among the other voters that could win an election.
-pub(super) fn longest_log(own: &Lineage, others: &[Report]) -> Option<LogEnd> {
+pub(super) fn longest_log(view: &View, own: &Lineage, others: &[Report]) -> Option<LogEnd> {
+    if view.awaits_answers() {
+        return Some(LogEnd::UNKNOWN);
+    }
     let can_win =
         |other: &&Report| other.is_working() && other.leadership.is_none() && !other.lineage.diverges_from(own);
     others.iter().filter(can_win).filter_map(|other| other.log_end).max()

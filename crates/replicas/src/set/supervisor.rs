@@ -84,11 +84,13 @@ impl Supervisor {
 
     async fn participate(&self, mut opened: Result<Opened, Error>) -> Result<(), Error> {
         loop {
+            let machine = opened.as_ref().ok().map(|(_, machine)| machine.clone());
             let end = match opened {
                 Ok(opened) => Participant::run(self, opened).await,
                 Err(error @ Error::Damaged { .. }) => End::Damaged(error.to_string()),
                 Err(error) => End::Failed(error),
             };
+            let lineage = machine.map(|machine| machine.lineage());
             match end {
                 End::Stopped => return Ok(()),
                 End::Failed(error) => return Err(error),
@@ -103,10 +105,10 @@ impl Supervisor {
                         return Ok(());
                     }
                 }
-                End::Outvoted(lineage) => {
+                End::Outvoted => {
                     let damage = "its log has entries that the other two have lost, as after the rollback of a disk";
                     tracing::error!("this replica has diverged: {damage}; subscribers are notified of the gap");
-                    if self.stop.run_until_cancelled(self.withdraw(damage.into(), Some(lineage))).await.is_none() {
+                    if self.stop.run_until_cancelled(self.withdraw(damage.into(), lineage)).await.is_none() {
                         return Ok(());
                     }
                 }

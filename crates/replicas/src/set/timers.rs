@@ -41,11 +41,6 @@ impl Timers {
         self.majority() / 2
     }
 
-    /// A disk has stalled if an operation has taken this long.
-    pub(super) fn stall(self) -> Duration {
-        (3 * self.election).max(Duration::from_secs(4))
-    }
-
     /// The time limit for a probe, which may have to connect first.
     pub(super) fn probe(self) -> Duration {
         (5 * self.election).min(Duration::from_secs(5))
@@ -77,6 +72,9 @@ impl Timers {
 /// The state of the set, as far as it permits a restart of Raft.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Occasion {
+    /// There is no leader, but an election may be about to finish.
+    Electing,
+    /// There has been no leader for longer than an election should take.
     NoLeader,
     /// This replica follows, and the other two work without it.
     Dispensable,
@@ -95,15 +93,18 @@ impl Tuner {
         Tuner { current: current.election, configured: configured.election, shorten_at: None }
     }
 
-    /// Returns new timers if Raft should restart now. The latencies are those of the slowest disk and link.
+    /// Returns new timers if Raft should restart now. The latencies are those that an election would meet.
     pub(super) fn review(&mut self, sync: Duration, round_trip: Duration, occasion: Occasion) -> Option<Timers> {
-        let needed = 2 * sync + round_trip * 3 / 2;
+        let for_link = round_trip * 3 / 2;
+        let needed = 2 * sync + for_link;
         let election = (needed * 3 / 2).clamp(self.configured, *ELECTION_TIMEOUTS.end());
         let is_too_long = election <= self.configured.max(self.current / 2);
         let calm_end = || Instant::now() + Duration::from_secs_f64(rand::random_range(CALM_SECONDS));
         let may_shorten = is_too_long && occasion == Occasion::Dispensable;
         self.shorten_at = may_shorten.then(|| self.shorten_at.unwrap_or_else(calm_end));
         let is_due = (occasion == Occasion::NoLeader && needed > self.current)
+            // Over such a link a leader may be elected, but its heartbeats time out.
+            || (occasion == Occasion::Electing && for_link > self.current)
             || self.shorten_at.is_some_and(|at| at <= Instant::now());
         (is_due && election != self.current).then_some(Timers { election })
     }
@@ -119,6 +120,7 @@ mod tests {
         let mut tuner = Tuner::new(short, short);
         assert_eq!(tuner.review(fast, fast, Occasion::NoLeader), None);
         assert_eq!(tuner.review(slow, fast, Occasion::Dispensable), None);
+        assert_eq!(tuner.review(slow, fast, Occasion::Electing), None);
         let long = tuner.review(slow, fast, Occasion::NoLeader).unwrap();
         assert_eq!(long.election, Duration::from_millis(1200));
         assert!(long.raft_config().validate().is_ok());

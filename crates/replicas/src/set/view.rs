@@ -43,6 +43,7 @@ struct State {
     own: Report,
     /// The answers of the latest round of probes.
     answers: Reports,
+    has_probed: bool,
     /// Counts the calls of [`View::close`], so that a round which began before one is discarded.
     generation: u64,
     /// The address by which a replica has last reached this one.
@@ -67,7 +68,7 @@ impl View {
 
     pub(super) fn own(&self) -> Report {
         let (State { own, timers, .. }, disk_wait) = (&*self.state.lock(), self.disk.wait());
-        let disk_stalled = disk_wait > timers.stall();
+        let disk_stalled = disk_wait > self.disk.stall_limit();
         Report {
             clock: (self.clock)(),
             entry_format: Some(ENTRY_FORMAT),
@@ -94,6 +95,13 @@ impl View {
         self.state.lock().round_trips.median()
     }
 
+    /// Whether the first round of probes is still running, or another replica is still opening its directory.
+    pub(super) fn awaits_answers(&self) -> bool {
+        let State { own, answers, has_probed, .. } = &*self.state.lock();
+        let is_opening = |report: &Report| report.id.is_none() && report.damage.is_none() && !report.stopping;
+        !has_probed || answers.values().any(|report| report.process != own.process && is_opening(report))
+    }
+
     /// The latest reports of the other voters, one for each that answers.
     pub(super) fn other_voters(&self) -> Vec<Report> {
         let State { own, answers, .. } = &*self.state.lock();
@@ -113,10 +121,12 @@ impl View {
     /// Notes that the replica has left Raft, and forgets the answers, which may count on it.
     pub(super) fn close(&self, damage: Option<String>) {
         let mut state = self.state.lock();
-        let Report { set, listed, process, version, settings, voters, .. } = std::mem::take(&mut state.own);
+        let Report { set, listed, process, version, settings, voters, stopping, .. } = std::mem::take(&mut state.own);
         let role = if damage.is_some() { ReplicaRole::Damaged } else { ReplicaRole::Joining };
-        state.own = Report { set, listed, process, version, settings, voters, role, damage, ..Report::default() };
+        state.own =
+            Report { set, listed, process, version, settings, voters, stopping, role, damage, ..Report::default() };
         state.answers.clear();
+        state.has_probed = false;
         state.generation += 1;
     }
 
@@ -217,10 +227,11 @@ impl View {
                     answers.values().all(|answer| answer.id != Some(*id) || answer.process == stopped.process)
                 });
                 if state.generation == generation {
-                    state.answers = answers;
+                    (state.answers, state.has_probed) = (answers, true);
                 }
             }
-            let voters = plan::locate(&self.own().voters, &self.reports());
+            let own = self.own();
+            let voters = plan::locate(&own.voters, own.membership_index, &self.reports());
             dialer.set_voters(voters.into_iter().map(|(address, id)| (id, address)).collect());
             tokio::time::sleep(PROBE_INTERVAL).await; // sleep: the others do not announce changes
         }

@@ -12,6 +12,8 @@ pub(crate) enum Fault {
     DiskFull,
     /// Stored data is lost. The replica has to start again with an empty directory.
     Damaged(String),
+    /// The event log has entries that the leader's log lacks. This is damage that the set has to report as a gap.
+    Diverged,
     /// A write or a sync has failed, and nothing more is written until the store is opened again.
     Failed(String),
 }
@@ -53,10 +55,16 @@ impl Faults {
     /// Reports an error only if it is damage. Others, such as a lack of file descriptors, may pass.
     pub(super) fn report_damage(&self, error: &Error) {
         if matches!(error, Error::Damaged { .. })
-            && self.replace_if(Some(Fault::Damaged(error.to_string())), |old| !matches!(old, Some(Fault::Damaged(_))))
+            && self.replace_if(Some(Fault::Damaged(error.to_string())), |old| {
+                !matches!(old, Some(Fault::Damaged(_) | Fault::Diverged))
+            })
         {
             tracing::error!("{error}");
         }
+    }
+
+    pub(super) fn report_divergence(&self) {
+        self.replace_if(Some(Fault::Diverged), |_| true);
     }
 
     fn replace_if(&self, new: Option<Fault>, may_replace: fn(&Option<Fault>) -> bool) -> bool {

@@ -7,6 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// A disk has stalled if an operation has taken this long, and as long as this many of its usual syncs.
+const STALL_TIME: Duration = Duration::from_secs(4);
+const STALL_SYNCS: u32 = 4;
 /// The reserve has this size, but no more than this fraction of the disk. The next checkpoint is added to it.
 const RESERVE_BYTES: u64 = 64 << 20;
 const RESERVES_PER_DISK: u64 = 8;
@@ -56,6 +59,11 @@ impl Monitor {
     /// The age of the oldest unfinished operation.
     pub(crate) fn wait(&self) -> Duration {
         self.wait_of(LogKind::Raft).max(self.wait_of(LogKind::Events))
+    }
+
+    /// The wait beyond which the disk has stalled.
+    pub(crate) fn stall_limit(&self) -> Duration {
+        STALL_TIME.max(STALL_SYNCS * self.sync_latency())
     }
 
     pub(super) fn record_sync(&self, duration: Duration) {

@@ -243,6 +243,12 @@ impl StateFiles {
         self.0.faults.report(error);
     }
 
+    /// Reports that the leader's entries do not continue the event log, and returns the error that ends its worker.
+    pub(crate) fn report_divergence(&self) -> enroute_log::Error {
+        self.0.faults.report_divergence();
+        enroute_log::Error::Damaged { file: self.dir(), offset: 0, cure: "it diverges from the set's log".to_owned() }
+    }
+
     /// Reports whether the state machine is waiting for free space.
     pub(crate) fn set_full(&self, is_full: bool) {
         self.0.faults.set_full(Source::EventLog, is_full);

@@ -23,7 +23,7 @@ const COPY_BYTES: usize = 1 << 20;
 #[derive(Clone)]
 pub(crate) struct SnapshotFiles {
     files: StateFiles,
-    pub(super) manifest: Arc<Manifest>,
+    pub(crate) manifest: Arc<Manifest>,
     staged: Option<Arc<Claim>>,
 }
 

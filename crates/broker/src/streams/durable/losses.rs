@@ -50,7 +50,7 @@ impl Storage {
 
     /// Records the branch that another copy of this log has taken, if there is one.
     pub(crate) fn on_log_copy(&mut self, ends: Vec<Position>, cx: &mut Context) {
-        if let Some(branch) = self.positions(cx).examine(&Trail::from_iter(ends), Position::default()).branch {
+        if let Some(branch) = self.positions(cx).examine(&Trail::unlimited(ends), Position::default()).branch {
             self.record_branch(branch, cx);
         }
     }

@@ -161,3 +161,23 @@ async fn a_set_without_checkpoints_still_gets_snapshots() {
     assert!(tokio::time::timeout(Duration::from_secs(3_600), rig.machine.snapshot_due()).await.is_err());
     tokio::time::timeout(Duration::from_secs(2 * 86_400), rig.machine.snapshot_due()).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn entries_or_a_snapshot_that_skip_the_end_of_the_log_are_a_divergence() {
+    for is_snapshot in [false, true] {
+        let (history, intact, leader) = (history().await, Rig::new(1), Rig::new(2));
+        intact.follow(&history[..3]).await;
+        assert_eq!(intact.numbers().await, [1, 2]);
+        let intact = intact.after_power_failure();
+        leader.follow(&history[..2]).await;
+        store(&mut leader.begin(NOW + 1).await, 1, 10).await;
+        if is_snapshot {
+            let Snapshot { meta, snapshot } = leader.snapshot().await;
+            intact.machine.clone().install_snapshot(&meta, snapshot).await.unwrap_err();
+        } else {
+            intact.follow(&leader.committed()).await;
+        }
+        pass(Duration::from_secs(1)).await;
+        assert_eq!(*intact.store.faults().borrow(), Some(crate::store::Fault::Diverged));
+    }
+}

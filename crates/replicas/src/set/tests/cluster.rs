@@ -29,6 +29,8 @@ pub(super) struct Cluster {
     pub(super) network: MemoryNetwork,
     pub(super) disks: Vec<TestDisk>,
     pub(super) clocks: [u64; 4],
+    /// The milliseconds that each machine takes to open its directory.
+    pub(super) opening: [u64; 4],
     /// The address at which each machine listens from its next start on.
     pub(super) addresses: [&'static str; 4],
     pub(super) history: Arc<Mutex<History>>,
@@ -65,6 +67,7 @@ impl Cluster {
             network,
             disks: (0..4).map(|machine| TestDisk::new(seed * 4 + machine)).collect(),
             clocks: [EPOCH; 4],
+            opening: [0; 4],
             addresses: ADDRESSES,
             history: Arc::default(),
             random: Random(seed),
@@ -91,9 +94,10 @@ impl Cluster {
         let view = Arc::new(View::new(self.set.clone(), clock, Default::default(), disk.monitor.clone()));
         let (stop, (tenures, received)) = (CancellationToken::new(), mpsc::unbounded_channel());
         let supervisor = tokio::spawn({
-            let (view, stop) = (view.clone(), stop.clone());
+            let (view, stop, opening) = (view.clone(), stop.clone(), self.opening[machine]);
             async move {
                 let supervisor = Supervisor::new(view, endpoint, disk, path, tenures, stop).await?;
+                pass(opening).await;
                 supervisor.run(supervisor.open().await).await
             }
         });

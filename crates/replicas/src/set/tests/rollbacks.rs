@@ -29,7 +29,8 @@ async fn diverge(cluster: &mut Cluster, [_, restored, lagging]: [usize; 3], even
 #[tokio::test(start_paused = true)]
 async fn a_rollback_loses_nothing_if_all_three_start_together() {
     for seed in seeds(6) {
-        let (mut cluster, _) = rolled_back(seed, 20).await;
+        let (mut cluster, [intact, ..]) = rolled_back(seed, 20).await;
+        cluster.opening[intact] = seed % 3 * 1000;
         cluster.start_all();
         cluster.check().await;
     }

@@ -89,3 +89,15 @@ async fn a_leader_that_runs_out_of_space_hands_over_unless_the_others_do_too() {
     cluster.until("a successor", |cluster| cluster.tenures().last().unwrap().machine != leader).await;
     cluster.check().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_slow_disk_does_not_slow_the_elections_of_the_other_two() {
+    let mut cluster = Cluster::formed(1).await;
+    let (leader, [slow, fast]) = (cluster.leader(), cluster.followers());
+    cluster.disks[slow].set_delay(Duration::from_secs(2));
+    pass(7000).await;
+    cluster.stop(leader).await;
+    cluster.start(leader);
+    cluster.publish(50).await;
+    assert_eq!([leader, fast].map(|machine| cluster.view(machine).timers()), [Timers::default(); 2]);
+}
