@@ -57,6 +57,17 @@ fn a_restored_source_reports_the_events_that_it_has_lost() {
 }
 
 #[test]
+fn a_replica_reveals_a_rollback_that_no_other_broker_has_witnessed() {
+    let backup = r#"{ do = "backup", broker = "b00", plain = true }"#;
+    let restore = r#"{ do = "restore", broker = "b00" }"#;
+    for (first, reported) in [(SETTLE, 0), (r#"{ do = "fail-over", broker = "b00" }"#, 3)] {
+        let connect = r#"{ do = "restart-all" }, { do = "connect-all" }"#;
+        let report = run(&[first, connect, SETTLE, CUT, backup, &publish(3), SETTLE, restore].join(","));
+        assert_eq!(outcome(&report, "archive"), (26, reported), "{report}");
+    }
+}
+
+#[test]
 fn a_restored_home_fetches_its_events_again() {
     let backup = r#"{ do = "backup", broker = "b01", plain = true }"#;
     let away = r#"{ do = "disconnect", client = "archive" }"#;

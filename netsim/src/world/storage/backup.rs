@@ -7,7 +7,7 @@ use crate::oracle::replays::ClockJump;
 use crate::world::storage::segments::Segments;
 use crate::{Damage, World, read_filter};
 use enroute_broker::Position;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The largest clock error in seconds. Brokers accept clocks that differ from each other by up to a day.
@@ -43,6 +43,10 @@ impl World {
         let (machine, stored) = (&mut self.hosts[host], backup.log.stored());
         let unmarked = Cause::PlainRestore(self.oracle.history.moment());
         let replaced = std::mem::replace(&mut machine.disk.log, backup.log);
+        // A plain copy stands for the rollback of two replicas. The third presents its log to each new leader.
+        let outvoted = replaced.entries().filter(|_| machine.is_replicated && backup.is_plain);
+        let ends: BTreeMap<u64, Position> = outvoted.map(|entry| (entry.at.incarnation, entry.at)).collect();
+        machine.disk.outvoted = ends.into_values().collect();
         let kept: BTreeSet<Position> = machine.disk.log.entries().map(|entry| entry.at).collect();
         for entry in replaced.entries().filter(|entry| !kept.contains(&entry.at)) {
             let is_marked = !backup.is_plain && entry.at > stored;

@@ -76,6 +76,8 @@ pub(crate) struct Disk {
     pub(crate) has_had_fault: bool,
     /// The source of the random ids of runs.
     runs: Random,
+    /// The ends of the runs that another replica has kept, after a rollback of a replicated broker.
+    outvoted: Vec<Position>,
 }
 
 impl Disk {
@@ -95,6 +97,7 @@ impl Disk {
             has_failed: false,
             has_had_fault: false,
             runs: seeded(seed, &format!("runs {host}")),
+            outvoted: Vec::new(),
         }
     }
 
@@ -225,6 +228,9 @@ impl World {
             core.handle_ext(InputExt::LogFormat(LOG_FORMAT), self.now, &mut outputs);
             for [after, until] in gaps {
                 core.handle_ext(InputExt::LogGap { after, until }, self.now, &mut outputs);
+            }
+            if !machine.disk.outvoted.is_empty() {
+                core.handle_ext(InputExt::LogCopy(machine.disk.outvoted.clone()), self.now, &mut outputs);
             }
         }
         for output in outputs {
