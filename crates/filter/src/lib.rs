@@ -14,6 +14,8 @@ mod filter;
 mod formula;
 mod inline_vec;
 mod json;
+#[doc(hidden)]
+pub mod keys;
 mod language;
 mod limits;
 mod name_cache;

@@ -10,6 +10,7 @@ mod cache;
 mod directory;
 mod flat;
 mod hash;
+mod multimap;
 mod order;
 mod pages;
 pub mod sorted;
@@ -18,6 +19,8 @@ pub use cache::{prefetch, prefetch_all};
 pub use directory::Directory;
 pub use flat::{Flat, Item};
 pub use hash::{fold, hash_number};
+#[doc(hidden)]
+pub use multimap::Multimap;
 pub use order::Order;
 pub use pages::Pages;
 pub use sorted::{SortedMap, SortedSet};

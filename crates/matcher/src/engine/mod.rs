@@ -18,7 +18,8 @@
 //! - **Keys.** The paper lists an entry under an attribute that every match has. Here it is listed under its most
 //!   selective predicate: under the code if it allows only one, and otherwise under a range of buckets ([`keys`]). An
 //!   event looks up the lists for its own codes and buckets, and skips those whose *gate*, a summary of the list, it
-//!   fails.
+//!   fails. If a list grows crowded with long numbers, prefixes, narrow ranges or `IN` lists, further entries are keyed
+//!   by hashes of whole values ([`postings::cells`]).
 //! - **Posting lists.** A list ([`postings`]) stores each entry's predicates as *bucket words*, which are ranges of
 //!   buckets. Entries with a frequent *shape* (the same slots) are stored in columns and compared 32 at a time
 //!   ([`simd`]). An event strictly inside all ranges certainly matches, and an [`OwnerTag`] identifies the subscriber
@@ -61,6 +62,7 @@ use enroute_tables::{Directory, Order, hash_number, prefetch};
 pub(crate) use event::EventState;
 use event::Generations;
 pub(crate) use event::evaluator::Evaluator;
+use postings::cells::Cells;
 use postings::keys::{self, keys_of, view};
 use postings::{CERTAIN, Lists};
 use predicates::codes;
@@ -105,6 +107,7 @@ pub struct Enindex {
     /// Finds a row by the hash of its predicates.
     by_predicates: Directory,
     lists: Lists,
+    cells: Cells,
     unkeyed: usize,
     guards: Guards,
     /// Indexed by generation parity.
@@ -135,6 +138,7 @@ impl Default for Enindex {
             new_row: Vec::new(),
             by_predicates: Directory::default(),
             lists: Lists::new(secret),
+            cells: Cells::default(),
             unkeyed: 0,
             guards: Guards::default(),
             dense: Default::default(),
@@ -459,7 +463,7 @@ impl Enindex {
                 state.candidates.order();
             }
             None if self.find_by_guards(state) => {}
-            None => self.look_up(state),
+            None => self.look_up(event, state),
         }
         counts.add_event(state.candidates.len(), state.tags.len());
         if Observations::wants(counts.events) {
@@ -479,7 +483,7 @@ impl Enindex {
 
     /// Collects candidates by looking up the event's keys.
     #[inline(always)]
-    fn look_up(&self, state: &mut EventState) {
+    fn look_up(&self, event: &Event, state: &mut EventState) {
         if self.unkeyed > 0 {
             self.lists.queue_key(keys::UNKEYED, true, state);
         }
@@ -498,6 +502,9 @@ impl Enindex {
             if let Some((slot, code)) = state.further_element(index) {
                 self.lists.queue_key(keys::equality(slot, code), true, state);
             }
+        }
+        if self.cells.is_used {
+            self.queue_cell_keys(event, state);
         }
         for dense in self.dense.iter().filter(|dense| !dense.is_empty()) {
             dense.candidates(state, &self.slots);
@@ -528,6 +535,29 @@ impl Enindex {
         }
     }
 
+    /// Queues the keys that the cells of the event's values lead to.
+    #[inline(never)]
+    fn queue_cell_keys(&self, event: &Event, state: &mut EventState) {
+        let mut keys = std::mem::take(&mut state.cell_keys);
+        for &number in &state.present {
+            let slot = &self.slots[number];
+            for grids in self.generations.live().map(|parity| &slot.histograms[parity as usize].grids) {
+                if !grids.is_empty()
+                    && let Some(value) = state.value(slot.attribute, &self.slots.attribute_of(number).name, event)
+                {
+                    self.cells.add_keys(number, grids, value, &mut keys);
+                }
+            }
+        }
+        // A repeated key would report its subscriptions twice.
+        keys.order();
+        keys.dedup();
+        for key in keys.drain(..) {
+            self.lists.queue_key(key, true, state);
+        }
+        state.cell_keys = keys;
+    }
+
     /// Returns the number of subscriptions.
     pub fn len(&self) -> usize {
         self.subscribers.len()
@@ -552,6 +582,7 @@ impl Enindex {
             + self.by_predicates.memory_usage()
             + self.guards.memory_usage()
             + self.lists.memory_usage()
+            + self.cells.memory_usage()
             + self.subscribers.memory_usage()
             + self.dense.iter().map(Dense::memory_usage).sum::<usize>()
             + self.frequencies.memory_usage()

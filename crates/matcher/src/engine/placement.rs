@@ -7,6 +7,7 @@
 //! generations.
 
 use super::event::EventState;
+use super::postings::cells::{CellKey, is_coarse};
 use super::postings::keys::{DENSE, Placement, RatedPredicate, UNKEYED, equality_slot, view};
 use super::postings::shapes::{Form, Shape};
 use super::predicates::codes;
@@ -37,6 +38,10 @@ const MIN_DENSE_PREDICATES: usize = if cfg!(test) { 1 } else { 3 };
 /// A bucket range is preferred to an equality only if it is this many times rarer. An event has one list for its value,
 /// but up to nine short ones for its bucket.
 const RANGE_KEY_PENALTY: f32 = 8.0;
+/// From this length of a list on, further entries are posted under cells if they have any.
+const CROWDED_LIST_ROWS: usize = 4;
+/// Under another predicate's key, the buckets of a predicate that is this rare rule out enough entries without cells.
+const SELECTIVE_PROBABILITY: f32 = 0.02;
 /// A smaller index uses no bitmaps.
 const MIN_DENSE_ROWS: usize = 4096;
 /// A shape counts as frequent if this many entries have it under one key.
@@ -51,6 +56,27 @@ pub(super) struct Drift {
     /// The number of predicates on the slots examined so far. `drifted` counts those on slots that have drifted.
     examined: u64,
     drifted: u64,
+}
+
+/// A key that an entry could be posted under.
+#[derive(Clone, Copy)]
+struct Choice {
+    /// The index of the predicate that offers the key.
+    index: usize,
+    placement: Placement,
+    /// The probability that an event has the key.
+    probability: f32,
+}
+
+impl Choice {
+    fn cost(&self) -> f32 {
+        match self.placement {
+            Placement::Range(..) => RANGE_KEY_PENALTY * self.probability,
+            Placement::Equality(..) | Placement::Cells(_) | Placement::Unkeyed | Placement::Dense(_) => {
+                self.probability
+            }
+        }
+    }
 }
 
 impl Enindex {
@@ -148,21 +174,55 @@ impl Enindex {
             .collect()
     }
 
+    /// Returns the best key among the codes and buckets of an entry, and the least probability of any of them.
+    fn choose_key(&self, rated: &[RatedPredicate]) -> (Choice, f32) {
+        let parity = self.generations.parity() as usize;
+        let keys = rated.iter().enumerate().filter_map(|(index, rated)| {
+            let (placement, probability) = rated.key(&self.slots[rated.predicate.slot].histograms[parity])?;
+            Some(Choice { index, placement, probability })
+        });
+        let mut least_probability = 1.0_f32;
+        let keys = keys.inspect(|choice| least_probability = least_probability.min(choice.probability));
+        let unkeyed = Choice { index: usize::MAX, placement: Placement::Unkeyed, probability: 1.0 };
+        (keys.min_by(|a, b| a.cost().total_cmp(&b.cost())).unwrap_or(unkeyed), least_probability)
+    }
+
+    /// Returns a key from cells, if the `usual` key is crowded and that key is better.
+    ///
+    /// Histograms cannot tell how probable a cell is, so the share of the slot's entries that it already has serves as
+    /// the estimate. A cell that every event has therefore takes only as many entries as an event would meet under
+    /// their usual keys.
+    fn choose_cells(&self, rated: &[RatedPredicate], usual: Choice) -> Option<(Choice, CellKey)> {
+        let parity = self.generations.parity() as usize;
+        let needs_cells = |&(index, rated): &(usize, &RatedPredicate)| {
+            (index == usual.index || rated.truth > SELECTIVE_PROBABILITY)
+                && is_coarse(rated, &self.slots[rated.predicate.slot].histograms[parity])
+        };
+        let mut coarse = rated.iter().enumerate().filter(needs_cells).peekable();
+        coarse.peek()?;
+        // Frequent keys count as crowded because their entries may be in bitmaps instead.
+        let is_frequent = usual.probability > DENSE_PROBABILITY && self.row_count >= MIN_DENSE_ROWS;
+        if !is_frequent && self.lists.len_of(usual.placement.key()) < CROWDED_LIST_ROWS {
+            return None;
+        }
+        let choices = coarse.filter_map(|(index, rated)| {
+            let slot = &self.slots[rated.predicate.slot];
+            let key = CellKey::of(&rated.predicate, slot.aspect, &self.sets)?;
+            let share = (self.cells.load(&key, &self.lists) + 1) as f32 / slot.users as f32;
+            let probability = rated.present * share.min(1.0);
+            let is_better = index == usual.index || probability < usual.cost();
+            is_better.then_some((Choice { index, placement: Placement::Cells(key.key), probability }, key))
+        });
+        choices.min_by(|(a, _), (b, _)| a.cost().total_cmp(&b.cost()))
+    }
+
     /// Chooses the key of a stored entry, and posts the entry there.
     fn post(&mut self, row: u32, rated: &[RatedPredicate]) {
         let parity = self.generations.parity();
-        let histogram = |rated: &RatedPredicate| &self.slots[rated.predicate.slot].histograms[parity as usize];
-        let keys = rated.iter().enumerate().filter_map(|(index, rated)| {
-            rated.key(histogram(rated)).map(|(placement, probability)| (index, placement, probability))
-        });
-        let cost = |&(_, placement, probability): &(usize, Placement, f32)| match placement {
-            Placement::Range(..) => RANGE_KEY_PENALTY * probability,
-            Placement::Equality(..) | Placement::Unkeyed | Placement::Dense(_) => probability,
-        };
-        let mut least_probability = 1.0_f32;
-        let keys = keys.inspect(|(.., probability)| least_probability = least_probability.min(*probability));
-        let (key_index, placement, key_probability) =
-            keys.min_by(|a, b| cost(a).total_cmp(&cost(b))).unwrap_or((usize::MAX, Placement::Unkeyed, 1.0));
+        let (usual, least_probability) = self.choose_key(rated);
+        let (finer, cell_key) = self.choose_cells(rated, usual).unzip();
+        let Choice { index: key_index, placement, probability: key_probability } = finer.unwrap_or(usual);
+        let least_probability = least_probability.min(key_probability);
         // These predicates remain to be tested, each with its probability given the key.
         let rest = rated.iter().enumerate().filter_map(|(index, rated)| match placement {
             Placement::Equality(..) if index == key_index => None,
@@ -190,6 +250,10 @@ impl Enindex {
             Placement::Equality(slot, _) => self.slots[slot].equalities += 1,
             Placement::Range(_, bucket_range) => {
                 bucket_range.post(&mut self.slots[rated[key_index].predicate.slot].histograms[parity as usize]);
+            }
+            Placement::Cells(_) => {
+                let grids = &mut self.slots[rated[key_index].predicate.slot].histograms[parity as usize].grids;
+                self.cells.insert(&cell_key.expect("the placement came with its cells"), grids, &self.lists);
             }
             Placement::Dense(_) => return self.dense[parity as usize].insert(row, rated, &mut self.rows),
         }
@@ -231,6 +295,7 @@ impl Enindex {
             self.slots[slot].equalities -= 1;
         }
         self.lists.remove(row, &mut self.rows);
+        self.cells.remove(key, &self.sets, &self.lists);
     }
 
     /// Does one insertion's share of adapting to the statistics.

@@ -3,6 +3,7 @@
 mod boundaries;
 mod cases;
 mod checked;
+mod clustered;
 mod documents;
 mod formulas;
 mod inputs;

@@ -2,6 +2,7 @@
 
 pub mod allocation;
 mod cases;
+pub mod clustered;
 pub mod documents;
 mod namespace;
 mod ports;

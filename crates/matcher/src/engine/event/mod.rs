@@ -45,6 +45,8 @@ pub(crate) struct EventState {
     pub(super) candidates: Vec<u32>,
     /// The keys to look up, each as its hash, the key, and whether it is exact.
     pub(super) pending_keys: Vec<(u64, u64, bool)>,
+    /// A buffer for the keys that cells lead to.
+    pub(super) cell_keys: Vec<u64>,
     /// The lists to scan, each with whether its key is exact.
     pub(super) lists: Vec<(u32, bool)>,
     /// Whether groups are probably outside the CPU cache. Prefetching cached groups costs more than it saves.
@@ -249,7 +251,7 @@ impl EventState {
     }
 
     /// Returns the value of an attribute, which may be computed.
-    fn value<'a>(&'a self, attribute: u32, name: &str, event: &'a Event) -> Option<ValueRef<'a>> {
+    pub(super) fn value<'a>(&'a self, attribute: u32, name: &str, event: &'a Event) -> Option<ValueRef<'a>> {
         let computed_values = self.computed_values.iter().find(|(number, _)| *number == attribute);
         computed_values.map(|(_, value)| value.as_ref()).or_else(|| event.get(name))
     }

@@ -5,12 +5,13 @@
 //! range* that contains it: a run of 4^s histogram buckets on one of two grids, the second shifted by half a run. A
 //! range's key is thus at most about eight times as probable as the range, and a value lies in at most nine bucket
 //! ranges. Runs of 2^s buckets would fit more tightly, but looking up twice as many lists costs more than scanning
-//! longer ones.
+//! longer ones. Where codes and buckets are too coarse, [cells](super::cells) provide the key.
 
 use crate::engine::predicates::slots::Aspect;
 use crate::engine::rows::{Kind, Predicate};
 use crate::engine::simd::set_bits;
 use crate::engine::statistics::{Histogram, is_sharp};
+use enroute_filter::keys::Cell;
 
 /// The largest s, at which one run has all buckets.
 const MAX_LEVEL: u32 = 4;
@@ -31,6 +32,24 @@ pub(crate) fn equality(slot: u32, code: u32) -> u64 {
 pub(crate) fn equality_slot(key: u64) -> Option<u32> {
     let tag = (key >> 32) as u32;
     (tag & 3 == 0).then_some(tag >> 2)
+}
+
+/// Returns the key for one cell of a slot. Slot 0 has no cells, so this is never [`UNKEYED`].
+#[inline]
+pub(crate) fn cell(slot: u32, cell: Cell) -> u64 {
+    u64::from(slot << 2 | 2) << 32 | u64::from(cell.hash)
+}
+
+/// Returns the key for the set of the test with this number. Slot 0 has no tests, so this is never [`DENSE`].
+#[inline]
+pub(crate) fn set(slot: u32, test: u32) -> u64 {
+    u64::from(slot << 2 | 3) << 32 | u64::from(test)
+}
+
+/// Returns the slot and the test of a set's key, or `None` for the keys of other lists.
+pub(crate) fn as_set(key: u64) -> Option<(u32, u32)> {
+    let tag = (key >> 32) as u32;
+    (tag & 3 == 3).then_some((tag >> 2, key as u32))
 }
 
 /// Returns the key for a bucket range of a [`view`].
@@ -300,6 +319,8 @@ pub(crate) enum Placement {
     Dense(u32),
     Equality(u32, u32),
     Range(u32, BucketRange),
+    /// Under this key of a [`cell`] or a [`set`].
+    Cells(u64),
 }
 
 impl Placement {
@@ -309,6 +330,7 @@ impl Placement {
             Placement::Dense(parity) => DENSE | u64::from(parity),
             Placement::Equality(slot, code) => equality(slot, code),
             Placement::Range(view, bucket_range) => bucket_range.key(view),
+            Placement::Cells(key) => key,
         }
     }
 }

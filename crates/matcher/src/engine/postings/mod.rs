@@ -4,6 +4,7 @@
 //! frequent shape form groups (see [`columns`]). The rest are [`ungrouped`].
 
 mod blocks;
+pub(super) mod cells;
 mod columns;
 mod gates;
 pub(super) mod keys;
@@ -174,6 +175,12 @@ impl Lists {
         list.grouped += 1;
         posting.word = list.gate(posting.word, &entry);
         others
+    }
+
+    /// Returns the number of entries under a key.
+    pub(super) fn len_of(&self, key: u64) -> usize {
+        let posting = self.postings.find(self.hash(key), |posting| posting.key == key);
+        posting.map_or(0, |posting| if posting.list & INLINE == 0 { self.lists[posting.list].len() } else { 1 })
     }
 
     /// Returns the key under which the row with this header is posted.

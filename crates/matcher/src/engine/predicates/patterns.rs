@@ -13,7 +13,6 @@
 //!   string is split at `"`, and each piece is looked up by its hash.
 //! - **Digits.** A run of up to [`MAX_DIGITS`] digits is looked up only in a string's own runs of digits.
 
-use enroute_filter::{Pattern, PatternKind, StringSet, Symbol};
 use enroute_tables::{Order, hash_number};
 use hashbrown::HashTable;
 use std::hash::BuildHasher;
@@ -98,31 +97,6 @@ fn length_of(key: u64) -> usize {
 fn sort_and_dedup<T: Ord>(items: &mut Vec<T>) {
     items.order();
     items.dedup();
-}
-
-/// Returns the literals that every match of the pattern contains.
-fn literals_of(pattern: &Pattern) -> Vec<String> {
-    match pattern.kind() {
-        PatternKind::Suffix(text) | PatternKind::Contains(text) => vec![text.to_owned()],
-        PatternKind::Like(symbols) => {
-            let char = |symbol: &Symbol| if let Symbol::Char(char) = symbol { Some(*char) } else { None };
-            let runs = symbols.split(|symbol| char(symbol).is_none()).filter(|run| !run.is_empty());
-            runs.map(|run| run.iter().filter_map(char).collect()).collect()
-        }
-    }
-}
-
-/// Returns, for each term of a string set, the literals that all its strings contain. Returns `None` if a term has no
-/// literal, or if the set has strings outside its patterns.
-pub(crate) fn literals(strings: &StringSet) -> Option<Vec<Vec<String>>> {
-    if strings.intervals().len() > 0 || strings.terms().is_empty() {
-        return None;
-    }
-    let of_term = |term: &enroute_filter::StringTerm| {
-        let literals: Vec<String> = term.all_of().iter().flat_map(literals_of).collect();
-        (!literals.is_empty()).then_some(literals)
-    };
-    strings.terms().iter().map(of_term).collect()
 }
 
 /// Returns the substrings of `length` bytes, or a sample of them for a long literal.
@@ -300,7 +274,7 @@ mod tests {
                 else {
                     panic!("a pattern is a set");
                 };
-                for term in literals(set.strings()).expect("has literals") {
+                for term in enroute_filter::keys::literals(&set).expect("has literals") {
                     grams.add(1, &term, number as u32);
                 }
             }

@@ -2,9 +2,10 @@
 //! bytes, and patterns.
 
 use super::formulas::Formulas;
-use super::patterns::{Grams, literals};
+use super::patterns::Grams;
 use super::slots::{Aspect, NO_SLOT, Slots};
-use enroute_filter::{Class, Constraint, Test, ValueSet};
+use enroute_filter::keys::literals;
+use enroute_filter::{Constraint, Test, ValueSet};
 use enroute_tables::{Directory, Pages};
 use std::mem::size_of;
 
@@ -59,10 +60,7 @@ impl Sets {
         set: &ValueSet,
         slots: &mut Slots,
     ) -> Option<u32> {
-        if !set.classes().eq([Class::String]) {
-            return None;
-        }
-        let literals = literals(set.strings())?;
+        let literals = literals(set)?;
         let number = self.acquire(constraint, slots);
         if self.tests[number].slot == NO_SLOT {
             let attribute = self.tests[number].attribute;

@@ -4,6 +4,7 @@ mod bounds;
 
 use super::predicates::codes::{code_of, implied_key};
 use bounds::Bounds;
+use enroute_filter::keys::Grids;
 use enroute_tables::{Order, hash_number, prefetch};
 use std::cmp::Ordering;
 use std::mem::size_of;
@@ -75,6 +76,8 @@ pub(super) struct Histogram {
     /// For each bucket, one bit per kind of bucket range that contains it and has had entries posted. See
     /// [`super::postings::keys`].
     pub(super) posted: Option<Box<Posted>>,
+    /// The grids whose cells have had entries posted. See [`super::postings::cells`].
+    pub(super) grids: Grids,
 }
 
 impl Histogram {
@@ -108,6 +111,7 @@ impl Histogram {
             step: (MAX_BUCKETS / cumulative.len()) as u8,
             cumulative: cumulative.into(),
             posted: None,
+            grids: Grids::default(),
         }
     }
 
@@ -169,6 +173,11 @@ impl Histogram {
         u16::from(self.number(index)) << 8 | inside << 1
     }
 
+    /// Returns whether the codes `first..=last` are all below or all above the sample, where positions do not differ.
+    pub(super) fn is_beyond(&self, first: u32, last: u32) -> bool {
+        last < self.least || first > self.greatest
+    }
+
     /// Returns the probability of the buckets `first..=last`, given that there is a value.
     pub(super) fn probability(&self, first: u8, last: u8) -> f32 {
         let up_to = |bucket: u8| match bucket {
@@ -221,7 +230,7 @@ impl Histogram {
 
     pub(super) fn memory_usage(&self) -> usize {
         let posted = if self.posted.is_some() { size_of::<Posted>() } else { 0 };
-        self.bounds.memory_usage() + size_of_val(&*self.cumulative) + posted
+        self.bounds.memory_usage() + size_of_val(&*self.cumulative) + posted + self.grids.memory_usage()
     }
 }
 

@@ -1,0 +1,24 @@
+//! The keys by which indexes find sets of values. This module is internal to Enroute, and may change in any release.
+//!
+//! Every value of a set has one of the set's keys. Other values may have one too, so an index verifies what it finds.
+//!
+//! - `cells` serve single values, lists, narrow ranges and prefixes.
+//! - `literals` serve patterns.
+//!
+//! A test on an expression gets its keys from its [bounds](crate::FormulaTest::bounds).
+
+mod cells;
+mod literals;
+
+pub use cells::{Cell, Grid, Grids, cells};
+pub use literals::{literals, pattern_literals};
+
+/// Returns the length of a prefix that all strings from `first` up to the exclusive `end` share. It may end inside a
+/// character.
+fn shared_bytes(first: &str, end: &str) -> usize {
+    let (first, end) = (first.as_bytes(), end.as_bytes());
+    let common = first.iter().zip(end).take_while(|(a, b)| a == b).count();
+    // The strings with the prefix `ab` end at `ac`.
+    let ends_prefix = matches!((first.get(common), &end[common..]), (Some(byte), [next]) if byte + 1 == *next);
+    common + usize::from(ends_prefix)
+}
