@@ -39,10 +39,12 @@
 //!
 //! The cost of a change depends little on the size of the forest, because roots are indexed by attribute, in a sorted
 //! list of predicates that is also ordered by covering (see [`Forest::predicates`]). A look-up examines at most a few
-//! hundred candidates if one constraint is selective: a single value, an interval, a prefix or `<>`. The index cannot
-//! narrow down wide overlapping intervals, large sets of scattered values, or patterns (beyond skipping those with
-//! different characters). Such candidates are examined one by one unless another constraint separates them, as are all
-//! conjunctions with more than 256 constraints, or with nothing but expressions that need no attribute.
+//! hundred candidates if one constraint is selective: a single value, an interval, a prefix or `<>`. Lists and patterns
+//! that cover a new conjunction are found by hashes of their values and literals. The index cannot narrow down wide
+//! overlapping intervals, or the roots that a new list or pattern covers. Such candidates are examined one by one
+//! unless another constraint separates them, as are all conjunctions with more than 256 constraints, or with nothing
+//! but expressions that need no attribute. Among hundreds of lists or patterns that search is cut short, so a covered
+//! conjunction may remain a root.
 //!
 //! [`Joined`] maintains the combined roots of two forests.
 //!

@@ -25,8 +25,7 @@
 //!
 //! **Very many patterns.** One change, whether of a single conjunction or a batch, stops comparing patterns after a few
 //! milliseconds. A conjunction that was not compared counts as not covered, and becomes a redundant root. The same
-//! holds for candidates that a lookup has not reached when it has rejected thousands of `IN` lists or patterns, or
-//! hundreds if it is for a pattern on an array.
+//! holds for candidates that a lookup has not reached when it gives up among hundreds of lists or patterns.
 //!
 //! **TRUE** covers everything and is stored apart from the nodes, so adding or removing it moves none of them.
 //!
@@ -265,7 +264,8 @@ impl Forest {
         let is_wanted = |root| self.is_announced(root) && is_wanted(self.nodes.conjunction(root));
         let is_above = |root| is_wanted(root) && dominates(self.nodes.conjunction(root), conjunction, budget);
         let equal = self.find_root(conjunction).filter(|root| is_wanted(*root));
-        let found = equal.or_else(|| self.index.find_coverer(&self.index.analyze(conjunction), budget, is_above));
+        let found =
+            equal.or_else(|| self.index.find_coverer(conjunction, &self.index.analyze(conjunction), budget, is_above));
         found.map(|root| self.nodes.conjunction(root))
     }
 
@@ -348,7 +348,7 @@ impl Forest {
         let (nodes, unowned, budget) = (&self.nodes, &self.deferred.unowned, moves.budget);
         let mut query = self.index.analyze_next(nodes.conjunction(id));
         let may_cover = |root| !unowned.contains(&root) && is_above(nodes, root, id, budget);
-        if let Some(root) = self.index.find_coverer(&query, budget, may_cover) {
+        if let Some(root) = self.index.find_coverer(nodes.conjunction(id), &query, budget, may_cover) {
             self.nodes.attach(id, root);
             return Some(root);
         }

@@ -495,3 +495,30 @@ fn lists_of_values_are_compared_with_few_others() {
         assert!(compared < 10_000, "{compared}");
     }
 }
+
+#[test]
+fn keys_find_the_coverer_among_many_similar_roots() {
+    const COUNT: u64 = 1_500;
+    let cases = [
+        ("a = 230584300921369#", "a = 230584300921369# AND b = 1"),
+        ("a BETWEEN 35693803#00 AND 35693803#99", "a IN (35693803#07, 35693803#70)"),
+        ("a IN ('a#', 'm#', 'z#')", "a IN ('m#', 'z#')"),
+        ("a IN ('a#', 'z#') AND kind = 1", "a = 'z#' AND kind = 1"),
+        ("a PREFIX 'uploads/customers/#/'", "a LIKE 'uploads/customers/#/%.png'"),
+        ("a PREFIX 'backups/#/' OR a PREFIX 'uploads/#/'", "a PREFIX 'uploads/#/a'"),
+        ("a CONTAINS 'user-#'", "a SUFFIX 'from user-#.'"),
+        ("a SUFFIX '@tenant#.mail.example.com'", "a = 'ann@tenant#.mail.example.com'"),
+    ];
+    for (outer, inner) in cases {
+        let all =
+            |text: &'static str| (0..COUNT).map(move |n| parsed(&text.replace('#', &format!("{:04}", n * 7 % COUNT))));
+        let mut forest = Forest::new();
+        let compared = comparisons(|| insert_all(&mut forest, 1, all(outer).chain(all(inner))));
+        assert_eq!(forest.root_count() as u64, COUNT, "{outer}");
+        assert!(compared < 100 * COUNT, "{outer}: {compared}");
+        for conjunction in all(inner).chain(all(outer)) {
+            forest.remove(1, &conjunction);
+        }
+        assert_is_as_new(&forest);
+    }
+}

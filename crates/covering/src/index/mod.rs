@@ -1,8 +1,9 @@
 //! Finds the roots of a forest that may cover a conjunction, and those that it may cover.
 //!
-//! The index only returns candidates, which the caller verifies. It has two [`PredicateForest`]s for each attribute:
+//! The index only returns candidates, which the caller verifies. It has three sorted lists for each attribute:
 //!
 //! - `posted` has the predicates of the roots that are *posted* here. Each root is posted under one of its attributes.
+//! - [`keyed`] replaces `posted` for lists, patterns and narrow intervals, and also has them in a hash table.
 //! - `others` has the predicates of all other roots that constrain the attribute.
 //!
 //! **Roots that cover g.** Such a root covers the predicate of g on each of its attributes, including the one that it
@@ -15,8 +16,11 @@
 //! Two cheap checks reject most candidates before `covers` runs. The first uses the signature stored in each posting,
 //! which summarises the root's attributes and single values. The second uses the compact spans in the root's record.
 //! Patterns are also checked by their [`PatternBits`]. Lists, and patterns with a common prefix, have no useful order,
-//! so a lookup gives up after rejecting very many of them.
+//! so a lookup gives up after rejecting very many of them. See also [`allowance`].
 
+mod allowance;
+mod attribute;
+mod keyed;
 mod pattern_bits;
 mod predicate_forest;
 mod records;
@@ -25,10 +29,13 @@ pub(crate) mod span;
 use crate::budget::WorkBudget;
 use crate::forest::nodes::{NodeId, Nodes, RootId};
 use crate::forest::summary::{PredicateShape, PredicateSummary};
+use allowance::Allowance;
+use attribute::{Attribute, FoundBlocks, Hints, OTHERS_BLOCK, POSTED_BLOCK};
 use enroute_filter::{Conjunction, Constraint, Event, Test};
 use enroute_tables::{Order, SortedMap, SortedSet, prefetch, prefetch_all};
+use keyed::RootKeys;
 use pattern_bits::PatternBits;
-use predicate_forest::{BlockPosition, Found, Key, NO_HINT, Posting, Postings, PredicateForest, SplitCredit};
+use predicate_forest::{Key, NO_HINT, Posting, Postings, SplitCredit};
 use records::{Record, Records};
 use smallvec::SmallVec;
 use span::{CompactSpan, Span};
@@ -51,37 +58,6 @@ pub(crate) struct RootIndex {
     prefetched: VecDeque<(Conjunction, Query)>,
 }
 
-/// The predicates of all roots on one attribute.
-#[derive(Clone, Debug, Default)]
-struct Attribute {
-    posted: PredicateForest<POSTED_BLOCK>,
-    others: PredicateForest<OTHERS_BLOCK>,
-}
-
-impl Attribute {
-    /// Returns the number of roots that constrain the attribute.
-    fn len(&self) -> usize {
-        self.posted.len() + self.others.len()
-    }
-
-    /// Finds the blocks with the predicates that `span` may cover.
-    fn find_covered(&self, span: &Span, [posted, others]: Hints) -> [Found; 2] {
-        let keys = |group| span.keys_of_covered(group);
-        [self.posted.find(keys, posted), self.others.find(keys, others)]
-    }
-
-    /// Returns the postings in the given blocks.
-    fn postings<'a>(&'a self, [posted, others]: &[Found; 2]) -> impl Iterator<Item = &'a Postings> {
-        self.posted.postings(posted).chain(self.others.postings(others))
-    }
-}
-
-/// The block size of `others`. It is small in tests, so that they see several blocks.
-const OTHERS_BLOCK: usize = if cfg!(test) { 4 } else { 256 };
-
-/// The block size of `posted`. It is smaller, because most lookups read one such block per attribute.
-const POSTED_BLOCK: usize = if cfg!(test) { 3 } else { 64 };
-
 /// A query holds this many constraints without allocating, and keeps position hints for as many.
 const INLINE_CONSTRAINTS: usize = 4;
 
@@ -94,6 +70,9 @@ const MAX_REJECTED_FOR_ARRAYS: usize = 256;
 
 /// The same limit for roots with lists. It is small in tests, so that they reach it.
 const MAX_REJECTED_LISTS: usize = if cfg!(test) { 200 } else { MAX_REJECTED };
+
+/// If a list or a pattern on a crowded attribute spans this many roots, it is assumed to span all.
+const MAX_COUNTED: usize = 1_024;
 
 /// The most conjunctions that one call prefetches for.
 const MAX_PREFETCHED: usize = 64;
@@ -115,9 +94,6 @@ pub(crate) struct Query {
     /// The most roots that a lookup rejects by their pattern bits.
     max_rejected: usize,
 }
-
-/// The recent positions of a predicate in `posted` and in `others`. Hints affect only speed.
-type Hints = [BlockPosition; 2];
 
 /// A compact form of a predicate.
 #[derive(Clone, Copy, Debug)]
@@ -159,7 +135,11 @@ const UNNUMBERED: RootId = RootId(u32::MAX);
 #[derive(Clone, Debug)]
 pub(crate) struct Narrowest {
     constraint: usize,
-    found: [Found; 2],
+    found: FoundBlocks,
+    /// The estimated number of those predicates.
+    postings: usize,
+    /// Limits the search of the blocks.
+    allowance: Allowance,
 }
 
 impl RootIndex {
@@ -191,24 +171,45 @@ impl RootIndex {
         self.prefetched.pop_front().expect("it was just found").1
     }
 
-    /// Returns the first root that may cover the query and that `covers` confirms.
+    /// Returns the first root that may cover the query of `conjunction` and that `covers` confirms.
     pub(crate) fn find_coverer(
         &self,
+        conjunction: &Conjunction,
         query: &Query,
         budget: &WorkBudget,
         covers: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
+        let search =
+            |block: &[Posting]| self.records.filter_by_signature(block, |theirs| theirs & !query.signature == 0);
         let posted = query.spans.iter().zip(&query.digests).enumerate().find_map(|(constraint, (span, digest))| {
-            let posted = &self.attributes.get(digest.attribute as usize)?.posted;
+            let Attribute { posted, keyed, .. } = self.attributes.get(digest.attribute as usize)?;
             let found = posted.find(|group| span.keys_of_covering(group), query.hint(constraint)[0]);
-            let candidates =
-                |block: &Postings| self.records.filter_by_signature(block, |theirs| theirs & !query.signature == 0);
-            let records = posted.postings(&found).flat_map(candidates).map(|id| self.records.get(id));
-            let records = filter_by_spans(records, |record| may_cover(record.digests(), query.digests.iter().copied()));
-            let fits = |theirs: PatternBits| query.pattern_bits.is_none_or(|mine| theirs.may_cover(mine));
-            filter_by_patterns(records, query.max_rejected, budget, fits).find(|root| covers(*root))
+            let candidates = posted.postings(&found).flat_map(|block| search(block));
+            self.first_coverer(candidates, query, budget, &covers).or_else(|| {
+                let blocks = keyed.as_ref()?.coverers(conjunction.constraints()[constraint].test());
+                self.first_coverer(blocks.flat_map(search), query, budget, &covers)
+            })
         });
         posted.or_else(|| self.unnumbered.iter().copied().find(|&root| covers(root)))
+    }
+
+    /// Like [`RootIndex::find_coverer`], among the roots with these ids.
+    fn first_coverer(
+        &self,
+        ids: impl Iterator<Item = u32>,
+        query: &Query,
+        budget: &WorkBudget,
+        covers: impl Fn(NodeId) -> bool,
+    ) -> Option<NodeId> {
+        let records = ids.map(|id| self.records.get(id));
+        let records = filter_by_spans(records, |record| may_cover(record.digests(), query.digests.iter().copied()));
+        let fits = |theirs: PatternBits| query.pattern_bits.is_none_or(|mine| theirs.may_cover(mine));
+        filter_by_patterns(records, query.max_rejected, budget, fits).find(|root| covers(*root))
+    }
+
+    /// Returns whether a constraint is a list or a pattern among very many.
+    fn is_crowded(&self, span: &Span, digest: &Digest) -> bool {
+        span.is_unordered() && self.attributes.get(digest.attribute as usize).is_some_and(Attribute::is_crowded)
     }
 
     /// Returns the constraint that covers the fewest indexed predicates, or `None` if the query has no constraints.
@@ -216,21 +217,25 @@ impl RootIndex {
         let mut narrowest: Option<Narrowest> = None;
         let mut fewest = usize::MAX;
         let constraints = || query.spans.iter().zip(&query.digests).enumerate();
+        let allowance = Allowance::new(constraints().any(|(_, (span, digest))| self.is_crowded(span, digest)));
         // Single values are the fastest to look up, and a rare one makes further lookups unnecessary.
         let points = constraints().filter(|(_, (_, digest))| digest.compact.is_point());
         let others = constraints().filter(|(_, (_, digest))| !digest.compact.is_point());
         for (constraint, (span, digest)) in points.chain(others) {
             let Some(attribute) = self.attributes.get(digest.attribute as usize) else {
-                return Some(Narrowest { constraint, found: Default::default() });
+                return Some(Narrowest { constraint, found: Default::default(), postings: 0, allowance });
             };
             let found = attribute.find_covered(span, query.hint(constraint));
             // A single value usually shares its blocks with many unrelated postings.
             let unrelated = if digest.compact.is_point() { OTHERS_BLOCK + 2 * POSTED_BLOCK } else { 0 };
-            let postings =
-                count(attribute.postings(&found), fewest.saturating_add(unrelated)).saturating_sub(unrelated);
+            let count_up_to = |most| count(attribute.postings(&found), most);
+            let postings = match self.is_crowded(span, digest) && count_up_to(MAX_COUNTED) == MAX_COUNTED {
+                true => attribute.len(),
+                false => count_up_to(fewest.saturating_add(unrelated)).saturating_sub(unrelated),
+            };
             if postings < fewest {
                 fewest = postings;
-                narrowest = Some(Narrowest { constraint, found });
+                narrowest = Some(Narrowest { constraint, found, postings, allowance: allowance.clone() });
             }
             if fewest == 0 {
                 break;
@@ -239,7 +244,7 @@ impl RootIndex {
         narrowest
     }
 
-    /// Returns all roots that the query may cover and that `is_covered` confirms. A query without constraints has no
+    /// Returns the roots that the query may cover and that `is_covered` confirms. A query without constraints has no
     /// `narrowest` one, and may cover any root.
     pub(crate) fn find_covered<'a>(
         &'a self,
@@ -248,20 +253,23 @@ impl RootIndex {
         budget: &'a WorkBudget,
         is_covered: impl Fn(NodeId) -> bool + Copy + 'a,
     ) -> impl Iterator<Item = NodeId> + 'a {
-        let narrowed = narrowest.and_then(|Narrowest { constraint, found }| {
-            Some(self.attributes.get(query.digests[*constraint].attribute as usize)?.postings(found))
+        let indexed = narrowest.and_then(|Narrowest { constraint, found, allowance, .. }| {
+            let blocks = self.attributes.get(query.digests[*constraint].attribute as usize)?.postings(found);
+            let search =
+                |block: &Postings| self.records.filter_by_signature(block, |theirs| query.signature & !theirs == 0);
+            let ids = blocks.take_while(|block| allowance.take_block(block.len())).flat_map(search);
+            let records = ids.take_while(|_| allowance.take_record()).map(|id| self.records.get(id));
+            let records = filter_by_spans(records, |record| may_cover(query.digests.iter().copied(), record.digests()));
+            let fits = |theirs| query.pattern_bits.is_none_or(|mine| mine.may_cover(theirs));
+            let roots = filter_by_patterns(records, query.max_rejected, budget, fits);
+            let is_screened = query.pattern_bits.is_some_and(PatternBits::needs_any);
+            Some(roots.filter(move |&root| allowance.note_comparison(is_covered(root), is_screened)))
         });
-        let candidates =
-            |block: &Postings| self.records.filter_by_signature(block, |theirs| query.signature & !theirs == 0);
-        let postings = narrowed.into_iter().flatten();
-        let records = postings.flat_map(candidates).map(|id| self.records.get(id));
-        let records = filter_by_spans(records, |record| may_cover(query.digests.iter().copied(), record.digests()));
-        let fits = |theirs| query.pattern_bits.is_none_or(|mine| mine.may_cover(theirs));
-        let indexed = filter_by_patterns(records, query.max_rejected, budget, fits);
         let scanned: &[Attribute] = if narrowest.is_none() { &self.attributes } else { &[] };
-        let scanned = scanned.iter().flat_map(|attribute| attribute.posted.all_postings());
-        let scanned = scanned.map(|posting| self.records.get(posting.id).node());
-        indexed.chain(scanned).chain(self.unnumbered.iter().copied()).filter(move |&root| is_covered(root))
+        let scanned =
+            scanned.iter().flat_map(Attribute::own_postings).map(|posting| self.records.get(posting.id).node());
+        let scanned = scanned.chain(self.unnumbered.iter().copied()).filter(move |&root| is_covered(root));
+        indexed.into_iter().flatten().chain(scanned)
     }
 
     /// Prefetches the memory that inserting these conjunctions as roots will touch, and keeps their queries. Each stage
@@ -277,7 +285,7 @@ impl RootIndex {
         for &conjunction in small.take(MAX_PREFETCHED) {
             let mut query = self.analyze(conjunction);
             for (constraint, (span, digest)) in query.spans.iter().zip(&query.digests).enumerate() {
-                let Some(Attribute { posted, others }) = self.attributes.get(digest.attribute as usize) else {
+                let Some(Attribute { posted, others, .. }) = self.attributes.get(digest.attribute as usize) else {
                     continue;
                 };
                 let found = posted.find(|group| span.keys_of_covering(group), NO_HINT);
@@ -302,7 +310,7 @@ impl RootIndex {
         }
     }
 
-    /// Adds a root, and posts it under its narrowest constraint.
+    /// Adds a root, and posts it under its narrowest constraint or keys it.
     pub(crate) fn insert(
         &mut self,
         node: NodeId,
@@ -325,7 +333,8 @@ impl RootIndex {
             self.prefetched.clear();
             query.signature = signature(&query.digests);
         }
-        let id = self.records.add(node, posted.constraint, query);
+        let (own, keys) = self.choose(query, constraints, posted);
+        let id = self.records.add(node, own, query);
         let posting = Posting { id, signature: query.signature };
         for (constraint, (span, digest)) in query.spans.iter().zip(&query.digests).enumerate() {
             let records = &self.records;
@@ -333,12 +342,30 @@ impl RootIndex {
             let keys_of = |postings: &[Posting]| records.keys(postings, digest.attribute, nodes);
             let attribute = &mut self.attributes[digest.attribute as usize];
             let (key, hint) = (key(span), query.hint(constraint));
-            match constraint == posted.constraint {
-                true => attribute.posted.insert(posting, key, hint[0], &mut self.credit, ranks_of, keys_of),
-                false => attribute.others.insert(posting, key, hint[1], &mut self.credit, ranks_of, keys_of),
+            if constraint != own {
+                attribute.others.insert(posting, key, hint[1], &mut self.credit, ranks_of, keys_of);
+            } else if let Some(keys) = &keys {
+                let keyed = attribute.keyed.get_or_insert_default();
+                keyed.insert(keys, posting);
+                keyed.spans.insert(posting, key, NO_HINT, &mut self.credit, ranks_of, keys_of);
+            } else {
+                attribute.posted.insert(posting, key, hint[0], &mut self.credit, ranks_of, keys_of);
             }
         }
         RootId(id)
+    }
+
+    /// Returns the constraint that a new root is found by, with its keys if those serve better than its span.
+    fn choose(&self, query: &Query, constraints: &[Constraint], narrowest: &Narrowest) -> (usize, Option<RootKeys>) {
+        // Beside a selective constraint, the bits of a short list rule out enough.
+        let is_needless =
+            |at: usize| narrowest.postings == 0 && query.digests[at].compact.is_list() && at != narrowest.constraint;
+        let coarse = query.spans.iter().enumerate().filter(|(_, span)| span.is_unordered() || span.is_narrow());
+        let keyed = coarse.filter(|(at, _)| !is_needless(*at)).find_map(|(at, _)| {
+            let attribute = &self.attributes[query.digests[at].attribute as usize];
+            Some((at, Some(attribute.better_keys(constraints[at].test(), narrowest.postings)?)))
+        });
+        keyed.unwrap_or((narrowest.constraint, None))
     }
 
     /// Returns whether all attributes of the query can be numbered and its record fits.
@@ -372,8 +399,8 @@ impl RootIndex {
     fn tests<'a>(&'a self, attribute: &str, nodes: &'a Nodes) -> impl Iterator<Item = &'a Test> {
         let number = self.names.get(attribute).copied();
         number.into_iter().flat_map(move |number| {
-            let Attribute { posted, others } = &self.attributes[number as usize];
-            let postings = posted.all_postings().chain(others.all_postings());
+            let attribute = &self.attributes[number as usize];
+            let postings = attribute.own_postings().chain(attribute.others.all_postings());
             postings.map(move |posting| self.records.get(posting.id).test(number, nodes))
         })
     }
@@ -383,13 +410,9 @@ impl RootIndex {
         let posted = record.posted();
         let numbers: Vec<u32> = record.digests().map(|digest| digest.attribute).collect();
         for (index, (&number, constraint)) in numbers.iter().zip(conjunction.constraints()).enumerate() {
-            let key = key(&Span::of(constraint.test()));
             let attribute = &mut self.attributes[number as usize];
-            match index == posted {
-                true => attribute.posted.remove(id, key),
-                false => attribute.others.remove(id, key),
-            }
-            if attribute.posted.is_empty() && attribute.others.is_empty() {
+            attribute.remove(id, constraint.test(), index == posted);
+            if attribute.is_empty() {
                 self.names.remove(&**constraint.attribute());
                 self.unused.push(number);
                 self.prefetched.clear();

@@ -35,6 +35,11 @@ impl PatternBits {
         Some(all)
     }
 
+    /// Returns whether the bits can show that this conjunction does not cover another.
+    pub(crate) fn needs_any(self) -> bool {
+        self.needs != 0
+    }
+
     pub(crate) fn may_cover(self, other: PatternBits) -> bool {
         self.needs & !other.offers == 0
     }

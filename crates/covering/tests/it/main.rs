@@ -1,5 +1,6 @@
 //! Checks the table of filter pairs and their relations in `testdata/covers.txt`.
 
+mod clustered;
 mod documents;
 
 use enroute_covering::{Kind, Relation, filter_covers, filter_overlaps, relation};

@@ -46,7 +46,8 @@ impl Span {
         let (low, high) = match self.group.kind {
             Kind::Point => {
                 let string = set.and_then(|set| set.strings().intervals().next());
-                (low, string.map_or_else(|| hash(self.low.head), |(string, _)| hash(string)))
+                let number = || Some(hash(set?.numbers().intervals().next()?.0));
+                (low, string.map(|(string, _)| hash(string)).or_else(number).unwrap_or_else(|| hash(self.low.head)))
             }
             Kind::Pattern => {
                 let pattern = set.and_then(|set| only_pattern(set.strings()));
@@ -91,7 +92,7 @@ fn bits_of_list(set: &ValueSet) -> Option<u32> {
     if !(2..=MAX_LIST_LEN).contains(&(numbers.len() + times.len() + strings.len())) || set.has_patterns() {
         return None;
     }
-    let numbers = numbers.map(|(low, high)| (low == high).then(|| hash(Code::of_number(low.to_f64_rounded()).head)));
+    let numbers = numbers.map(|(low, high)| (low == high).then(|| hash(low)));
     let times = times.map(|(low, high)| (low == high).then(|| hash(Code::of_time(low).head)));
     let strings = strings.map(|(low, end)| (end?.strip_prefix(low)? == "\0").then(|| hash(low)));
     numbers.chain(times).chain(strings).try_fold(0, |bits, hash| Some(bits | bit(hash?)))

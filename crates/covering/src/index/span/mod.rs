@@ -9,6 +9,7 @@
 
 mod compact;
 
+use crate::budget::interval_count;
 use enroute_filter::{Class, Number, NumberSet, Pattern, StringSet, Test, TimeSet, Timestamp, ValueSet};
 use std::cmp::{Ordering, Reverse};
 
@@ -17,6 +18,9 @@ pub(crate) use compact::CompactSpan;
 /// The bytes of a string that count: enough to get past the common prefix of topics and paths, and few enough to bound
 /// the work.
 const MAX_STRING: usize = 64;
+
+/// The hexadecimal digits of a code that a [`CompactSpan`] keeps.
+const COMPACT_DIGITS: u8 = 7;
 
 const POINT: u8 = 0;
 const LEFT: u8 = 1;
@@ -82,6 +86,8 @@ pub(crate) struct Span {
     pub(crate) group: Group,
     low: Code,
     high: Code,
+    /// Whether the test has several intervals or patterns, and so may accept few of the values in between.
+    has_gaps: bool,
 }
 
 /// An inclusive range of keys within a group.
@@ -211,10 +217,12 @@ impl Span {
             Test::Present => Span::all(Axis::Mixed),
             Test::In(set) => {
                 let mut classes = set.classes();
-                match (classes.next(), classes.next()) {
+                let span = match (classes.next(), classes.next()) {
                     (Some(class), None) => Span::of_class(class, set),
                     (None, _) | (Some(_), Some(_)) => Span::all(Axis::Mixed),
-                }
+                };
+                let is_hole = matches!(span.group.kind, Kind::Hole(_));
+                Span { has_gaps: !is_hole && (interval_count(set) > 1 || set.has_patterns()), ..span }
             }
         }
     }
@@ -294,16 +302,16 @@ impl Span {
 
     fn around(axis: Axis, low: Code, high: Code) -> Span {
         let kind = Kind::Hole(low.common_digits(&high).min(MAX_HOLE_DIGITS));
-        Span { group: Group { axis, kind }, low, high }
+        Span { group: Group { axis, kind }, low, high, has_gaps: false }
     }
 
     fn point(axis: Axis, code: Code) -> Span {
-        Span { group: Group { axis, kind: Kind::Point }, low: code.clone(), high: code }
+        Span { group: Group { axis, kind: Kind::Point }, low: code.clone(), high: code, has_gaps: false }
     }
 
     fn all(axis: Axis) -> Span {
         let (low, high) = axis.ends();
-        Span { group: Group { axis, kind: Kind::All }, low, high }
+        Span { group: Group { axis, kind: Kind::All }, low, high, has_gaps: false }
     }
 
     fn between(axis: Axis, low: Code, high: Code) -> Span {
@@ -314,7 +322,7 @@ impl Span {
             (false, true) => Kind::Right,
             (false, false) => Kind::Inner(low.common_digits(&high)),
         };
-        Span { group: Group { axis, kind }, low, high }
+        Span { group: Group { axis, kind }, low, high, has_gaps: false }
     }
 
     /// Returns the sort key within the group: the bounded end, or the low end if both are bounded.
@@ -377,6 +385,17 @@ impl Span {
             | (Kind::All | Kind::Pattern | Kind::Hole(_), Kind::Point | Kind::Left | Kind::Right | Kind::Inner(_))
             | (Kind::Inner(_), Kind::Point) => None,
         }
+    }
+
+    /// Returns whether the order of spans says little about what the test covers: it has gaps, or is an interval whose
+    /// ends have the same code.
+    pub(crate) fn is_unordered(&self) -> bool {
+        self.has_gaps || self.is_narrow() && self.low == self.high
+    }
+
+    /// Returns whether this is an interval whose ends are the same in compact form.
+    pub(crate) fn is_narrow(&self) -> bool {
+        matches!(self.group.kind, Kind::Inner(COMPACT_DIGITS..))
     }
 
     /// Returns whether the span may hold values of several types.

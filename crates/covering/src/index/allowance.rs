@@ -1,0 +1,46 @@
+//! Ends a search for covered roots that has long been unsuccessful.
+//!
+//! No order brings the roots that a list or a pattern covers together, so adding many would take quadratic time. A
+//! covered root that is missed only stays announced.
+
+use std::cell::Cell;
+
+/// The steps after which a search without a result ends. One step is the work of reading a root's record.
+const MAX_STEPS: usize = 2_048;
+/// The steps for comparing two conjunctions.
+const COMPARISON_STEPS: usize = 64;
+/// The same after pattern bits have screened the root. That usually leaves few, but hundreds if the bits collide.
+const SCREENED_COMPARISON_STEPS: usize = 2;
+/// The number of signatures that one step checks.
+const SIGNATURES_PER_STEP: usize = 16;
+
+/// The steps that a search may still take until its next result.
+#[derive(Clone, Debug)]
+pub(super) struct Allowance(Cell<usize>);
+
+impl Allowance {
+    pub(super) fn new(is_limited: bool) -> Allowance {
+        Allowance(Cell::new(if is_limited { MAX_STEPS } else { usize::MAX }))
+    }
+
+    /// Charges for the signatures of a block, and returns whether the search continues.
+    pub(super) fn take_block(&self, postings: usize) -> bool {
+        self.take(1 + postings / SIGNATURES_PER_STEP)
+    }
+
+    /// Charges for a record, and returns whether the search continues.
+    pub(super) fn take_record(&self) -> bool {
+        self.take(1)
+    }
+
+    /// Charges for a comparison that failed, or renews the allowance after one that succeeded. Returns `is_covered`.
+    pub(super) fn note_comparison(&self, is_covered: bool, is_screened: bool) -> bool {
+        let steps = if is_screened { SCREENED_COMPARISON_STEPS } else { COMPARISON_STEPS };
+        self.0.update(|left| if is_covered { left.max(MAX_STEPS) } else { left.saturating_sub(steps) });
+        is_covered
+    }
+
+    fn take(&self, steps: usize) -> bool {
+        self.0.replace(self.0.get().saturating_sub(steps)) > 0
+    }
+}
