@@ -1,12 +1,14 @@
-//! Bounds: constraints on single attributes that follow from a formula test, for indexes and announcements.
+//! Bounds: conditions on single values that follow from a formula test, for indexes and announcements.
 //!
 //! Bounds are derived when they are needed. They are not part of the canonical form or of its encoding, so they can be
 //! improved without making stored filters unreadable.
 
-use super::array::{ARRAY_SUFFIX, ELEMENT};
-use super::check::Compiled;
+use super::array::{ARRAY_SUFFIX, ELEMENT, Quantifier, Quantity};
+use super::check::{Check, Compiled};
 use super::distance::{latitude_reach, longitude_reach};
-use super::{Constant, FormulaTest, Operation, Step};
+use super::regex_patterns::{Widened, widen};
+use super::{Constant, Formula, FormulaTest, Operation, Step, address};
+use crate::keys::string_literals;
 use crate::{Conjunction, Constraint, Filter, Limit, Test, ValueRef, ValueSet};
 use enroute_tables::Order;
 use std::net::IpAddr;
@@ -20,6 +22,9 @@ const MAX_NEEDLE_BYTES: usize = 256;
 const MAX_NEEDLE_NUMBER: u64 = 10_u64.pow(15);
 /// A bound is skipped if its attribute would have more patterns than this. Alternatives multiply under AND.
 const MAX_PATTERNS_PER_ATTRIBUTE: usize = 64;
+
+/// The steps of an attribute or of a computed value, and a test that this value must pass.
+type Bound = (Vec<Step>, Test);
 
 impl Conjunction {
     /// Returns a conjunction that matches the same events, with the [bounds](FormulaTest::bounds) of its expression
@@ -58,52 +63,132 @@ impl FormulaTest {
     /// | --- | --- |
     /// | `'rush' IN tags` | `tags[] CONTAINS '"rush"'` |
     /// | `ANY(i IN items WHERE i.sku = 'A')` | `items[] CONTAINS 'sku":"A"'` |
+    /// | `ANY(t IN tags WHERE t PREFIX 'team/')` | `tags[] CONTAINS 'team/'` |
+    /// | `code MATCHES 'ERR-[0-9]+-disk'` | `code LIKE 'ERR-%-disk'` |
     /// | `IN_CIDR` with an IPv4 block | a `PREFIX` of up to three octets |
     /// | `IN_POLYGON` | the bounding box |
     /// | a maximum `DISTANCE` from a fixed point | ranges of latitude and longitude |
     pub fn bounds(&self) -> Vec<Constraint> {
-        use Step::{Apply, Attribute};
-        let bound = |name: &Arc<str>, test| Constraint::new(Arc::clone(name), test);
-        match self.formula().steps() {
-            [Step::Quantifier(quantifier)] if !quantifier.needles.is_empty() => {
-                let tests: Vec<_> = quantifier.needles.iter().map(|needle| Test::contains(needle)).collect();
-                let any = Test::union_of(&tests.iter().collect::<Vec<_>>());
-                any.map(|test| bound(&quantifier.array, test)).into_iter().collect()
-            }
-            [operands @ .., Step::Check(check)] if !self.values().bools().contains(false) => {
-                match (operands, &check.compiled) {
-                    ([Attribute(name)], Compiled::Block { address: IpAddr::V4(address), prefix_bits: bits @ 8.. }) => {
-                        let octets = address.octets().into_iter().take((*bits as usize / 8).min(3));
-                        let prefix: String = octets.map(|octet| format!("{octet}.")).collect();
-                        vec![bound(name, Test::prefix(&prefix))]
-                    }
-                    ([Attribute(latitude), Attribute(longitude)], Compiled::Polygon(polygon)) => {
-                        let side = |axis: usize| Test::between(polygon.least[axis], polygon.greatest[axis]);
-                        vec![bound(latitude, side(1)), bound(longitude, side(0))]
-                    }
-                    _ => Vec::new(),
-                }
-            }
-            [Attribute(latitude), Attribute(longitude), north, east, Apply(Operation::Distance)]
-            | [north, east, Attribute(latitude), Attribute(longitude), Apply(Operation::Distance)] => {
-                let (Step::Constant(Constant::Number(north)), Step::Constant(Constant::Number(east))) = (north, east)
-                else {
-                    return Vec::new();
-                };
-                let Some(reach) = self.max_distance().and_then(latitude_reach) else { return Vec::new() };
-                let north = north.to_f64_rounded();
-                let mut bounds = vec![bound(latitude, Test::between(north - reach, north + reach))];
-                bounds.extend(longitudes(north, east.to_f64_rounded(), reach).map(|test| bound(longitude, test)));
-                bounds
-            }
-            _ => Vec::new(),
-        }
+        let constraint = |(source, test): Bound| match &source[..] {
+            [Step::Attribute(name)] => Some(Constraint::new(Arc::clone(name), test)),
+            _ => None,
+        };
+        self.all_bounds().into_iter().filter_map(constraint).collect()
+    }
+
+    /// Like [`FormulaTest::bounds`], but returns the bounds on computed values, such as `point[0]`, folded text or a
+    /// parsed address. Many tests share such a value, so an index can compute it once for each event.
+    ///
+    /// This method is internal to Enroute. Its results must not be encoded.
+    #[doc(hidden)]
+    pub fn derived_bounds(&self) -> Vec<FormulaTest> {
+        let derived = |(source, test): Bound| {
+            let source = Formula::new(source).ok().filter(|it| it.as_attribute().is_none() && !it.is_constant())?;
+            if let Test::In(values) = test { FormulaTest::new(source, &values) } else { None }
+        };
+        self.all_bounds().into_iter().filter_map(derived).collect()
+    }
+
+    fn all_bounds(&self) -> Vec<Bound> {
+        let bounds = match self.formula().steps() {
+            [Step::Quantifier(quantifier)] => quantifier_bound(quantifier).map(|bound| vec![bound]),
+            [steps @ .., Step::Check(check)] if !self.values().bools().contains(false) => check_bounds(check, steps),
+            [steps @ .., Step::Apply(Operation::Distance)] => self.distance_bounds(steps),
+            _ => None,
+        };
+        bounds.unwrap_or_default()
+    }
+
+    fn distance_bounds(&self, steps: &[Step]) -> Option<Vec<Bound>> {
+        use {Constant::Number, Step::Constant as Fixed};
+        let ([latitude, longitude, [Fixed(Number(north))], [Fixed(Number(east))]]
+        | [[Fixed(Number(north))], [Fixed(Number(east))], latitude, longitude]) = operands(steps)[..]
+        else {
+            return None;
+        };
+        let (north, reach) = (north.to_f64_rounded(), latitude_reach(self.max_distance()?)?);
+        let mut bounds = vec![(latitude.to_vec(), Test::between(north - reach, north + reach))];
+        bounds.extend(longitudes(north, east.to_f64_rounded(), reach).map(|test| (longitude.to_vec(), test)));
+        Some(bounds)
     }
 
     /// Returns the greatest number that passes.
     pub(super) fn max_distance(&self) -> Option<f64> {
         self.values().numbers().intervals().last().map(|(_, greatest)| greatest.to_f64_rounded())
     }
+}
+
+/// Splits steps that leave several values on the stack into the steps of each value.
+fn operands(steps: &[Step]) -> Vec<&[Step]> {
+    let mut starts = Vec::new();
+    for (index, step) in steps.iter().enumerate() {
+        // A result starts where its first operand does.
+        starts.push(index);
+        starts.truncate(starts.len() - step.arity());
+    }
+    starts.push(steps.len());
+    starts.windows(2).map(|ends| &steps[ends[0]..ends[1]]).collect()
+}
+
+/// Returns the bounds of a check that is true. `steps` compute its operands.
+fn check_bounds(check: &Check, steps: &[Step]) -> Option<Vec<Bound>> {
+    let applied = |operation| [steps, &[Step::Apply(operation)]].concat();
+    match &check.compiled {
+        Compiled::Regex { .. } => {
+            let Widened { strings, is_folded } = widen(&check.text)?;
+            let source = if is_folded { applied(Operation::Casefold) } else { steps.to_vec() };
+            Some(vec![(source, Test::In(strings.into()))])
+        }
+        &Compiled::Block { address, prefix_bits } => {
+            let mut bounds = Vec::new();
+            if let (IpAddr::V4(address), 8..) = (address, prefix_bits) {
+                let octets = address.octets().into_iter().take((prefix_bits as usize / 8).min(3));
+                let prefix: String = octets.map(|octet| format!("{octet}.")).collect();
+                bounds.push((steps.to_vec(), Test::prefix(&prefix)));
+            }
+            // Parsing is needless where the prefix of the text is as selective.
+            if !matches!((address, prefix_bits), (IpAddr::V4(_), 8 | 16 | 24)) {
+                bounds.push((applied(Operation::Address), address::block(address, prefix_bits)));
+            }
+            Some(bounds)
+        }
+        Compiled::Polygon(polygon) => {
+            let [latitude, longitude] = operands(steps)[..] else { return None };
+            let side = |axis: usize| Test::between(polygon.least[axis], polygon.greatest[axis]);
+            Some(vec![(latitude.to_vec(), side(1)), (longitude.to_vec(), side(0))])
+        }
+    }
+}
+
+fn quantifier_bound(quantifier: &Quantifier) -> Option<Bound> {
+    let substrings = match quantifier.quantity {
+        Quantity::All => return None,
+        Quantity::Any if quantifier.needles.is_empty() => &string_parts(&quantifier.body)?,
+        Quantity::Any => &quantifier.needles,
+    };
+    let tests: Vec<_> = substrings.iter().map(|text| Test::contains(text)).collect();
+    Some((vec![Step::Attribute(Arc::clone(&quantifier.array))], Test::union_of(&tests.iter().collect::<Vec<_>>())?))
+}
+
+/// Like [`needles`], but from the prefixes and patterns of strings. Evaluation does not look for these, so they leave
+/// out the keys of objects, which may be spelled in several ways.
+fn string_parts(body: &Filter) -> Option<Vec<String>> {
+    let longest = |literals: &Vec<String>| {
+        let quoted = spelling(ValueRef::String(literals.iter().max_by_key(|literal| literal.len())?))?;
+        Some(quoted[1..quoted.floor_char_boundary(MAX_NEEDLE_BYTES.min(quoted.len() - 1))].to_owned())
+    };
+    let parts = |constraint: &Constraint| match constraint.test() {
+        Test::In(set) if !constraint.attribute().ends_with(ARRAY_SUFFIX) => {
+            string_literals(set)?.iter().map(longest).collect::<Option<Vec<_>>>()
+        }
+        Test::In(_) | Test::Absent | Test::Present => None,
+    };
+    let mut all = Vec::new();
+    for conjunction in body.conjunctions() {
+        let candidates = conjunction.constraints().iter().filter_map(parts);
+        all.extend(candidates.max_by_key(|parts| parts.iter().map(String::len).min())?);
+    }
+    (all.len() <= MAX_NEEDLES).then_some(all)
 }
 
 /// Returns the longitudes of a circle with a radius of `reach` degrees, or `None` if it may have any.

@@ -2,7 +2,7 @@
 
 use super::array::{self, ArrayCache};
 use super::distance::distance;
-use super::{Formula, MAX_STACK_DEPTH, Operation, Step};
+use super::{Formula, MAX_STACK_DEPTH, Operation, Step, address};
 use crate::{Event, Number, Timestamp, Value, ValueRef};
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -132,7 +132,13 @@ impl Operation {
             }
             Operation::Lower => Some(StackValue::String(values[0].string()?.to_lowercase().into())),
             Operation::Upper => Some(StackValue::String(values[0].string()?.to_uppercase().into())),
-            Operation::Casefold => Some(StackValue::String(values[0].string()?.chars().map(casefold).collect())),
+            Operation::Casefold => Some(StackValue::String(match values[0].string()? {
+                text if text.is_ascii() => text.to_ascii_lowercase().into(),
+                text => text.chars().map(casefold).collect(),
+            })),
+            Operation::Address => {
+                Some(StackValue::String(address::canonical(values[0].string()?.parse().ok()?).into()))
+            }
             Operation::Coalesce => values.iter().find(|value| **value != StackValue::Unknown).cloned(),
             Operation::Same => Some(StackValue::Bool(values[0] == values[1])),
             Operation::Missing => Some(StackValue::Bool(values[0] == StackValue::Unknown)),

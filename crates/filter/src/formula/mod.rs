@@ -4,6 +4,7 @@
 //! [`FormulaTest`]s. A formula is a flat list of steps in postfix order, `price quantity *`, so comparing, encoding and
 //! dropping it needs no recursion, except into the body of a quantifier, whose nesting is limited.
 
+mod address;
 mod array;
 mod bounds;
 mod check;
@@ -14,6 +15,7 @@ mod fold;
 mod order;
 mod outline;
 mod predicate;
+mod regex_patterns;
 
 use crate::{Class, Limit, LimitExceeded, Number, Timestamp, Value, ValueRef};
 pub use array::ArrayCache;
@@ -93,13 +95,16 @@ pub(crate) enum Operation {
     Same,
     /// Whether the operand is unknown.
     Missing,
+    /// The [canonical text](address::canonical) of an IP address. It occurs only in
+    /// [derived bounds](FormulaTest::derived_bounds), and has no syntax and no encoding.
+    Address,
 }
 
 use Operation::{Abs, Add, Distance, Divide, Equal, Length, Less, Lower, Multiply, Negate, Remainder, Subtract, Upper};
-use Operation::{Casefold, Coalesce, Missing, Same};
+use Operation::{Address, Casefold, Coalesce, Missing, Same};
 
 impl Operation {
-    /// All operations, in the order of their tags in the encoding.
+    /// The operations that have an encoding, in the order of their tags.
     pub(crate) const ALL: [Operation; 17] = [
         Add, Subtract, Multiply, Divide, Remainder, Negate, Abs, Length, Lower, Upper, Distance, Equal, Less, Casefold,
         Coalesce, Same, Missing,
@@ -108,7 +113,7 @@ impl Operation {
     /// Returns the number of operands.
     pub(crate) fn arity(self) -> usize {
         match self {
-            Negate | Abs | Length | Lower | Upper | Casefold | Missing => 1,
+            Negate | Abs | Length | Lower | Upper | Casefold | Missing | Address => 1,
             Distance => 4,
             Add | Subtract | Multiply | Divide | Remainder | Equal | Less | Coalesce | Same => 2,
         }
@@ -122,7 +127,7 @@ impl Operation {
     /// Returns the result type, or `None` if it depends on the event.
     pub(crate) fn result_class(self) -> Option<Class> {
         match self {
-            Lower | Upper | Casefold => Some(Class::String),
+            Lower | Upper | Casefold | Address => Some(Class::String),
             Equal | Less | Same | Missing => Some(Class::Bool),
             Add | Subtract | Multiply | Divide | Remainder | Negate | Abs | Length | Distance => Some(Class::Number),
             Coalesce => None,
@@ -138,6 +143,7 @@ impl Operation {
             Upper => Some("UPPER"),
             Distance => Some("DISTANCE"),
             Casefold => Some("CASEFOLD"),
+            Address => Some("ADDRESS"),
             Coalesce => Some("COALESCE"),
             Add | Subtract | Multiply | Divide | Remainder | Negate | Equal | Less | Same | Missing => None,
         }
@@ -169,7 +175,7 @@ impl Step {
     /// single type is needed.
     pub(crate) fn operand_class(&self, known: Option<Class>) -> Option<Class> {
         match self {
-            Step::Apply(Length | Lower | Upper | Casefold) => Some(Class::String),
+            Step::Apply(Length | Lower | Upper | Casefold | Address) => Some(Class::String),
             Step::Apply(Add | Multiply | Divide | Remainder | Negate | Abs | Distance) => Some(Class::Number),
             Step::Apply(Subtract) => known.map(|class| if class == Class::Time { class } else { Class::Number }),
             Step::Apply(Equal | Less) => known,

@@ -18,7 +18,12 @@ pub fn pattern_literals(pattern: &Pattern) -> Vec<String> {
 /// Returns the alternatives of a set with patterns: each of its strings contains all texts of some alternative. Returns
 /// `None` if the set has no patterns, has other types, or has an alternative that requires no text.
 pub fn literals(set: &ValueSet) -> Option<Vec<Vec<String>>> {
-    if !set.has_patterns() || !set.classes().eq([Class::String]) {
+    if set.has_patterns() { string_literals(set) } else { None }
+}
+
+/// Like [`literals`], but also for a set of strings without patterns.
+pub(crate) fn string_literals(set: &ValueSet) -> Option<Vec<Vec<String>>> {
+    if !set.classes().eq([Class::String]) {
         return None;
     }
     let intervals = set.strings().intervals().map(|(first, end)| Some(vec![prefix(first, end)?.to_owned()]));

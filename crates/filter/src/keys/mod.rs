@@ -11,6 +11,7 @@ mod cells;
 mod literals;
 
 pub use cells::{Cell, Grid, Grids, cells};
+pub(crate) use literals::string_literals;
 pub use literals::{literals, pattern_literals};
 
 /// Returns the length of a prefix that all strings from `first` up to the exclusive `end` share. It may end inside a

@@ -164,6 +164,9 @@ proptest! {
             prop_assert_eq!(filter.matches(&event), truth, "{} as {} on {:?}", text, filter, event);
             prop_assert_eq!(filter.matches_with(&event, cache), truth, "{} with a used cache on {:?}", text, event);
             prop_assert_eq!(bounded.iter().any(|one| one.matches(&event)), truth, "{} with bounds on {:?}", text, event);
+            for test in filter.conjunctions().iter().flat_map(Conjunction::formulas).filter(|it| it.matches(&event)) {
+                prop_assert!(test.derived_bounds().iter().all(|it| it.matches(&event)), "{} on {:?}", test, event);
+            }
             let is_implied = wider.iter().any(|one| one.matches(&event)) && readable.matches(&event) && portable.matches(&event);
             prop_assert!(!truth || is_implied, "{} widened on {:?}", text, event);
         }

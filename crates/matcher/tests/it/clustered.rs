@@ -28,6 +28,11 @@ fn clustered_values_agree_with_a_scan() {
     agrees_with_a_scan(clustered::filter, clustered::event, 10_000);
 }
 
+#[test]
+fn bounded_expressions_agree_with_a_scan() {
+    agrees_with_a_scan(clustered::expression, clustered::document, 3_000);
+}
+
 /// Checks that an event is tested against few of many filters, of which it matches one.
 fn assert_selective<V: Into<Value>>(attribute: &str, filter: impl Fn(i64) -> String, value: impl Fn(i64) -> V) {
     const COUNT: i64 = 2_000;
@@ -65,4 +70,16 @@ fn strings_with_a_common_prefix_are_told_apart() {
     assert_selective("v", |n| format!("v = 'uploads/{n}/a' OR v SUFFIX '.{n}'"), path);
     let order = |n| format!("order-{n:09}");
     assert_selective("v", |n| format!("v BETWEEN '{}' AND '{}'", order(7 * n), order(7 * n + 6)), |n| order(7 * n));
+}
+
+#[test]
+fn expressions_are_told_apart_by_their_bounds() {
+    let ipv4 = |n| std::net::Ipv4Addr::from_bits(0x0a00_0000 + 2 * n as u32).to_string();
+    assert_selective("v", |n| format!("IN_CIDR(v, '{}/31')", ipv4(n)), ipv4);
+    assert_selective("v", |n| format!("IN_CIDR(v, '2001:db8:{n:x}::/48')"), |n| format!("2001:DB8:{n:04X}::7"));
+    let area = |n| format!("IN_POLYGON(v[1], v[0], 'POLYGON(({n} 1, {n}.5 1, {n} 2, {n} 1))')");
+    assert_selective("v[]", area, |n| format!("[{n}.1,1.1]"));
+    assert_selective("v[]", |n| format!("ANY(t IN v WHERE t PREFIX 'team/{n}/')"), |n| format!(r#"["team/{n}/a"]"#));
+    assert_selective("v", |n| format!(r"v MATCHES '.*\bw{n}x\b.*'"), |n| format!("a w{n}x b"));
+    assert_selective("v", |n| format!(r"v MATCHES '(?i).*\bw{n}x\b.*'"), |n| format!("A W{n}X B"));
 }

@@ -69,3 +69,52 @@ pub fn event(random: &mut Random) -> Event {
     let event = Event::builder().attribute("v", value).attribute("k", random.below(3) as i64);
     event.build().expect("the event is small")
 }
+
+/// In these tests, `$m` and `$n` are numbers, and `$b` is a number of bits.
+const EXPRESSIONS: [&str; 16] = [
+    "IN_CIDR(ip, '10.0.$m.$n/2$b')",
+    "IN_CIDR(ip, '2001:db8:$n::/4$b')",
+    "IN_CIDR(ip, '2001:db8:$m::$n')",
+    "NOT IN_CIDR(ip, '2001:db8:$n::/4$b')",
+    "IN_POLYGON(point[1], point[0], 'POLYGON(($m $n, $m.9 $n, $m $n.9, $m $n))')",
+    "IN_POLYGON(k, point[0] - 1, 'POLYGON(($m -1, $m.9 -1, $m 9, $m -1))')",
+    "DISTANCE(point[1], point[0], $n, $m) < $b0",
+    "DISTANCE($n, $m, -k, k * 2) < $b00",
+    "point[0] > $n",
+    "text ILIKE '%ÉTÉ-$n %'",
+    r"text MATCHES '.*\bitem-($m|$n)\b.*'",
+    r"text MATCHES '(?i).*ITEM-$n\d?'",
+    "LOWER(text) MATCHES 'été-$n .+'",
+    "tags[0] MATCHES 'team/$n/.*'",
+    "ANY(t IN tags WHERE t PREFIX 'team/$n/\"')",
+    "ANY(t IN tags WHERE t.to LIKE '%@%-$n' OR t = 'team/$m/')",
+];
+
+/// Returns a filter with one or two tests on expressions, for the events of [`document`].
+pub fn expression(random: &mut Random) -> Filter {
+    let count = 1 + random.below(2);
+    let tests = (0..count).map(|_| {
+        let test = random.pick(&EXPRESSIONS).replace("$b", &(1 + random.below(9)).to_string());
+        test.replace("$m", &random.below(12).to_string()).replace("$n", &random.below(12).to_string())
+    });
+    let text = Vec::from_iter(tests).join(" AND ") + *random.pick(&["", "", " AND k = 1"]);
+    Filter::parse(&text).unwrap_or_else(|error| panic!("{}", error.render(&text)))
+}
+
+/// Returns an event with an address, a position, a text and tags, in various spellings.
+pub fn document(random: &mut Random) -> Event {
+    let attributes = [
+        ("ip", ["10.0.$m.$n", "2001:db8:$m::$n", "2001:0DB8:0$m:0:0:0:0:$n", "::ffff:10.0.$m.$n"]),
+        ("point[]", ["[$m.1,$n.1]", "[$m,$n]", "[ $m.0, $ne0 ]", r#"["$m"]"#]),
+        ("text", ["Été-$m item-$n", "ÉTÉ-$m Item-$n", "item-$m item-$n.", "10.0.$m.$n"]),
+        ("tags[]", [r#"["team/$m/\"a"]"#, r#"["team\/$m/"]"#, r#"["team/$m/",{"t\u006f":"a@b-$n"}]"#, "[$n]"]),
+    ];
+    let mut event = Event::builder().attribute("k", random.below(3) as i64);
+    for (name, forms) in attributes {
+        if let Some(form) = forms.get(random.below(5) as usize) {
+            let text = form.replace("$m", &random.below(12).to_string());
+            event = event.attribute(name, text.replace("$n", &random.below(12).to_string()));
+        }
+    }
+    event.build().expect("the event is small")
+}

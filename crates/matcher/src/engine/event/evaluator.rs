@@ -1,6 +1,9 @@
 //! Evaluates tests on formulas for the candidates that need them.
 
-use enroute_filter::{ArrayCache, Event, FormulaTest};
+use enroute_filter::{ArrayCache, Event, Formula, FormulaTest, Value};
+
+/// The most values of formulas that are kept for one event. Each may be as long as an attribute.
+const MAX_VALUES: usize = 32;
 
 /// Remembers what has been evaluated for the current event, so that each array is parsed and each test is evaluated at
 /// most once, however many entries share it.
@@ -11,6 +14,8 @@ pub(crate) struct Evaluator {
     results: Vec<Option<bool>>,
     /// The numbers of the tests that have a result.
     evaluated: Vec<u32>,
+    /// The values of the first formulas that are not conditions, each with its number. Many tests may share one.
+    values: Vec<(u32, Option<Value>)>,
     /// Whether anything may be remembered.
     is_used: bool,
 }
@@ -27,6 +32,7 @@ impl Evaluator {
     #[inline(never)]
     fn clear(&mut self) {
         self.arrays.clear();
+        self.values.clear();
         for number in self.evaluated.drain(..) {
             self.results[number as usize] = None;
         }
@@ -39,13 +45,34 @@ impl Evaluator {
         &mut self.arrays
     }
 
+    /// Calls `read` with the value of the formula that has this number.
+    pub(super) fn with_value<T>(
+        &mut self,
+        number: u32,
+        formula: &Formula,
+        event: &Event,
+        read: impl FnOnce(Option<&Value>) -> T,
+    ) -> T {
+        if let Some((_, value)) = self.values.iter().find(|(other, _)| *other == number) {
+            return read(value.as_ref());
+        }
+        let value = formula.evaluate_with(event, self.arrays());
+        let result = read(value.as_ref());
+        if self.values.len() < MAX_VALUES && !matches!(value, Some(Value::Bool(_))) {
+            self.values.push((number, value));
+        }
+        result
+    }
+
     /// Returns whether the event passes the test with this number.
     #[cold]
-    pub(super) fn passes(&mut self, number: u32, test: &FormulaTest, event: &Event) -> bool {
+    pub(super) fn passes(&mut self, number: u32, (test, formula): &(FormulaTest, u32), event: &Event) -> bool {
         if let Some(&Some(result)) = self.results.get(number as usize) {
             return result;
         }
-        let result = test.matches_with(event, self.arrays());
+        let result = self.with_value(*formula, test.formula(), event, |value| {
+            value.is_some_and(|value| test.values().contains(value.as_ref()))
+        });
         self.results.resize(self.results.len().max(number as usize + 1), None);
         self.results[number as usize] = Some(result);
         self.evaluated.push(number);

@@ -210,7 +210,8 @@ impl EventState {
     fn read_formulas(&mut self, event: &Event, slots: &Slots, sets: &Sets, evaluator: &mut Evaluator) {
         self.set(sets.formulas.universal_slot(), 1 << 32);
         for computed in sets.formulas.attributes() {
-            let Some(value) = computed.formula.evaluate_with(event, evaluator.arrays()) else { continue };
+            let value = evaluator.with_value(computed.number, &computed.formula, event, |value| value.cloned());
+            let Some(value) = value else { continue };
             self.read_value(computed.attribute, raw(&value), slots, sets);
             self.computed_values.push((computed.attribute, value));
         }

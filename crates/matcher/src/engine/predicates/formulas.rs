@@ -8,8 +8,11 @@
 //!
 //! A computed attribute has slots, codes and keys like an event's own attributes. Its name is longer than any name that
 //! an event may have. A numeric formula without constants, such as `price * quantity`, can also become one, if the
-//! entry has nothing else to be found by. The same goes for a quantifier such as `ANY`, so that an array is parsed only
-//! if a candidate needs it.
+//! entry has nothing else to be found by. The same goes for a condition such as `ANY` or `MATCHES`, so that it is
+//! evaluated only if a candidate needs it.
+//!
+//! The [derived bounds](FormulaTest::derived_bounds) of a test count as further tests. That is how array elements,
+//! folded text and addresses become computed attributes.
 
 use super::inputs::{Input, InputValues};
 use super::interner::Interner;
@@ -35,7 +38,8 @@ const NAME_BYTES: usize = 256;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Formulas {
     formulas: Interner<Formula>,
-    tests: Interner<FormulaTest>,
+    /// Each test with the number of its formula.
+    tests: Interner<(FormulaTest, u32)>,
     outlines: Interner<Outline>,
     /// The inputs of each outline.
     outline_inputs: Pages<Box<[Input]>>,
@@ -51,7 +55,7 @@ pub(crate) struct Formulas {
 pub(crate) struct ComputedAttribute {
     pub(crate) formula: Formula,
     /// The formula's number. `attribute` is its number in [`Slots`].
-    number: u32,
+    pub(crate) number: u32,
     pub(crate) attribute: u32,
     name: Arc<str>,
 }
@@ -83,7 +87,7 @@ impl Formulas {
             || self.formulas.references(number) < PROMOTION_THRESHOLD
             || self.attributes.len() == MAX_COMPUTED
         {
-            return Evaluation::Test(self.tests.acquire(test));
+            return Evaluation::Test(self.tests.acquire(&(test.clone(), number)));
         }
         let name: Arc<str> = format!("{number:0>NAME_BYTES$}").into();
         let attribute = slots.acquire_attribute(&name);
@@ -141,7 +145,7 @@ impl Formulas {
 
     /// Drops a reference to a test and to its formula.
     pub(crate) fn release_test(&mut self, test: u32, slots: &mut Slots) {
-        let number = self.formulas.find(self.tests[test].formula()).expect("the formula of a test in use is in use");
+        let (_, number) = self.tests[test];
         self.tests.release(test);
         self.release(number, slots);
     }
@@ -168,8 +172,9 @@ impl Formulas {
         &self.attributes
     }
 
+    /// Returns a test and the number of its formula.
     #[inline]
-    pub(crate) fn test(&self, number: u32) -> &FormulaTest {
+    pub(crate) fn test(&self, number: u32) -> &(FormulaTest, u32) {
         &self.tests[number]
     }
 

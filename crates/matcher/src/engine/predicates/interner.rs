@@ -24,7 +24,7 @@ impl<T> Default for Interner<T> {
 }
 
 impl<T: Clone + Hash + PartialEq> Interner<T> {
-    pub(crate) fn find(&self, value: &T) -> Option<u32> {
+    fn find(&self, value: &T) -> Option<u32> {
         self.numbers.find(self.numbers.hash(value), |number| self[number] == *value)
     }
 

@@ -94,14 +94,14 @@ impl Translator<'_> {
         }
         let is_alone = predicates.is_empty();
         let (mut tests, mut outline, mut constants) = (Vec::new(), Outline::default(), Vec::new());
-        for test in formulas {
+        for test in derived_bounds(&formulas).iter().chain(formulas) {
             if let Some((part, more)) = test.outline().filter(|_| !(is_alone && test.formula().is_without_constants()))
             {
                 outline.and(part);
                 constants.extend(more);
                 continue;
             }
-            match self.sets.formulas.acquire(test, is_alone || !is_quantifier(test), self.slots) {
+            match self.sets.formulas.acquire(test, predicates.is_empty() || !is_condition(test), self.slots) {
                 Evaluation::Attribute(name) => {
                     predicates.push(self.acquire(&Constraint::new(name, Test::In(test.values().clone()))));
                 }
@@ -312,9 +312,23 @@ fn is_key(bound: &Constraint) -> bool {
     !matches!(bound.test(), Test::In(set) if set.numbers().intervals().len() > 1)
 }
 
-/// Returns whether the test is a truth value computed from an array. As an attribute, it would narrow down little.
-fn is_quantifier(test: &FormulaTest) -> bool {
-    test.values().classes().eq([Class::Bool]) && test.formula().attributes().any(|name| name.ends_with("[]"))
+/// Returns the bounds that tests imply for computed values. An entry has at most one predicate for each formula, so
+/// the first bound wins, and a test of the filter itself wins over all.
+fn derived_bounds(tests: &[&FormulaTest]) -> Vec<FormulaTest> {
+    let mut bounds = Vec::new();
+    for bound in tests.iter().flat_map(|test| test.derived_bounds()) {
+        if tests.iter().copied().chain(&bounds).all(|other| other.formula() != bound.formula()) {
+            bounds.push(bound);
+        }
+    }
+    bounds
+}
+
+/// Returns whether the test is a truth value computed from an array or with a literal, such as a regular expression. As
+/// an attribute, it would cost every event much and narrow down little.
+fn is_condition(test: &FormulaTest) -> bool {
+    let reads_array = test.formula().attributes().any(|name| name.ends_with("[]"));
+    test.values().classes().eq([Class::Bool]) && (reads_array || !test.formula().is_without_constants())
 }
 
 /// Returns whether a set of times starts at the earliest possible time.
