@@ -9,9 +9,12 @@
 //! 2. Every other test is evaluated only if the rest of its conjunction matches. It is charged for the strings and
 //!    arrays that it reads, up to [`MAX_STEPS_PER_EVENT`] for all tests.
 //! 3. The tests of rule 2 weigh at most [`MAX_HELD_WEIGHT`], which limits the memory of compiled regular expressions.
+//! 4. Up to [`MAX_SIMPLE_VALUES`] values such as `LOWER(text)` or `point[0]` are computed at most once per event. A test
+//!    of such a value, or a bound that another test implies for it, then costs what a constraint on an attribute does,
+//!    and goes into a matcher. The other tests of its conjunction fall under rule 2.
 
 use crate::envelope::{and_tests, as_written, has_tests, marked_tests, plain_part};
-use enroute_filter::{ArrayCache, Conjunction, Constraint, Event, Filter, FormulaTest, ValueRef};
+use enroute_filter::{ArrayCache, Conjunction, Constraint, Event, Filter, Formula, FormulaTest, ValueRef};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
 use enroute_tables::SortedMap;
 use std::sync::Arc;
@@ -20,6 +23,8 @@ const MAX_INDEXED_STEPS: u64 = 250_000;
 const MAX_STEPS_PER_EVENT: u64 = 1_000_000;
 /// Enough for about 100,000 array tests, or 2,000 of the largest regular expressions.
 const MAX_HELD_WEIGHT: u64 = 1 << 30;
+/// A matcher indexes this many computed values.
+const MAX_SIMPLE_VALUES: usize = 16;
 /// The weight of the tests that are decoded for one replay or trace.
 const MAX_REQUEST_WEIGHT: u64 = 1 << 26;
 /// The steps that are charged for reaching a test, apart from evaluating it.
@@ -90,8 +95,10 @@ pub(crate) struct PeerIndex(Option<Box<Contents>>);
 
 #[derive(Default)]
 struct Contents {
-    matcher: Enindex,
-    scratch: Scratch,
+    /// The conjunctions without and with simple values. In one matcher, the tests of rule 1 could take all places for
+    /// computed values, and a simple value would then be computed for each of its tests.
+    matchers: [(Enindex, Scratch); 2],
+    values: SimpleValues,
     candidates: Vec<SubscriptionId>,
     /// The conjunctions, by their ids in the matcher.
     entries: SortedMap<SubscriptionId, Entry>,
@@ -104,50 +111,89 @@ struct Contents {
 
 struct Entry {
     owner: Owner,
-    /// The cost of the tests that are in the matcher.
+    /// The simple values that it is indexed by.
+    values: Vec<Formula>,
+    /// The cost of its tests under rule 1.
     indexed_steps: u64,
-    /// The other tests.
+    /// Its tests under rule 2.
     tests: Vec<FormulaTest>,
 }
 
 impl Contents {
     fn insert(&mut self, owner: Owner, conjunction: &Conjunction) -> SubscriptionId {
-        let mut entry = Entry { owner, indexed_steps: 0, tests: Vec::new() };
-        let mut indexed = Vec::new();
-        for test in take_within(all_tests(conjunction), &mut MAX_HELD_WEIGHT.saturating_sub(self.held_weight)) {
+        let tests: Vec<FormulaTest> = all_tests(conjunction).collect();
+        let mut indexed = self.values.acquire(&tests);
+        let values = indexed.iter().map(|bound| bound.formula().clone()).collect();
+        let mut entry = Entry { owner, values, indexed_steps: 0, tests: Vec::new() };
+        for test in tests {
             let weight = weight(&test);
-            if weight == test.cost(0) && self.indexed_steps + weight <= MAX_INDEXED_STEPS {
+            if entry.values.is_empty() && weight == test.cost(0) && self.indexed_steps + weight <= MAX_INDEXED_STEPS {
                 self.indexed_steps += weight;
                 entry.indexed_steps += weight;
                 indexed.push(test);
-            } else {
+            } else if self.held_weight < MAX_HELD_WEIGHT && !indexed.contains(&test) {
                 self.held_weight += weight;
                 entry.tests.push(test);
             }
         }
         self.last_id += 1;
         let id = SubscriptionId(self.last_id);
-        self.matcher.insert(id, owner, &and_tests(plain_part(conjunction), indexed).into());
+        self.matcher_of(&entry).insert(id, owner, &and_tests(plain_part(conjunction), indexed).into());
         self.entries.insert(id, entry);
         id
     }
 
     fn remove(&mut self, id: SubscriptionId) {
-        self.matcher.remove(id);
         if let Some(entry) = self.entries.remove(&id) {
+            self.matcher_of(&entry).remove(id);
+            self.values.release(&entry.values);
             self.indexed_steps -= entry.indexed_steps;
             self.held_weight -= entry.tests.iter().map(weight).sum::<u64>();
         }
     }
 
+    fn matcher_of(&mut self, entry: &Entry) -> &mut Enindex {
+        &mut self.matchers[usize::from(!entry.values.is_empty())].0
+    }
+
     fn add_owners(&mut self, event: &Event, owners: &mut Vec<Owner>) {
-        self.matcher.matches(event, &mut self.scratch, &mut self.candidates);
         let mut evaluation = Evaluation::new(event);
-        for entry in self.candidates.iter().filter_map(|id| self.entries.get(id)) {
-            if let Err(place) = owners.binary_search(&entry.owner)
-                && evaluation.may_pass(&entry.tests)
-            {
-                owners.insert(place, entry.owner);
+        for (matcher, scratch) in self.matchers.iter_mut().filter(|(matcher, _)| !matcher.is_empty()) {
+            matcher.matches(event, scratch, &mut self.candidates);
+            for entry in self.candidates.iter().filter_map(|id| self.entries.get(id)) {
+                if let Err(place) = owners.binary_search(&entry.owner)
+                    && evaluation.may_pass(&entry.tests)
+                {
+                    owners.insert(place, entry.owner);
+                }
+            }
+        }
+    }
+}
+
+/// The simple values of rule 4, each with the number of conjunctions that are indexed by it.
+#[derive(Default)]
+struct SimpleValues(SortedMap<Formula, usize>);
+
+impl SimpleValues {
+    /// Returns one bound for each simple value that the tests read and that is within the limit, and counts its use.
+    fn acquire(&mut self, tests: &[FormulaTest]) -> Vec<FormulaTest> {
+        let mut bounds: Vec<FormulaTest> = Vec::new();
+        for bound in tests.iter().flat_map(FormulaTest::simple_bounds) {
+            let has_room = self.0.len() < MAX_SIMPLE_VALUES || self.0.contains_key(bound.formula());
+            if has_room && bounds.iter().all(|other| other.formula() != bound.formula()) {
+                *self.0.entry(bound.formula().clone()).or_default() += 1;
+                bounds.push(bound);
+            }
+        }
+        bounds
+    }
+
+    fn release(&mut self, values: &[Formula]) {
+        for value in values {
+            match self.0.get_mut(value) {
+                Some(uses @ 2..) => *uses -= 1,
+                Some(_) | None => _ = self.0.remove(value),
             }
         }
     }
@@ -260,6 +306,7 @@ impl<'a> TestRestorer<'a> {
 mod tests {
     use super::*;
     use crate::envelope::{for_request, with_marks};
+    use enroute_testkit::{Random, clustered, seed};
 
     fn conjunction(text: &str) -> Conjunction {
         Filter::parse(text).expect("a filter").conjunctions()[0].clone()
@@ -286,7 +333,7 @@ mod tests {
 
     #[test]
     fn tests_beyond_the_work_for_one_event_count_as_passed_with_or_without_marks() {
-        let exact: Vec<_> = (0..200).map(|number| conjunction(&format!("LOWER(text) = 'b{number}'"))).collect();
+        let exact: Vec<_> = (0..200).map(|number| conjunction(&format!("LOWER(UPPER(text)) = 'b{number}'"))).collect();
         for mut index in [index_of(exact.iter().map(with_marks)), index_of(exact.clone())] {
             assert_eq!(owners(&mut index, &text_event(10)), []);
             let evaluated = 200 - owners(&mut index, &text_event(60_000)).len() as u64;
@@ -296,7 +343,7 @@ mod tests {
 
     #[test]
     fn an_expensive_test_does_not_widen_cheap_ones() {
-        let texts = ["text MATCHES '(a|b)*c[a-z]{30}'", "LOWER(text) = 'b'"];
+        let texts = ["text MATCHES '(a|b)*c[a-z]{30}'", "LOWER(UPPER(text)) = 'b'"];
         let mut index = index_of(texts.map(|text| with_marks(&conjunction(text))));
         assert_eq!(owners(&mut index, &text_event(10)), []);
         assert_eq!(owners(&mut index, &text_event(60_000)), [Owner(0)]);
@@ -318,11 +365,45 @@ mod tests {
 
     #[test]
     fn tests_beyond_the_held_weight_are_not_kept() {
-        let marked = with_marks(&conjunction("LOWER(text) = 'b'"));
+        let marked = with_marks(&conjunction("LOWER(UPPER(text)) = 'b'"));
         let mut index = index_of([marked.clone()]);
         index.0.as_mut().expect("there is a filter").held_weight = MAX_HELD_WEIGHT;
         index.insert(SubscriptionId(1), Owner(1), &[marked]);
         assert_eq!(owners(&mut index, &text_event(1)), [Owner(1)]);
+    }
+
+    #[test]
+    fn tests_of_simple_values_are_not_charged_one_by_one() {
+        for shape in ["text ILIKE '%W#X%'", "text MATCHES '(?i).*w#x.*'"] {
+            let marked = |number: u64| with_marks(&conjunction(&shape.replace('#', &number.to_string())));
+            let mut index = index_of((0..500).map(marked));
+            let event = Event::builder().attribute("text", "a".repeat(60_000) + "w77X").build().expect("an event");
+            assert_eq!(owners(&mut index, &event), [Owner(77)], "{shape}");
+        }
+    }
+
+    #[test]
+    fn simple_values_are_limited_and_the_rest_stays_exact() {
+        let mut index = index_of((0..40).map(|number| with_marks(&conjunction(&format!("a[{}] = 1", number / 2)))));
+        let values = |index: &PeerIndex| index.0.as_ref().map(|contents| contents.values.0.len());
+        assert_eq!(values(&index), Some(MAX_SIMPLE_VALUES));
+        let event = Event::builder().attribute("a[]", format!("[1,{}1]", "0,".repeat(18))).build().expect("an event");
+        assert_eq!(owners(&mut index, &event), [0, 1, 38, 39].map(Owner));
+        for number in 1..40 {
+            index.remove(SubscriptionId(number));
+        }
+        assert_eq!((values(&index), owners(&mut index, &event)), (Some(1), vec![Owner(0)]));
+    }
+
+    #[test]
+    fn within_the_limits_the_index_agrees_with_the_filters() {
+        let random = &mut Random(seed(1));
+        let all: Vec<_> = (0..500).flat_map(|_| clustered::expression(random).conjunctions().to_vec()).collect();
+        let mut index = index_of(all.iter().map(with_marks));
+        for event in (0..200).map(|_| clustered::document(random)) {
+            let matching = (0..).zip(&all).filter(|(_, it)| it.matches(&event)).map(|(number, _)| Owner(number));
+            assert_eq!(owners(&mut index, &event), matching.collect::<Vec<_>>(), "{event:?}");
+        }
     }
 
     #[test]

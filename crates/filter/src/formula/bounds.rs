@@ -89,6 +89,23 @@ impl FormulaTest {
         self.all_bounds().into_iter().filter_map(derived).collect()
     }
 
+    /// Returns those among this test and its derived bounds that are on a *simple value*: an array element, or a text
+    /// that one function computes from an attribute or an element. Its cost is linear in the size of the attribute.
+    ///
+    /// This method is internal to Enroute. Its results must not be encoded.
+    #[doc(hidden)]
+    pub fn simple_bounds(&self) -> Vec<FormulaTest> {
+        use Operation::{Address, Casefold, Lower, Upper};
+        let is_simple = |test: &FormulaTest| {
+            matches!(
+                test.formula().steps(),
+                [Step::Index(_)]
+                    | [Step::Attribute(_) | Step::Index(_), Step::Apply(Address | Casefold | Lower | Upper)]
+            )
+        };
+        if is_simple(self) { vec![self.clone()] } else { self.derived_bounds().into_iter().filter(is_simple).collect() }
+    }
+
     fn all_bounds(&self) -> Vec<Bound> {
         let bounds = match self.formula().steps() {
             [Step::Quantifier(quantifier)] => quantifier_bound(quantifier).map(|bound| vec![bound]),

@@ -13,7 +13,7 @@ fn filters() -> [String; 4] {
         "x > y + 198".into(),
         "ANY(n IN list WHERE n > 198)".into(),
         "end - start > 198".into(),
-        format!("text MATCHES '199|200|{}'", "z".repeat(200)),
+        format!("text MATCHES '[1]9[9]|200|{}'", "z".repeat(200)),
     ]
 }
 
