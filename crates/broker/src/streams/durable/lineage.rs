@@ -251,9 +251,17 @@ mod tests {
     #[test]
     fn a_reader_of_this_log_reveals_nothing() {
         let (log, lineage) = (history(&[at(10, 5), at(20, 9)]), Lineage::default());
-        for position in [Position::default(), at(20, 9), at(20, 0), at(25, 0)] {
+        for position in [Position::default(), at(20, 9), at(25, 0)] {
             assert_eq!(examine(&log, &lineage, &[at(10, 5), at(20, 9)], position), Findings::default(), "{position:?}");
         }
+        assert_eq!(examine(&log, &lineage, &[at(10, 5)], at(20, 0)), Findings::default());
+    }
+
+    #[test]
+    fn a_reader_that_returns_to_a_run_skips_the_part_that_it_has_read() {
+        let (log, lineage) = (history(&[at(10, 5), at(20, 9)]), Lineage::default());
+        let expected = Findings { resume: Some(at(20, 9)), ..Findings::default() };
+        assert_eq!(examine(&log, &lineage, &[at(10, 5), at(20, 9)], at(20, 0)), expected);
     }
 
     #[test]
