@@ -62,7 +62,9 @@ fn a_replica_reveals_a_rollback_that_no_other_broker_has_witnessed() {
     let restore = r#"{ do = "restore", broker = "b00" }"#;
     for (first, reported) in [(SETTLE, 0), (r#"{ do = "fail-over", broker = "b00" }"#, 3)] {
         let connect = r#"{ do = "restart-all" }, { do = "connect-all" }"#;
-        let report = run(&[first, connect, SETTLE, CUT, backup, &publish(3), SETTLE, restore].join(","));
+        // A longer cut would be reported as a gap in any case.
+        let wait = r#"{ do = "wait", ms = 200 }"#;
+        let report = run(&[first, connect, SETTLE, CUT, backup, &publish(3), wait, restore].join(","));
         assert_eq!(outcome(&report, "archive"), (26, reported), "{report}");
     }
 }
@@ -144,7 +146,7 @@ fn a_subscription_from_the_start_gets_earlier_events_and_a_purge_discards_them()
 }
 
 #[test]
-fn events_that_a_clone_has_hidden_are_covered_by_a_gap() {
+fn events_that_a_clone_has_hidden_arrive_after_it_stops() {
     let text = r#"
         topology = { shape = "ring", brokers = 4 }
         clone = [{ name = "copy", of = "b00", links = ["b02"] }]
@@ -166,7 +168,7 @@ fn events_that_a_clone_has_hidden_are_covered_by_a_gap() {
             { do = "publish", client = "original", event = '{"n": 3}', mode = "durable", count = 2 },
         ]"#;
     let report = run_clean(text, 1);
-    assert!(outcome(&report, "reader") == (2, 3), "{report}");
+    assert!(outcome(&report, "reader") == (5, 0), "{report}");
 }
 
 #[test]
@@ -213,6 +215,6 @@ fn a_restored_broker_with_a_slow_clock_does_not_reuse_event_ids() {
 }
 
 #[test]
-fn a_gap_need_not_cover_a_run_that_the_restored_broker_cannot_know() {
+fn the_gap_of_a_broker_with_a_slow_clock_covers_lost_runs_above_its_start() {
     crate::run_file("testdata", "restore-below-lost-incarnation.toml");
 }

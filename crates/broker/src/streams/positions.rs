@@ -13,7 +13,7 @@ use crate::capabilities::Capability;
 use crate::context::Context;
 use crate::envelope::{Age, FetchStatus, LostRange, Stream};
 use crate::interest::Network;
-use crate::streams::durable::{Loss, ReadPurpose, ReadResult};
+use crate::streams::durable::{Loss, OPEN_END, ReadPurpose, ReadResult};
 use crate::{After, BrokerId, Position};
 
 /// A check of whether a lost range directly precedes the first entry of a time window, and so may reach into it.
@@ -85,11 +85,15 @@ impl Streams {
             let fork = fork.max(Position { incarnation: 1, number: 0 });
             return self.respond_with_loss(response, fork, Some(lost), Age::default(), net);
         }
+        // A start with a slow clock does not bound the branch. An empty log has no record of this start yet.
+        let is_behind = next == own_start && net.cx.config_ext.run.is_some_and(|run| run.is_clock_behind);
+        let is_open = can_go_back && at < next && (is_behind || positions.end_of_branch(at, at) == OPEN_END);
         if let Some(end) = self.end_of_run_beside(at.incarnation, next.incarnation, &net.cx) {
             // The reader has followed a clone, and may lack any event that this broker published meanwhile.
             self.respond_with_gap(response, end, Age::default(), net);
         }
-        self.respond_with_gap(response, next, Age::default(), net);
+        let lost = is_open.then_some(LostRange { after: response.at, until: OPEN_END });
+        self.respond_with_loss(response, next, lost, Age::default(), net);
     }
 
     /// The last position of a local incarnation that was still writing when an unknown one started. Incarnations are

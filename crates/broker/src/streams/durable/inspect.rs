@@ -272,6 +272,7 @@ impl Streams {
                 !self.storage.may_have_evicted(*lost)
                     && (id.origin != net.cx.identity.id || Position::from(id) <= *lost)
             }
+            StartPosition::Start => !self.storage.may_have_evicted(*lost),
             start => matches!(start, StartPosition::Ago(_)),
         };
         if let Some(lost) = locate.lost.filter(may_follow_target) {

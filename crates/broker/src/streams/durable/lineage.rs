@@ -14,7 +14,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 /// The most runs, and the most branches, that are remembered.
 const MAX_RECORDS: usize = 1_024;
 /// The end of a loss whose last incarnation is unknown.
-const OPEN_END: Position = Position { incarnation: Gap::OPEN_INCARNATION, number: 0 };
+pub(crate) const OPEN_END: Position = Position { incarnation: Gap::OPEN_INCARNATION, number: 0 };
 
 /// One incarnation that has written to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -40,7 +40,7 @@ mod summary;
 pub use entry::LOG_FORMAT;
 pub(crate) use entry::{Entry, LogRecord};
 pub(crate) use history::History;
-pub(crate) use lineage::Loss;
+pub(crate) use lineage::{Loss, OPEN_END};
 pub use read_filter::ReadFilter;
 pub(crate) use sessions::{Session, Step};
 pub use summary::{BlockFilter, SummaryBuilder};
