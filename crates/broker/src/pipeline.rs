@@ -14,7 +14,7 @@
 
 use crate::broker::Broker;
 use crate::context::{Timer, stretch};
-use crate::envelope::{Envelope, MAX_UPSTREAM_HOPS};
+use crate::envelope::{Envelope, MAX_UPSTREAM_HOPS, is_statement};
 use crate::interest::{Network, Uplink, answer_deadline};
 use crate::requests::Requester;
 use crate::routing::SentCopies;
@@ -303,7 +303,9 @@ impl Broker {
     /// duplicate without delivering it, whereas a core broker drops it.
     fn on_event_from_leaf(&mut self, link: LinkId, frame: EventFrame) {
         let Broker { net, local, streams, .. } = self;
-        net.interest.leaves.count_event_received(link);
+        if !is_statement(&frame.event) {
+            net.interest.leaves.count_event_received(link);
+        }
         match Envelope::read(&frame, &net.cx.config.limits) {
             Envelope::Event => self.republish(link, &frame),
             Envelope::Stream(message) => streams.on_message_from_leaf(link, frame, message, local, net),
@@ -356,7 +358,7 @@ impl Broker {
     /// duplicate.
     fn on_event_from_parent(&mut self, link: LinkId, frame: EventFrame) {
         let Broker { net, local, streams, .. } = self;
-        if let Some(uplink) = &mut net.interest.uplink {
+        if let Some(uplink) = net.interest.uplink.as_mut().filter(|_| !is_statement(&frame.event)) {
             uplink.count_event_received();
         }
         match Envelope::read(&frame, &net.cx.config.limits) {

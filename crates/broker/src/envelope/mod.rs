@@ -34,7 +34,7 @@ pub(crate) use retained::{ChangeCursor, MapSummary, Offer, RetainedMessage};
 pub(crate) use signal::{Missed, Request, Signal};
 pub(crate) use stream::{
     Age, FeedRequest, FetchResponse, FetchStatus, Origin, Stream, StreamEnvelope, StreamMessage, encode_copy_for_leaf,
-    is_durable_copy, is_packed, max_event_bytes,
+    is_durable_copy, is_packed, is_statement, max_event_bytes,
 };
 pub use stream::{invites_to, is_control, is_parcel};
 pub use test_marks::restore_tests;

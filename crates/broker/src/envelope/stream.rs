@@ -84,6 +84,13 @@ pub(crate) fn is_packed(body: &[u8]) -> bool {
     matches!(body, [_, PACKED_RELIABLE | PACKED_DURABLE, ..])
 }
 
+/// Whether a body is a leaf path's statement of capabilities. Every attachment has one, so it is not counted as an event.
+pub(crate) fn is_statement(body: &Bytes) -> bool {
+    matches!(body[..], [CONTROL_MARKER, kind, ..] if kind & !NAMED_FLAG == INVITE | DURABLE_FLAG)
+        && StreamMessage::read(body)
+            .is_some_and(|it| matches!(it.message, StreamMessage::Signal(Signal::Capabilities { .. })))
+}
+
 /// Old name of [`is_control`].
 pub fn is_parcel(body: &[u8]) -> bool {
     is_control(body)
