@@ -64,7 +64,9 @@ async fn a_lowered_size_limit_applies_without_any_publication() {
     .await;
     within("shutdown", node.shutdown()).await;
     let report = check_log(&path).unwrap();
-    assert!(report.is_intact() && report.was_closed && report.segments == 3, "{report:?}");
+    // Two full segments remain, besides the empty one of format 1 and the first one of format 2.
+    assert!(report.is_intact() && report.was_closed && report.segments == 4, "{report:?}");
+    assert!(path.join("log/00000003.log").exists() && !path.join("log/00000001.log").exists());
 }
 
 #[tokio::test]
