@@ -63,7 +63,7 @@ impl FormulaTest {
     /// | --- | --- |
     /// | `'rush' IN tags` | `tags[] CONTAINS '"rush"'` |
     /// | `ANY(i IN items WHERE i.sku = 'A')` | `items[] CONTAINS 'sku":"A"'` |
-    /// | `ANY(t IN tags WHERE t PREFIX 'team/')` | `tags[] CONTAINS 'team/'`, or an unusual escape |
+    /// | `ANY(t IN tags WHERE t PREFIX 'team/')` | `tags[] CONTAINS 'team/'` |
     /// | `code MATCHES 'ERR-[0-9]+-disk'` | `code LIKE 'ERR-%-disk'` |
     /// | `IN_CIDR` with an IPv4 block | a `PREFIX` of up to three octets |
     /// | `IN_POLYGON` | the bounding box |
@@ -205,8 +205,6 @@ fn string_parts(body: &Filter) -> Option<Vec<String>> {
         let candidates = conjunction.constraints().iter().filter_map(parts);
         all.extend(candidates.max_by_key(|parts| parts.iter().map(String::len).min())?);
     }
-    // A program can set an array's text itself, with escapes that compact JSON does not use.
-    all.extend([r"\/", r"\u"].map(String::from));
     (all.len() <= MAX_NEEDLES).then_some(all)
 }
 

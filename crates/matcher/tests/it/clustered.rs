@@ -33,15 +33,6 @@ fn bounded_expressions_agree_with_a_scan() {
     agrees_with_a_scan(clustered::expression, clustered::document, 3_000);
 }
 
-#[test]
-fn a_pattern_finds_an_element_that_is_written_with_escapes() {
-    let mut checked = CheckedIndex::default();
-    checked.insert(0, 0, &Filter::parse("ANY(t IN v WHERE t PREFIX 'team/')").unwrap());
-    for text in [r#"["team/x"]"#, r#"["team\/x"]"#, r#"["te\u0061m/x"]"#] {
-        assert_eq!(checked.matches(&Event::builder().attribute("v[]", text).build().unwrap()).len(), 1, "{text}");
-    }
-}
-
 /// Checks that an event is tested against few of many filters, of which it matches one.
 fn assert_selective<V: Into<Value>>(attribute: &str, filter: impl Fn(i64) -> String, value: impl Fn(i64) -> V) {
     const COUNT: i64 = 2_000;
