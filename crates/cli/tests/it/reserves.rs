@@ -21,7 +21,8 @@ fn devices_leave_descriptors_for_the_log_and_for_operators() {
     use std::process::Command;
 
     let scratch = Scratch::new("descriptors");
-    let config = scratch.write("enroute.toml", "data_dir = 'data'\nretention_age = '1s'");
+    let settings = format!("data_dir = '{}'\nretention_age = '1s'", scratch.path("data"));
+    let config = scratch.write("enroute.toml", &settings);
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -n 128 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_enroute"), "run"]);
     command.args(["--config", &config, "--listen", "127.0.0.1:0", "--mqtt", "127.0.0.1:0"]);
