@@ -14,7 +14,7 @@ pub(super) struct Checkpoints {
     pub(super) segment_bytes: u64,
     /// The format of the next checkpoint.
     format: u32,
-    /// The format of the segment that the last checkpoint begins, until the core is told.
+    /// The format of the segment that the last checkpoint begins, until the core is notified.
     begun_format: Option<u32>,
     /// The time at which the core has to be asked.
     due_at: Option<Instant>,

@@ -150,7 +150,7 @@ impl History {
         self.delivered.entry((subscription, event)).or_default().get_or_insert(self.clock);
     }
 
-    /// A consumer has been told of a gap.
+    /// A consumer has been notified of a gap.
     pub(super) fn gap(&mut self, gap: Gap) {
         if !self.is_detached || self.events.values().any(|record| record.id > Some(gap.after)) {
             self.report(Anomaly::Gap, format!("{gap:?}"));

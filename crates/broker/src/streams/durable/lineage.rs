@@ -67,7 +67,7 @@ impl Lineage {
     }
 }
 
-/// An item of the list of losses. A reader that moves from `after` to `until` is told of `range`.
+/// An item of the list of losses. A reader that moves from `after` to `until` gets a gap for `range`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Loss {
     pub(crate) after: Position,

@@ -123,7 +123,7 @@ impl Storage {
         self.awaited_marker = Position::default();
     }
 
-    /// Clears the marker, because all readers have the reliable events or have been told of their loss.
+    /// Clears the marker, because all readers have the reliable events or have been notified of their loss.
     pub(crate) fn confirm_reliable_events(&mut self, cx: &mut Context) {
         if self.ledger.lineage.unconfirmed_reliable.is_some() && self.records_lineage(cx) {
             self.append(&LogRecord::ReliableEvents { are_confirmed: true }, None, OnCommit::Nothing, cx);
