@@ -150,7 +150,8 @@ impl Broker {
             Timer::RetryFetch(broker, stream) => streams.on_fetch_due((broker, stream), net),
             Timer::Probe(broker, stream) => streams.on_probe_due(broker, stream, net),
             Timer::Resume(broker, stream) => streams.on_resume_due(broker, stream, net),
-            Timer::AuditDeadline(fetch) => streams.on_audit_due(fetch, net),
+            Timer::Invitation(source) => streams.on_invitation_due(source, net),
+            Timer::CheckAudit(fetch) => streams.on_audit_due(fetch, net),
             Timer::SendAck(broker, stream) => streams.on_ack_due((broker, stream), net),
             Timer::RetryReplay(fetch) => streams.on_replay_due(fetch, net),
             Timer::CheckReplays => streams.on_replays_due(net),
@@ -424,6 +425,7 @@ impl Broker {
             RecordUpdate::Accepted { has_restarted } => {
                 if has_restarted {
                     self.drop_peer_state(origin);
+                    self.streams.expect_invitation(origin, &mut self.net);
                     self.streams.end_reliable_stream(origin, record.version.incarnation, &self.local, &mut self.net.cx);
                 }
                 self.net.interest.note_newcomer(origin, &self.net.router, &self.net.cx);

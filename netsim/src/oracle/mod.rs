@@ -16,6 +16,7 @@
 //!
 //! No fault explains the loss of an event that has reached the client's broker.
 
+mod attachments;
 mod copies;
 pub(crate) mod durable;
 pub(crate) mod fencing;
@@ -309,6 +310,9 @@ impl Oracle {
             return;
         }
         self.copies.arrived(at, frame);
+        if frame.destinations.contains(&at) {
+            self.reliable.attachments.arrived(at, frame, now);
+        }
         if let Some(stream) = invites_to(frame).filter(|_| frame.destinations.contains(&at)) {
             self.reliable.hear(at, stream);
         }

@@ -11,6 +11,7 @@
 //! While there is no path between the two brokers, an event is not yet missed, because it may arrive later.
 
 use crate::Bounds;
+use crate::oracle::attachments::Attachments;
 use crate::oracle::history::History;
 use crate::oracle::loss::{Excuse, Log, covers};
 use crate::world::restrictions::is_permitted;
@@ -82,6 +83,7 @@ pub(crate) struct ReliableOracle {
     known_streams: BTreeSet<(BrokerId, u64, BrokerId)>,
     /// The durable publications that each broker has delivered from its stream since it started.
     read: BTreeSet<(usize, usize)>,
+    pub(crate) attachments: Attachments,
     /// The pairs of client and publication whose verdict is final.
     judged: BTreeSet<(usize, usize)>,
 }
@@ -163,6 +165,7 @@ impl ReliableOracle {
 
     /// Records a broker's crash, in which it forgets all streams.
     pub(crate) fn crash(&mut self, host: usize, broker: BrokerId) {
+        self.attachments.crashed(broker);
         self.read.retain(|(at, _)| *at != host);
         self.known_streams.retain(|(_, _, at)| *at != broker);
     }
@@ -273,6 +276,8 @@ impl ReliableOracle {
         } else if home.on_leaf && gaps.iter().any(|gap| publication.is_in(gap)) {
             // A leaf reports the events that passed during an outage, although their source still has them.
             Outcome::Reported
+        } else if self.attachments.is_hidden_from(home.host, publication) {
+            Outcome::Undetectable
         } else if publication.is_durable {
             match log.excuse(publication, gaps, self, received) {
                 Some(Excuse::Reported) => Outcome::Reported,

@@ -23,7 +23,9 @@ use crate::{Bounds, Capacity, Count, Domain, LinkPlan, LinkSettings, Random, see
 use clients::Clients;
 use clients::probes::Probes;
 use cpu::Cpu;
-use enroute_broker::{Broker, BrokerId, Config, EventId, Input, InputExt, Output, OutputExt, Status, Time};
+use enroute_broker::{
+    Broker, BrokerId, Config, EventId, Input, InputExt, LeafMessage, Message, Output, OutputExt, Status, Time,
+};
 use failover::Deposed;
 use network::Network;
 use network::leaf::Uplinks;
@@ -394,6 +396,9 @@ impl World {
         }
         let input = match input {
             Some(Input::Message { link, message }) => {
+                if let Message::Leaf(LeafMessage::Path(path)) = &message {
+                    self.oracle.reliable.attachments.set_core(host, path.last().copied(), self.now);
+                }
                 self.authenticate(host, message).map(|message| Input::Message { link, message })
             }
             input => input,

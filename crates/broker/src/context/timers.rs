@@ -58,7 +58,9 @@ pub(crate) enum Timer {
     /// Stream messages to a broker that were put off are due.
     Resume(BrokerId, Stream),
     /// A fetch of an audit has no response.
-    AuditDeadline(u64),
+    CheckAudit(u64),
+    /// Ask a known source of durable events for an invitation.
+    Invitation(BrokerId),
     /// A reader acknowledges its offset in a stream.
     SendAck(BrokerId, Stream),
     /// A fetch of a replay has no response.

@@ -98,8 +98,18 @@ pub fn is_parcel(body: &[u8]) -> bool {
 
 /// If a frame is an invitation to a reliable stream, returns the stream's source and its incarnation.
 pub fn invites_to(frame: &EventFrame) -> Option<(BrokerId, u64)> {
+    invitation_in(frame, Stream::Reliable)
+}
+
+/// If a frame is an invitation to a durable stream, returns the stream's source. Only the simulator needs this.
+#[doc(hidden)]
+pub fn invites_to_durable(frame: &EventFrame) -> Option<BrokerId> {
+    invitation_in(frame, Stream::Durable).map(|(source, _)| source)
+}
+
+fn invitation_in(frame: &EventFrame, kind: Stream) -> Option<(BrokerId, u64)> {
     match StreamMessage::read(&frame.event)? {
-        StreamEnvelope { stream: Stream::Reliable, named, message: StreamMessage::Invite { invitation, .. } } => {
+        StreamEnvelope { stream, named, message: StreamMessage::Invite { invitation, .. } } if stream == kind => {
             Some((named.unwrap_or(frame.id.origin), invitation.incarnation))
         }
         _ => None,

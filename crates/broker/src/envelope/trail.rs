@@ -14,7 +14,7 @@ pub(crate) fn is_same_run(one: Position, other: Position) -> bool {
     one.incarnation == other.incarnation && one.number.abs_diff(other.number) < 1 << (BASE_SHIFT - 1)
 }
 
-/// The last position that a reader has reached in each run that it has left, in the order in which it left them.
+/// The last position that a reader has reached in each run that it has left, in the order in which it first left them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Trail(Vec<Position>);
 
@@ -24,16 +24,21 @@ impl Trail {
         Trail(ends)
     }
 
-    /// Adds a position that the reader leaves.
+    /// Adds a position that the reader has reached.
     pub(crate) fn push(&mut self, at: Position) {
-        if at == Position::default() {
-            return;
+        match self.0.iter_mut().rfind(|known| is_same_run(**known, at)) {
+            Some(known) => *known = at.max(*known),
+            None if at == Position::default() => {}
+            None => self.0.push(at),
         }
-        let reached = self.0.extract_if(.., |known| is_same_run(*known, at)).fold(at, Position::max);
-        self.0.push(reached);
         if self.0.len() > MAX_TRAIL_RUNS {
             self.0.remove(0);
         }
+    }
+
+    /// Whether the run of a position has been read that far.
+    pub(crate) fn has_passed(&self, at: Position) -> bool {
+        self.positions().any(|known| is_same_run(known, at) && at <= known)
     }
 
     pub(crate) fn positions(&self) -> impl Iterator<Item = Position> {

@@ -172,13 +172,15 @@ impl Streams {
         let (origin, at) = ((id.origin, Stream::Durable), Position::from(id));
         if id.origin == net.cx.identity.id {
             self.feed.is_caught_up = true;
-            self.advance(origin, at);
+            self.advance(origin, at, &mut net.cx);
             self.store_cursors(&mut net.cx);
         } else if at == Position::default() {
             self.feed.downtime = age;
-        } else if self.advance(origin, at) {
-            // A message without an event carries only a position.
-            if let Ok(event) = Event::from_bytes(event, &net.cx.config.limits) {
+        } else if self.advance(origin, at, &mut net.cx) {
+            // A message without an event carries only a position. A restored source can lead the feed back too far.
+            if !self.cursors[&origin].is_rereading()
+                && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits)
+            {
                 let (latest, age) = (net.cx.latest_publish_time(age), age.saturating_add(self.feed.downtime));
                 self.storage.store_for_durable(id, Some(Stream::Durable), &event, latest, age, &mut net.cx);
             }
@@ -220,11 +222,11 @@ impl Streams {
             // Every new feed repeats the report.
             Some(gap).filter(|gap| !self.storage.log_history().was_unreachable(gap.after))
         } else if resume < after {
-            self.set_cursor(origin, resume);
+            self.move_feed_cursor(origin, resume, &mut net.cx);
             self.storage.note_rewind(origin.0, [after, resume], &mut net.cx);
             Some(gap_of(origin.0, [after, resume], lost))
         } else {
-            self.advance(origin, resume).then(|| gap_of(origin.0, [after, resume], lost))
+            self.advance(origin, resume, &mut net.cx).then(|| gap_of(origin.0, [after, resume], lost))
         };
         if let Some(gap) = gap {
             net.cx.counters.gaps += 1;
@@ -245,10 +247,10 @@ impl Streams {
     }
 
     /// Moves the position in a stream forward. Returns false if it had been reached already.
-    fn advance(&mut self, origin: Origin, at: Position) -> bool {
+    fn advance(&mut self, origin: Origin, at: Position, cx: &mut Context) -> bool {
         let is_new = self.cursors.get(&origin).is_none_or(|cursor| cursor.offset() < at);
         if is_new {
-            self.set_cursor(origin, at);
+            self.move_feed_cursor(origin, at, cx);
         }
         is_new
     }

@@ -98,6 +98,10 @@ impl Streams {
             StreamMessage::FeedGap { feed, number, after, lost, .. } => {
                 self.on_feed_gap(feed, number, after, frame.id, lost, net)
             }
+            StreamMessage::Fetch { .. } if stream == Stream::Durable => {
+                self.resume_own_stream(net);
+                self.send_stream_upstream(stream, net);
+            }
             StreamMessage::ReplayFetch { fetch_id, after, since, filter } => {
                 self.on_fetch_from_proxy(Response::new(from, own, fetch_id, Some(filter), after), since, net);
             }

@@ -169,7 +169,7 @@ impl Streams {
         self.reminders.next()
     }
 
-    /// Sets the cursor of a stream to a position that was recovered from the log or received in a feed.
+    /// Sets the cursor of a stream to a position that was recovered from the log.
     pub(crate) fn set_cursor(&mut self, origin: Origin, offset: Position) {
         self.cursors.insert(origin, Cursor::after(offset));
     }

@@ -88,11 +88,14 @@ impl Streams {
         // A start with a slow clock does not bound the branch. An empty log has no record of this start yet.
         let is_behind = next == own_start && net.cx.config_ext.run.is_some_and(|run| run.is_clock_behind);
         let is_open = can_go_back && at < next && (is_behind || positions.end_of_branch(at, at) == OPEN_END);
+        let is_foreign = can_go_back && at < next && positions.shared_part(at).is_none();
         if let Some(end) = self.end_of_run_beside(at.incarnation, next.incarnation, &net.cx) {
             // The reader has followed a clone, and may lack any event that this broker published meanwhile.
             self.respond_with_gap(response, end, Age::default(), net);
         }
-        let lost = is_open.then_some(LostRange { after: response.at, until: OPEN_END });
+        // A reader of a run that this log never had may have left it at any point.
+        let after = if is_foreign { Position::default() } else { response.at };
+        let lost = (is_open || is_foreign).then_some(LostRange { after, until: if is_open { OPEN_END } else { next } });
         self.respond_with_loss(response, next, lost, Age::default(), net);
     }
 

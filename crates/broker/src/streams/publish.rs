@@ -122,6 +122,7 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
+        self.note_arrival(id, stream, &net.cx);
         if net.cx.is_new_stream_event(id, stream) {
             self.deliver_at_leaf(id, stream, event, Some(link), local, net);
         }
@@ -154,7 +155,7 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
-        self.note_from_parent(id, stream, &net.cx);
+        self.note_arrival(id, stream, &net.cx);
         let event = Event::from_bytes(event, &net.cx.config.limits).ok();
         if let Some(event) = event.filter(|_| net.cx.is_new_stream_event(id, stream)) {
             if stream == Stream::Durable || net.interest.is_authorized(id.origin, &event, &mut net.cx) {

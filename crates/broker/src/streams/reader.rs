@@ -1,6 +1,9 @@
 //! The reader's side: a cursor in each stream of another broker, and the fetches that bring it up to date.
 
+mod cursor;
 mod trail;
+
+pub(super) use cursor::Cursor;
 
 use super::pacing::PACED_ACK_DELAY;
 use super::signals::Incoming;
@@ -9,12 +12,12 @@ use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
 use crate::envelope::{
-    Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, StreamMessage, Trail, is_same_run,
+    Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, StreamMessage, is_same_run,
 };
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::routing::ScopeView;
-use crate::{BrokerId, EventId, Gap, Notice, Output, Position, Time};
+use crate::{BrokerId, EventId, Notice, Output, Position, Time};
 use bytes::Bytes;
 use enroute_filter::Event;
 use std::time::Duration;
@@ -25,112 +28,6 @@ const ACK_DELAY: Duration = Duration::from_millis(200);
 const ACK_THRESHOLD_BYTES: usize = 1 << 20;
 /// With fewer bytes than this, an acknowledgement waits longer while the source sends probes.
 const MIN_PACED_ACK_BYTES: usize = 16 << 10;
-
-/// A reader's progress in one stream.
-#[derive(Debug, Default)]
-pub(super) struct Cursor {
-    /// The broker to fetch from: the source itself, or the proxy of a leaf. `None` while there is no such broker.
-    proxy: Option<BrokerId>,
-    /// The latest invitation. Its number is 0 if the source's current incarnation has sent none.
-    invitation: Position,
-    /// The highest incarnation of the source that has sent an invitation.
-    invited_in: u64,
-    /// All events for this broker up to here have arrived. A resync keeps it, which prevents duplicates.
-    offset: Position,
-    /// The positions at which the reader has left earlier runs of a durable stream.
-    trail: Trail,
-    /// The incarnation that has last given its verdict on the trail, or that needed none.
-    verified_in: u64,
-    /// The last gap, so that the source's record of the same loss is not reported again.
-    last_gap: Option<Gap>,
-    /// Whether events may be missing. Live events are ignored until the reader has caught up.
-    needs_catch_up: bool,
-    /// The number of the last fetch.
-    last_fetch: u64,
-    /// The response to that fetch, until it has ended or is known to be lost.
-    incoming: Option<Incoming>,
-    /// Responses to fetches with a lower number are ignored.
-    first_valid_fetch: u64,
-    /// The delay before the next retry of a fetch.
-    retry: Backoff,
-    /// The bytes received since the last acknowledgement.
-    bytes: usize,
-    acked_at: Time,
-    /// The source's downtime for the following events, and the fetch whose response announced it.
-    downtime: (Position, Duration),
-    /// An invitation from a lower incarnation than the known one, and when it first arrived.
-    lower_invitation: Option<(Position, Time)>,
-    /// Whether the stream has been read to its end at least once, in this run or an earlier one.
-    has_been_live: bool,
-    /// Whether the source has been reported as unreachable since it was last read to its end.
-    pub(super) is_given_up: bool,
-    /// The running time of that report, or of a later invitation.
-    pub(super) given_up_at: Time,
-    /// Whether that outage has been counted as a gap.
-    pub(super) is_outage_counted: bool,
-}
-
-impl Cursor {
-    /// A cursor that has to catch up from a position.
-    pub(super) fn after(offset: Position) -> Cursor {
-        let (invited_in, has_been_live) = (offset.incarnation, offset != Position::default());
-        Cursor { invited_in, offset, needs_catch_up: true, first_valid_fetch: 1, has_been_live, ..Cursor::default() }
-    }
-
-    pub(super) fn invitation(&self) -> Position {
-        self.invitation
-    }
-
-    /// Forgets the known invitation if a lower one has kept arriving for `timeout`. Such an invitation is not a
-    /// delayed message: the source has lost its data directory's state and started with an earlier clock.
-    fn note_lower_invitation(&mut self, invitation: Position, now: Time, timeout: Duration) {
-        match self.lower_invitation.filter(|(known, _)| *known == invitation) {
-            Some((_, first)) if now.since(first) >= timeout => (self.invitation, self.verified_in) = Default::default(),
-            Some(_) => {}
-            None => self.lower_invitation = Some((invitation, now)),
-        }
-    }
-
-    pub(super) fn proxy(&self) -> Option<BrokerId> {
-        self.proxy
-    }
-
-    /// The position up to which all events for this broker have arrived.
-    pub(super) fn offset(&self) -> Position {
-        self.offset
-    }
-
-    /// Whether the cursor has to catch up, and has an invitation and a broker to fetch from. A source that has gone
-    /// back to an earlier incarnation does not know the invitation.
-    pub(super) fn needs_fetch(&self, source: BrokerId, net: &Network) -> bool {
-        let has_gone_back =
-            || net.router.topology().incarnation(source).is_some_and(|it| it < self.invitation.incarnation);
-        self.needs_catch_up
-            && self.invitation.number > 0
-            && self.proxy.is_some_and(|it| it != source || !has_gone_back())
-    }
-
-    /// Whether the source has yet to compare the trail with its log.
-    pub(super) fn awaits_verdict(&self) -> bool {
-        self.invitation.number > 0 && self.verified_in != self.invitation.incarnation
-    }
-
-    /// Moves the cursor, and returns whether it has left a run.
-    fn move_to(&mut self, at: Position) -> bool {
-        let before = std::mem::replace(&mut self.offset, at);
-        let has_left = at < before || !is_same_run(before, at);
-        if has_left {
-            self.trail.push(before);
-        }
-        has_left
-    }
-
-    fn resync(&mut self) {
-        (self.needs_catch_up, self.incoming) = (true, None);
-        self.first_valid_fetch = self.last_fetch + 1;
-        self.retry = Backoff::INITIAL;
-    }
-}
 
 impl Streams {
     /// Handles an invitation from a source or its proxy. A new invitation means that the sender has lost its state for
@@ -150,7 +47,7 @@ impl Streams {
             net.cx.capabilities().supports(Capability::Lineage) && net.supports(proxy, Capability::Lineage);
         if let Some(cursor) =
             self.cursors.get_mut(&origin).filter(|it| origin.1 == Stream::Reliable && it.invitation.number == 0)
-            && !(has_lineage && proxy == origin.0)
+            && !has_lineage
         {
             // This source cannot tell whether the runs that never invited this broker had any events.
             cursor.offset = cursor.offset.max(cursor.invitation);
@@ -220,6 +117,10 @@ impl Streams {
         if origin.1 == Stream::Durable && known.incarnation != invitation.incarnation {
             self.revalidate_replays(origin.0, read, known.number > 0, net);
         }
+        if !self.is_source_reachable(origin, net) {
+            // The route has vanished while the invitation was on its way.
+            self.watch_source(origin, net);
+        }
         match present.filter(|&present| invitation.incarnation < present) {
             Some(present) => self.end_reliable_stream(origin.0, present, local, &mut net.cx),
             None => self.fetch(origin, net),
@@ -242,13 +143,10 @@ impl Streams {
             let after = cursor.offset;
             cursor.invitation = until;
             cursor.needs_catch_up = true;
-            if had_stream {
+            // A position without an invitation comes from the log.
+            if had_stream || after.number > 0 && after < until {
                 cursor.offset = after.max(until);
                 self.report_gap((source, Stream::Reliable), [after, until], None, cx.now, local, cx);
-            } else if after.number > 0 && after < until {
-                cursor.offset = until;
-                // An earlier incarnation of this broker read the stream, so only durable subscriptions are affected.
-                self.report_gap((source, Stream::Reliable), [after, until], None, Time(0), local, cx);
             }
         }
     }
@@ -325,6 +223,7 @@ impl Streams {
                 self.fetch_for_replays(origin.0, net);
             }
         }
+        self.expect_invitation(proxy, net);
         self.check_waiting_replays(net);
     }
 
@@ -399,7 +298,7 @@ impl Streams {
         }
         let at = Position::from(id);
         if at > cursor.offset {
-            let has_left_run = cursor.move_to(at);
+            let has_left_run = cursor.move_to(at, net.cx.now);
             cursor.bytes += event.len();
             let much = cursor.bytes >= ACK_THRESHOLD_BYTES;
             let is_late = at.incarnation < cursor.invitation.incarnation;
@@ -445,7 +344,7 @@ impl Streams {
         let before = cursor.offset;
         let is_next = part.follows(before);
         if is_next {
-            let has_left_run = cursor.move_to(part.at);
+            let has_left_run = cursor.move_to(part.at, net.cx.now);
             let is_known_loss =
                 part.lost.zip(cursor.last_gap).is_some_and(|(lost, gap)| before < part.at && lost.repeats(gap));
             cursor.retry = Backoff::INITIAL;
@@ -490,6 +389,9 @@ impl Streams {
             (cursor.needs_catch_up, cursor.is_given_up, cursor.is_outage_counted) = (false, false, false);
             cursor.incoming = None;
             let is_first = !std::mem::replace(&mut cursor.has_been_live, true);
+            if !std::mem::replace(&mut cursor.has_caught_up, true) {
+                self.audit_new_stream(origin, !is_first, net);
+            }
             if is_first && self.storage.has_durable_subscriptions() {
                 // Without a stored position, a crash would make this broker fetch all events of the source.
                 self.store_cursors(&mut net.cx);
@@ -614,6 +516,7 @@ impl Streams {
         let gap = gap_of(origin, between, lost);
         if let Some(cursor) = self.cursors.get_mut(&(origin, stream)) {
             cursor.last_gap = Some(gap);
+            cursor.lost = Some((cx.now, cursor.lost.unwrap_or_default().1.max(gap.until.into())));
         }
         cx.counters.gaps += 1;
         let concerned = local.clients.subscribed_by(latest);

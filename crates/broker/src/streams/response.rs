@@ -193,6 +193,7 @@ impl Streams {
         let since = (response.at == Position::default()).then_some(since);
         let (origin, is_own) = (response.origin, response.origin.0 == net.cx.identity.id);
         self.move_past_log_gaps(&net.cx);
+        self.skip_runs_of_old_leaf(&mut response, net);
         if self.sources[origin].is_partial {
             return self.fetch_from_leaf(response, since.unwrap_or_default(), net);
         } else if since.is_none() && is_own {

@@ -69,6 +69,9 @@ impl Streams {
     pub(super) fn on_standby(&mut self, leaf: BrokerId, question: u64, net: &mut Network) {
         if question == UNASKED {
             self.standby.answered.insert(leaf, self.standby.last_question);
+            if net.supports(leaf, Capability::Lineage) && self.knows_stream_of(leaf, &net.cx) {
+                self.request_invitation(leaf, net);
+            }
         } else if let Some(answered) = self.standby.answered.get_mut(&leaf) {
             *answered = question;
             self.check_waiting_replays(net);

@@ -43,6 +43,18 @@ impl Streams {
         }
     }
 
+    /// Does the same at the proxy of a leaf that has no marker, and so cannot tell which of its runs had events.
+    pub(super) fn skip_runs_of_old_leaf(&self, response: &mut Response, net: &Network) {
+        if let Some(incarnation) = self.sources[response.origin].leaf_incarnation
+            && response.origin.1 == Stream::Reliable
+            && response.at.number == 0
+            && response.at != Position::default()
+            && !net.supports(response.origin.0, Capability::Lineage)
+        {
+            response.at = response.at.max(Position { incarnation, number: 0 });
+        }
+    }
+
     pub(crate) fn note_purge(&mut self) {
         self.unconfirmed.has_purged = true;
     }

@@ -51,6 +51,9 @@ impl Streams {
             return;
         }
         cursor.given_up_at = net.cx.uptime();
+        if !is_from_log {
+            cursor.active_at = Some(net.cx.now);
+        }
         if origin.1 == Stream::Durable && is_from_log {
             self.storage.note_absent_source(origin.0, &mut net.cx);
         }

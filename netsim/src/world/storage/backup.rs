@@ -52,8 +52,8 @@ impl World {
             let is_marked = !backup.is_plain && entry.at > stored;
             machine.disk.losses.add([entry.clone()], if is_marked { Cause::Detectable } else { unmarked });
         }
-        let had: BTreeSet<Position> = replaced.entries().map(|entry| entry.at).collect();
-        let returned: Vec<_> = machine.disk.log.entries().filter(|entry| !had.contains(&entry.at)).collect();
+        let had: BTreeSet<Position> = replaced.readable().map(|entry| entry.at).collect();
+        let returned: Vec<_> = machine.disk.log.readable().filter(|entry| !had.contains(&entry.at)).collect();
         self.oracle.reliable.revive(host, |event| returned.iter().any(|entry| stores(&entry.bytes, event)));
         if backup.is_plain {
             machine.disk.losses.reassign_after(stored, unmarked);

@@ -193,10 +193,9 @@ impl ConsumerSet {
         }
     }
 
-    pub(super) fn admit(&mut self, client: ClientId, stored: Position) {
-        if let Some(member) = self.member(client) {
-            member.fence.take_if(|fence| *fence <= stored);
-        }
+    /// Ends the hold on a member if its fence is stored, and returns whether it did.
+    pub(super) fn admit(&mut self, client: ClientId, stored: Position) -> bool {
+        self.member(client).and_then(|member| member.fence.take_if(|fence| *fence <= stored)).is_some()
     }
 
     /// Removes a member, whose events become ready again. If it `crashed`, its oldest event may have been the cause.

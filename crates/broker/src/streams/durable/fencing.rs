@@ -97,19 +97,21 @@ impl Storage {
         }
     }
 
-    /// Withholds the deliveries to a new consumer until a fence is stored.
+    /// Withholds the deliveries and gaps of a new consumer until a fence is stored.
     pub(super) fn fence_consumer(&mut self, client: ClientId, name: &Arc<str>, cx: &mut Context) {
         if self.defer(OnCommit::Admit(client, name.clone()), cx).is_none() {
             let fence = self.appended();
             if let Some(consumer) = self.consumers.get_mut(name) {
                 consumer.hold(client, fence);
             }
+        } else {
+            self.repeat_gaps(client, name, cx);
         }
     }
 
     pub(super) fn admit_consumer(&mut self, client: ClientId, name: &Arc<str>, net: &mut Network) {
-        if let Some(consumer) = self.consumers.get_mut(name) {
-            consumer.admit(client, self.stored);
+        if self.consumers.get_mut(name).is_some_and(|consumer| consumer.admit(client, self.stored)) {
+            self.repeat_gaps(client, name, &mut net.cx);
         }
         self.dispatch(name, net);
     }

@@ -9,7 +9,7 @@ use super::history::History;
 use super::keys::KeyTable;
 use super::lineage::Lineage;
 use super::retained::RetainedMap;
-use crate::envelope::{Origin, Stream};
+use crate::envelope::{Origin, Stream, is_same_run};
 use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
@@ -366,7 +366,11 @@ impl Ledger {
             LogRecord::RemoteHome(broker) => _ = self.remote_homes.insert(*broker, at),
             LogRecord::Rewound { source, from, to } => {
                 let backfilled = self.subscriptions.values_mut().filter_map(|it| it.details.backfilled.get_mut(source));
-                for last in backfilled.filter(|it| *to < **it && it.incarnation <= from.incarnation) {
+                // The run of `to` has survived, and a backfill may have read more of it than the cursor.
+                let has_survived = |last: Position| to.number > 0 && is_same_run(last, *to);
+                for last in
+                    backfilled.filter(|it| *to < **it && it.incarnation <= from.incarnation && !has_survived(**it))
+                {
                     *last = *to;
                 }
             }

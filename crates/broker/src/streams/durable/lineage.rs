@@ -127,7 +127,7 @@ impl Positions<'_> {
     }
 
     /// The last position up to which this log shares the run of a position.
-    fn shared_part(self, at: Position) -> Option<Position> {
+    pub(crate) fn shared_part(self, at: Position) -> Option<Position> {
         let run = self.history.incarnations.get(&at.incarnation);
         let end = run.map(|run| Position { number: run.last, ..at });
         // The start of an unknown incarnation may belong to either copy.

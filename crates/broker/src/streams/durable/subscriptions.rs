@@ -141,11 +141,17 @@ impl Storage {
         let new = || ConsumerSet::new(is_shared, subscription.cursor());
         let consumer = self.consumers.entry(name.clone()).or_insert_with(new);
         consumer.add(client, limits, net.cx.now);
-        let gaps = subscription.details.pending_gaps.iter().chain(consumer.gaps.iter().map(|(_, gap)| gap));
-        net.cx.out.extend(gaps.map(|&gap| Output::Gap { client, gap }));
         self.fence_consumer(client, name, &mut net.cx);
         self.check_ack_timeout(client, name, &mut net.cx);
         self.dispatch(name, net);
+    }
+
+    /// Reports the unacknowledged gaps of a subscription to its new consumer.
+    pub(super) fn repeat_gaps(&self, client: ClientId, name: &str, cx: &mut Context) {
+        if let Some((subscription, consumer)) = self.ledger.subscriptions.get(name).zip(self.consumers.get(name)) {
+            let gaps = subscription.details.pending_gaps.iter().chain(consumer.gaps.iter().map(|(_, gap)| gap));
+            cx.out.extend(gaps.map(|&gap| Output::Gap { client, gap }));
+        }
     }
 
     /// Detaches all consumers, and notifies all but `except`.

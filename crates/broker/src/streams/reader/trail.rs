@@ -1,15 +1,55 @@
 //! The reader's side of a log's [lineage](crate::streams::lineage): it presents its trail, and follows the verdict.
 
 use super::Cursor;
+use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
-use crate::envelope::{LostRange, Origin, Signal, Stream, StreamMessage, Trail, Verdict, Witness};
+use crate::envelope::{LostRange, Origin, Signal, Stream, StreamMessage, Trail, Verdict, Witness, is_same_run};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
 use crate::{BrokerId, Position};
+use std::time::Duration;
+
+/// A reachable source that has a durable stream invites its readers within this time, or three round trips.
+const INVITATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Streams {
+    /// Whether this broker knows that a source has had a durable stream.
+    pub(in crate::streams) fn knows_stream_of(&self, source: BrokerId, cx: &Context) -> bool {
+        cx.capabilities().supports(Capability::Lineage)
+            && (self.cursors.contains_key(&(source, Stream::Durable))
+                || self.storage.positions(cx).lineage.trails.contains_key(&source))
+    }
+
+    /// Whether a reachable core broker has had a durable stream, but its current run does not serve it here.
+    fn lacks_invitation(&self, source: BrokerId, net: &Network) -> bool {
+        let (topology, cursor) = (net.router.topology(), self.cursors.get(&(source, Stream::Durable)));
+        let is_invited = cursor.map(|it| it.invitation.incarnation) == topology.incarnation(source);
+        !is_invited && topology.route(source).is_some() && self.knows_stream_of(source, &net.cx)
+    }
+
+    /// Starts to wait for the invitation of a source that has restarted or has become reachable.
+    pub(crate) fn expect_invitation(&self, source: BrokerId, net: &mut Network) {
+        if self.lacks_invitation(source, net) {
+            let due = net.cx.now + net.retry_delay(source, INVITATION_TIMEOUT);
+            net.cx.timers.set(Timer::Invitation(source), Some(due));
+        }
+    }
+
+    pub(crate) fn on_invitation_due(&mut self, source: BrokerId, net: &mut Network) {
+        if self.lacks_invitation(source, net) {
+            self.request_invitation(source, net);
+        }
+    }
+
+    /// Makes a source offer its durable stream, even if it was restored from before the first event. Any fetch does.
+    pub(in crate::streams) fn request_invitation(&mut self, source: BrokerId, net: &mut Network) {
+        let (none, since, stated) = (Position::default(), Duration::ZERO, net.cx.stated_capabilities());
+        let fetch = StreamMessage::Fetch { invitation: none, fetch_id: none, after: none, since, stated };
+        self.send_message(source, (source, Stream::Durable), &fetch, net);
+    }
+
     /// Asks a source to compare this broker's trail with its log, and repeats that while the source is reachable.
     pub(super) fn present_trail(&mut self, origin: Origin, proxy: BrokerId, net: &mut Network) {
         let (reader, timer) = (net.cx.identity.id, Timer::RetryFetch(origin.0, origin.1));
@@ -43,9 +83,11 @@ impl Streams {
             cursor.trail = Trail::default();
         }
         if let Some(resume) = verdict.resume {
-            cursor.move_to(resume);
+            cursor.move_to(resume, net.cx.now);
             if let Some(until) = verdict.lost_until {
-                let lost = Some(LostRange { after: verdict.at, until });
+                // Runs between the two positions may belong to yet another branch.
+                let after = if is_same_run(resume, verdict.at) { verdict.at } else { verdict.at.min(resume) };
+                let lost = Some(LostRange { after, until });
                 self.report_gap(origin, [verdict.at, resume], lost, net.cx.now, local, &mut net.cx);
             }
             self.store_trail(origin, &mut net.cx);
@@ -53,6 +95,19 @@ impl Streams {
         }
         self.fetch(origin, net);
         self.fetch_for_replays(origin.0, net);
+    }
+
+    /// Moves the cursor of a leaf's feed. A leaf presents no trail, but keeps one to recognise repeated events.
+    pub(in crate::streams) fn move_feed_cursor(&mut self, origin: Origin, at: Position, cx: &mut Context) {
+        let cursor = self.cursors.entry(origin).or_insert_with(|| Cursor::after(at));
+        if cursor.trail.is_empty()
+            && let Some(stored) = self.storage.positions(cx).lineage.trails.get(&origin.0)
+        {
+            cursor.trail = stored.clone();
+        }
+        if cursor.move_to(at, cx.now) && !cursor.trail.is_empty() {
+            self.storage.store_trail(origin.0, &cursor.trail, cx);
+        }
     }
 
     /// Stores the trail of a durable stream, including the run that the cursor has entered. The event at the cursor is

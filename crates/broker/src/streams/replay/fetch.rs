@@ -144,6 +144,9 @@ impl Streams {
 
     /// Handles the source's answer that no further message belongs to a fetch.
     pub(in crate::streams) fn on_replay_fetch_ended(&mut self, id: Position, net: &mut Network) {
+        if id.incarnation == net.cx.identity.incarnation {
+            self.repeat_audit_fetch(id.number, net);
+        }
         let is_open = self.replays.progress_of(id.number).is_some_and(|(_, progress)| progress.incoming.is_some());
         if is_open && id.incarnation == net.cx.identity.incarnation {
             self.repeat_fetch(id.number, net);

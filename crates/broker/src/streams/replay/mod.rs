@@ -21,7 +21,7 @@ use super::{FOREVER, Streams, event_id, gap_of};
 use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Timer};
-use crate::envelope::{Age, LostRange, Stream, StreamMessage};
+use crate::envelope::{Age, LostRange, Stream, StreamMessage, Trail};
 use crate::interest::{Network, Requester};
 use crate::routing::FAILOVER_TIMEOUT;
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, OutputExt, Position, RequestId, Time};
@@ -92,6 +92,8 @@ pub(super) struct Replay {
     question: u64,
     /// The progress of delivery for each source.
     sources: SortedMap<BrokerId, Progress>,
+    /// The last event that the client has received from each run. A restored source can lead the replay back.
+    trails: SortedMap<BrokerId, Trail>,
     pub(super) window: Window,
     /// The number of messages delivered so far.
     delivered: u64,
@@ -224,6 +226,13 @@ impl Replays {
             let bytes = event.len();
             let message = |feed, number| StreamMessage::FeedEvent { feed, number, age: age.running, event };
             return self.send_to_feed(key, id, bytes, message);
+        }
+        if durable {
+            let trail = replay.trails.entry(id.origin).or_default();
+            if trail.has_passed(id.into()) {
+                return;
+            }
+            trail.push(id.into());
         }
         let at = if durable { replay.track_delivery(key, event.len()) } else { replay.number_delivery(key) };
         net.cx.counters.delivered += 1;
@@ -410,6 +419,7 @@ impl Streams {
             created: net.cx.now,
             question: if target.is_feed() { 0 } else { self.ask_standby_leaves(net) },
             sources,
+            trails: SortedMap::new(),
             window: Window::default(),
             delivered: 0,
             is_caught_up: false,
