@@ -25,6 +25,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The only `$SYS` topics to which clients may publish. Mosquitto's bridges report their state there.
 const BRIDGE_STATE: &str = "$SYS/broker/connection/+/state";
+/// An ACL file that lets a user read this topic lets it monitor all clients.
+const CLIENT_STATISTICS: &str = "$SYS/broker/clients/connected";
 
 /// The party on whose behalf the gateway connects to the broker. It selects the access rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -296,6 +298,19 @@ impl Caller {
     /// Returns whether the gateway gives the caller fewer rights than a user without filters and without an ACL file.
     pub(crate) fn is_restricted(&self) -> bool {
         self.is_guest || self.is_restricted_reader() || self.user.as_ref().is_some_and(|user| user.publish.is_some())
+    }
+
+    /// Returns whether reports may show the caller the names and filters of other clients.
+    pub(crate) fn may_see_others(&self) -> bool {
+        let statistics = || self.is_known().then_some(CLIENT_STATISTICS);
+        self.user.as_ref().is_none_or(|user| user.publish.is_none() && user.subscribe.is_none())
+            && self.topics.as_ref().is_none_or(|topics| topics.allows(Permission::Read, statistics))
+    }
+
+    /// Returns whether the name of a durable subscription has the form `USER:NAME` for this caller.
+    pub(crate) fn owns_durable(&self, name: &str) -> bool {
+        // A user's name may contain a colon, so only the last one is unambiguous.
+        name.rsplit_once(':').is_some_and(|(owner, _)| owner == self.name().unwrap_or_default())
     }
 
     /// Returns whether the user's filter or an ACL file limits what the caller may read.

@@ -102,8 +102,7 @@ impl Target {
 /// not include the right to take them from others, so a restricted user has only the names `USER:NAME`.
 pub(super) fn authorize_change(caller: &Caller, name: &str) -> Result<(), Problem> {
     let user = caller.name().unwrap_or_default();
-    // A user's name may contain a colon, so only the last one is unambiguous.
-    if !caller.is_restricted() || name.rsplit_once(':').is_some_and(|(owner, _)| owner == user) {
+    if !caller.is_restricted() || caller.owns_durable(name) {
         return Ok(());
     }
     let detail = format!("this user's rights are restricted, and the durable subscription '{name}' is not its own");

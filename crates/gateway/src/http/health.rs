@@ -2,13 +2,13 @@
 
 use crate::access::Caller;
 use crate::app::App;
-use crate::http::Parameters;
+use crate::http::{Parameters, privacy};
 use crate::problem::Problem;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use axum::response::IntoResponse;
-use std::sync::Arc;
+use axum::response::{IntoResponse, Response};
+use enroute_protocol::DeviceInfo;
 
 /// `GET /healthz`: the liveness probe, which fails if the gateway has no broker.
 pub(crate) async fn is_alive(State(app): State<App>) -> Result<&'static str, Problem> {
@@ -31,9 +31,14 @@ pub(crate) async fn is_ready(State(app): State<App>) -> Result<&'static str, Pro
 }
 
 /// `GET /status`: the same report as `enroute status --json`.
-pub(crate) async fn status(State(app): State<App>, caller: Caller) -> Result<impl IntoResponse, Problem> {
-    let json: Arc<str> = app.observer_of(&caller).await?.status_json().await?;
-    Ok(([(CONTENT_TYPE, "application/json")], json.to_string()))
+pub(crate) async fn status(State(app): State<App>, caller: Caller) -> Result<Response, Problem> {
+    let observer = app.observer_of(&caller).await?;
+    if caller.may_see_others() {
+        return Ok(([(CONTENT_TYPE, "application/json")], observer.status_json().await?.to_string()).into_response());
+    }
+    let mut report = observer.report().await?;
+    privacy::redact_status(&mut report, &caller);
+    Ok(super::json(&report))
 }
 
 /// `GET /v1/devices`: one page of the MQTT clients.
@@ -44,7 +49,20 @@ pub(crate) async fn devices(
 ) -> Result<impl IntoResponse, Problem> {
     parameters.only(&["search", "after"])?;
     let (search, after) = (parameters.all("search").last().unwrap_or_default(), parameters.all("after").last());
-    Ok(super::json(&app.observer_of(&caller).await?.client().devices(search, after).await?))
+    let observer = app.observer_of(&caller).await?;
+    let mut page = observer.client().devices(search, after).await?;
+    if !caller.may_see_others() {
+        let is_own = |device: &DeviceInfo| privacy::owns_device(&caller, device);
+        // The position of the next page names the last device, so a page must end with one of the caller's.
+        let mut may_end = page.devices.last().is_some_and(is_own);
+        page.devices.retain(is_own);
+        while !may_end && page.next.is_some() {
+            let more = observer.client().devices(search, page.next.as_deref()).await?;
+            (may_end, page.next) = (more.devices.last().is_some_and(is_own), more.next);
+            page.devices.extend(more.devices.into_iter().filter(is_own));
+        }
+    }
+    Ok(super::json(&page))
 }
 
 fn not_ready(kind: &str, detail: &str) -> Problem {

@@ -2,7 +2,7 @@
 
 use crate::access::Caller;
 use crate::app::App;
-use crate::http::header_text;
+use crate::http::{header_text, privacy};
 use crate::mqtt::Mqtt;
 use crate::problem::Problem;
 use axum::Extension;
@@ -94,7 +94,7 @@ pub(crate) async fn metrics(
     caller: Caller,
     headers: HeaderMap,
 ) -> Result<impl IntoResponse, Problem> {
-    let mut families = families(&app.observer_of(&caller).await?.report().await?);
+    let mut families = families(app.observer_of(&caller).await?.report().await?, &caller);
     families.extend(mqtt.map(|mqtt| refused_messages(&mqtt)));
     Ok(respond(&families, &headers))
 }
@@ -134,7 +134,12 @@ fn respond(families: &[Family], headers: &HeaderMap) -> Response {
     ([(CONTENT_TYPE, content_type)], write(families, is_open)).into_response()
 }
 
-fn families(report: &StatusReport) -> Vec<Family> {
+fn families(mut report: StatusReport, caller: &Caller) -> Vec<Family> {
+    // Some totals are sums over all clients.
+    let totals = report.metrics();
+    if !caller.may_see_others() {
+        privacy::redact_status(&mut report, caller);
+    }
     let status = &report.status;
     // The fields of these structs are monotonic counters.
     let counters = [
@@ -142,7 +147,7 @@ fn families(report: &StatusReport) -> Vec<Family> {
         serde_json::to_value(report.extension.as_ref().map(|extension| extension.counters)),
     ]
     .map(Result::unwrap_or_default);
-    let plain = report.metrics().into_iter().map(|(name, value)| Family {
+    let plain = totals.into_iter().map(|(name, value)| Family {
         help: HELP.iter().find(|(known, _)| *known == name).map_or("", |(_, help)| help),
         is_counter: name.starts_with("dropped_for_") || counters.iter().any(|counters| counters[&name].is_number()),
         samples: SortedMap::from([(String::new(), value as f64)]),
@@ -345,7 +350,7 @@ mod tests {
         (subscription.name, subscription.waiting, subscription.evicted) = ("bill\"ing\n".into(), 17, 2);
         (extension.durable, extension.durable_waiting, extension.counters.evicted) = (vec![subscription], 5_000, 2);
         extension.problems = ["events_evicted", "new"].map(|kind| enroute_protocol::Problem::new(kind, "", "")).into();
-        let text = write(&families(&report(extension)), false);
+        let text = write(&families(report(extension), &Caller::default()), false);
         for line in [
             "enroute_healthy 0",
             r#"enroute_problem{kind="events_evicted"} 1"#,
@@ -383,7 +388,7 @@ mod tests {
         for link in &mut status.link_queues {
             (link.neighbour, link.events_sent) = ("ab".into(), 2);
         }
-        let text = write(&families(&status.into()), true);
+        let text = write(&families(status.into(), &Caller::default()), true);
         assert!(text.contains("\nenroute_link_events_total{direction=\"out\",neighbour=\"ab\"} 4\n"), "{text}");
         assert!(text.contains(r#"{software="a\"b\\\n"} 1"#) && text.ends_with("\n# EOF\n"), "{text}");
     }

@@ -12,6 +12,7 @@ mod metrics;
 mod output;
 mod page;
 mod parameters;
+mod privacy;
 mod publish;
 mod requests;
 mod stream;

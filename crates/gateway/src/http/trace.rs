@@ -2,9 +2,9 @@
 
 use crate::access::Caller;
 use crate::app::App;
-use crate::http::json;
 use crate::http::parameters::Parameters;
 use crate::http::publish::read_event;
+use crate::http::{json, privacy};
 use crate::problem::Problem;
 use axum::extract::State;
 use axum::response::Response;
@@ -32,7 +32,10 @@ pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Pa
     let event = read_event(&parameters, event)?;
     // A temporary client, so that the trace does not share a session with publications.
     let client = app.client(caller.behalf(), "http trace", 1).await?;
-    let trace = client.trace(event.clone()).await?;
+    let mut trace = client.trace(event.clone()).await?;
+    if !caller.may_see_others() {
+        privacy::redact_trace(&mut trace, &app.observer_of(&caller).await?.report().await?, &caller);
+    }
     Ok(json(&Traced { hints: hints(&trace, &event), trace }))
 }
 

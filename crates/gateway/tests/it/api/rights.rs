@@ -170,3 +170,25 @@ async fn an_acl_file_limits_consumers() {
     }
     bob.ok("DELETE /v1/durable/bob:open", Value::Null).await;
 }
+
+#[tokio::test]
+async fn a_restricted_user_sees_only_its_own_entries_in_reports() {
+    let users = user("ann", "ann's") + "subscribe = 'n > 0'\n" + &user("ann bob", "bob's");
+    let site = site("privacy", &users).await;
+    let [ann, bob] = ann_and_bob(&site);
+    for (api, user, word) in [(ann, "ann", "garden"), (bob, "ann bob", "lawyer")] {
+        let filter = format!("{word} = 1 OR n = 1");
+        api.consumer(json!({ "filter": filter })).await;
+        api.consumer(json!({ "filter": filter, "group": word })).await;
+        api.consumer(json!({ "filter": filter, "durable": format!("{user}:{word}") })).await;
+    }
+    for line in ["GET /status", "GET /metrics", "GET /v1/trace?event=%7B%22n%22:1%7D"] {
+        let (restricted, whole) = (ann.send(line, Value::Null).await.body, bob.send(line, Value::Null).await.body);
+        let words = ["garden", "lawyer", "bob"];
+        assert_eq!(words.map(|word| restricted.contains(word)), [true, false, false], "{restricted}");
+        assert_eq!(words.map(|word| whole.contains(word)), [true; 3], "{whole}");
+    }
+    let status = ann.ok("GET /status", Value::Null).await;
+    assert_eq!(status["extension"]["durable_subscriptions"], 2);
+    assert_eq!(status["clients"].as_array().unwrap().len(), 3);
+}

@@ -57,6 +57,20 @@ async fn only_admins_see_devices() {
 }
 
 #[tokio::test]
+async fn under_an_acl_file_only_readers_of_statistics_see_the_devices_of_others() {
+    let acl = Files::new("monitors").setting("acl_file", "topic #\nuser ann\ntopic read $SYS/#\nuser bob\ntopic #");
+    let site = Site::mqtt(&format!("anonymous = true\n{acl}\n{}{}", user("ann", "ann"), user("bob", "bob"))).await;
+    let mut pump = Device::new(&site, "pump-7", None).await;
+    assert!(pump.publish("a").await);
+    for path in ["/status", "/v1/devices"] {
+        for (query, is_shown) in [("?token=ann", true), ("?token=bob", false), ("", false)] {
+            let response = site.call(&format!("GET {path}{query}"), "", "").await;
+            assert_eq!((response.status, response.body.contains("pump-7")), (200, is_shown), "{path}{query}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn system_topics_need_their_own_subscription_and_right() {
     let files = Files::new("system");
     let acl = "topic #\nuser sha512\ntopic $SYS/#\ntopic deny $SYS/broker/version\ntopic a";

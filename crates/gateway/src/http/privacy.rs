@@ -1,0 +1,67 @@
+//! Removes the names, addresses and filters of other clients from the reports that a restricted user reads. The totals
+//! and the user's own entries stay.
+
+use crate::access::Caller;
+use enroute_protocol::{DeviceInfo, NO_PUBLISHERS, Trace};
+use enroute_session::{ClientStatus, StatusReport};
+use std::collections::HashSet;
+use std::net::IpAddr;
+
+/// Replaces a scope, which lists the advertisements of all clients.
+const ANY_SCOPE: &str = "anything";
+
+pub(super) fn redact_status(report: &mut StatusReport, caller: &Caller) {
+    let own = own_clients(report, caller);
+    report.status.clients.retain(|client| own.contains(&client.client));
+    report.client_names.retain(|client, _| own.contains(client));
+    report.client_addresses.retain(|client, _| own.contains(client));
+    report.status.refused.clear();
+
+    let broker = &mut report.status.broker;
+    broker.roots.clear();
+    broker.predicates.clear();
+    broker.groups.clear();
+    broker.durable.subscriptions.retain(|subscription| caller.owns_durable(&subscription.name));
+    let scopes = broker.brokers.iter_mut().map(|it| &mut it.scope).chain([&mut broker.scope]);
+    for scope in scopes.chain(broker.leaves.iter_mut().map(|it| &mut it.scope)).filter(|it| *it != NO_PUBLISHERS) {
+        *scope = ANY_SCOPE.to_owned();
+    }
+
+    if let Some(extension) = &mut report.extension {
+        extension.durable.retain(|subscription| caller.owns_durable(&subscription.name));
+    }
+    if let Some(mqtt) = &mut report.mqtt {
+        mqtt.devices_left_out += mqtt.devices.extract_if(.., |device| !owns_device(caller, device)).count() as u64;
+    }
+    // A problem's text can name a client or a subscription.
+    for problem in report.extension.iter_mut().flat_map(|it| &mut it.problems).chain(&mut report.health.problems) {
+        problem.cause = "the details are hidden from restricted users".to_owned();
+        problem.remedy = "ask the broker's operator".to_owned();
+    }
+}
+
+/// `report` identifies the clients.
+pub(super) fn redact_trace(trace: &mut Trace, report: &StatusReport, caller: &Caller) {
+    let own = own_clients(report, caller);
+    trace.subscriptions.retain(|subscription| own.contains(&subscription.client));
+    trace.durable.retain(|name| caller.owns_durable(name));
+    trace.groups.clear();
+    for broker in trace.brokers.iter_mut().chain(&mut trace.leaves).chain(&mut trace.parent) {
+        (broker.verdict.filter, broker.verdict.fails) = (None, Vec::new());
+    }
+}
+
+pub(super) fn owns_device(caller: &Caller, device: &DeviceInfo) -> bool {
+    caller.is_known() && device.user.as_deref() == caller.name()
+}
+
+/// Returns the numbers of the caller's streams and consumers, which are named `http USER ADDRESS AGENT`.
+fn own_clients(report: &StatusReport, caller: &Caller) -> HashSet<u64> {
+    let Some(prefix) = caller.name().map(|user| format!("http {user} ")) else { return HashSet::new() };
+    // The address tells the user `ann` from the user `ann lee`.
+    let is_own = |client: &&ClientStatus| {
+        let address = client.software.strip_prefix(&prefix).and_then(|rest| rest.split(' ').next());
+        address.is_some_and(|address| address.parse::<IpAddr>().is_ok())
+    };
+    report.status.clients.iter().filter(is_own).map(|client| client.client).collect()
+}
