@@ -5,8 +5,8 @@
 //! twice.
 
 use bytes::Bytes;
-use enroute_client::filter::{JsonEvents, JsonReader};
-use enroute_client::{Delivery, Event, EventBuilder, TraceContext, Value, ValueRef};
+use enroute_client::filter::{JsonEvents, JsonReader, Limit, Limits, PayloadFields};
+use enroute_client::{Delivery, Event, TraceContext, Value, ValueRef};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
@@ -19,6 +19,7 @@ const MAX_LEVELS: usize = 32;
 const MAX_VALUE_BYTES: usize = 256;
 /// A durable event must leave room in a frame for its id and its idempotency key.
 const MAX_EVENT_BYTES: usize = (1024 + 63) * 1024;
+const EVENT_HEADER_BYTES: usize = 12;
 /// The length to which a dead letter shortens the texts that it copies.
 const MAX_REPORTED_CHARS: usize = 1024;
 
@@ -119,28 +120,17 @@ impl Incoming {
 
     /// Builds the event, which has the payload byte for byte. The error is the reason why that is impossible.
     pub(crate) fn to_event(&self, bridge: &str) -> Result<Event, String> {
-        let (own, mut fields) = (self.attributes(bridge), fields(&self.payload));
-        let mut build = |keep: fn(&str) -> bool| {
-            fields.retain(|name, _| keep(name));
-            let mut attributes = own.clone();
-            for (name, value) in &fields {
-                let is_taken = self.is_reserved(name) || own.contains_key(name.trim_end_matches(Event::ARRAY_SUFFIX));
-                attributes.insert(if is_taken { format!("payload.{name}") } else { name.clone() }, value.clone());
-            }
-            // The payload's own trace context takes precedence over that of the headers.
-            let trace = self.header(TRACEPARENT).and_then(|id| TraceContext::parse(id, self.header(TRACESTATE)));
-            if let Some(trace) = trace.filter(|_| !attributes.contains_key(TRACEPARENT)) {
-                attributes.insert(TRACEPARENT.into(), trace.traceparent().into());
-                attributes.extend(trace.tracestate().map(|state| (TRACESTATE.into(), state.into())));
-            }
-            match builder(attributes).payload(self.payload.clone()).build() {
-                Ok(event) if event.as_bytes().len() <= MAX_EVENT_BYTES => Ok(event),
-                Ok(_) => Err(format!("the event exceeds {MAX_EVENT_BYTES} bytes")),
-                Err(error) => Err(error.to_string()),
-            }
-        };
-        // Fields that do not fit remain in the payload.
-        build(|_| true).or_else(|_| build(|name| !name.ends_with(Event::ARRAY_SUFFIX))).or_else(|_| build(|_| false))
+        let (mut own, fields) = (self.attributes(bridge), fields(&self.payload).unwrap_or_default());
+        // The payload's own trace context takes precedence over that of the headers.
+        let trace = self.header(TRACEPARENT).and_then(|id| TraceContext::parse(id, self.header(TRACESTATE)));
+        if let Some(trace) = trace.filter(|_| fields.values.iter().all(|(name, _)| name != TRACEPARENT)) {
+            own.insert(TRACEPARENT.into(), trace.traceparent().into());
+            own.extend(trace.tracestate().map(|state| (TRACESTATE.into(), state.into())));
+        }
+        let room = MAX_EVENT_BYTES.saturating_sub(EVENT_HEADER_BYTES + self.payload.len());
+        let limits = Limits::default().lowered(Limit::AttributeData, room);
+        let built = fields.into_event(&Vec::from_iter(own), &|name| self.is_reserved(name), &self.payload, &limits);
+        built.map(|(event, _)| event).map_err(|error| error.to_string())
     }
 
     /// Builds the report of a message that cannot be imported, in the form of the broker's dead letters.
@@ -182,22 +172,19 @@ impl Incoming {
     }
 }
 
-fn builder(attributes: Attributes) -> EventBuilder {
-    attributes.into_iter().fold(Event::builder(), |builder, (name, value)| builder.attribute(name, value))
+/// Returns the members of a JSON object. A JSON array or a short text is the attribute `value`.
+fn fields(payload: &[u8]) -> Option<PayloadFields> {
+    PayloadFields::read(payload).or_else(|| scalar(payload).map(PayloadFields::of_scalar))
 }
 
-/// Returns the members of a JSON object. A JSON array or a short text is the attribute `value`.
-fn fields(payload: &[u8]) -> Attributes {
-    let text = std::str::from_utf8(payload).unwrap_or_default().trim_start_matches('\u{feff}').trim();
-    let is_json = || serde_json::from_str::<&RawValue>(text).is_ok();
-    let object = match text.as_bytes().first() {
-        Some(b'{') => text.to_owned(),
-        Some(first) if (*first == b'[' || text.len() <= MAX_VALUE_BYTES) && is_json() => {
-            format!(r#"{{"value":{text}}}"#)
-        }
-        Some(_) if text.len() <= MAX_VALUE_BYTES => return Attributes::from([("value".into(), text.into())]),
-        Some(_) | None => return Attributes::new(),
-    };
-    let Ok(read) = JsonEvents::new(JsonReader::default()).read(&object) else { return Attributes::new() };
-    read.event.attributes().map(|(name, value)| (name.to_owned(), value.to_value())).collect()
+fn scalar(payload: &[u8]) -> Option<Value> {
+    let text = std::str::from_utf8(payload).ok()?.trim_start_matches('\u{feff}').trim();
+    if text.is_empty() || text.len() > MAX_VALUE_BYTES || text.starts_with('{') {
+        return None;
+    }
+    if serde_json::from_str::<&RawValue>(text).is_err() {
+        return Some(text.into());
+    }
+    let read = JsonEvents::new(JsonReader::default()).read(&format!(r#"{{"value":{text}}}"#)).ok()?;
+    read.event.get("value").map(ValueRef::to_value)
 }

@@ -35,6 +35,8 @@ pub use filter::{Conjunction, Constraint, Filter, FilterBuilder, Test};
 /// Old name of [`OutlineScratch`].
 pub use formula::OutlineScratch as Room;
 pub use formula::{ArrayCache, Constants, Formula, FormulaTest, Outline, OutlineScratch};
+#[doc(hidden)]
+pub use json::PayloadFields;
 pub use json::{JsonBoundary, JsonError, JsonEvent, JsonEvents, JsonReader, JsonScanner, JsonSelector, JsonWarning};
 pub use language::{EventBridgeError, EventBridgeFilter, Hint};
 pub use language::{Explanation, Expression, Operator, ParseError, ParseErrorKind, Warning, WarningKind};

@@ -4,13 +4,13 @@ use crate::auth::acl::{self, AclFile, ClientRules, Permission, TopicRights};
 use crate::config::User;
 use crate::http::Parameters;
 use crate::problem::Problem;
-use crate::rights::may_publish;
 use crate::tls::ClientCertificate;
 use crate::token::{self, TokenHash};
 use axum::extract::{FromRequestParts, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use enroute_filter::{Event, Filter, Limits, ValueRef};
+use enroute_filter::{Event, Filter, LimitExceeded, Limits, ValueRef};
+use enroute_protocol::rights::{guard_publish, guard_unseen, may_publish};
 use enroute_protocol::{
     ASK_ATTRIBUTE, READER_ATTRIBUTE, TABLE_ATTRIBUTE, ask_filter, guard_arrays, guard_dead_letters, guard_tables,
     page_filter,
@@ -65,6 +65,9 @@ pub(crate) struct Caller {
     name: Option<Arc<str>>,
     /// The entry of a user with a token.
     user: Option<Arc<User>>,
+    /// The user's `subscribe` filter without objects and hidden values that would count as absent. Most subscriptions
+    /// are not narrowed this far, because the names of stored MQTT queues depend on their filters.
+    readable: Option<Arc<Filter>>,
     /// The rules of the ACL file. An MQTT connection always has them, because a reload can add such a file.
     topics: Option<Arc<TopicRights>>,
     address: Option<IpAddr>,
@@ -97,10 +100,11 @@ impl Access {
         let mut callers = HashMap::new();
         for entry in users {
             let mut user = entry.clone();
-            user.publish = user.publish.map(|right| guard_tables(&guard_arrays(&right)));
+            user.publish = user.publish.map(|right| guard_publish(&right));
             user.subscribe = user.subscribe.map(|right| guard_dead_letters(&guard_tables(&guard_arrays(&right))));
+            let readable = user.subscribe.as_ref().map(|right| Arc::new(guard_unseen(right)));
             let (user, topics) = (Some(Arc::new(user)), topics(Some(entry.name.as_str())));
-            callers.insert(entry.token, Caller { user, topics, ..Caller::named(entry.name.as_str().into()) });
+            callers.insert(entry.token, Caller { user, readable, topics, ..Caller::named(entry.name.as_str().into()) });
         }
         Access { users: callers, anonymous: is_open.then(|| Caller { topics: topics(None), ..Caller::default() }) }
     }
@@ -238,7 +242,9 @@ impl Caller {
         let Some(right) = right.filter(|right| !may_publish(right, event)) else { return Ok(()) };
         let mut detail = format!("this user may publish only events that match: {right}");
         if right.matches(event) {
-            detail.push_str("; an array that this filter tests is too large for an attribute, or its name is taken");
+            detail.push_str(
+                "; the payload has another value for a field that this filter tests, or one that it cannot read",
+            );
         }
         Err(forbidden(&detail))
     }
@@ -246,7 +252,7 @@ impl Caller {
     /// Returns whether the caller may read this event. Every delivery needs this check: stored events were selected
     /// under earlier permissions, and filters do not reflect the `deny` lines of an ACL file.
     pub(crate) fn may_read(&self, event: &Event) -> bool {
-        self.read_filter().is_none_or(|right| right.matches(event))
+        self.readable.as_ref().is_none_or(|right| right.matches(event))
             && self.topics.as_ref().is_none_or(|topics| topics.allows(Permission::Read, || topic(event)))
     }
 
@@ -268,6 +274,18 @@ impl Caller {
     /// As [`Caller::authorize_subscription`], for a group or a durable subscription. An event that the gateway withheld
     /// from one of their consumers would reach no other, so the caller must be able to read all that match.
     pub(crate) fn authorize_exclusive(&self, requested: Filter) -> Result<Filter, Problem> {
+        Ok(self.narrow_to_readable(self.authorize_without_denials(requested)?)?)
+    }
+
+    /// Removes the events from an authorised filter that [`Caller::may_read`] would withhold for the user's filter.
+    pub(crate) fn narrow_to_readable(&self, filter: Filter) -> Result<Filter, LimitExceeded> {
+        match self.readable.as_deref().filter(|readable| Some(*readable) != self.read_filter()) {
+            Some(readable) => readable.and(&filter, &Limits::default()),
+            None => Ok(filter),
+        }
+    }
+
+    fn authorize_without_denials(&self, requested: Filter) -> Result<Filter, Problem> {
         let allowed = self.authorize_subscription(requested.clone())?;
         if allowed == Filter::never() && requested != allowed {
             return Err(forbidden("the ACL file does not let this client read any event that matches"));
@@ -320,7 +338,7 @@ impl Caller {
 
     /// Returns whether the caller can be shown to have the right to read every event that a filter matches.
     pub(crate) fn may_read_all(&self, filter: &Filter) -> bool {
-        let Ok(allowed) = self.authorize_exclusive(filter.clone()) else { return false };
+        let Ok(allowed) = self.authorize_without_denials(filter.clone()) else { return false };
         filter.conjunctions().iter().all(|part| allowed.conjunctions().iter().any(|wide| wide.covers(part)))
     }
 

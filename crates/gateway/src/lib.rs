@@ -55,7 +55,6 @@ mod payload;
 mod policy;
 mod probes;
 mod problem;
-mod rights;
 mod server;
 mod standby;
 mod status;

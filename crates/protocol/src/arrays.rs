@@ -3,28 +3,24 @@
 //! A filter treats an array under a scalar's name as absent, so `ssn IS NULL` matches `{"ssn": ["1"]}`. That is
 //! harmless in a subscription, but a permission with this filter must not deliver the array.
 
-use enroute_filter::{Conjunction, Constraint, Event, Filter, Limit, Limits, Test};
+use crate::rights::narrow;
+use enroute_filter::{Conjunction, Constraint, Event, Filter, Limit, Test};
 
 /// Narrows a permission, so that an array does not count as the absence of an attribute: `ssn IS NULL` and
 /// `COALESCE(ssn, '') = ''` also require `ssn[] IS NULL`. An array in place of an object counts too: `user.ssn IS NULL`
 /// and `NOT EXISTS user.*` also require `user[] IS NULL`. A conjunction that tests the array itself is unchanged.
 pub fn guard_arrays(permission: &Filter) -> Filter {
-    let guarded: Vec<Conjunction> = permission.conjunctions().iter().filter_map(guard).collect();
-    if guarded == permission.conjunctions() {
-        return permission.clone();
-    }
-    Filter::any_of(guarded, &Limits::default()).unwrap_or_else(|_| Filter::never())
+    narrow(permission, guard)
 }
 
 fn guard(conjunction: &Conjunction) -> Option<Conjunction> {
-    let may_be_absent = |name: &str| matches!(conjunction.test(name), None | Some(Test::Absent));
+    let may_be_absent = |name: &str| may_be_absent(conjunction, name);
     // A required member shows that its parent is an object, as `topic.l1 = 'a'` does for `topic.l2 IS NULL`.
     let has_required_member = |parent: &str| {
         attributes(conjunction).any(|name| parents(name).any(|other| other == parent) && !may_be_absent(name))
     };
-    let objects = conjunction.formulas().iter().flat_map(|test| test.formula().objects()).map(|name| &**name);
     let mut names: Vec<&str> = Vec::new();
-    for name in attributes(conjunction).filter(|name| may_be_absent(name)).chain(objects) {
+    for name in attributes(conjunction).filter(|name| may_be_absent(name)).chain(objects(conjunction)) {
         if name.starts_with("enroute.") {
             continue;
         }
@@ -40,13 +36,22 @@ fn guard(conjunction: &Conjunction) -> Option<Conjunction> {
     conjunction.and(&Conjunction::new(arrays.map(|array| Constraint::new(array, Test::Absent)))?)
 }
 
+pub(crate) fn may_be_absent(conjunction: &Conjunction, name: &str) -> bool {
+    matches!(conjunction.test(name), None | Some(Test::Absent))
+}
+
+/// The objects that a conjunction tests with `EXISTS name.*`.
+pub(crate) fn objects(conjunction: &Conjunction) -> impl Iterator<Item = &str> {
+    conjunction.formulas().iter().flat_map(|test| test.formula().objects()).map(|name| &**name)
+}
+
 /// The objects around an attribute: `a` and `a.b` for `a.b.c`.
 fn parents(name: &str) -> impl Iterator<Item = &str> {
     name.match_indices('.').map(move |(end, _)| &name[..end])
 }
 
 /// The attributes that a conjunction tests, with repeats.
-fn attributes(conjunction: &Conjunction) -> impl Iterator<Item = &str> {
+pub(crate) fn attributes(conjunction: &Conjunction) -> impl Iterator<Item = &str> {
     let in_expressions = conjunction.formulas().iter().flat_map(|test| test.formula().attributes());
     conjunction.constraints().iter().map(Constraint::attribute).chain(in_expressions).map(|name| &**name)
 }

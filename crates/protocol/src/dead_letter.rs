@@ -10,7 +10,7 @@ use enroute_filter::{Conjunction, Constraint, Event, Filter, Limit, Limits, Test
 /// The attribute that marks a dead letter and names its durable subscription.
 const FAILED: &str = "enroute.failed";
 /// The prefix of the original event's attributes.
-const ORIGINAL: &str = "failed.";
+pub(crate) const ORIGINAL: &str = "failed.";
 
 /// Narrows a read permission, so that it matches a dead letter only if it also permits the original event.
 ///

@@ -13,6 +13,8 @@ mod handles;
 mod leaf_message;
 mod live;
 mod message;
+#[doc(hidden)]
+pub mod rights;
 mod status;
 mod trace;
 mod types;

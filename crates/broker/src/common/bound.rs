@@ -2,6 +2,7 @@
 
 use crate::envelope::reserved::attribute::REVOCATION_PREFIX;
 use enroute_filter::{Event, Filter};
+use enroute_protocol::rights;
 
 /// The events that a restricted broker may publish and receive. It also covers the broker's clients and leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,7 +16,7 @@ pub struct Bound {
 impl Bound {
     /// Whether the broker may publish an event.
     pub fn may_publish(&self, event: &Event) -> bool {
-        self.publish.matches(event) || is_revocation(event)
+        rights::may_publish(&self.publish, event) || is_revocation(event)
     }
 
     /// Whether the broker may receive an event.

@@ -4,6 +4,7 @@ mod builder;
 mod conjunction;
 mod constraint;
 mod constraint_list;
+mod narrow;
 mod serialize;
 mod widen;
 

@@ -2,13 +2,14 @@
 //!
 //! A document is normally stored as its attributes and a [shape](super::shape). If the attributes would lose a value,
 //! the text is the payload instead, there is no shape, and the attributes are those that can be represented and fit.
+//! The others are [marked](super::hidden).
 
+use super::hidden::Candidates;
 use super::{Fields, Flattener, JsonError, JsonEvent, JsonReader, JsonWarning, Strictness, Target, array, shape};
 use super::{encoded_size, explain_syntax_error};
 use crate::{Event, Limit, Limits, ValueRef};
 use enroute_tables::Order;
 use std::borrow::Cow;
-use std::cmp::Reverse;
 
 impl Event {
     /// Creates an event from a JSON object, so that [`Event::to_document`] returns an equal JSON value with the same
@@ -58,8 +59,13 @@ impl Flattener<'_, '_> {
         let mut attributes: Vec<_> = leaves.iter().map(|(name, leaf)| (name.as_ref(), leaf.as_value())).collect();
         let names: Vec<&str> = attributes.iter().map(|(name, _)| *name).collect();
         self.remove_unusable(&mut attributes)?;
-        self.remove_longest(&mut attributes)?;
+        if self.strictness != Strictness::Lenient {
+            limits.check(Limit::Attributes, attributes.len())?;
+            limits
+                .check(Limit::AttributeData, attributes.iter().map(|&(name, value)| encoded_size(name, value)).sum())?;
+        }
 
+        let hidden = self.fields.hidden_names();
         let Fields { steps, mut warnings, mut needs_payload, .. } = self.fields;
         for warning in &mut warnings {
             needs_payload |= warning.restate_for_document();
@@ -69,17 +75,23 @@ impl Flattener<'_, '_> {
             let shape = shape::encode(&steps, &names);
             let mut shaped = attributes.clone();
             shaped.push((Event::SHAPE, ValueRef::String(&shape)));
-            // This fails only if the shape does not fit beside the other attributes.
+            // This fails only if the attributes and the shape do not fit.
             if let Ok(event) = Event::encode(&mut shaped, &[], limits) {
-                return Ok(JsonEvent { event, arrays: 0, left_out, warnings });
+                return Ok(JsonEvent { event, arrays: 0, left_out, warnings, hidden: Vec::new() });
             }
         }
         let mut payload = self.repaired.map_or(Cow::Borrowed(text), |repaired| repaired.with_nulls().into());
         if limits.check(Limit::Payload, payload.len()).is_err() {
             payload = Cow::Owned(array::tokens(&payload).collect());
         }
-        let event = Event::encode(&mut attributes, payload.as_bytes(), limits)?;
-        Ok(JsonEvent { event, arrays: 0, left_out, warnings })
+        let hidden = hidden.iter().map(String::as_str).collect();
+        let candidates = Candidates { optional: attributes, hidden, ..Candidates::default() };
+        let (event, too_long) = candidates.encode(payload.as_bytes(), limits)?;
+        warnings.extend(too_long.into_iter().rev().map(|name| JsonWarning::PayloadOnly {
+            attribute: name.strip_suffix(Event::ARRAY_SUFFIX).unwrap_or(name).to_owned(),
+            cause: "it does not fit in the attributes",
+        }));
+        Ok(JsonEvent { event, arrays: 0, left_out, warnings, hidden: Vec::new() })
     }
 
     /// Removes the attributes whose names are empty, ambiguous or reserved.
@@ -97,27 +109,6 @@ impl Flattener<'_, '_> {
             }
         }
         *attributes = usable;
-        Ok(())
-    }
-
-    /// Removes the longest attributes until the others fit in an event.
-    fn remove_longest(&mut self, attributes: &mut Vec<(&str, ValueRef<'_>)>) -> Result<(), JsonError> {
-        let limits = &self.reader.limits;
-        let fits = |count, bytes| limits.check(Limit::Attributes, count).and(limits.check(Limit::AttributeData, bytes));
-        let mut bytes = attributes.iter().map(|&(name, value)| encoded_size(name, value)).sum();
-        let Err(excess) = fits(attributes.len(), bytes) else { return Ok(()) };
-        if self.strictness != Strictness::Lenient {
-            return Err(excess.into());
-        }
-        attributes.order_by_key(|&(name, value)| Reverse((encoded_size(name, value), name)));
-        let mut removed = 0;
-        while fits(attributes.len() - removed, bytes).is_err() {
-            let (name, value) = attributes[removed];
-            self.hide(name.strip_suffix(Event::ARRAY_SUFFIX).unwrap_or(name), "it does not fit in the attributes")?;
-            bytes -= encoded_size(name, value);
-            removed += 1;
-        }
-        attributes.drain(..removed);
         Ok(())
     }
 

@@ -1,9 +1,10 @@
 //! Lenient reading of many JSON events, with warnings instead of errors wherever the event can still be used.
 
+use super::hidden::Candidates;
 use super::layout::FastPath;
 use super::{Fields, JsonError, JsonReader, Leaf, Strictness, Target, shortened};
 use crate::event::ENTRY_BYTES;
-use crate::{Event, Limit, Limits, Timestamp, TimestampError, ValueRef};
+use crate::{Event, EventError, Limit, Limits, Timestamp, TimestampError, ValueRef};
 use std::collections::HashSet;
 use std::mem::{Discriminant, discriminant};
 
@@ -53,6 +54,28 @@ pub struct JsonEvent {
     pub left_out: usize,
     /// The warnings that were not already reported for an earlier event.
     pub warnings: Vec<JsonWarning>,
+    /// The names of the dropped values, which need markers if the text becomes the payload.
+    pub(super) hidden: Vec<String>,
+}
+
+impl JsonEvent {
+    /// Returns the event with the text that it was read from as its payload. Unlike [`Event::with_payload`], this
+    /// [marks](Event::HIDDEN) the dropped values, so that access rules do not treat them as absent. A document that has
+    /// a payload already keeps it.
+    ///
+    /// # Errors
+    /// Returns [`EventError::Limit`] if the text is too long.
+    pub fn with_text(&self, text: &[u8]) -> Result<Event, EventError> {
+        if !self.event.payload().is_empty() {
+            return Ok(self.event.clone());
+        }
+        if self.hidden.is_empty() {
+            return self.event.with_payload(text, &Limits::default());
+        }
+        let (optional, hidden) = (self.event.attributes().collect(), self.hidden.iter().map(String::as_str).collect());
+        let candidates = Candidates { optional, hidden, prefers_scalars: true, ..Candidates::default() };
+        Ok(candidates.encode(text, &Limits::default())?.0)
+    }
 }
 
 /// A value that was dropped or altered during conversion. `Display` describes what happened to it.
@@ -244,7 +267,7 @@ impl JsonEvents {
     fn read_as(&mut self, text: &str, target: Target) -> Result<JsonEvent, JsonError> {
         let strictness = if self.reader.strict { Strictness::Strict } else { Strictness::Lenient };
         let mut read = match self.fast_path.read(&self.reader, text, target) {
-            Some(event) => JsonEvent { event, arrays: 0, left_out: 0, warnings: Vec::new() },
+            Some(event) => JsonEvent { event, arrays: 0, left_out: 0, warnings: Vec::new(), hidden: Vec::new() },
             None => self.reader.read_in(text, strictness, target)?,
         };
         for (name, (was_there, was_read)) in self.reader.times.iter().zip(&mut self.times) {
@@ -284,6 +307,16 @@ impl JsonEvents {
 }
 
 impl Fields<'_> {
+    /// Returns the names of the values that have no attribute. NaN stands for a missing value, like null.
+    pub(super) fn hidden_names(&self) -> Vec<String> {
+        let is_hidden = |warning: &&JsonWarning| match warning {
+            JsonWarning::NoNumber { value, .. } => !value.trim_start_matches(['-', '+']).eq_ignore_ascii_case("NaN"),
+            JsonWarning::Array(_) | JsonWarning::PayloadOnly { .. } => true,
+            other => other.is_dropped(),
+        };
+        self.warnings.iter().filter(is_hidden).map(|warning| warning.attribute().to_owned()).collect()
+    }
+
     /// Drops the longest strings, as few as necessary, if the attributes exceed the size limit.
     pub(super) fn drop_long_strings(&mut self, limits: &Limits) {
         let text = |leaf: &Leaf<'_>| if let Leaf::String(string) = leaf { string.len() } else { 0 };

@@ -9,14 +9,17 @@
 pub(crate) mod array;
 mod document;
 mod events;
+mod hidden;
 mod layout;
 mod output;
+mod payload;
 mod repair;
 mod scanner;
 mod selector;
 mod shape;
 
 pub use events::{JsonEvent, JsonEvents, JsonWarning};
+pub use payload::PayloadFields;
 pub use scanner::JsonScanner;
 pub use selector::{JsonBoundary, JsonSelector};
 
@@ -359,6 +362,7 @@ impl<'r, 't> Flattener<'r, 't> {
                 self.drop_array(&name[..name.len() - Event::ARRAY_SUFFIX.len()])?;
             }
         }
+        let hidden = self.fields.hidden_names();
         // Duplicate names are also an error among fields that produce no attribute of their own name.
         let Fields { mut valueless, warnings, .. } = self.fields;
         if let Some(name) = duplicate(&mut valueless) {
@@ -370,7 +374,7 @@ impl<'r, 't> Flattener<'r, 't> {
         }
         let arrays = warnings.iter().filter(|warning| matches!(warning, JsonWarning::Array(_))).count();
         let left_out = warnings.iter().filter(|warning| warning.is_dropped()).count();
-        Ok(JsonEvent { event, arrays, left_out, warnings })
+        Ok(JsonEvent { event, arrays, left_out, warnings, hidden })
     }
 
     /// Reports an unrepresentable value: as a warning in lenient mode, and as an error otherwise.

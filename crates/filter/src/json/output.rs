@@ -1,6 +1,7 @@
 //! Writes an event as JSON: flat, or as a document.
 
 use super::array::{self, Parsed, push_json};
+use super::hidden::is_marker;
 use super::shape;
 use crate::{Event, RawText, RawValue as Scalar, ValueRef};
 use serde::ser::{Serialize, SerializeMap, Serializer};
@@ -13,8 +14,8 @@ const TYPICAL_MEMBER_BYTES: usize = 12;
 
 impl Event {
     /// Serialises the attributes as one flat JSON object. Arrays are JSON arrays under their dotted names, and the
-    /// [shape](Event::SHAPE) is omitted. Timestamps use RFC 3339, floats use the shortest form that round-trips, and
-    /// NaN and infinities become null.
+    /// [shape](Event::SHAPE) and the [markers](Event::HIDDEN) are omitted. Timestamps use RFC 3339, floats use the
+    /// shortest form that round-trips, and NaN and infinities become null.
     pub fn to_json(&self) -> String {
         let mut json = Vec::new();
         self.write_json(&mut json);
@@ -34,6 +35,9 @@ impl Event {
                 && (name.as_bytes().ends_with(b"[]") || name.as_bytes().ends_with(Event::SHAPE.as_bytes()))
                 && self.write_structure(name.to_str(), string.to_str(), out)
             {
+                continue;
+            }
+            if matches!(value, Scalar::Bool(true)) && is_marker(name.as_bytes()) {
                 continue;
             }
             write_string(name, is_plain, out);
@@ -80,9 +84,10 @@ impl Event {
         })
     }
 
-    /// Returns the attributes without the shape.
+    /// Returns the attributes without the shape and the markers.
     pub(crate) fn visible_attributes(&self) -> Vec<(&str, ValueRef<'_>)> {
-        self.attributes().filter(|(name, _)| !shape::is_shape(self, name)).collect()
+        let marks = |name: &str, value| value == ValueRef::Bool(true) && is_marker(name.as_bytes());
+        self.attributes().filter(|&(name, value)| !shape::is_shape(self, name) && !marks(name, value)).collect()
     }
 
     /// Returns the name and text of the array that an attribute holds. An array whose name is also that of another

@@ -20,7 +20,7 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 
 /// A dead letter has the attributes of its original event, including the shape, under this prefix.
-const DEAD_LETTER_PREFIX: &str = "failed.";
+pub(super) const DEAD_LETTER_PREFIX: &str = "failed.";
 
 impl Event {
     /// The name of the string attribute that records a document's nesting, nulls, empty objects and key order.

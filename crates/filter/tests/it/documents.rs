@@ -10,7 +10,7 @@ fn read(text: &str) -> JsonEvent {
 }
 
 fn names(event: &Event) -> Vec<&str> {
-    event.attributes().map(|(name, _)| name).collect()
+    event.attributes().map(|(name, _)| name).filter(|name| !name.starts_with(Event::HIDDEN)).collect()
 }
 
 #[test]

@@ -5,4 +5,5 @@ mod evaluation;
 mod january;
 mod json;
 mod language;
+mod payloads;
 mod properties;

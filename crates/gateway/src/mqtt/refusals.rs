@@ -39,7 +39,7 @@ impl Refusals {
     pub(super) fn warn(&self, client: &str, topic: &str, reason: &str) {
         if self.warned.should_log(client, Instant::now()) {
             let topic: String = topic.chars().take(MAX_LOGGED_TOPIC_CHARS).collect();
-            tracing::info!(client, topic, reason, "filters cannot see all arrays of an MQTT message");
+            tracing::info!(client, topic, reason, "filters cannot see all fields of an MQTT message");
         }
     }
 

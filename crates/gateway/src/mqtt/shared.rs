@@ -12,6 +12,7 @@ use super::service::Service;
 use super::session::Session;
 use super::stored::{self, seconds};
 use super::subscription::Selection;
+use crate::access::Caller;
 use crate::task::spawn;
 use enroute_filter::{Event, Filter, Limits};
 use enroute_protocol::RejectionKind;
@@ -44,6 +45,7 @@ pub(super) struct Ticket {
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) client: Client,
+    pub(super) caller: Caller,
     /// The name of its session.
     pub(super) session: String,
     /// The seconds for which the group stores messages for it while it is disconnected.
@@ -68,7 +70,12 @@ pub(super) async fn join(
     selection: &Selection,
 ) -> Result<(String, Messages), ClientError> {
     let client = member.client.clone();
-    let filter = if member.has_queue { with_qos(&selection.filter, "IS NULL") } else { selection.filter.clone() };
+    let mut filter = selection.filter.clone();
+    if member.has_queue {
+        filter = with_qos(&filter, "IS NULL");
+        // A message that is withheld from this member would reach no other.
+        filter = member.caller.narrow_to_readable(filter.clone()).unwrap_or(filter);
+    }
     let live = client.join_group(group, filter, GroupOptions::new()).await?.map(|it| (it.event.clone(), None));
     if !member.has_queue {
         return Ok((String::new(), live.boxed()));

@@ -136,6 +136,36 @@ async fn an_array_does_not_bypass_the_right_to_subscribe() {
 }
 
 #[tokio::test]
+async fn users_and_rules_fail_closed_on_every_way_in() {
+    const RIGHTS: &str = "publish = 'site = 1 AND card IS NULL'\nsubscribe = 'card IS NULL'";
+    let rules = format!(
+        "[[access.rule]]\nname = 'ann'\nwho = ['user:ann']\nnarrow = true\n{RIGHTS}\n\
+         [[access.rule]]\nname = 'others'\nwho = ['*']\npublish = 'TRUE'"
+    );
+    let node = Node::builder().access(move || Ok(AccessRules::from_toml(&rules).unwrap()));
+    let (users, ann) = (format!("anonymous = true\n{}", user("ann", "secret")), "authorization: Bearer secret");
+    let long = format!("{:?}", "x".repeat(70_000));
+    for site in [Site::of(node, &users).await, Site::with(&format!("{users}{RIGHTS}")).await] {
+        let mut stream = subscribe(&site, "site = 1", "", ann).await;
+        for line in ["POST /v1/events?payload", "POST /v1/events?document", "POST /v1/topics/a"] {
+            let repeated = line.contains("topics").then_some(r#"1,"card":2"#);
+            for card in ["[1]", r#"{"n":1}"#, "1e999", &long].into_iter().chain(repeated) {
+                for (headers, status) in [(ann, 403), ("", 200)] {
+                    let answer = site.call(line, headers, format!(r#"{{"site":1,"card":{card}}}"#)).await;
+                    assert_eq!(answer.status, status, "{line} {card:.20}");
+                }
+            }
+            site.call(line, "", format!(r#"{{"site":1,"last":true,"notes":{long}}}"#)).await;
+            assert_eq!(stream.json().await["attributes"]["last"], true, "{line}");
+        }
+        let headers = format!("{ann}\nce-specversion: 1.0\nce-id: 1\nce-source: /a\nce-type: t\nce-site: 1");
+        for (body, status) in [(r#"{"site":1}"#, 200), (r#"{"site":2}"#, 403)] {
+            assert_eq!(site.call("POST /v1/events", &headers, body).await.status, status, "{body}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn access_rules_of_the_broker_can_test_arrays() {
     let rules = "[[access.rule]]\nname = 'ann'\nwho = ['user:ann']\nnarrow = true\n\
                  publish = \"ALL(t IN tags WHERE t MATCHES '[a-z]+')\"\nsubscribe = \"'a' IN tags\"";

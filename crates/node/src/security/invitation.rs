@@ -6,7 +6,8 @@
 use crate::security::expiry;
 use bytes::Bytes;
 use data_encoding::BASE64URL_NOPAD;
-use enroute_broker::{Bound, guard_arrays, guard_dead_letters, guard_tables};
+use enroute_broker::Bound;
+use enroute_broker::rights::{guard_publish, guard_read};
 use enroute_filter::Filter;
 use libp2p::PeerId;
 use libp2p::identity::{Keypair, PublicKey};
@@ -117,11 +118,10 @@ impl Invitation {
         (self.publish.is_some() || self.subscribe.is_some()).then_some(Bound { publish, subscribe })
     }
 
-    /// The filters that other brokers enforce, which also exclude the dead letters of excluded events, and unnamed tables.
+    /// The filters that other brokers enforce, with all guards.
     pub(crate) fn bound(&self) -> Option<Arc<Bound>> {
         let Bound { publish, subscribe } = self.filters()?;
-        let subscribe = guard_dead_letters(&guard_tables(&guard_arrays(&subscribe)));
-        Some(Arc::new(Bound { publish: guard_tables(&publish), subscribe }))
+        Some(Arc::new(Bound { publish: guard_publish(&publish), subscribe: guard_read(&subscribe) }))
     }
 
     /// Decodes an invitation if the network that it names has signed it.

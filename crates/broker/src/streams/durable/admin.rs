@@ -3,6 +3,7 @@
 use super::entry::{Seek, Settings};
 use super::inspect::{Caller, Located};
 use super::subscriptions::check_readable;
+use super::subscriptions::only_guards_unseen;
 use super::{OnCommit, Storage};
 use crate::context::Context;
 use crate::interest::Network;
@@ -10,10 +11,11 @@ use crate::recipients::Recipients;
 use crate::streams::Streams;
 use crate::{
     Attachment, ClientId, CommandExt, DurableCommand, DurableOptions, FilterChange, Refusal, RejectionKind, Reply,
-    ReplyExt, RequestId, StartPosition, guard_arrays, guard_dead_letters, guard_tables,
+    ReplyExt, RequestId, StartPosition,
 };
 use enroute_covering::filter_covers;
 use enroute_filter::{Filter, Limits};
+use enroute_protocol::rights::guard_read;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,8 +62,7 @@ impl Storage {
 
 /// Whether `new` matches every event of `old` that a client with the permission `readable` may receive.
 fn keeps_readable(new: &Filter, old: &Filter, readable: &Filter, limits: &Limits) -> bool {
-    old.and(&guard_dead_letters(&guard_tables(&guard_arrays(readable))), limits)
-        .is_ok_and(|kept| filter_covers(new, &kept))
+    old.and(&guard_read(readable), limits).is_ok_and(|kept| filter_covers(new, &kept))
 }
 
 impl Streams {
@@ -178,12 +179,16 @@ impl Streams {
         let Some(existing) = self.storage.ledger.subscriptions.get(&caller.name) else {
             return self.locate(caller, start, Located::Create(filter, settings), local, net);
         };
-        let difference = if existing.filter != filter {
+        let difference = if existing.filter != filter && !only_guards_unseen(&filter, &existing.filter) {
             format!("with the filter {:.200}; update it instead", existing.filter)
         } else if existing.details.settings != settings {
             "with other options; update it instead".to_owned()
         } else if start != StartPosition::End {
             "and has a position; seek to move it".to_owned()
+        } else if existing.filter != filter {
+            self.define(&caller.name, &filter, settings, None, local, net);
+            self.when_counted(&caller.name, OnCommit::Confirm(caller.client, caller.request, filter), local, net);
+            return Ok(());
         } else {
             self.when_stored(OnCommit::Confirm(caller.client, caller.request, filter), local, net);
             return Ok(());
@@ -201,7 +206,7 @@ mod tests {
     fn adding_the_guards_of_a_rule_keeps_every_readable_event() {
         let rule = Filter::parse("secret IS NULL").unwrap();
         let limits = Limits::default();
-        let guarded = guard_dead_letters(&guard_tables(&guard_arrays(&rule)));
+        let guarded = guard_read(&rule);
         assert!(keeps_readable(&guarded, &rule, &rule, &limits));
         let narrower = guarded.and(&Filter::parse("n > 0").unwrap(), &limits).unwrap();
         assert!(!keeps_readable(&narrower, &rule, &rule, &limits));

@@ -12,6 +12,7 @@ use crate::streams::Streams;
 use crate::{Attachment, ClientId, FilterChange, Output, Portion, Refusal, RejectionKind, Reply, RequestId, Time};
 use enroute_covering::filter_covers;
 use enroute_filter::{Event, Filter};
+use enroute_protocol::rights::{guard_unseen, is_guarded};
 use std::sync::Arc;
 
 /// The most durable subscriptions of a broker.
@@ -96,6 +97,7 @@ impl Storage {
         let Subscription { filter: current, waiting, details, .. } = subscription;
         let harm = match change {
             _ if **current == *filter => return Ok(()),
+            _ if !has_others && only_guards_unseen(filter, current) => return Ok(()),
             FilterChange::Never => "this request may not change it".to_owned(),
             _ if filter_covers(filter, current) => return Ok(()),
             _ if *waiting > 0 => format!("the new filter could discard waiting events (backlog: {waiting})"),
@@ -357,5 +359,14 @@ impl Streams {
         self.recount(name, true, local, net);
         announce_home(name, false, net);
         self.update_feed(net);
+    }
+}
+
+/// Whether `new` is `old` with a right's guards against objects and hidden values. Filters that release 0.1.2 stored
+/// lack those guards, and their consumers must still be able to resume.
+pub(super) fn only_guards_unseen(new: &Filter, old: &Filter) -> bool {
+    is_guarded(new) && !is_guarded(old) && filter_covers(old, new) && {
+        let kept = guard_unseen(old);
+        kept != Filter::never() && filter_covers(new, &kept)
     }
 }

@@ -1,7 +1,8 @@
 //! The digests that a broker may have for the start of an input.
 //!
 //! Releases before 0.1.2 dropped arrays, so the same records gave other events. An import may have been begun by such a
-//! release, and may since have been continued by this one from a record that the broker does not remember.
+//! release, and may since have been continued by this one from a record that the broker does not remember. Releases
+//! before 0.1.3 did not mark hidden values.
 
 use enroute_client::chain_digest;
 use enroute_filter::Event;
@@ -14,7 +15,9 @@ const MAX_MIXED_BYTES: usize = 256 << 20;
 pub(super) struct Digests {
     /// The digest of the events as this release publishes them.
     current: u64,
-    /// The digest of the events without their arrays.
+    /// The digest of the events without their markers.
+    unmarked: u64,
+    /// The digest of the events without their markers and arrays.
     legacy: u64,
     /// For each possible point of the upgrade, the digest of legacy events before it and current events from it on.
     mixed: Vec<u64>,
@@ -23,7 +26,10 @@ pub(super) struct Digests {
 
 impl Digests {
     pub(super) fn add(&mut self, event: &Event) {
-        let legacy = without_arrays(event);
+        let unmarked = without(event, &is_marker);
+        self.unmarked = chain_digest(self.unmarked, unmarked.as_ref().unwrap_or(event).as_bytes());
+        let is_array = |name: &str| name.strip_suffix(Event::ARRAY_SUFFIX).is_some_and(|it| event.array(it).is_some());
+        let legacy = without(event, &|name| is_array(name) || is_marker(name));
         let has_diverged = self.legacy != self.current;
         if self.mixed_bytes > MAX_MIXED_BYTES {
             self.mixed.clear();
@@ -37,9 +43,9 @@ impl Digests {
         self.legacy = chain_digest(self.legacy, legacy.as_ref().unwrap_or(event).as_bytes());
     }
 
-    /// Whether the broker has exactly these events.
+    /// Whether the broker has these events, with or without their markers.
     pub(super) fn is_current(&self, stored: u64) -> bool {
-        stored == self.current
+        stored == self.current || stored == self.unmarked
     }
 
     /// Whether the broker has these events, with the arrays missing from the first ones.
@@ -48,12 +54,15 @@ impl Digests {
     }
 }
 
-/// Returns `None` if the event has no arrays.
-fn without_arrays(event: &Event) -> Option<Event> {
-    let is_array = |name: &str| name.strip_suffix(Event::ARRAY_SUFFIX).is_some_and(|name| event.array(name).is_some());
-    event.attributes().find(|(name, _)| is_array(name))?;
+fn is_marker(name: &str) -> bool {
+    name.starts_with(Event::HIDDEN)
+}
+
+/// Returns `None` if the event has no attribute to remove.
+fn without(event: &Event, is_removed: &dyn Fn(&str) -> bool) -> Option<Event> {
+    event.attributes().find(|(name, _)| is_removed(name))?;
     let mut builder = Event::builder().payload(event.payload());
-    for (name, value) in event.attributes().filter(|(name, _)| !is_array(name)) {
+    for (name, value) in event.attributes().filter(|(name, _)| !is_removed(name)) {
         builder = builder.attribute(name, value.to_value());
     }
     builder.build().ok()
@@ -63,6 +72,14 @@ fn without_arrays(event: &Event) -> Option<Event> {
 mod tests {
     use super::*;
     use enroute_filter::JsonReader;
+
+    #[test]
+    fn an_import_without_markers_is_recognised() {
+        let (text, mut digests) = (r#"{"n":1,"x":1e999}"#, Digests::default());
+        digests.add(&Event::from_document(text).unwrap());
+        let stored = Event::builder().attribute("n", 1).payload(text).build().unwrap();
+        assert!(digests.is_current(chain_digest(0, stored.as_bytes())));
+    }
 
     #[test]
     fn an_import_is_recognised_wherever_the_upgrade_happened() {

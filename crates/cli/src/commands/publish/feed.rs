@@ -6,7 +6,7 @@ use super::records::{Format, Record, Records};
 use crate::event_text::read_event;
 use crate::failure::{Context, Failure};
 use crate::input::Source;
-use enroute_filter::{Event, JsonError, JsonEvents, JsonReader, JsonWarning, Limit, Limits};
+use enroute_filter::{Event, JsonError, JsonEvents, JsonReader, JsonWarning, Limit};
 use std::thread;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
@@ -142,11 +142,8 @@ fn to_event(
     let json = record.json.clone().map_err(|error| (line, error))?;
     let read = read_event(events, json, read_options.document).map_err(|error| describe_error(&error, &record))?;
     batch.items.extend(read.warnings.iter().map(|warning| to_warning((line, describe_warning(warning)))));
-    // A document that is its own payload keeps that.
-    let event = match read_options.payload && read.event.payload().is_empty() {
-        true => {
-            read.event.with_payload(record.original, &Limits::default()).map_err(|error| (line, error.to_string()))?
-        }
+    let event = match read_options.payload {
+        true => read.with_text(record.original).map_err(|error| (line, error.to_string()))?,
         false => read.event,
     };
     batch.bytes += event.as_bytes().len();

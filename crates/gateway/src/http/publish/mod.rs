@@ -22,7 +22,7 @@ use axum::extract::{Path, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use batch::Batch;
-use enroute_filter::{Event, JsonError, JsonEvent, JsonEvents, JsonReader, Limit, Limits};
+use enroute_filter::{Event, JsonError, JsonEvent, JsonEvents, JsonReader, Limit};
 use enroute_session::{Mode, chain_digest};
 use records::{Record, Records};
 use std::fmt::Display;
@@ -228,11 +228,6 @@ impl Reader {
         };
         let read = reader.read(record.json)?;
         let warnings = read.warnings.iter().map(|warning| at_line(warning)).collect();
-        // A document that its attributes cannot hold has its text as the payload already.
-        if !payload || !read.event.payload().is_empty() {
-            return Ok((read.event, warnings));
-        }
-        let event = read.event.with_payload(record.json.as_bytes(), &Limits::default());
-        Ok((event?, warnings))
+        Ok((if payload { read.with_text(record.json.as_bytes())? } else { read.event }, warnings))
     }
 }

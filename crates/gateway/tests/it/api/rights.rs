@@ -3,6 +3,7 @@
 use super::{Api, listed, site, values};
 use crate::site::{Site, scratch, user};
 use enroute_node::{AccessRules, Node};
+use enroute_protocol::{guard_arrays, guard_dead_letters, guard_tables};
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 
@@ -191,4 +192,20 @@ async fn a_restricted_user_sees_only_its_own_entries_in_reports() {
     let status = ann.ok("GET /status", Value::Null).await;
     assert_eq!(status["extension"]["durable_subscriptions"], 2);
     assert_eq!(status["clients"].as_array().unwrap().len(), 3);
+}
+
+#[tokio::test]
+async fn a_subscription_without_the_guard_against_objects_resumes() {
+    let site = site("guards", &(user("ann", "ann's") + &user("bob", "bob's") + "subscribe = 'card IS NULL'")).await;
+    let [ann, bob] = ann_and_bob(&site);
+    // Release 0.1.2 stored this filter for Bob.
+    let right = guard_dead_letters(&guard_tables(&guard_arrays(&"card IS NULL".parse().unwrap())));
+    for name in ["bob:attached", "bob:created"] {
+        ann.ok(&format!("PUT /v1/durable/{name}"), json!({ "filter": format!("n > 0 AND ({right})") })).await;
+    }
+    ann.ok("POST /v1/events?durable", json!([{ "n": 1, "card": { "number": 1 } }, { "n": 2 }])).await;
+    bob.ok("PUT /v1/durable/bob:created", json!({ "filter": "n > 0" })).await;
+    for options in [json!({ "durable": "bob:attached", "filter": "n > 0" }), json!({ "durable": "bob:created" })] {
+        assert_eq!(values(&bob.consumer(options).await.take(1).await), [2]);
+    }
 }

@@ -149,8 +149,11 @@ impl LeafAuthorizer {
 
     fn check_invitation(&self, event: &Event, right: Right) -> Result<(), Denial> {
         let Some(bound) = &self.bound else { return Ok(()) };
-        let may = if right == Right::Publish { &bound.publish } else { &bound.subscribe };
-        if may.matches(event) {
+        let (may, is_permitted) = match right == Right::Publish {
+            true => (&bound.publish, bound.may_publish(event)),
+            false => (&bound.subscribe, bound.may_get(event)),
+        };
+        if is_permitted {
             return Ok(());
         }
         Err(Denial::new(self.leaf.peer_id().into(), Some(INVITATION_RULE.into()), right)

@@ -3,6 +3,7 @@
 use super::names;
 use super::rules::{AccessRules, ClientLimits, Rule};
 use bytes::Bytes;
+use enroute_broker::rights::may_publish;
 use enroute_broker::{Bound, Denial, Right, is_dead_letter, is_revocation, may_match_dead_letter, names_table};
 use enroute_covering::filter_covers;
 use enroute_filter::{Event, Filter, Limits};
@@ -39,13 +40,13 @@ impl Permit {
         let is_verified =
             || event.attribute_count() == 1 && event.get(crate::REVOCATION).is_some() && event.payload().is_empty();
         let permits = |rule: &Arc<Rule>| {
-            rule.guarded_publish.as_ref().unwrap_or(&rule.publish).matches(event)
+            may_publish(rule.guarded_publish.as_ref().unwrap_or(&rule.publish), event)
                 || rule.admin && is_revocation(event) && (!self.is_bounded || is_verified())
         };
         if self.is_unrestricted || self.rule.as_ref().is_some_and(permits) {
             return Ok(());
         }
-        // If the filter as written matches, only its guard explains the denial.
+        // If the filter as written matches, only its guard or the payload explains the denial.
         let written = self.may(Right::Publish);
         let guarded =
             self.rule.as_ref().filter(|_| written.matches(event)).and_then(|rule| rule.guarded_publish.clone());

@@ -4,7 +4,8 @@ use super::Permit;
 use super::names::{self, NamePattern};
 use crate::NodeError;
 use crate::config::units;
-use enroute_broker::{Bound, guard_arrays, guard_dead_letters, guard_tables, names_table};
+use enroute_broker::rights::{guard_publish, guard_read, guard_unseen};
+use enroute_broker::{Bound, guard_arrays, guard_tables, names_table};
 use enroute_filter::{Filter, LimitExceeded, Limits};
 use enroute_tables::SortedSet;
 use enroute_transport::parse_peer_id;
@@ -39,10 +40,10 @@ pub(super) struct Rule {
     pub(super) publish: Filter,
     #[serde(default = "Filter::never")]
     pub(super) subscribe: Filter,
-    /// `publish` without the asks and pages of tables that it does not name, if that makes a difference.
+    /// `publish` with its guards against arrays, objects and unnamed tables, if that makes a difference.
     #[serde(skip)]
     pub(super) guarded_publish: Option<Filter>,
-    /// `subscribe` without those, and without the events that pass only because an array counts as absent.
+    /// `subscribe` with those guards, and with that against hidden values.
     #[serde(skip)]
     pub(super) without_arrays: Option<Filter>,
     /// The same, and also without the dead letters of excluded events.
@@ -98,10 +99,10 @@ impl Rule {
     }
 
     fn with_guard(self) -> Rule {
-        let without_arrays = guard_tables(&guard_arrays(&self.subscribe));
-        let guarded = guard_dead_letters(&without_arrays);
+        let without_arrays = guard_unseen(&guard_tables(&guard_arrays(&self.subscribe)));
+        let guarded = guard_read(&self.subscribe);
         let [without_arrays, guarded] = [without_arrays, guarded].map(|it| (it != self.subscribe).then_some(it));
-        let guarded_publish = Some(guard_tables(&self.publish)).filter(|it| *it != self.publish);
+        let guarded_publish = Some(guard_publish(&self.publish)).filter(|it| *it != self.publish);
         Rule { guarded_publish, without_arrays, guarded, ..self }
     }
 }

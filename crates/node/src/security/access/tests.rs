@@ -131,7 +131,7 @@ fn a_reload_is_atomic() {
 }
 
 #[test]
-fn a_rule_that_requires_an_absent_attribute_withholds_its_array() {
+fn a_rule_that_requires_an_absent_attribute_withholds_any_value() {
     let rules = "[[access.rule]]\nname = 'all'\nwho = ['*']\nsubscribe = \"ssn IS NULL AND 'open' IN tags\"";
     let permit = AccessRules::from_toml(rules).unwrap().permit(&[]);
     let granted = permit.subscribe(&filter("ssn IS NULL AND 'open' IN tags AND n = 1")).unwrap();
@@ -140,6 +140,8 @@ fn a_rule_that_requires_an_absent_attribute_withholds_its_array() {
         (r#"{"n":1,"tags":["open"]}"#, true),
         (r#"{"n":1,"tags":["closed"]}"#, false),
         (r#"{"n":1,"tags":["open"],"ssn":["1"]}"#, false),
+        (r#"{"n":1,"tags":["open"],"ssn":{"area":1}}"#, false),
+        (r#"{"n":1,"tags":["open"],"ssn":1e999}"#, false),
     ] {
         let event = Event::from_document(text).unwrap();
         assert_eq!([effective.matches(&event), permit.get(&event).is_ok()], [may_read; 2], "{text}");

@@ -1,0 +1,100 @@
+use super::*;
+use enroute_filter::{PayloadFields, Timestamp, Value};
+
+fn filter(text: &str) -> Filter {
+    Filter::parse(text).unwrap()
+}
+
+fn document(text: &str) -> Event {
+    Event::from_document(&text.replace("LONG", &"x".repeat(70_000))).unwrap()
+}
+
+#[test]
+fn no_value_counts_as_absent() {
+    for (permission, text, is_permitted) in [
+        ("card IS NULL", r#"{"cards":{"n":1},"card":null}"#, true),
+        ("card IS NULL", r#"{"notes":"LONG"}"#, true),
+        ("card IS NULL", r#"{"card":["1"]}"#, false),
+        ("card IS NULL", r#"{"card":{"n":1}}"#, false),
+        ("card IS NULL", r#"{"card":"LONG"}"#, false),
+        ("card IS NULL", r#"{"card":{"n":["LONG"]}}"#, false),
+        ("card IS NULL", r#"{"card":1e999}"#, false),
+        ("card IS DISTINCT FROM 1", r#"{"card":{"n":1}}"#, false),
+        ("COALESCE(card, '') = ''", r#"{"card":"LONG"}"#, false),
+        ("NOT EXISTS card.*", r#"{"card":{"n":"LONG"}}"#, false),
+        ("a.b IS NULL", r#"{"a.b":1,"a":{"b":2}}"#, false),
+        ("a.b IS NULL", r#"{"a":[{"b":"LONG"}]}"#, false),
+        ("card IS NULL OR EXISTS card.*", r#"{"card":{"n":1}}"#, true),
+        ("card IS NULL AND card.n = 1", r#"{"card":{"n":1}}"#, true),
+        ("ALL(i IN items WHERE i.card IS NULL)", r#"{"items":[{"n":1}]}"#, true),
+        ("ALL(i IN items WHERE i.card IS NULL)", r#"{"items":[{"card":[1]}]}"#, false),
+        ("NOT ANY(i IN items WHERE i.card IS NOT NULL)", r#"{"items":[{"card":{"n":1}}]}"#, false),
+    ] {
+        let (event, readable) = (document(text), guard_read(&filter(permission)));
+        let results = [readable.matches(&event), may_publish(&guard_publish(&filter(permission)), &event)];
+        assert_eq!(results, [is_permitted; 2], "{permission} with {text}");
+        assert_eq!(filter(&readable.to_string()), readable);
+    }
+}
+
+#[test]
+fn a_dead_letter_is_guarded_like_its_original() {
+    let readable = guard_read(&filter("card IS NULL"));
+    for (text, may_read) in [(r#"{"n":"LONG"}"#, true), (r#"{"card":{"n":1}}"#, false), (r#"{"card":"LONG"}"#, false)] {
+        let mut letter = Event::builder().attribute("enroute.failed", "jobs");
+        for (name, value) in document(text).attributes() {
+            letter = letter.attribute([ORIGINAL, name].concat(), value.to_value());
+        }
+        assert_eq!(readable.matches(&letter.build().unwrap()), may_read, "{text}");
+    }
+}
+
+#[test]
+fn topics_and_required_values_need_no_guard() {
+    for text in ["TRUE", "site = 1", "'a' IN tags", "'a' NOT IN tags", "topic.l1 = 'a' AND topic.l2 IS NULL"] {
+        let permission = guard_arrays(&filter(text));
+        assert_eq!(guard_unseen(&permission), permission);
+    }
+}
+
+#[test]
+fn a_payload_cannot_contradict_a_tested_attribute() {
+    let attributes: [(&str, Value); 4] =
+        [("site", "north".into()), ("n", 7.into()), ("at", Timestamp(0).into()), ("topic.l1", "a".into())];
+    let attributes = attributes.map(|(name, value)| (name.to_owned(), value));
+    for (permission, payload, is_permitted) in [
+        ("site = 'north'", "site=south", true),
+        ("site = 'north'", r#"{"site":"north","n":8,"t":1,"t":2}"#, true),
+        ("site = 'north'", r#"{"site":"north"} {"site":"north"} {"cut":"#, true),
+        ("site = 'north'", r#"{"site":"south"}"#, false),
+        ("site = 'north'", r#"{"s\u0069te":"south","\ud83d":NaN}"#, false),
+        ("site = 'north'", r#"{"site":"north","site":"south"}"#, false),
+        ("site = 'north'", r#"{"site":"north"} {"site":"south"}"#, false),
+        ("site = 'north'", r#"{"site":"south",}"#, false),
+        ("site = 'north'", r#"{"site":["south"]}"#, false),
+        ("site = 'north'", r#"{"site":{"name":"south"}}"#, false),
+        ("site IN ('north', 'east')", r#"{"site":"east"}"#, true),
+        ("LOWER(site) = 'north'", r#"{"site":"south"}"#, false),
+        ("n = 7", r#"{"n":"7"}"#, true),
+        ("n = 7", r#"{"n":7.0}"#, true),
+        ("at < TIMESTAMP '2000-01-01T00:00:00Z'", r#"{"at":"1970-01-01T00:00:00Z"}"#, true),
+        ("at < TIMESTAMP '2000-01-01T00:00:00Z'", r#"{"at":1357020000}"#, false),
+        ("card IS NULL", r#"{"card":{"n":1}}"#, false),
+        ("card IS NULL", r#"{"card":Infinity}"#, false),
+        ("user.ssn IS NULL", r#"{"user":{"name":"Ann"}}"#, true),
+        ("user.ssn IS NULL", r#"{"user":{"ssn":1}}"#, false),
+        ("user.ssn IS NULL", r#"{"user":[{"ssn":1}]}"#, false),
+        ("topic.l1 = 'a'", r#"{"topic":["b"]}"#, true),
+    ] {
+        // A gateway copies the fields to the attributes, and other publishers need not.
+        for fields in [PayloadFields::read(payload.as_bytes()).unwrap_or_default(), PayloadFields::default()] {
+            let (event, _) =
+                fields.into_event(&attributes, &|_| false, payload.as_bytes(), &Limits::default()).unwrap();
+            assert_eq!(
+                may_publish(&guard_publish(&filter(permission)), &event),
+                is_permitted,
+                "{permission}: {payload}"
+            );
+        }
+    }
+}
