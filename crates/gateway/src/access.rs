@@ -9,7 +9,7 @@ use crate::token::{self, TokenHash};
 use axum::extract::{FromRequestParts, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use enroute_filter::{Event, Filter, LimitExceeded, Limits, ValueRef};
+use enroute_filter::{Event, Filter, Limits, ValueRef};
 use enroute_protocol::rights::{guard_publish, guard_unseen, may_publish};
 use enroute_protocol::{
     ASK_ATTRIBUTE, READER_ATTRIBUTE, TABLE_ATTRIBUTE, ask_filter, guard_arrays, guard_dead_letters, guard_tables,
@@ -274,15 +274,16 @@ impl Caller {
     /// As [`Caller::authorize_subscription`], for a group or a durable subscription. An event that the gateway withheld
     /// from one of their consumers would reach no other, so the caller must be able to read all that match.
     pub(crate) fn authorize_exclusive(&self, requested: Filter) -> Result<Filter, Problem> {
-        Ok(self.narrow_to_readable(self.authorize_without_denials(requested)?)?)
+        Ok(self.narrow_to_readable(self.authorize_without_denials(requested)?))
     }
 
     /// Removes the events from an authorised filter that [`Caller::may_read`] would withhold for the user's filter.
-    pub(crate) fn narrow_to_readable(&self, filter: Filter) -> Result<Filter, LimitExceeded> {
-        match self.readable.as_deref().filter(|readable| Some(*readable) != self.read_filter()) {
-            Some(readable) => readable.and(&filter, &Limits::default()),
-            None => Ok(filter),
-        }
+    /// If the result would exceed a limit, the filter is unchanged, and only the deliveries are checked.
+    pub(crate) fn narrow_to_readable(&self, filter: Filter) -> Filter {
+        let readable = self.readable.as_deref().filter(|readable| Some(*readable) != self.read_filter());
+        let narrowed = readable.and_then(|readable| readable.and(&filter, &Limits::default()).ok());
+        // A durable filter is also read back from its text, which has limits of its own.
+        narrowed.filter(|narrowed| Filter::parse(&narrowed.to_string()).is_ok()).unwrap_or(filter)
     }
 
     fn authorize_without_denials(&self, requested: Filter) -> Result<Filter, Problem> {
@@ -321,7 +322,7 @@ impl Caller {
     /// Returns whether reports may show the caller the names and filters of other clients.
     pub(crate) fn may_see_others(&self) -> bool {
         let statistics = || self.is_known().then_some(CLIENT_STATISTICS);
-        self.user.as_ref().is_none_or(|user| user.publish.is_none() && user.subscribe.is_none())
+        self.read_filter().is_none()
             && self.topics.as_ref().is_none_or(|topics| topics.allows(Permission::Read, statistics))
     }
 

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const MAX_STREAMS: usize = 1_000;
 /// Events buffered in a stream's session. It is small because each may be 1 MiB. The broker queues the rest, within its
 /// limits.
-const DELIVERY_WINDOW: usize = 16;
+pub(crate) const DELIVERY_WINDOW: usize = 16;
 /// Maximum number of concurrent consumers.
 const MAX_CONSUMERS: usize = 1_000;
 /// Events buffered in the session of a plain consumer, which is also the most that one fetch finds there.

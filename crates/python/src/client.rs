@@ -157,7 +157,7 @@ impl Client {
         payload: Option<&[u8]>,
     ) -> PyResult<Operation> {
         let (session, event) = (self.session()?, encode::event(data, payload)?);
-        let fingerprint = chain_digest(0, encode::event(untraced, payload)?.as_bytes());
+        let fingerprint = chain_digest(0, encode::event(untraced, payload)?.without_markers().as_bytes());
         session.outbox.check()?;
         let storing = session.client.publish_once_with(key, fingerprint, event);
         Ok(Operation::new(async move {

@@ -21,4 +21,14 @@ impl Conjunction {
             all.and(&Quantifier::new(it.quantity, it.array.clone(), narrow(&it.body))?.into_conjunction()?)
         })
     }
+
+    /// Returns whether this has a copy that [`Conjunction::with_narrowed_bodies`] adds.
+    #[doc(hidden)]
+    pub fn has_narrowed_body(&self, narrow: fn(&Filter) -> Filter) -> bool {
+        let quantifiers = || self.formulas().iter().filter_map(|test| test.formula().as_quantifier());
+        quantifiers().any(|original| {
+            let body = narrow(&original.body);
+            body != original.body && quantifiers().any(|copy| copy.array == original.array && copy.body == body)
+        })
+    }
 }

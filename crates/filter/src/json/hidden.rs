@@ -2,8 +2,8 @@
 //!
 //! To a filter, such a value is absent. The markers let a right tell it from a value that does not exist.
 
-use super::encoded_size;
 use super::shape::DEAD_LETTER_PREFIX;
+use super::{PayloadFields, encoded_size};
 use crate::{Event, EventError, Limit, Limits, ValueRef};
 use enroute_tables::Order;
 
@@ -29,6 +29,31 @@ impl Event {
     pub fn hidden_marker(field: &str) -> String {
         let member = top_level_member(field);
         format!("{}.{}", Event::HIDDEN, &member[..member.floor_char_boundary(MAX_MARKED_NAME_BYTES)])
+    }
+
+    /// Returns the event as release 0.1.2 encoded it: without markers, and with the fields that they displaced. Digests
+    /// that must survive an upgrade use this form. This is internal to Enroute's crates.
+    #[doc(hidden)]
+    pub fn without_markers(&self) -> Event {
+        let marks = |(name, _): &Attribute<'_>| name.starts_with(Event::HIDDEN);
+        if !self.attributes().any(|attribute| marks(&attribute)) {
+            return self.clone();
+        }
+        let (payload, limits) = (self.payload(), Limits::default());
+        let bytes: usize = self.attributes().map(|(name, value)| encoded_size(name, value)).sum();
+        let is_displaced = |&(name, value): &Attribute<'_>| {
+            let lacks_room = self.attribute_count() >= limits.maximum(Limit::Attributes)
+                || bytes + encoded_size(name, value) > limits.maximum(Limit::AttributeData);
+            lacks_room && !name.is_empty() && self.get(name).is_none()
+        };
+        let mut fields = PayloadFields::read(&payload).unwrap_or_default().values;
+        fields.order_by(|a, b| a.0.cmp(&b.0));
+        let unique = fields.chunk_by(|a, b| a.0 == b.0).filter(|same_name| same_name.len() == 1).flatten();
+        let optional = unique.map(|(name, value)| (name.as_str(), value.as_ref())).filter(is_displaced).collect();
+        let required = self.attributes().filter(|attribute| !marks(attribute)).collect();
+        let mut candidates = Candidates { required, optional, ..Candidates::default() };
+        candidates.order_by_priority(&limits);
+        Event::encode(&mut candidates.select(&[], &limits).0, &payload, &limits).unwrap_or_else(|_| self.clone())
     }
 }
 
@@ -60,13 +85,7 @@ pub(super) struct Candidates<'a> {
 impl<'a> Candidates<'a> {
     /// Encodes the values that fit, and markers for the others. Also returns the names of those that did not fit.
     pub(super) fn encode(mut self, payload: &[u8], limits: &Limits) -> Result<(Event, Vec<&'a str>), EventError> {
-        // Among too many fields, those that identify the event are rarely the numbered ones.
-        let are_many = limits.check(Limit::Attributes, self.required.len() + self.optional.len()).is_err();
-        self.optional.order_by_key(|&(name, value)| {
-            let size = encoded_size(name, value);
-            let is_minor = are_many && (size > MAX_PREFERRED_BYTES || name.bytes().any(|byte| byte.is_ascii_digit()));
-            (self.prefers_scalars && name.ends_with(Event::ARRAY_SUFFIX), is_minor, size, name)
-        });
+        self.order_by_priority(limits);
         let markers = self.markers(limits).unwrap_or_else(|| vec![Event::HIDDEN.to_owned()]);
         let (mut attributes, left_out) = self.select(&markers, limits);
         for marker in &markers {
@@ -75,6 +94,19 @@ impl<'a> Candidates<'a> {
             }
         }
         Ok((Event::encode(&mut attributes, payload, limits)?, left_out))
+    }
+
+    fn order_by_priority(&mut self, limits: &Limits) {
+        let is_array = |name: &str| name.ends_with(Event::ARRAY_SUFFIX);
+        let scalars = self.required.len() + self.optional.iter().filter(|(name, _)| !is_array(name)).count();
+        // Among too many scalars, those that identify a message are rarely the numbered ones. A document keeps its
+        // shortest values regardless, because existing filters and producer digests depend on that choice.
+        let are_many = self.prefers_scalars && limits.check(Limit::Attributes, scalars).is_err();
+        self.optional.order_by_key(|&(name, value)| {
+            let size = encoded_size(name, value);
+            let is_minor = are_many && (size > MAX_PREFERRED_BYTES || name.bytes().any(|byte| byte.is_ascii_digit()));
+            (self.prefers_scalars && is_array(name), is_minor, size, name)
+        });
     }
 
     /// Returns `None` if the hidden values cannot be marked individually.

@@ -43,14 +43,28 @@ fn every_field_is_an_attribute_or_is_marked() {
     {
         let members: String = (0..count).map(|n| format!(r#""r{n}":"{}","#, "x".repeat(length))).collect();
         let text = format!(r#"{{{members}"device":"plc-7"}}"#);
+        assert!(read(text.as_bytes()).0.get("device").is_some(), "{count} of {length}");
         let flat = JsonEvents::new(JsonReader::default()).read(&text).map(|it| it.with_text(text.as_bytes()).unwrap());
         for event in [read(text.as_bytes()).0, Event::from_document(&text).unwrap()].into_iter().chain(flat) {
             let has = |name: &str| event.get(name).is_some();
             let missing: Vec<_> = (0..count).map(|n| format!("r{n}")).filter(|name| !has(name)).collect();
-            assert!(has("device") && missing.is_empty() == markers(&event).is_empty(), "{count} of {length}");
+            assert!((has("device") && missing.is_empty()) == markers(&event).is_empty(), "{count} of {length}");
             assert!(missing.iter().all(|name| has(Event::HIDDEN) || has(&Event::hidden_marker(name))));
             assert!(count > 40 || !has(Event::HIDDEN), "{count} of {length}");
         }
+    }
+}
+
+#[test]
+fn a_wide_document_keeps_its_shortest_fields() {
+    let name = |n: usize| format!("reading_{n:011b}").replace('0', "a").replace('1', "b");
+    for count in [1_024, 1_100] {
+        let members: String = (0..count).map(|n| format!(r#""{}":1,"#, name(n))).collect();
+        let text = format!(r#"{{{members}"co2":5}}"#);
+        let event = Event::from_document(&text).unwrap();
+        assert!(event.get("co2").is_some());
+        let released = (0..1_023).fold(Event::builder().attribute("co2", 5), |all, n| all.attribute(name(n), 1));
+        assert_eq!(event.without_markers(), released.payload(text).build().unwrap());
     }
 }
 

@@ -13,6 +13,7 @@ use super::session::Session;
 use super::stored::{self, seconds};
 use super::subscription::Selection;
 use crate::access::Caller;
+use crate::app::{App, DELIVERY_WINDOW};
 use crate::task::spawn;
 use enroute_filter::{Event, Filter, Limits};
 use enroute_protocol::RejectionKind;
@@ -42,8 +43,8 @@ pub(super) struct Ticket {
 }
 
 /// A client that joins a group.
-#[derive(Debug)]
 pub(super) struct Member {
+    pub(super) app: App,
     pub(super) client: Client,
     pub(super) caller: Caller,
     /// The name of its session.
@@ -52,6 +53,16 @@ pub(super) struct Member {
     pub(super) expiry: u32,
     /// Whether the broker has shared queues. If not, all messages go through the queue group.
     pub(super) has_queue: bool,
+}
+
+impl Member {
+    /// Returns what the access rules leave of a filter, if they narrow it. Only a subscription reveals that.
+    async fn narrowed(&self, filter: Filter) -> Result<Option<Filter>, ClientError> {
+        const NAME: &str = "mqtt shared";
+        let client = self.app.client(self.caller.behalf(), NAME, DELIVERY_WINDOW).await?;
+        client.subscribe(NAME, filter).await?;
+        Ok(client.narrowed(NAME))
+    }
 }
 
 impl Ticket {
@@ -70,20 +81,20 @@ pub(super) async fn join(
     selection: &Selection,
 ) -> Result<(String, Messages), ClientError> {
     let client = member.client.clone();
-    let mut filter = selection.filter.clone();
-    if member.has_queue {
-        filter = with_qos(&filter, "IS NULL");
-        // A message that is withheld from this member would reach no other.
-        filter = member.caller.narrow_to_readable(filter.clone()).unwrap_or(filter);
-    }
-    let live = client.join_group(group, filter, GroupOptions::new()).await?.map(|it| (it.event.clone(), None));
+    let filter = if member.has_queue { with_qos(&selection.filter, "IS NULL") } else { selection.filter.clone() };
+    // A message that is withheld from this member would reach no other.
+    let guarded = if member.has_queue { member.caller.narrow_to_readable(filter.clone()) } else { filter.clone() };
+    let has_guards = guarded != filter;
+    let live = client.join_group(group, guarded, GroupOptions::new()).await?.map(|it| (it.event.clone(), None));
     if !member.has_queue {
         return Ok((String::new(), live.boxed()));
     }
     // A queue has one filter. A member that may not or does not want to read all of it would lose messages that others
     // want, so each distinct filter has its own queue.
     let own = Some(&selection.filter).filter(|_| selection.is_narrowed).map(Filter::to_string);
-    let permitted = client.narrowed(group).map(|filter| filter.to_string());
+    // The guards are not part of the name, because release 0.1.2 stored its queues without them.
+    let permitted = if has_guards { member.narrowed(filter).await? } else { client.narrowed(group) };
+    let permitted = permitted.map(|filter| filter.to_string());
     let identity = format!("{:?}", (group, own, permitted, &selection.denials));
     // The start of the name is that of the group, so that the same access rule owns both.
     let start = (0..=MAX_NAME_BYTES).rev().find_map(|end| group.get(..end)).unwrap_or_default();

@@ -239,8 +239,8 @@ impl Connection {
         };
         let expiry = if subscription.qos() == QoS::AtMostOnce { 0 } else { self.owner.expiry };
         let has_queue = self.service.sessions.are_stored();
-        let member =
-            Member { client, caller: self.caller.clone(), session: self.owner.session_name(), expiry, has_queue };
+        let (app, caller) = (self.service.app.clone(), self.caller.clone());
+        let member = Member { app, client, caller, session: self.owner.session_name(), expiry, has_queue };
         Box::pin(async move {
             let (queue, messages) = shared::join(member, &group, &subscription.selection).await?;
             if let Some(session) = session {

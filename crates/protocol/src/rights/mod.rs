@@ -33,6 +33,7 @@ pub fn guard_unseen(permission: &Filter) -> Filter {
 /// Returns whether [`guard_unseen`] has narrowed a filter.
 pub fn is_guarded(filter: &Filter) -> bool {
     filter.conjunctions().iter().flat_map(attributes).any(|name| name.ends_with(Event::HIDDEN))
+        || filter.conjunctions().iter().any(|conjunction| conjunction.has_narrowed_body(guard_containers))
 }
 
 fn guard_containers(permission: &Filter) -> Filter {

@@ -12,6 +12,8 @@ const RENAMED_VALUE: &str = "payload.value";
 
 /// Returns whether a [guarded](super::guard_publish) permission holds for an event's attributes and for its payload.
 pub fn may_publish(permission: &Filter, event: &Event) -> bool {
+    // A message's topic is its address, and is unrelated to a member `topic` of its body.
+    let is_content = |name: &&str| *name != "topic" || event.get("topic").and(event.get("topic.l1")).is_none();
     let payload = LazyCell::new(|| {
         let payload = Some(event.payload()).filter(|payload| !payload.is_empty())?;
         let mut names: Vec<&str> = permission.conjunctions().iter().flat_map(fields).collect();
@@ -21,7 +23,7 @@ pub fn may_publish(permission: &Filter, event: &Event) -> bool {
             .or_else(|| Some(PayloadFields::of_scalar(event.get(RENAMED_VALUE)?.to_value())))
     });
     permission.conjunctions().iter().filter(|conjunction| conjunction.matches(event)).any(|conjunction| {
-        fields(conjunction).all(|name| {
+        fields(conjunction).filter(is_content).all(|name| {
             payload.as_ref().is_none_or(|it| !may_hide(it, name, event) && agrees(it, name, conjunction, event))
         })
     })

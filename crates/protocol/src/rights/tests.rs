@@ -50,6 +50,21 @@ fn a_dead_letter_is_guarded_like_its_original() {
 }
 
 #[test]
+fn guards_are_recognised() {
+    for text in ["card IS NULL", "ALL(i IN items WHERE i.card IS NULL)", "ANY(i IN items WHERE i.card IS NULL)"] {
+        assert!(!is_guarded(&guard_arrays(&filter(text))) && is_guarded(&guard_read(&filter(text))), "{text}");
+    }
+}
+
+#[test]
+fn a_body_does_not_contradict_the_topic_of_its_message() {
+    let permission = guard_publish(&filter("topic PREFIX 's7/'"));
+    let event = Event::builder().attribute("topic", "s7/a").payload(r#"{"topic":"news"}"#);
+    assert!(!may_publish(&permission, &event.clone().build().unwrap()));
+    assert!(may_publish(&permission, &event.attribute("topic.l1", "s7").build().unwrap()));
+}
+
+#[test]
 fn topics_and_required_values_need_no_guard() {
     for text in ["TRUE", "site = 1", "'a' IN tags", "'a' NOT IN tags", "topic.l1 = 'a' AND topic.l2 IS NULL"] {
         let permission = guard_arrays(&filter(text));

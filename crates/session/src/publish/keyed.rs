@@ -37,7 +37,7 @@ impl Client {
         key: &str,
         event: Event,
     ) -> impl Future<Output = Result<KeyedReceipt, ClientError>> + Send + use<> {
-        self.publish_once_with(key, chain_digest(0, event.as_bytes()), event)
+        self.publish_once_with(key, chain_digest(0, event.without_markers().as_bytes()), event)
     }
 
     /// Like [`Client::publish_once`], for an event that may differ between attempts, for example in its trace context.

@@ -97,7 +97,7 @@ impl Storage {
         let Subscription { filter: current, waiting, details, .. } = subscription;
         let harm = match change {
             _ if **current == *filter => return Ok(()),
-            _ if !has_others && only_guards_unseen(filter, current) => return Ok(()),
+            _ if only_guards_unseen(filter, current) => return Ok(()),
             FilterChange::Never => "this request may not change it".to_owned(),
             _ if filter_covers(filter, current) => return Ok(()),
             _ if *waiting > 0 => format!("the new filter could discard waiting events (backlog: {waiting})"),

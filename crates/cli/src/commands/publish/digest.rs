@@ -21,31 +21,37 @@ pub(super) struct Digests {
     legacy: u64,
     /// For each possible point of the upgrade, the digest of legacy events before it and current events from it on.
     mixed: Vec<u64>,
+    /// The same, with unmarked events before the upgrade.
+    mixed_unmarked: Vec<u64>,
     mixed_bytes: usize,
 }
 
 impl Digests {
     pub(super) fn add(&mut self, event: &Event) {
-        let unmarked = without(event, &is_marker);
-        self.unmarked = chain_digest(self.unmarked, unmarked.as_ref().unwrap_or(event).as_bytes());
-        let is_array = |name: &str| name.strip_suffix(Event::ARRAY_SUFFIX).is_some_and(|it| event.array(it).is_some());
-        let legacy = without(event, &|name| is_array(name) || is_marker(name));
-        let has_diverged = self.legacy != self.current;
-        if self.mixed_bytes > MAX_MIXED_BYTES {
-            self.mixed.clear();
-        } else if has_diverged && legacy.is_some() {
+        let unmarked = event.without_markers();
+        let legacy = without_arrays(&unmarked).unwrap_or_else(|| unmarked.clone());
+        if self.legacy != self.unmarked && legacy != *event {
             self.mixed.push(self.legacy);
         }
-        self.mixed_bytes += self.mixed.len() * event.as_bytes().len();
-        for digest in self.mixed.iter_mut().chain([&mut self.current]) {
-            *digest = chain_digest(*digest, event.as_bytes());
+        if self.unmarked != self.current && unmarked != *event {
+            self.mixed_unmarked.push(self.unmarked);
         }
-        self.legacy = chain_digest(self.legacy, legacy.as_ref().unwrap_or(event).as_bytes());
+        if self.mixed_bytes > MAX_MIXED_BYTES {
+            self.mixed.clear();
+            self.mixed_unmarked.clear();
+        }
+        for digest in self.mixed.iter_mut().chain(&mut self.mixed_unmarked) {
+            *digest = chain_digest(*digest, event.as_bytes());
+            self.mixed_bytes += event.as_bytes().len();
+        }
+        self.current = chain_digest(self.current, event.as_bytes());
+        self.unmarked = chain_digest(self.unmarked, unmarked.as_bytes());
+        self.legacy = chain_digest(self.legacy, legacy.as_bytes());
     }
 
     /// Whether the broker has these events, with or without their markers.
     pub(super) fn is_current(&self, stored: u64) -> bool {
-        stored == self.current || stored == self.unmarked
+        stored == self.current || stored == self.unmarked || self.mixed_unmarked.contains(&stored)
     }
 
     /// Whether the broker has these events, with the arrays missing from the first ones.
@@ -54,15 +60,12 @@ impl Digests {
     }
 }
 
-fn is_marker(name: &str) -> bool {
-    name.starts_with(Event::HIDDEN)
-}
-
-/// Returns `None` if the event has no attribute to remove.
-fn without(event: &Event, is_removed: &dyn Fn(&str) -> bool) -> Option<Event> {
-    event.attributes().find(|(name, _)| is_removed(name))?;
+/// Returns `None` if the event has no arrays.
+fn without_arrays(event: &Event) -> Option<Event> {
+    let is_array = |name: &str| name.strip_suffix(Event::ARRAY_SUFFIX).is_some_and(|name| event.array(name).is_some());
+    event.attributes().find(|(name, _)| is_array(name))?;
     let mut builder = Event::builder().payload(event.payload());
-    for (name, value) in event.attributes().filter(|(name, _)| !is_removed(name)) {
+    for (name, value) in event.attributes().filter(|(name, _)| !is_array(name)) {
         builder = builder.attribute(name, value.to_value());
     }
     builder.build().ok()
@@ -75,10 +78,15 @@ mod tests {
 
     #[test]
     fn an_import_without_markers_is_recognised() {
-        let (text, mut digests) = (r#"{"n":1,"x":1e999}"#, Digests::default());
-        digests.add(&Event::from_document(text).unwrap());
-        let stored = Event::builder().attribute("n", 1).payload(text).build().unwrap();
-        assert!(digests.is_current(chain_digest(0, stored.as_bytes())));
+        let (text, mut digests) = (r#"{"a":[1],"x":1e999}"#, Digests::default());
+        let marked = Event::from_document(text).unwrap();
+        let unmarked = Event::builder().attribute("a[]", "[1]").payload(text).build().unwrap();
+        let mut stored = 0;
+        for event in [&unmarked, &unmarked, &marked, &marked] {
+            digests.add(&marked);
+            stored = chain_digest(stored, event.as_bytes());
+            assert!(digests.is_current(stored));
+        }
     }
 
     #[test]

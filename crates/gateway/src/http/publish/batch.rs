@@ -87,7 +87,8 @@ impl<'c> Batch<'c> {
     /// `digest` identifies an event that differs between attempts, for the check of the idempotency key.
     pub(crate) async fn add(&mut self, line: u64, mut event: Event, digest: Option<u64>) -> Result<(), Problem> {
         // A retry has a trace context of its own, so the digest excludes it.
-        let digest = self.key.as_ref().map(|_| digest.unwrap_or_else(|| chain_digest(0, event.as_bytes())));
+        let digest =
+            self.key.as_ref().map(|_| digest.unwrap_or_else(|| chain_digest(0, event.without_markers().as_bytes())));
         let warning = self.trace.apply(&mut event);
         self.warn(warning.map(|warning| format!("line {line}: {warning}")));
         super::authorize(&self.caller, &event).map_err(|problem| problem.with("line", line))?;

@@ -174,7 +174,7 @@ async fn an_acl_file_limits_consumers() {
 
 #[tokio::test]
 async fn a_restricted_user_sees_only_its_own_entries_in_reports() {
-    let users = user("ann", "ann's") + "subscribe = 'n > 0'\n" + &user("ann bob", "bob's");
+    let users = user("ann", "ann's") + "subscribe = 'n > 0'\n" + &user("ann bob", "bob's") + "publish = 'FALSE'";
     let site = site("privacy", &users).await;
     let [ann, bob] = ann_and_bob(&site);
     for (api, user, word) in [(ann, "ann", "garden"), (bob, "ann bob", "lawyer")] {
@@ -208,4 +208,13 @@ async fn a_subscription_without_the_guard_against_objects_resumes() {
     for options in [json!({ "durable": "bob:attached", "filter": "n > 0" }), json!({ "durable": "bob:created" })] {
         assert_eq!(values(&bob.consumer(options).await.take(1).await), [2]);
     }
+}
+
+#[tokio::test]
+async fn guards_do_not_make_a_durable_filter_too_long() {
+    let site = site("long-guards", &(user("bob", "bob's") + "subscribe = 'card IS NULL'")).await;
+    let [_, bob] = ann_and_bob(&site);
+    let terms: Vec<_> = (0..12).map(|n| format!("k{n} = 1")).collect();
+    bob.ok("PUT /v1/durable/bob:long", json!({ "filter": terms.join(" OR ") })).await;
+    bob.ok("GET /v1/durable/bob:long", Value::Null).await;
 }
